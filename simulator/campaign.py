@@ -5,36 +5,24 @@ A run fails if its worker dies or times out. Some seeds run twice to detect nond
 
 import gc
 import logging
-import os
-import signal
 import subprocess
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final
 
+from simulator import worker_pool
 from simulator.reports.report import Report
-from simulator.run import Outcome, run_seed
-from simulator.runtime import workers
+from simulator.run import SEED_S_MAX, Outcome, Run, guarded, run_seed
 from simulator.scenarios.runner import play
 from simulator.scenarios.scenario import load_scenario
 
-SEED_S_MAX: Final = 300
-"""The time limit for one run, in wall-clock seconds."""
 KILL_S: Final = 30
 """The grace period after the time limit before a worker is killed."""
 TWICE_EVERY: Final = 50
 GARBAGE_OBJECTS: Final = 50_000
 """The number of new container objects that triggers a garbage collection in a worker."""
-
-
-class Run(NamedTuple):
-    """A seed, with the path of its scenario file or "" for a random (swarm) run."""
-
-    seed: int
-    scenario: str = ""
 
 
 def run_campaign(
@@ -82,10 +70,10 @@ def _outcomes(runs: Sequence[Run], jobs: int, *, real_signatures: bool) -> Itera
         return
     work = partial(run_and_clean_up, real_signatures=real_signatures)
     seconds_max = 2 * SEED_S_MAX + KILL_S
-    for result in workers.results(
+    for result in worker_pool.results(
         runs, work, jobs=jobs, prepare=prepare_worker, seconds_max=seconds_max
     ):
-        if not isinstance(result, workers.WorkerFailure):
+        if not isinstance(result, worker_pool.WorkerFailure):
             yield result
         elif result.task is None:
             yield f"{result.cause}, before its first run"
@@ -136,39 +124,6 @@ def run_once(run: Run, *, real_signatures: bool = False) -> Outcome:
 def run_guarded(seed: int, **arguments: object) -> Outcome:
     """Calls `run_seed`, reporting a simulator error or a timeout as a failed outcome."""
     return guarded(Run(seed), partial(run_seed, seed, **arguments))  # type: ignore[arg-type]
-
-
-def guarded(run: Run, function: Callable[[], Outcome], seconds_max: int | None = None) -> Outcome:
-    """Calls `function` with a time limit, reporting any exception as a failed outcome."""
-    try:
-        with _alarm(seconds_max or SEED_S_MAX):
-            return function()
-    except _TimedOut as timeout:
-        return Outcome(run.seed, scenario=run.scenario, harness_error=str(timeout))
-    except Exception as error:
-        if os.environ.get("MEDLOCK_DEBUG"):
-            raise
-        return Outcome(
-            run.seed, scenario=run.scenario, harness_error=f"{type(error).__name__}: {error}"
-        )
-
-
-class _TimedOut(SystemExit):
-    """A run exceeded its time limit. Derives from `SystemExit` so that asyncio propagates it."""
-
-
-@contextmanager
-def _alarm(seconds: int) -> Iterator[None]:
-    def on_alarm(*_: object) -> None:
-        raise _TimedOut(f"not finished after {seconds} wall-clock seconds")
-
-    before = signal.signal(signal.SIGALRM, on_alarm)
-    signal.alarm(seconds)
-    try:
-        yield
-    finally:
-        signal.alarm(0)
-        signal.signal(signal.SIGALRM, before)
 
 
 def current_commit() -> str:

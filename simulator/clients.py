@@ -10,7 +10,7 @@ from typing import Final, Literal
 from chain.errors import InvalidMessage, Rejected
 from node.backend import Busy
 from node.backend import Committed as Place
-from simulator.checks.violation import Violation
+from simulator.cluster import Violation
 from simulator.runtime.loop import VirtualLoop
 from simulator.runtime.machine import NodeProcess
 from storage.errors import StoreProblem

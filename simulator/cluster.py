@@ -1,18 +1,126 @@
 """The observable state of a simulation: its machines, network, virtual time and chain history."""
 
+from bisect import bisect_right
 from hashlib import sha256
+from typing import NamedTuple
 
-from chain.genesis import Parameters
-from simulator.checks.parameter_history import ParameterHistory
-from simulator.checks.validator_history import ValidatorHistory
-from simulator.checks.violation import Violation
+from chain.genesis import Genesis, Parameters
+from chain.validators import ValidatorSet
+from ledger.schema.consortium import PROPOSAL, RulesActivate
+from ledger.schema.identity import PARAMETERS
 from simulator.consortium import Consortium
-from simulator.reports.trace import Event, EventKind, Trace
 from simulator.runtime.clocks import EPOCH_MS
 from simulator.runtime.loop import VirtualLoop
-from simulator.runtime.machine import Machine, NodeProcess
+from simulator.runtime.machine import Committed, Machine, NodeProcess
 from simulator.runtime.network import Network
 from simulator.runtime.streams import Streams
+from simulator.runtime.trace import Event, EventKind, Trace
+
+
+class Violation(Exception):  # noqa: N818 - what a simulation finds
+    """An invariant was violated at a node and height."""
+
+    def __init__(self, invariant: str, node: str, height: int, description: str) -> None:
+        super().__init__(f"{invariant} at {node}, height {height}: {description}")
+        self.invariant = invariant
+        self.node = node
+        self.height = height
+        self.description = description
+
+    def __reduce__(self) -> tuple[type["Violation"], tuple[str, str, int, str]]:
+        return Violation, (self.invariant, self.node, self.height, self.description)
+
+
+class ValidatorHistory:
+    """The validator set of each height, as the first honest machine commits it.
+
+    Invariant S3 checks that all other machines commit the same.
+    """
+
+    def __init__(self, genesis: Genesis) -> None:
+        self.decided = 0
+        """The highest height that an honest machine has committed."""
+        self._since = [1]
+        self._sets = [genesis.validators]
+
+    def committed(self, machine: Machine, committed: Committed) -> None:
+        height = committed.block.header.height
+        if not machine.honest or height <= self.decided:
+            return
+        self.decided = height
+        if committed.validators is not None:
+            self._since.append(height + 1)
+            self._sets.append(ValidatorSet.decode(committed.validators))
+
+    def at(self, height: int) -> ValidatorSet:
+        """Returns the validators at `height`, or the latest known ones for a future height."""
+        return self._sets[max(0, bisect_right(self._since, height) - 1)]
+
+    @property
+    def current(self) -> ValidatorSet:
+        """The validators of the next height."""
+        return self._sets[-1]
+
+    @property
+    def past(self) -> tuple[ValidatorSet, ...]:
+        """All validator sets so far, including the current one."""
+        return tuple(self._sets)
+
+
+class Activation(NamedTuple):
+    """A rule activation and the height of the block that decided it."""
+
+    subject: RulesActivate
+    decided: int
+
+    @property
+    def height(self) -> int:
+        """The first height at which the new rules apply."""
+        return self.decided + self.subject.after_blocks
+
+
+class ParameterHistory:
+    """The parameters and rules version of each height, as the first honest machine commits them.
+
+    The activation height is computed from the proposal, to stay independent of the ledger's logic.
+    """
+
+    def __init__(self, genesis: Genesis) -> None:
+        self.activation: Activation | None = None
+        """The most recently decided activation."""
+        self._decided = 0
+        self._since = [1]
+        self._values = [genesis.parameters]
+
+    def committed(self, machine: Machine, committed: Committed) -> None:
+        height = committed.block.header.height
+        if not machine.honest or height <= self._decided:
+            return
+        self._decided = height
+        for raw in committed.written(PARAMETERS.key()):
+            self._since.append(height + 1)
+            self._values.append(PARAMETERS.decode(raw))
+        for entry in map(PROPOSAL.decode, committed.written(PROPOSAL.prefix)):
+            if entry.status == "enacted" and isinstance(entry.subject, RulesActivate):
+                self.activation = Activation(entry.subject, height)
+
+    def at(self, height: int) -> Parameters:
+        """Returns the parameters at `height`, or the latest known ones for a future height."""
+        return self._values[max(0, bisect_right(self._since, height) - 1)]
+
+    @property
+    def current(self) -> Parameters:
+        """The parameters of the next height."""
+        return self._values[-1]
+
+    def version_at(self, height: int) -> int:
+        """Returns the rules version that applies at `height`."""
+        activation = self.activation
+        if activation is None:
+            return self._values[0].rules_version
+        if height >= activation.height:
+            return activation.subject.version
+        return self.at(min(height, activation.decided)).rules_version
 
 
 class Cluster:

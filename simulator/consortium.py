@@ -14,6 +14,7 @@ from ledger.ids import organization_owner
 from ledger.schema.identity import PrincipalEnrol
 from ledger.schema.record import CategoryOpen
 from simulator.runtime.clocks import EPOCH_MS
+from simulator.runtime.machine import Keyring
 
 MEMBERS_MAX: Final = 13
 NAMES: Final = tuple("abcdefghijklm")
@@ -31,32 +32,6 @@ def member_names(n: int, standbys: int = 0) -> tuple[str, ...]:
     """Returns the names of `n` validators followed by those of `standbys` standby members."""
     assert 1 <= n <= n + standbys <= MEMBERS_MAX, f"between 1 and {MEMBERS_MAX} members"
     return NAMES[: n + standbys]
-
-
-class Keyring:
-    """A member's consensus keys: the active one and, during a rotation, the next one."""
-
-    def __init__(self, name: str) -> None:
-        # Not cached, because a simulation may have replaced the signature scheme.
-        self.held: tuple[SigningKey, ...] = (SigningKey(name.encode().ljust(32, b".")),)
-        self._name = name
-        self._made = 1
-
-    @property
-    def newest(self) -> SigningKey:
-        """The key that the member's next announcement will name."""
-        return self.held[-1]
-
-    def of(self, public_key: bytes | None) -> SigningKey:
-        """Returns the signing key for `public_key`, or the oldest key if there is no match."""
-        return next((key for key in self.held if key.public == public_key), self.held[0])
-
-    def make_next(self, in_use: bytes | None) -> SigningKey:
-        """Generates the next key and discards all others except `in_use`."""
-        self._made += 1
-        fresh = SigningKey(f"{self._name}{self._made}".encode().ljust(32, b"."))
-        self.held = (self.of(in_use), fresh)
-        return fresh
 
 
 class Consortium:

@@ -6,8 +6,8 @@ from consensus.messages import Message
 from consensus.votes import VoteRecord
 from simulator.checks.observers import Observer
 from simulator.cluster import Cluster
-from simulator.reports.trace import Event
 from simulator.runtime.machine import Committed, Machine, MachineListener
+from simulator.runtime.trace import Event
 
 
 class EventDispatcher(MachineListener):

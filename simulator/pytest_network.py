@@ -12,8 +12,8 @@ from typing import Any, Final
 
 from consensus.explain import Stage
 from ledger.actions import Action
-from simulator.checks.violation import Violation
 from simulator.clients import Submission
+from simulator.cluster import Violation
 from simulator.runtime.disk import Loss
 from simulator.simulation import WAIT_S, NotReached, Simulation
 

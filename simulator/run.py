@@ -4,11 +4,14 @@ A healed quorum (the "core") must have every acknowledged transaction and commit
 view changes. Then all honest nodes must converge on identical state, and no task may be leaked.
 """
 
+import os
+import signal
 from collections import Counter
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
 
 from chain.errors import InvalidMessage
 from chain.receipt import RECEIPT, verify_receipt
@@ -19,8 +22,8 @@ from node.blocks.receipts import ReceiptWriter
 from simulator.checks.coverage_goals import CoverageTracker
 from simulator.checks.invariants import INVARIANTS
 from simulator.checks.observers import Observer
-from simulator.checks.violation import Violation
 from simulator.clients import Submission
+from simulator.cluster import Violation
 from simulator.consortium import VALID_MS
 from simulator.faults.chaos import Chaos, repair
 from simulator.faults.swarm import FaultProfile, draw
@@ -28,6 +31,8 @@ from simulator.runtime.machine import Committed
 from simulator.runtime.network import NetworkConditions
 from simulator.simulation import NotReached, Simulation
 
+SEED_S_MAX: Final = 300
+"""The time limit for one run, in wall-clock seconds."""
 RECOVERY_S: Final = 300.0
 """A generous timeout for each recovery step. The precise bound is on view changes."""
 ABSTENTION_HEIGHTS: Final = 4
@@ -36,6 +41,13 @@ STATUS_S: Final = 4.0
 CLEANUP_S: Final = 0.1
 """The time that a canceled task may take to clean up, for example to close a file."""
 IDEAL_CONDITIONS: Final = NetworkConditions()
+
+
+class Run(NamedTuple):
+    """A seed, with the path of its scenario file or "" for a random (swarm) run."""
+
+    seed: int
+    scenario: str = ""
 
 
 @dataclass(slots=True)
@@ -451,3 +463,36 @@ def require(
         simulation.until(condition, RECOVERY_S)
     except NotReached as late:
         raise Violation("live", node, simulation.height(node), f"{description}: {late}") from late
+
+
+def guarded(run: Run, function: Callable[[], Outcome], seconds_max: int | None = None) -> Outcome:
+    """Calls `function` with a time limit, reporting any exception as a failed outcome."""
+    try:
+        with _alarm(seconds_max or SEED_S_MAX):
+            return function()
+    except _TimedOut as timeout:
+        return Outcome(run.seed, scenario=run.scenario, harness_error=str(timeout))
+    except Exception as error:
+        if os.environ.get("MEDLOCK_DEBUG"):
+            raise
+        return Outcome(
+            run.seed, scenario=run.scenario, harness_error=f"{type(error).__name__}: {error}"
+        )
+
+
+class _TimedOut(SystemExit):
+    """A run exceeded its time limit. Derives from `SystemExit` so that asyncio propagates it."""
+
+
+@contextmanager
+def _alarm(seconds: int) -> Iterator[None]:
+    def on_alarm(*_: object) -> None:
+        raise _TimedOut(f"not finished after {seconds} wall-clock seconds")
+
+    before = signal.signal(signal.SIGALRM, on_alarm)
+    signal.alarm(seconds)
+    try:
+        yield
+    finally:
+        signal.alarm(0)
+        signal.signal(signal.SIGALRM, before)

@@ -13,41 +13,40 @@ pass, and they raise the first `Violation`.
 """
 
 import asyncio
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from contextlib import ExitStack, suppress
-from functools import partial
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager, suppress
+from functools import lru_cache, partial
+from itertools import pairwise, permutations
 from types import TracebackType
 from typing import Final, Literal
 
 from chain.genesis import Parameters
-from consensus.messages import Packet, ViewChange
+from consensus.messages import PACKET, Packet, ViewChange
 from node.backend import Committed as Place
 from node.metrics import Metrics
 from node.operator.errors import OperatorError, UpgradeRequired
 from p2p.versions import SoftwareVersion
 from simulator.administrators import Administrators
+from simulator.adversary import Adversary
 from simulator.amendments import Amendments
 from simulator.checks.invariants import INVARIANTS
 from simulator.checks.observers import Observer
-from simulator.checks.violation import Violation
 from simulator.clients import Clients, Submission
-from simulator.cluster import Cluster
+from simulator.cluster import Cluster, Violation
 from simulator.consortium import PARAMETERS, member_names
 from simulator.event_dispatcher import EventDispatcher
-from simulator.faults import topologies
-from simulator.faults.byzantine import Adversary
-from simulator.faults.filters import Filter
 from simulator.membership import Membership
-from simulator.reports.trace import Event, EventKind
-from simulator.runtime.decoding import packets_decoded_once
 from simulator.runtime.disk import Loss
+from simulator.runtime.filters import Filter
 from simulator.runtime.loop import Stuck
 from simulator.runtime.machine import Machine, NodeProcess, OldVotes
 from simulator.runtime.network import Frame, NetworkConditions
 from simulator.runtime.power_loss import PowerCut
 from simulator.runtime.signatures import keyed_hashes
+from simulator.runtime.trace import Event, EventKind
 from storage.errors import StoreProblem
 
+_PACKETS_MAX: Final = 8_192
 SAMPLE_S: Final = 1.0
 """The interval between calls to `Observer.sampled`."""
 WAIT_S: Final = 120.0
@@ -84,7 +83,7 @@ class Simulation(Cluster):
         assert not unknown, f"no such member: {sorted(unknown)}"
         self._closing = ExitStack()
         self._closing.enter_context(keyed_hashes(wanted=not real_signatures))
-        self._closing.enter_context(packets_decoded_once())
+        self._closing.enter_context(_packets_decoded_once())
         super().__init__(
             n, seed, parameters=parameters, first=first, standbys=standbys, keep_trace=keep_trace
         )
@@ -357,8 +356,16 @@ class Simulation(Cluster):
 
         A machine in no group is isolated. Connections time out, or break immediately if `abrupt`.
         """
-        shape = " | ".join("".join(sorted(group)) for group in groups)
-        self._cut_links(topologies.apart(self.names, groups), shape, abrupt=abrupt)
+        group_of = {name: index for index, group in enumerate(groups) for name in group}
+        unknown = sorted(set(group_of) - set(self.names))
+        assert not unknown, f"no such machine: {unknown}"
+        pairs = [
+            (one, other)
+            for one, other in permutations(self.names, 2)
+            if one not in group_of or group_of[one] != group_of.get(other)
+        ]
+        label = " | ".join("".join(sorted(group)) for group in groups)
+        self._cut_links(pairs, label, abrupt=abrupt)
 
     def isolate(self, *names: str, abrupt: bool = False) -> None:
         """Cuts each of `names` off from all other machines."""
@@ -371,22 +378,27 @@ class Simulation(Cluster):
 
     def ring(self) -> None:
         """Leaves each machine connected only to its two neighbors."""
-        self._cut_links(topologies.ring(self.names), "ring")
+        kept = set(map(frozenset, pairwise((*self.names, self.names[0]))))
+        pairs = [pair for pair in permutations(self.names, 2) if frozenset(pair) not in kept]
+        self._cut_links(pairs, "ring")
 
     def bridge(self, name: str) -> None:
         """Splits the other machines into two halves that are connected only through `name`."""
-        self._cut_links(topologies.bridge(self.names, name), f"bridge {name}")
+        others = [each for each in self.names if each != name]
+        half = set(others[: len(others) // 2])
+        pairs = [(a, b) for a, b in permutations(others, 2) if (a in half) != (b in half)]
+        self._cut_links(pairs, f"bridge {name}")
 
     def _cut_links(
         self,
         pairs: Sequence[tuple[str, str]],
-        shape: str,
+        label: str,
         *,
         abrupt: bool = False,
         replace: bool = True,
     ) -> None:
         self.trace.faults["partition"] += 1
-        self.note("partition", "", note=shape)
+        self.note("partition", "", note=label)
         if replace:
             self.network.unblock()
         self.network.block(pairs, abrupt=abrupt)
@@ -413,7 +425,7 @@ class Simulation(Cluster):
         attachment_bytes: int = 0,
         by_node_clock: bool = False,
     ) -> Submission:
-        """Submits a transaction to `node`, by default a random running one, and returns at once.
+        """Submits a transaction to `node`, by default a random running one, and does not wait.
 
         Pass `raw` and `attachments` to submit an existing transaction. With `by_node_clock`, the
         client signs with the node's wall time, even if that is wrong.
@@ -564,3 +576,21 @@ def _causes(failure: BaseException) -> list[BaseException]:
     if isinstance(failure, BaseExceptionGroup):
         return [cause for each in failure.exceptions for cause in _causes(each)]
     return [failure]
+
+
+@contextmanager
+def _packets_decoded_once() -> Iterator[None]:
+    """Caches decoded consensus packets within the block, so that all nodes share the work.
+
+    This is safe because packets are immutable. Errors are not cached.
+    """
+    attributes = vars(PACKET)
+    before = attributes.get("decode")
+    attributes["decode"] = lru_cache(maxsize=_PACKETS_MAX)(PACKET.decode)
+    try:
+        yield
+    finally:
+        if before is None:
+            del attributes["decode"]
+        else:
+            attributes["decode"] = before

@@ -12,21 +12,21 @@ COVERAGE_GOALS: Final[dict[str, str]] = {
     "committed": "a block was committed",
     "view 1": "a height was decided in view 1",
     "view 3": "a node requested view 3 or higher",
-    "carried over": "a prepared block was proposed again in a later view",
+    "re-proposal": "a prepared block was proposed again in a later view",
     "empty block": "a new view had nothing to propose",
     "torn write": "a node restarted after a crash tore a write",
     "evidence": "an equivocation was detected",
     "catch-up": "a node fetched missed blocks from its peers",
     "abstention": "a node that had lost its vote record abstained",
-    "votes again": "an abstaining node resumed voting",
-    "refused start": "a node refused to start on damaged data",
+    "abstention ends": "an abstaining node resumed voting",
+    "failed start": "a node refused to start on damaged data",
     "ban": "a Byzantine node was penalized",
     "attachment": "an attachment was committed",
     "newcomer": "a validator admitted after genesis signed a block",
     "removed": "a removed validator committed a block as an observer",
     "rotated": "a block was signed with a rotated key",
-    "late change": "the validator set changed in a view above 0",
-    "parted change": "the validator set changed during a partition",
+    "change after view 0": "the validator set changed in a view above 0",
+    "change during partition": "the validator set changed during a partition",
     "chain ahead": "a block extended a chain whose time was ahead of every clock",
     "hours later": "a block was decided hours after it was proposed",
 }
@@ -59,7 +59,7 @@ class CoverageTracker(Observer):
         if reason == "torn":
             self._torn.add(machine.name)
         if reason.startswith("refuses"):
-            self.reached.add("refused start")
+            self.reached.add("failed start")
 
     def sent(self, machine: Machine, signed: Signed) -> None:
         del machine
@@ -69,7 +69,7 @@ class CoverageTracker(Observer):
         if isinstance(message, NewView):
             carried = highest_prepared(message.view_changes) is not None
             if carried:
-                self.reached.add("carried over")
+                self.reached.add("re-proposal")
 
     def committed(self, machine: Machine, committed: Committed) -> None:
         self.reached.add("committed")
@@ -95,9 +95,9 @@ class CoverageTracker(Observer):
             self.reached.add("removed")
         if committed.validators is not None:
             if certificate.view >= 1:
-                self.reached.add("late change")
+                self.reached.add("change after view 0")
             if self.simulation.network.is_cut:
-                self.reached.add("parted change")
+                self.reached.add("change during partition")
 
     def _track_time(self, committed: Committed) -> None:
         header = committed.block.header
@@ -128,4 +128,4 @@ class CoverageTracker(Observer):
             if len(engine.evidence):
                 self.reached.add("evidence")
             if machine.name in self._abstained and engine.replica.phase != "abstaining":
-                self.reached.add("votes again")
+                self.reached.add("abstention ends")

@@ -23,7 +23,7 @@ from consensus.messages import (
 )
 from consensus.votes import Accepted, VoteRecord
 from simulator.checks.observers import Observer
-from simulator.checks.violation import Violation
+from simulator.cluster import Violation
 from simulator.runtime.machine import Committed, Machine
 from simulator.runtime.signatures import is_signed
 from storage import keyspace

@@ -31,9 +31,9 @@ from p2p.wire import (
     decode,
     encode,
 )
+from simulator.adversary import Adversary
 from simulator.checks.observers import Observer
 from simulator.cluster import Cluster
-from simulator.faults.byzantine import Adversary
 from simulator.faults.counterfeits import Counterfeiter
 from simulator.runtime.machine import Machine
 from simulator.runtime.network import Frame, FrameSummary

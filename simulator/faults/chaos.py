@@ -9,9 +9,9 @@ from random import Random
 from typing import Final
 
 from simulator.faults.adversaries import ADVERSARIES
-from simulator.faults.filters import Filter
 from simulator.faults.swarm import TWINS, FaultProfile
 from simulator.runtime.disk import Loss
+from simulator.runtime.filters import Filter
 from simulator.simulation import Simulation
 
 _STEP_S_MIN: Final = 0.001

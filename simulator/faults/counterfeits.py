@@ -21,7 +21,7 @@ from consensus.messages import (
 )
 from p2p.mesh import Channel
 from p2p.wire import BlockRange, CertifiedBlock, Kind, decode, encode
-from simulator.faults.byzantine import Adversary
+from simulator.adversary import Adversary
 from simulator.runtime.network import Frame
 
 FORGERY_SHARE: Final = 0.4

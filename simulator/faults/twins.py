@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 from chain.genesis import Parameters
 from consensus.messages import NewView, Packet, PrePrepare
 from simulator.checks.observers import Observer
-from simulator.checks.violation import Violation
+from simulator.cluster import Violation
 from simulator.runtime.machine import Committed
 from simulator.runtime.network import Frame, NetworkConditions
 from simulator.simulation import NotReached, Simulation

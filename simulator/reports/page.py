@@ -14,7 +14,7 @@ from html import escape
 from importlib.resources import files
 from typing import Any, Final, TextIO
 
-from simulator.reports.trace import Event
+from simulator.runtime.trace import Event
 
 EVENTS_MAX: Final = 20_000
 """Messages are shown only for this many of the latest events."""

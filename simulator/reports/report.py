@@ -175,7 +175,7 @@ class Report:
         ]
         failed = Counter(each.scenario for each in self.failures)
         for path, count in self.scenarios.items():
-            verdict = f"{failed[path]} of {count} failed" if failed[path] else "holds"
+            verdict = f"{failed[path]} of {count} failed" if failed[path] else "passed"
             lines.append(f"{path}: {verdict}")
         lines += [
             (
@@ -187,7 +187,7 @@ class Report:
             "views    " + _counts(self.views),
         ]
         if not self.scenarios:
-            lines.append("goals    " + _counts(self.goals))
+            lines.append("coverage " + _counts(self.goals))
         if self.missing:
             missing = format_ranges(to_ranges(self.missing))
             lines.append(f"interrupted; to resume: medlock simulate --seeds {missing}")

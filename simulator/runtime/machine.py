@@ -27,7 +27,6 @@ from node.metrics import Metrics
 from node.node_backend import NodeBackend
 from node.peer_events import PeerEvents
 from node.software import installed_software
-from simulator.consortium import Keyring
 from simulator.runtime.clocks import InlineWorkers, MachineClock
 from simulator.runtime.disk import Files, Loss, MachineDisk, SimulatedDisk
 from simulator.runtime.keyvalues import Batch, MachineKeyValues, Tables
@@ -85,6 +84,32 @@ class Committed(NamedTuple):
         """Returns the state values that the block wrote under keys starting with `prefix`."""
         prefix = keyspace.STATE + prefix
         return [value for key, value in self.batch if key.startswith(prefix) and value is not None]
+
+
+class Keyring:
+    """A member's consensus keys: the active one and, during a rotation, the next one."""
+
+    def __init__(self, name: str) -> None:
+        # Not cached, because a simulation may have replaced the signature scheme.
+        self.held: tuple[SigningKey, ...] = (SigningKey(name.encode().ljust(32, b".")),)
+        self._name = name
+        self._made = 1
+
+    @property
+    def newest(self) -> SigningKey:
+        """The key that the member's next announcement will name."""
+        return self.held[-1]
+
+    def of(self, public_key: bytes | None) -> SigningKey:
+        """Returns the signing key for `public_key`, or the oldest key if there is no match."""
+        return next((key for key in self.held if key.public == public_key), self.held[0])
+
+    def make_next(self, in_use: bytes | None) -> SigningKey:
+        """Generates the next key and discards all others except `in_use`."""
+        self._made += 1
+        fresh = SigningKey(f"{self._name}{self._made}".encode().ljust(32, b"."))
+        self.held = (self.of(in_use), fresh)
+        return fresh
 
 
 class MachineListener:

@@ -28,10 +28,10 @@ from p2p.mesh import Channel
 from p2p.scores import MALFORMED_POINTS, Scores
 from p2p.versions import SoftwareVersion, common_version, incoming, outgoing
 from p2p.wire import Kind
-from simulator.reports.trace import Event, EventKind, Trace
 from simulator.runtime.loop import OWNER, VirtualLoop
 from simulator.runtime.power_loss import Power, PowerCut
 from simulator.runtime.processor import FRAME_BYTES, Processor, handle_bytes
+from simulator.runtime.trace import Event, EventKind, Trace
 
 _LIMITS: Final = Limits()
 SILENCE_S: Final = _LIMITS.silence_s

@@ -11,12 +11,11 @@ from msgspec.structs import replace
 from chain.certificate import Commit
 from consensus.messages import NewView, Prepare, PrePrepare, Signed, ViewChange
 from simulator.checks.observers import Observer
-from simulator.checks.violation import Violation
 from simulator.clients import Submission
+from simulator.cluster import Violation
 from simulator.consortium import PARAMETERS
 from simulator.faults.adversaries import ADVERSARIES
 from simulator.faults.chaos import Chaos, repair
-from simulator.faults.filters import Filter
 from simulator.faults.swarm import TWINS
 from simulator.membership import ChangeKind
 from simulator.run import (
@@ -29,6 +28,7 @@ from simulator.run import (
     require_convergence,
     require_liveness,
 )
+from simulator.runtime.filters import Filter
 from simulator.runtime.machine import Committed, Machine
 from simulator.scenarios.scenario import ROLES, SAME, Scenario, ScenarioEvent, When
 from simulator.simulation import Simulation

@@ -151,8 +151,8 @@ INVARIANT_NAMES: Final = (
 )  # fmt: skip
 """The invariants that `expect.violation` can name."""
 _TOP: Final = {
-    "title", "seed", "nodes", "standbys", "seconds", "timing", "network", "byzantine", "drift_ppm",
-    "swarm", "event", "expect",
+    "title", "seed", "nodes", "standbys", "seconds", "timing", "network", "byzantine",
+    "drift_ppm", "swarm", "event", "expect",
 }  # fmt: skip
 _EVENT: Final = ("do", "at", "when", "after", "delay_s", "id")
 _PREREQUISITES: Final = {"restore_backup": "back_up", "resume": "pause"}
@@ -238,7 +238,7 @@ class _Reader:
             if kind not in ADVERSARIES and kind != TWINS:
                 known = _suggestions(kind, (*ADVERSARIES, TWINS))
                 raise self.fault(at, f"byzantine.{name}: unknown adversary {kind!r}{known}")
-        self._check_faulty_count(line, table, "lie")
+        self._check_faulty_count(line, table, "are Byzantine")
         return dict(table)
 
     def _check_faulty_count(self, line: int, names: Iterable[str], what: str) -> None:
@@ -309,7 +309,7 @@ class _Reader:
                 known = _suggestions(kind, DISK_FAILURES)
                 raise self.fault(line, f"swarm.disk_failures.{name} = {kind!r}{known}")
             profile.disk_failures[name] = kind
-        self._check_faulty_count(line, {*profile.byzantine, *profile.disk_failures}, "fail")
+        self._check_faulty_count(line, {*profile.byzantine, *profile.disk_failures}, "are faulty")
 
     def _expectations(self, table: object) -> dict[str, Any]:
         line = self._line("expect")

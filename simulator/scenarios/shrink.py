@@ -14,10 +14,9 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Any, Final
 
-from simulator.campaign import Run, guarded
 from simulator.consortium import NAMES
 from simulator.faults.swarm import FaultProfile, draw
-from simulator.run import Outcome
+from simulator.run import Outcome, Run, guarded
 from simulator.runtime.network import NetworkConditions
 from simulator.scenarios.recorder import ScenarioRecorder
 from simulator.scenarios.runner import ScenarioActions, play

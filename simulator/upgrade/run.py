@@ -10,8 +10,8 @@ from typing import Final
 
 from chain.transaction import BODY, SIGNED
 from simulator.checks.invariants import INVARIANTS
-from simulator.checks.violation import Violation
 from simulator.clients import Submission, SubmissionState
+from simulator.cluster import Violation
 from simulator.faults.chaos import repair
 from simulator.faults.swarm import FaultProfile, draw
 from simulator.run import (
@@ -27,7 +27,7 @@ from simulator.run import (
 )
 from simulator.simulation import Simulation
 from simulator.upgrade.chaos import UpgradeChaos
-from simulator.upgrade.goals import UpgradeCoverageTracker
+from simulator.upgrade.coverage_goals import UpgradeCoverageTracker
 from simulator.upgrade.invariants import upgrade_invariants
 from simulator.upgrade.releases import Releases, Samples
 

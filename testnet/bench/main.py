@@ -168,7 +168,7 @@ async def _supply(
         items = max(items, items_to)
     progress("measuring the trace of one pack")
     taken = await trace_ms(goods, pack, max(20, int(100 * scale)))
-    progress("a recall")
+    progress("measuring a recall")
     recalled = await recall_s(goods)
     name = f"trace, {len(ROUTE)} handovers, {LEVELS} levels, {items:,} items, p50"
     return [
@@ -224,10 +224,10 @@ async def _throughput(
 async def _recovery(
     testnet: Testnet, author: Author, scale: float, progress: Progress
 ) -> list[Figure]:
-    progress("failover")
+    progress("measuring failover")
     aim = Parameters().timeout_base_ms / 1_000 + FAILOVER_SLACK_S
     elapsed = await failover_s(testnet, author)
-    progress("catch-up")
+    progress("measuring catch-up")
     network, behind = await catch_up(testnet, author, int(10_000 * scale))
     return [
         Figure("first commit after kill -9 of the primary", elapsed, "s", aim, at_most=True),

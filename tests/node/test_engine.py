@@ -22,7 +22,7 @@ from consensus.messages import (
 )
 from node.blocks.engine import PacketReceived
 from p2p.limits import CONSENSUS_FRAME_BYTES_MAX
-from simulator.checks.violation import Violation
+from simulator.cluster import Violation
 from tests.node.lone_validator import LoneValidator
 
 

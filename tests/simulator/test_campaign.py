@@ -11,14 +11,14 @@ import pytest
 
 from node.blocks.engine import Engine
 from simulator import campaign
-from simulator.campaign import Run, run_campaign, run_checked, run_guarded
+from simulator.campaign import run_campaign, run_checked, run_guarded
 from simulator.checks.coverage_goals import COVERAGE_GOALS, SEEDS_FOR_GOALS
-from simulator.checks.violation import Violation
+from simulator.cluster import Violation
 from simulator.faults.adversaries import ADDED_ADVERSARIES
 from simulator.faults.swarm import SIZES, TWINS, draw
 from simulator.reports.report import ExitCode, Report
-from simulator.reports.trace import Event, Trace
-from simulator.run import Outcome, run_seed
+from simulator.run import Outcome, Run, run_seed
+from simulator.runtime.trace import Event, Trace
 from simulator.scenarios.scenario import swarm_rates
 
 SIMULATE = [sys.executable, "-m", "cli", "simulate"]
@@ -43,7 +43,7 @@ def test_a_swarm_breaks_no_promise() -> None:
     assert report.nondeterministic == []
     assert report.seeds == 40
     assert set(report.sizes) == {1, 2, 3, 4, 5, 6, 7, 10, 13}
-    assert report.goals["carried over"]
+    assert report.goals["re-proposal"]
     assert report.exit_code is ExitCode.PASS
 
 
@@ -224,7 +224,7 @@ def test_a_run_without_end_is_a_failure(monkeypatch: pytest.MonkeyPatch) -> None
             pass
 
     monkeypatch.setattr(campaign, "run_seed", hang)
-    monkeypatch.setattr(campaign, "SEED_S_MAX", 1)
+    monkeypatch.setattr("simulator.run.SEED_S_MAX", 1)
     assert "not finished after 1" in run_guarded(3).harness_error
 
 

@@ -9,8 +9,8 @@ from chain.certificate import Commit
 from chain.validators import faults_max
 from consensus.messages import Packet
 from simulator.checks.coverage_goals import COVERAGE_GOALS, CoverageTracker
-from simulator.checks.violation import Violation
 from simulator.clients import Submission
+from simulator.cluster import Violation
 from simulator.consortium import MEMBERS_MAX
 from simulator.faults.adversaries import ADVERSARIES
 from simulator.faults.chaos import Chaos
@@ -284,12 +284,12 @@ def test_changes_in_a_later_view_and_in_a_network_that_is_cut_are_goals() -> Non
         simulation.membership.rotate("b")
         simulation.until(lambda: settled(simulation))
         simulation.advance(0.1)
-        assert "parted change" in goals.reached
-        assert "late change" not in goals.reached
+        assert "change during partition" in goals.reached
+        assert "change after view 0" not in goals.reached
 
         simulation.heal()
         simulation.crash("a")
         simulation.membership.rotate("c")
         simulation.until(lambda: settled(simulation))
-        assert "late change" in goals.reached
+        assert "change after view 0" in goals.reached
     assert goals.reached <= set(COVERAGE_GOALS)

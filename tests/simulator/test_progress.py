@@ -18,8 +18,8 @@ from node.network import gossip
 from p2p.gossip import GossipLimits
 from p2p.mesh import Channel
 from p2p.wire import BlockRange, BlockRequest, Kind, decode, encode
+from simulator.adversary import Adversary
 from simulator.clients import Submission
-from simulator.faults.byzantine import Adversary
 from simulator.runtime.network import Frame
 from simulator.simulation import Simulation
 

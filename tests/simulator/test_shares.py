@@ -44,8 +44,8 @@ from p2p.wire import (
     encode,
 )
 from simulator import consortium as parameters
+from simulator.adversary import Adversary
 from simulator.consortium import enroll_action
-from simulator.faults.byzantine import Adversary
 from simulator.runtime.network import Frame, with_byte_costs
 from simulator.simulation import Simulation
 

@@ -8,9 +8,9 @@ import pytest
 
 import chain.keys
 from node.network.sync import Sync
-from simulator.checks.violation import Violation
+from simulator.adversary import Adversary
 from simulator.clients import Submission
-from simulator.faults.byzantine import Adversary
+from simulator.cluster import Violation
 from simulator.faults.chaos import repair
 from simulator.runtime.loop import VirtualLoop
 from simulator.runtime.network import NetworkConditions

@@ -15,12 +15,12 @@ from typing import Final
 from chain.keys import EncryptionKey, SigningKey, Suite
 from ledger.actions import Action
 from ledger.schema.identity import PrincipalEnrol
-from simulator.campaign import Run, guarded, prepare_worker
+from simulator.campaign import prepare_worker
 from simulator.checks.coverage_goals import SEEDS_FOR_GOALS
 from simulator.faults.swarm import FaultProfile
-from simulator.run import Outcome, honest_known_nodes
+from simulator.run import Outcome, Run, guarded, honest_known_nodes
 from simulator.simulation import Simulation
-from simulator.upgrade.goals import UPGRADE_COVERAGE_GOALS
+from simulator.upgrade.coverage_goals import UPGRADE_COVERAGE_GOALS
 from simulator.upgrade.releases import Releases
 from simulator.upgrade.run import run_upgrade
 from tests.support.next_release import NEW, OLD, NoticePost, installed

@@ -13,10 +13,10 @@ from chain.certificate import Certificate
 from chain.genesis import Parameters
 from consensus.messages import Message, Packet, Signed, ViewChange
 from consensus.votes import VOTE_RECORD, VoteRecord
+from simulator.adversary import Adversary
 from simulator.checks.observers import Observer
 from simulator.clients import Submission
 from simulator.consortium import NAMES, PARAMETERS
-from simulator.faults.byzantine import Adversary
 from simulator.runtime.disk import MachineDisk
 from simulator.runtime.machine import VOTES, Committed, Machine
 from simulator.runtime.network import Frame, NetworkConditions

@@ -15,9 +15,9 @@ from chain.certificate import Commit
 from chain.validators import Validator, ValidatorSet
 from consensus.messages import NewView, Packet, Prepare, PrePrepare, ViewChange
 from consensus.tip import Tip
-from simulator.checks.violation import Violation
+from simulator.adversary import Adversary
+from simulator.cluster import Violation
 from simulator.faults.adversaries import Equivocator
-from simulator.faults.byzantine import Adversary
 from simulator.runtime.network import Frame
 from tests.consensus.forms import genesis_tip, signed
 from tests.consensus.seat import Seat, finalized

@@ -24,8 +24,8 @@ from p2p.wire import (
     decode,
     encode,
 )
+from simulator.adversary import Adversary
 from simulator.consortium import VALID_MS
-from simulator.faults.byzantine import Adversary
 from simulator.runtime.network import Frame
 from storage.attachments import AttachmentStore
 from tests.simulator.regressions.scripted_simulation import Perturbation, ScriptedSimulation

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from chain.certificate import Certificate, Commit, Seal
 from consensus.messages import Packet, Prepare, PrePrepare, Status
-from simulator.faults.byzantine import Adversary
+from simulator.adversary import Adversary
 from simulator.runtime.network import Frame
 from tests.simulator.regressions.scripted_simulation import Perturbation, ScriptedSimulation
 

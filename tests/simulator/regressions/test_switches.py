@@ -5,7 +5,7 @@ from functools import partial
 
 import pytest
 
-from simulator.checks.violation import Violation
+from simulator.cluster import Violation
 from simulator.simulation import NotReached
 from tests.simulator.regressions import switches as off
 from tests.simulator.regressions import test_agreement as agreement

@@ -23,7 +23,7 @@ from consensus.messages import (
 )
 from consensus.votes import VoteRecord
 from p2p.mesh import Channel
-from simulator.faults.byzantine import Adversary
+from simulator.adversary import Adversary
 from simulator.runtime.network import Frame
 from tests.consensus.forms import signed
 from tests.consensus.seat import Seat

@@ -25,7 +25,7 @@ from p2p.wire import (
     TransactionItem,
     encode,
 )
-from simulator.faults.byzantine import Adversary
+from simulator.adversary import Adversary
 from simulator.faults.counterfeits import altered_block
 from simulator.runtime.network import Frame
 

@@ -20,7 +20,7 @@ from ledger.request import Request
 from ledger.schema.consortium import ValidatorAdmit, ValidatorRemove
 from node.blocks.engine import Engine
 from node.member import MemberNode
-from simulator.checks.violation import Violation
+from simulator.cluster import Violation
 from simulator.faults.adversaries import FormerValidator
 from simulator.faults.swarm import FaultProfile
 from simulator.run import DecisionViews

@@ -10,11 +10,11 @@ from typing import Final, Literal
 
 from chain.certificate import Commit
 from consensus.messages import Message, Packet, Prepare, PrePrepare, ViewChange
+from simulator.adversary import Adversary
 from simulator.checks.invariants import INVARIANTS
 from simulator.checks.observers import Observer
-from simulator.checks.violation import Violation
+from simulator.cluster import Violation
 from simulator.faults.adversaries import CertificateHider, SelectiveSender
-from simulator.faults.byzantine import Adversary
 from simulator.faults.counterfeits import Counterfeiter
 from simulator.run import DecisionViews, Outcome, conclude, require_liveness
 from simulator.runtime.network import Frame, NetworkConditions

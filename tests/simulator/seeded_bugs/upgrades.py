@@ -26,11 +26,11 @@ from p2p.mesh import Channel
 from p2p.versions import SoftwareVersion
 from p2p.wire import TransactionBatch, TransactionItem, encode
 from simulator.checks.invariants import INVARIANTS
-from simulator.checks.violation import Violation
+from simulator.cluster import Violation
 from simulator.consortium import PARAMETERS
-from simulator.faults.filters import Filter
 from simulator.faults.swarm import FaultProfile
 from simulator.run import DecisionViews, Outcome
+from simulator.runtime.filters import Filter
 from simulator.runtime.network import Frame
 from simulator.simulation import Simulation
 from simulator.upgrade.invariants import ActiveParametersApply, upgrade_invariants

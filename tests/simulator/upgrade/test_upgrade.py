@@ -8,17 +8,17 @@ import pytest
 from p2p.versions import WIRE_VERSIONS, SoftwareVersion, Translation
 from p2p.wire import Kind
 from simulator.checks.invariants import INVARIANTS
-from simulator.faults.filters import Filter
 from simulator.faults.swarm import FaultProfile
+from simulator.runtime.filters import Filter
 from simulator.simulation import Simulation
-from simulator.upgrade.goals import UPGRADE_COVERAGE_GOALS, UpgradeCoverageTracker
+from simulator.upgrade.coverage_goals import UPGRADE_COVERAGE_GOALS, UpgradeCoverageTracker
 from simulator.upgrade.invariants import upgrade_invariants
 from simulator.upgrade.releases import Samples
 from tests.simulator.seeded_bugs.members import add_validator
 from tests.simulator.upgrades import RELEASES, amended, main, upgrade
 from tests.support.next_release import NEW, OLD, STRICTER, installed
 
-RARE = {"new seats", "limits refuse", "old node refuses"}
+RARE = {"validators change", "rejected by new limit", "old node cannot start"}
 """Goals that a few dozen seeds may miss: each has a story below."""
 
 
@@ -113,7 +113,7 @@ def test_a_plain_activation_waits_for_the_last_validator(harness: UpgradeHarness
     simulation.amendments.activate(RELEASES.activation(1, forced=False))
     simulation.advance(5)
     assert simulation.amendments.pending
-    assert "too early" in harness.goals.reached()
+    assert "not ready" in harness.goals.reached()
     assert harness.result_of("a", NEW) == harness.result_of("d", NEW) != "acknowledged"
 
     simulation.install("d", NEW)
@@ -138,7 +138,7 @@ def test_an_old_node_stops_does_not_start_and_continues_once_upgraded(
     simulation.install("d", NEW)
     simulation.start("d")
     simulation.until(lambda: simulation.height("d") >= first)
-    assert {"old node stops", "old node refuses", "continues"} <= harness.goals.reached()
+    assert {"old node stops", "old node cannot start", "continues"} <= harness.goals.reached()
 
 
 def test_a_newcomer_gets_a_seat_between_the_vote_and_the_activation(
@@ -150,7 +150,7 @@ def test_a_newcomer_gets_a_seat_between_the_vote_and_the_activation(
     while simulation.height("a") < first - 1:
         assert harness.result_of("a", OLD) == "acknowledged"
     assert harness.result_of("e", NEW) == "acknowledged"
-    assert "new seats" in harness.goals.reached()
+    assert "validators change" in harness.goals.reached()
 
 
 def test_what_waits_is_refused_when_a_limit_is_lowered(harness: UpgradeHarness) -> None:
@@ -160,4 +160,4 @@ def test_what_waits_is_refused_when_a_limit_is_lowered(harness: UpgradeHarness) 
     amended(simulation, actions_max=64)
     simulation.until(lambda: waiting.state != "pending")
     assert waiting.error == "transaction.too_many_actions"
-    assert "limits refuse" in harness.goals.reached()
+    assert "rejected by new limit" in harness.goals.reached()

@@ -158,7 +158,7 @@ def test_the_command_writes_a_file_that_reproduces(two_f_plus_one: None, tmp_pat
 
 
 def test_a_scenario_file_is_made_smaller_too(two_f_plus_one: None, tmp_path: Path) -> None:
-    shipped = Path(__file__).parents[2] / "configs" / "scenarios" / "power-cut.toml"
+    shipped = Path(__file__).parents[3] / "configs" / "scenarios" / "power-cut.toml"
     large = tmp_path / "large.toml"
     text = shipped.read_text(encoding="utf-8").replace("nodes = 4", "nodes = 6")
     large.write_text(text, encoding="utf-8")

@@ -11,19 +11,19 @@ from simulator.upgrade.releases import Samples
 UPGRADE_COVERAGE_GOALS: Final[dict[str, str]] = {
     "mixed": "nodes of both versions signed one block",
     "downgrade": "a node was downgraded to the old version",
-    "too early": "an activation vote was rejected because too few validators were ready",
+    "not ready": "an activation vote was rejected because too few validators were ready",
     "plain": "an activation was decided with all validators ready",
     "forced": "an activation was forced while a validator had the old version",
-    "late activation": "the activation block was decided in a view above 0",
-    "parted activation": "the activation block was decided during a partition",
-    "new seats": "the validator set changed between the vote and the activation",
+    "activation after view 0": "the activation block was decided in a view above 0",
+    "activation during partition": "the activation block was decided during a partition",
+    "validators change": "the validator set changed between the vote and the activation",
     "old node stops": "a node stopped after the last block that its rules support",
-    "old node refuses": "a node could not start because it lacks the next block's rules",
+    "old node cannot start": "a node could not start because it lacks the next block's rules",
     "continues": "a stopped node was upgraded and committed on its converted store",
     "old rules": "a transaction valid only under the old rules committed after the vote",
     "new rules": "a transaction valid only under the new rules was in the activation block",
-    "rules refuse": "an accepted transaction was rejected when the rules changed",
-    "limits refuse": "an accepted transaction was rejected when a limit was lowered",
+    "rejected by new rules": "an accepted transaction was rejected when the rules changed",
+    "rejected by new limit": "an accepted transaction was rejected when a limit was lowered",
     "short term": "a term ended according to a changed term_blocks",
     "validity lowered": "validity_ms_max was raised and lowered again",
 }
@@ -58,7 +58,7 @@ class UpgradeCoverageTracker(Observer):
         del reason
         if machine.outdated:
             was_running = machine.name in self._running
-            self._reached.add("old node stops" if was_running else "old node refuses")
+            self._reached.add("old node stops" if was_running else "old node cannot start")
             self._stopped.add(machine.name)
         self._running.discard(machine.name)
 
@@ -91,9 +91,9 @@ class UpgradeCoverageTracker(Observer):
             {
                 "plain": is_deciding and not activation.subject.forced,
                 "forced": is_deciding and activation.subject.forced and has_old,
-                "late activation": is_first and committed.certificate.view > 0,
-                "parted activation": is_first and simulation.network.is_cut,
-                "new seats": is_between and committed.validators is not None,
+                "activation after view 0": is_first and committed.certificate.view > 0,
+                "activation during partition": is_first and simulation.network.is_cut,
+                "validators change": is_between and committed.validators is not None,
                 "old rules": is_between and releases.old.rules_version in carried,
                 "new rules": is_first and releases.new.rules_version in carried,
             }
@@ -106,9 +106,11 @@ class UpgradeCoverageTracker(Observer):
         dropped = [each for each in simulation.submissions if each.id and each.state == "rejected"]
         self._note(
             {
-                "too early": any(each.error == "rules.not_ready" for each in votes),
-                "rules refuse": any(each.raw in self._samples.versions for each in dropped),
-                "limits refuse": any(each.error in _OVER_A_LIMIT for each in dropped),
+                "not ready": any(each.error == "rules.not_ready" for each in votes),
+                "rejected by new rules": any(
+                    each.raw in self._samples.versions for each in dropped
+                ),
+                "rejected by new limit": any(each.error in _OVER_A_LIMIT for each in dropped),
             }
         )
         return self._reached

@@ -8,7 +8,7 @@ import pytest
 from simulator.scenarios.runner import play
 from simulator.scenarios.scenario import InvalidInput, load_scenario
 
-SHIPPED = sorted((Path(__file__).parents[2] / "configs" / "scenarios").glob("*.toml"))
+SHIPPED = sorted((Path(__file__).parents[3] / "configs" / "scenarios").glob("*.toml"))
 GOOD = """\
 title = "a crash"
 nodes = 4

@@ -17,15 +17,15 @@ from click.testing import CliRunner
 
 from cli.dev import simulate as command_line
 from cli.dev.simulate import simulate
+from simulator import worker_pool
 from simulator.checks.coverage_goals import COVERAGE_GOALS, SEEDS_FOR_GOALS
 from simulator.command import parse_seeds, plan_runs
 from simulator.reports.report import ExitCode, Report, merged, to_ranges
 from simulator.run import Outcome
-from simulator.runtime import workers
-from simulator.runtime.workers import WorkerFailure
 from simulator.scenarios.scenario import InvalidInput
+from simulator.worker_pool import WorkerFailure
 
-SCENARIOS = Path(__file__).parents[2] / "configs" / "scenarios"
+SCENARIOS = Path(__file__).parents[3] / "configs" / "scenarios"
 SCENARIO = SCENARIOS / "primary-crash.toml"
 
 
@@ -279,12 +279,14 @@ def die() -> None:
 
 
 def test_workers_do_everything_once() -> None:
-    done = list(workers.results(range(9), square, jobs=3, prepare=nothing, seconds_max=60))
+    done = list(worker_pool.results(range(9), square, jobs=3, prepare=nothing, seconds_max=60))
     assert sorted(map(str, done)) == sorted(str(square(each)) for each in range(9))
 
 
 def test_a_worker_that_is_killed_costs_its_run_and_no_other() -> None:
-    done = list(workers.results(range(6), square_or_die, jobs=2, prepare=nothing, seconds_max=60))
+    done = list(
+        worker_pool.results(range(6), square_or_die, jobs=2, prepare=nothing, seconds_max=60)
+    )
     assert [each for each in done if isinstance(each, WorkerFailure)] == [
         WorkerFailure(3, "the worker process died (signal 9)")
     ]
@@ -292,15 +294,17 @@ def test_a_worker_that_is_killed_costs_its_run_and_no_other() -> None:
 
 
 def test_a_worker_that_never_comes_back_is_killed() -> None:
-    done = list(workers.results(range(5), square_or_sleep, jobs=2, prepare=nothing, seconds_max=2))
+    done = list(
+        worker_pool.results(range(5), square_or_sleep, jobs=2, prepare=nothing, seconds_max=2)
+    )
     assert [each for each in done if isinstance(each, WorkerFailure)] == [
         WorkerFailure(3, "not finished after 2 wall-clock seconds; killed")
     ]
 
 
 def test_where_every_worker_dies_no_run_is_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(workers, "DEATHS_IN_A_ROW_MAX", 2)
-    done = list(workers.results(range(5), square, jobs=2, prepare=die, seconds_max=60))
+    monkeypatch.setattr(worker_pool, "DEATHS_IN_A_ROW_MAX", 2)
+    done = list(worker_pool.results(range(5), square, jobs=2, prepare=die, seconds_max=60))
     cause = "the worker process died (exit code 7)"
     assert {each.cause for each in done if isinstance(each, WorkerFailure)} == {cause}
     assert sorted(

@@ -6,7 +6,7 @@ from chain.errors import InvalidMessage
 from p2p.limits import Limits
 from p2p.mesh import Channel
 from p2p.wire import AttachmentHave, Kind, encode
-from simulator.faults.byzantine import Adversary
+from simulator.adversary import Adversary
 from simulator.runtime.network import Frame, with_byte_costs
 from simulator.runtime.processor import handle_bytes
 from simulator.simulation import Simulation

@@ -4,10 +4,10 @@ import asyncio
 
 from chain.certificate import Commit
 from consensus.messages import PrePrepare
+from simulator.adversary import Adversary
 from simulator.checks.coverage_goals import CoverageTracker
-from simulator.faults.byzantine import Adversary
-from simulator.faults.filters import Filter
 from simulator.run import VALID_MS, DecisionViews, require_clean_shutdown, require_liveness
+from simulator.runtime.filters import Filter
 from simulator.simulation import Simulation
 from storage import keyspace
 from storage.keyspace import at_height

@@ -23,7 +23,7 @@ from node.member import MemberNode
 from simulator.checks import invariants
 from simulator.checks.invariants import quorum_of
 from simulator.checks.observers import Observer
-from simulator.checks.violation import Violation
+from simulator.cluster import Violation
 from simulator.runtime.machine import Committed
 from simulator.simulation import Simulation
 

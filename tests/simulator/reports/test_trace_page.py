@@ -9,11 +9,11 @@ from typing import Any
 
 import pytest
 
+from simulator.command import TraceWriter
 from simulator.reports import page
 from simulator.reports.page import ARRIVED, COPY, DROPPED, LATE, NEVER, PageInfo, write_page
-from simulator.reports.trace import Event, EventKind
-from simulator.reports.trace_writer import TraceWriter
 from simulator.run import Outcome
+from simulator.runtime.trace import Event, EventKind
 from simulator.simulation import Simulation
 
 PAGE_INFO = PageInfo("a run", {"a": True, "b": True, "c": False})
