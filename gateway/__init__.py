@@ -1,1 +1,1 @@
-"""The gateway: a node acting with the keys of its own organization."""
+"""The gateway, which runs inside a member's node and acts with that organization's keys."""

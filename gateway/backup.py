@@ -1,7 +1,7 @@
-"""A backup of what the chain cannot give back: names of staff, named queries and subscriptions.
+"""Backup of the data that cannot be rebuilt from the chain: staff names, queries, subscriptions.
 
-It holds nothing about patients, so restoring it cannot undo an erasure. It is sealed under the
-vault key, and fits either engine.
+A backup contains no patient data, so restoring it cannot undo an erasure. It is encrypted with the
+vault key and can be restored to either SQLite or PostgreSQL.
 """
 
 from typing import Final
@@ -20,7 +20,7 @@ _MAGIC: Final = b"medlock gateway backup 1\n"
 
 
 def back_up(database: Database) -> tuple[bytes, dict[str, int]]:
-    """The backup, from one snapshot, and how many values it has of each shelf."""
+    """Returns an encrypted backup of one database snapshot, and the entry count per namespace."""
     maps = {namespace: EncryptedMap(database, namespace) for namespace in NAMESPACES}
     with database.reading():
         items = {namespace: each.items() for namespace, each in maps.items()}
@@ -29,15 +29,15 @@ def back_up(database: Database) -> tuple[bytes, dict[str, int]]:
 
 
 def restore_from(database: Database, backup: bytes) -> dict[str, int]:
-    """Adds the values that the database lacks, all or none; returns how many of each shelf. Raises
-    `OperatorError` (E018) for an unusable backup."""
+    """Atomically restores the entries that the database lacks and returns the count per namespace.
+    Raises `OperatorError` (E018) if the backup cannot be decrypted."""
     try:
         plain = database.keys.open(backup.removeprefix(_MAGIC), _MAGIC)
     except DatabaseProblem:
         raise MalformedFile(
-            "the file is not a backup of this gateway by this release, or it was changed",
-            why="a backup opens only with the keys/gateway.key under which it was made",
-            fix="restore that key first, or use another backup",
+            "the file is corrupt, or is not a backup made by this gateway and software version",
+            why="a backup can only be decrypted with the keys/gateway.key that it was made with",
+            fix="restore that key file first, or use a different backup",
         ) from None
     items = msgspec.msgpack.decode(plain, type=dict[str, list[tuple[bytes, bytes]]])
     maps = {namespace: EncryptedMap(database, namespace) for namespace in NAMESPACES}

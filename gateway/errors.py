@@ -1,7 +1,4 @@
-"""Why a read through the gateway returns no plaintext: one exception for each reason.
-
-No message names a record, a person or a key. Must not know HTTP.
-"""
+"""Exceptions for failed record reads. Messages never identify a record, person or key."""
 
 from typing import Final
 
@@ -9,7 +6,7 @@ from ledger.access.decision import Decision
 
 
 class ReadError(Exception):  # noqa: N818 - the base of those below
-    """`code` is stable."""
+    """Base class for failed record reads. `code` is a stable error code."""
 
     code: str
 
@@ -19,7 +16,7 @@ class ReadError(Exception):  # noqa: N818 - the base of those below
 
 
 class Denied(ReadError):
-    """The ledger's decision is to deny; `decision` explains why."""
+    """The ledger's access rules deny the read; `decision` explains why."""
 
     def __init__(self, decision: Decision) -> None:
         super().__init__("access.denied")
@@ -27,39 +24,39 @@ class Denied(ReadError):
 
 
 class Unknown(ReadError):
-    """There is no such record, version or patient."""
+    """The record, version or patient does not exist."""
 
     def __init__(self, code: str = "record.unknown") -> None:
         super().__init__(code)
 
 
 class Erased(ReadError):
-    """It is erased, or its erasure is pending."""
+    """The record has been erased, or its erasure is pending."""
 
     def __init__(self) -> None:
         super().__init__("record.erased")
 
 
 class Retracted(ReadError):
-    """Entered in error: this version has no content."""
+    """The record version was retracted (entered in error) and has no content."""
 
     def __init__(self) -> None:
         super().__init__("record.retracted")
 
 
 class TooLarge(ReadError):
-    """Larger than what is opened in one piece: read less, or use a stream."""
+    """The content is too large to decrypt in memory. Read fewer records or use a stream."""
 
     def __init__(self) -> None:
         super().__init__("read.too_large")
 
 
 class Unreadable(ReadError):
-    """The sealed content does not match what the chain says about it; `code` says how."""
+    """The ciphertext failed verification against the chain; `code` names the failed check."""
 
 
 class Unavailable(ReadError):
-    """Not available now, perhaps later. `cause` is a sentence for people."""
+    """The record is temporarily unavailable. `cause` is a human-readable explanation."""
 
     def __init__(self, code: str, cause: str, retry_after_s: int = 1) -> None:
         super().__init__(code)

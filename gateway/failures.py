@@ -1,7 +1,7 @@
-"""What the block consumers could not do: stored until it succeeds, counted, and shown in `status`.
+"""Stores the actions that block consumers failed to process until a retry succeeds.
 
-A failure names a place on the chain, never a person or a content. Whoever causes the most of them
-loses their own oldest where the table is full.
+A failure records only a position on the chain, never personal data or content. When the table is
+full, the sender with the most failures loses its oldest entry.
 """
 
 import asyncio
@@ -26,14 +26,14 @@ from node.backend import Backend
 _LOG: Final = logging.getLogger("medlock.gateway")
 FAILURES_MAX: Final = 4_096
 SHOWN_MAX: Final = 20
-"""Failures that `status` shows, the oldest of each sender first."""
+"""Maximum number of failures listed by `medlock status`, each sender's oldest first."""
 RETRY_S_MIN: Final = 60.0
 RETRY_S_MAX: Final = 3_600.0
 
 
 class Place(Record, frozen=True):
-    """Where on the chain: `action` of `transaction`, counted from 0; both None for work that was
-    due because of the block's time."""
+    """The position of a failed action on the chain. `transaction` and `action` are zero-based, and
+    both are None for work that was triggered by the block's timestamp."""
 
     consumer: str
     height: Unsigned
@@ -42,7 +42,7 @@ class Place(Record, frozen=True):
 
 
 class _Stored(Record, frozen=True):
-    """`sender` signed the transaction, and has a share of the table."""
+    """A stored failure. It counts against the quota of `sender`, who signed the transaction."""
 
     place: Place
     sender: Annotated[bytes, Meta(max_length=32)]
@@ -50,7 +50,7 @@ class _Stored(Record, frozen=True):
 
 
 class _Waiting(NamedTuple):
-    """A failure with its next attempt, in the time of the event loop."""
+    """A failure awaiting retry. `due_s` is on the event loop's clock."""
 
     error: str
     attempts: int
@@ -62,7 +62,7 @@ _STORED: Final = Codec[_Stored](_Stored, name="failure", bytes_max=4_096)
 
 
 class Failures:
-    """One per gateway, for all its consumers. Lives in the event loop; waits for the database."""
+    """The failure table shared by all block consumers. Its coroutines wait out database outages."""
 
     def __init__(self, database: Database, backend: Backend) -> None:
         self._storage = EncryptedMap(database, "failures")
@@ -72,8 +72,8 @@ class Failures:
         self._counts: dict[str, int] = {}
 
     async def load(self) -> None:
-        """Reads the stored failures, once. All are due at once: a restart or another release may
-        have removed the cause."""
+        """Loads the stored failures on the first call. All are due immediately, because a restart
+        or an upgrade may have fixed the cause."""
         items = await run_with_retries(self._backend, self._storage.items)
         if self._is_loaded:
             return
@@ -82,13 +82,12 @@ class Failures:
             try:
                 stored = _STORED.decode(raw)
             except InvalidMessage as refusal:
-                _LOG.error("a stored failure cannot be read: %s", refusal.code)
+                _LOG.error("cannot decode a stored failure: %s", refusal.code)
                 continue
             self._waiting.put(stored.sender, stored.place, _Waiting(stored.error, 1, 0.0))
 
     async def add(self, place: Place, sender: bytes, error: str) -> None:
-        """Stores a failure, or another one at the same place; durable at return. The pause before
-        the next attempt doubles each time."""
+        """Durably records a failed attempt. The retry delay doubles with each attempt."""
         known = self._waiting.get(sender, place)
         if known is None or known.error != error:
             raw = _STORED.encode(_Stored(place, sender, error))
@@ -104,20 +103,19 @@ class Failures:
             await self._remove_dropped()
 
     async def _remove_dropped(self) -> None:
-        """Removes from the storage what the table has dropped."""
+        """Deletes the stored failures that were evicted from the in-memory table."""
         stored = dict(await run_with_retries(self._backend, self._storage.items))
         kept = {_PLACE.encode(place) for _, place, _ in self._all()}
         for name in stored.keys() - kept:
-            _LOG.error("too many failures: one is dropped and will not be retried")
+            _LOG.error("the failure table is full: dropped one failure, which will not be retried")
             await run_with_retries(self._backend, partial(self._storage.remove, name))
 
     async def remove(self, place: Place, sender: bytes) -> None:
-        """What failed has succeeded."""
         await run_with_retries(self._backend, lambda: self._storage.remove(_PLACE.encode(place)))
         self._waiting.pop(sender, place)
 
     def next(self, consumer: str) -> tuple[float, Place, bytes] | None:
-        """The failure of `consumer` to retry next: when, its place and its sender."""
+        """Returns the due time, position and sender of the failure that `consumer` retries next."""
         return min(
             (
                 (waiting.due_s, place, sender)
@@ -134,7 +132,6 @@ class Failures:
                 yield sender, place, waiting
 
     def usage(self) -> Usage:
-        """How many there are. Where there are too many, whoever caused the most loses one."""
         most = FAILURES_MAX
         return Usage("gateway failures", Producer.MEMBERS, len(self), most, most)
 
@@ -142,7 +139,7 @@ class Failures:
         return len(self._waiting)
 
     def document(self) -> dict[str, Any]:
-        """For `status`."""
+        """Returns the `gateway.failures` section of the node status."""
         shown = [
             {
                 "consumer": place.consumer,
@@ -157,15 +154,15 @@ class Failures:
         return {"count": len(self), "first": shown[:SHOWN_MAX]}
 
     def collect(self) -> Iterator[Metric]:
-        """The metrics, for Prometheus."""
+        """Yields the Prometheus metrics for block consumer failures."""
         yield GaugeMetricFamily(
             "medlock_gateway_failures_waiting",
-            "Actions on the chain that the gateway could not process yet",
+            "On-chain actions that the gateway failed to process and will retry",
             len(self),
         )
         total = CounterMetricFamily(
             "medlock_gateway_failures",
-            "Failed attempts of the gateway to process an action on the chain",
+            "Failed attempts by the gateway to process an on-chain action",
             labels=["consumer"],
         )
         for consumer, count in tuple(self._counts.items()):

@@ -1,4 +1,4 @@
-"""Threads for searches, which callers get in turn."""
+"""A thread pool for searches that is shared fairly among callers."""
 
 import asyncio
 from collections.abc import Callable
@@ -15,11 +15,10 @@ T = TypeVar("T")
 
 
 class FairExecutor:
-    """A search can take seconds, so it never runs in the threads that writes and reads need.
+    """Runs searches on dedicated threads, so that slow searches never delay reads and writes.
 
-    Each caller has at most `CALLER_THREADS_MAX` searches running or in line for a thread, so
-    another caller waits for no more than these. What waits here are requests, of which the API
-    gives each caller a share.
+    Each caller has at most `CALLER_THREADS_MAX` searches running or queued for a thread, which
+    bounds the wait for other callers. The API already limits each caller's pending requests.
     """
 
     def __init__(self) -> None:
@@ -28,16 +27,16 @@ class FairExecutor:
         self._closed = False
 
     async def run(self, caller: bytes, work: Callable[[], T], share: int = CALLER_THREADS_MAX) -> T:
-        """The result of `work()`; its exceptions pass through. `share` is in threads."""
+        """Runs `work` in a thread, using at most `share` threads for `caller` at a time."""
         places = self._places.setdefault(caller, asyncio.Semaphore(share))
         await places.acquire()
 
         def release(done: asyncio.Task[T]) -> None:
             places.release()
             if not done.cancelled():
-                done.exception()  # Nobody asks for it if the caller has hung up.
+                done.exception()  # Marks the exception as retrieved if the caller disconnected.
 
-        # A caller who hangs up keeps their place for as long as the thread works.
+        # A thread cannot be interrupted, so a caller that disconnects keeps its slot until then.
         running = asyncio.create_task(self._in_thread(work))
         running.add_done_callback(release)
         await asyncio.wait([running])
@@ -49,6 +48,6 @@ class FairExecutor:
         return await self._workers.run(work)
 
     def close(self) -> None:
-        """Waits for what runs; later searches raise `DatabaseProblem`."""
+        """Waits for running searches to finish. Later searches raise `DatabaseProblem`."""
         self._closed = True
         self._workers.close()

@@ -1,13 +1,12 @@
-"""Follows the chain and hands committed blocks to the consumers that want them.
+"""Follows the chain and delivers committed blocks to block consumers.
 
-Each consumer has a queue, a task and a durable cursor of its own, so a consumer that waits for a
-quorum delays no other, and a new one starts at the first block. A cursor may lag behind the work
-that was done, but is never ahead of it: after a crash a consumer sees the last blocks again, and
-checks the state for what remains to be done.
+Each consumer has its own queue, task and durable cursor, so one that is waiting for a quorum does
+not delay the others, and a new one starts at the first block. A cursor may lag behind the completed
+work but is never ahead of it: after a crash, a consumer receives the latest blocks again and checks
+the state for what remains to be done.
 
-Blocks contain what members wrote, so a consumer may fail on one of their actions. The others in the
-block are processed all the same, and this one is set aside in `Failures` and retried. Must not know
-what the consumers do.
+Blocks contain untrusted input from other members, so a consumer may fail on an action. That action
+is stored in `Failures` and retried, and the rest of the block is processed normally.
 """
 
 import asyncio
@@ -30,19 +29,19 @@ from node.containment import failing, in_short, is_local
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 QUEUED_BLOCKS_MAX: Final = 64
-"""Blocks queued for one consumer; when its queue is full, the follower waits for it."""
+"""Capacity of each consumer's block queue. The follower waits while a queue is full."""
 CHECKPOINT_BLOCKS: Final = 256
-"""How many blocks a consumer may see again after a crash."""
+"""Blocks between cursor checkpoints, which bounds how many are replayed after a crash."""
 READY_POLL_S: Final = 0.05
 RETRY_S_MIN: Final = 0.1
 RETRY_S_MAX: Final = 10.0
 BUSY_S_MAX: Final = 60.0
-"""How long a block may keep its consumer busy before what hinders it is set aside."""
+"""How long a block may keep raising `Busy` before the offending action is deferred as a failure."""
 
 
 class FollowedAction(Value, frozen=True):
-    """A committed action that took effect. `sender` signed the transaction with the number
-    `transaction` in its block, of which this is the action with the number `position`."""
+    """A successfully executed action. `transaction` is the index of its transaction in the block,
+    `position` its index in that transaction, and `sender` the transaction's signer."""
 
     transaction: int
     position: int
@@ -51,7 +50,7 @@ class FollowedAction(Value, frozen=True):
 
 
 class FollowedBlock(NamedTuple):
-    """A committed block with those of its actions that took effect and that a consumer wants."""
+    """A committed block, reduced to the successful actions that consumers subscribe to."""
 
     height: int
     timestamp_ms: int
@@ -59,45 +58,45 @@ class FollowedBlock(NamedTuple):
 
 
 class BlockConsumer(Protocol):
-    """Acts on committed blocks. `name` is the name of its cursor."""
+    """A component that reacts to committed blocks. `name` identifies its stored cursor."""
 
     name: str
     kinds: frozenset[type[Action]]
-    """The actions that it has to see; other actions may be left out of its blocks."""
+    """The action types that the consumer subscribes to. Other actions may be omitted."""
 
     def wants(self, block: FollowedBlock) -> bool:
-        """True if `consume` has something to do for `block`. Must be fast."""
+        """Returns whether `consume` has any work to do for `block`. Must be fast."""
         ...
 
     async def consume(self, block: FollowedBlock) -> None:
-        """Does what `block` requires. Is called again with the same block after a crash, and after
-        `NoQuorum` and `Busy`; after any other exception, with parts of its actions."""
+        """Processes `block`. Must be idempotent: it is called again with the same block after a
+        crash, `NoQuorum` or `Busy`, and with subsets of the actions after any other exception."""
         ...
 
 
 @runtime_checkable
 class BatchConsumer(Protocol):
-    """A `BlockConsumer` to which heights and times of actions mean nothing. Blocks that have queued
-    up come as one, with the height of the first, so that they share a transaction."""
+    """A `BlockConsumer` that ignores the heights and timestamps of actions. Queued blocks are
+    merged into one, with the height of the first, so that they share a database transaction."""
 
     batch_actions: int
-    """Blocks are joined as long as they have at most this many actions together."""
+    """Maximum total number of actions in a merged block."""
 
 
 class CursorStore(Protocol):
-    """Stores the consumers' cursors durably."""
+    """Durable storage for the cursors of block consumers."""
 
     def cursor(self, name: str) -> int:
-        """The height up to which `name` is done."""
+        """Returns the last block height that the consumer `name` has processed."""
         ...
 
     def advance(self, name: str, height: int) -> None:
-        """Durable at return."""
+        """Durably moves the cursor of the consumer `name` to `height`."""
         ...
 
 
 class _ConsumerState:
-    """A consumer with its queue. `seen` is the height up to which it has no work left."""
+    """A consumer's queue and progress. It has no pending work up to the height `seen`."""
 
     def __init__(self, consumer: BlockConsumer) -> None:
         self.consumer = consumer
@@ -113,7 +112,7 @@ class _ConsumerState:
         return self.done if self.busy or self.queue.qsize() else self.offered
 
     def batches(self, first: FollowedBlock) -> Iterator[list[FollowedBlock]]:
-        """`first`, and for a `BatchConsumer` the blocks that are queued behind it."""
+        """Yields `first` and, for a `BatchConsumer`, the blocks queued behind it, in batches."""
         batch, size = [first], len(first.actions)
         for _ in range(self.queue.qsize() if self.batch_actions else 0):
             block = self.queue.get_nowait()
@@ -126,7 +125,7 @@ class _ConsumerState:
 
 
 class BlockReader:
-    """Picks the actions of some kinds out of committed blocks."""
+    """Extracts the successful actions of the given types from committed blocks."""
 
     def __init__(self, backend: Backend, kinds: frozenset[type[Action]]) -> None:
         self._backend = backend
@@ -134,7 +133,7 @@ class BlockReader:
         self._tags = tuple(str(kind.__struct_config__.tag).encode() for kind in kinds)
 
     def chosen(self, block: FreshBlock) -> FollowedBlock:
-        """Those of a block that is still in memory."""
+        """Returns the matching actions of a block that is still in memory."""
         followed = []
         committed = zip(block.transactions, block.results, strict=True)
         for number, (prepared, result) in enumerate(committed):
@@ -148,16 +147,16 @@ class BlockReader:
         return FollowedBlock(block.height, block.timestamp_ms, tuple(followed))
 
     def read(self, height: int) -> FollowedBlock:
-        """Those of a stored block. Blocks."""
+        """Reads the block at `height` from disk and returns its matching actions."""
         store = self._backend.store
         encoded, header = store.block_bytes(height), store.header(height)
-        assert encoded is not None, "a committed height has its block"
-        assert header is not None, "a committed height has its header"
-        # Most transactions only put records: a block that contains no wanted tag is not decoded.
+        assert encoded is not None, "every committed height has a block"
+        assert header is not None, "every committed height has a header"
+        # Most transactions only write records, so skip decoding unless a wanted tag occurs.
         if not self._names_any(encoded):
             return FollowedBlock(height, header.timestamp_ms, ())
         block, results = BLOCK.decode(encoded), store.results(height)
-        assert results is not None, "a block has its results"
+        assert results is not None, "every stored block has results"
         followed = []
         for number, (raw, result) in enumerate(zip(block.transactions, results, strict=True)):
             if not result.ok or not self._names_any(raw):
@@ -175,7 +174,7 @@ class BlockReader:
 
 
 class Follower:
-    """Runs in the event loop; blocks are read in threads."""
+    """Delivers blocks to a set of consumers. Runs in the event loop and reads blocks in threads."""
 
     def __init__(
         self,
@@ -185,8 +184,8 @@ class Follower:
         failures: Failures,
         lag_s: float = 0.0,
     ) -> None:
-        """`lag_s`: how long to wait before a new block is processed. Consumers that nobody waits
-        for leave the processor to those who wait for the commit."""
+        """Creates a follower that waits `lag_s` before processing each new block, so that
+        low-priority consumers leave the CPU to requests that are waiting for the commit."""
         self._backend = backend
         self._lag_s = lag_s
         self._cursors = cursors
@@ -196,11 +195,11 @@ class Follower:
         self._blocks = BlockReader(backend, kinds)
 
     def heights(self) -> dict[str, int]:
-        """How far each consumer is, by name."""
+        """Returns the last block height that each consumer has processed, by consumer name."""
         return {state.consumer.name: state.seen for state in self._states}
 
     async def run(self) -> None:
-        """Runs until cancelled; the cursors are durable then."""
+        """Delivers blocks until canceled, then saves the cursors."""
         stored = await run_with_retries(self._backend, self._stored)
         for state, height in zip(self._states, stored, strict=True):
             state.offered = state.done = state.durable = height
@@ -214,12 +213,12 @@ class Follower:
             self._advance(self._seen())
 
     def _seen(self) -> list[tuple[_ConsumerState, int]]:
-        """The consumers that are further than their durable cursor, and how far. Call it in the
-        event loop."""
+        """Returns the consumers that are ahead of their stored cursor, with their heights. Must be
+        called from the event loop."""
         return [(state, state.seen) for state in self._states if state.seen > state.durable]
 
     def _advance(self, seen: Sequence[tuple[_ConsumerState, int]]) -> None:
-        # The database reports the problem, and a cursor that lags only has work repeated.
+        # Safe to ignore: the database reports its own errors, and a stale cursor only repeats work.
         with suppress(DatabaseProblem):
             for state, height in seen:
                 self._cursors.advance(state.consumer.name, height)
@@ -240,7 +239,7 @@ class Follower:
                 block = await self._backend.in_thread(partial(self._blocks.read, height))
             else:
                 block = self._blocks.chosen(fresh)
-                await asyncio.sleep(0)  # Lets other tasks run between two blocks.
+                await asyncio.sleep(0)  # Yields to other tasks between blocks.
             for state in self._states:
                 if height > state.offered:
                     if _wants(state.consumer, block):
@@ -252,8 +251,8 @@ class Follower:
                 await self._backend.in_thread(partial(self._advance, seen))
 
     async def _caught_up(self) -> None:
-        """Waits until the node has caught up with the others: before that, its state may be
-        outdated."""
+        """Waits until the node has caught up with its peers, since its state may be stale
+        before."""
         while not self._backend.can_commit():  # noqa: ASYNC110 - the node has no event for it
             await asyncio.sleep(READY_POLL_S)
 
@@ -263,7 +262,7 @@ class Follower:
         return tip.header.height
 
     async def _serve(self, state: _ConsumerState) -> None:
-        """Consumes blocks as they come, and between them retries what was set aside."""
+        """Feeds queued blocks to one consumer, and retries its failures between blocks."""
         await self._caught_up()
         while True:
             failure = self._failures.next(state.consumer.name)
@@ -284,7 +283,7 @@ class Follower:
                 await self._retry(state, failure[1], failure[2])
 
     async def _consume(self, consumer: BlockConsumer, block: FollowedBlock) -> None:
-        """Returns when every action in `block` is processed or set aside."""
+        """Returns once every action in `block` has been processed or stored as a failure."""
         busy_until_s = asyncio.get_running_loop().time() + BUSY_S_MAX
         for part, error in await self._failing(consumer, block, busy_until_s):
             transaction, position, sender = (
@@ -293,7 +292,7 @@ class Follower:
                 else (None, None, b"")
             )
             _LOG.error(
-                "%s fails at height %d, transaction %s, action %s, and goes on without it: %s",
+                "%s failed at height %d, transaction %s, action %s, and will retry it later: %s",
                 consumer.name,
                 block.height,
                 transaction,
@@ -307,11 +306,11 @@ class Follower:
     async def _retry(self, state: _ConsumerState, place: Place, sender: bytes) -> None:
         consumer = state.consumer
         if place.height > state.seen:
-            # The block comes again in its turn. Out of turn, it could move a cursor past others.
+            # The block will be delivered again in order. Retrying now could skip earlier blocks.
             await self._failures.remove(place, sender)
             return
         if place.height > self._tip_height():
-            # This node has lost its chain and is still fetching it.
+            # The node lost its copy of the chain and is still downloading it.
             await self._failures.add(place, sender, "waiting for the block")
             return
         block = await self._backend.in_thread(partial(self._blocks.read, place.height))
@@ -325,12 +324,12 @@ class Follower:
             await self._failures.add(place, sender, in_short(failed[0][1]))
         else:
             await self._failures.remove(place, sender)
-            _LOG.info("%s has processed what failed at height %d", consumer.name, place.height)
+            _LOG.info("%s successfully retried an action at height %d", consumer.name, place.height)
 
     async def _failing(
         self, consumer: BlockConsumer, block: FollowedBlock, busy_until_s: float
     ) -> list[tuple[Sequence[FollowedAction], Exception]]:
-        """Has `consumer` process `block`; returns the actions on which it fails, each by itself."""
+        """Runs `consumer` on `block` and returns each action that fails, with its exception."""
 
         async def consume(actions: Sequence[FollowedAction]) -> None:
             part = block._replace(actions=tuple(actions))
@@ -342,9 +341,9 @@ class Follower:
     async def _consume_patiently(
         self, consumer: BlockConsumer, block: FollowedBlock, busy_until_s: float
     ) -> None:
-        """Retries with increasing pauses while there is no quorum or no database, and until
-        `busy_until_s` while anything else is busy: that may last, for example where an attachment
-        is never found."""
+        """Runs `consumer` with exponential backoff. Retries indefinitely without a quorum or a
+        database, but other `Busy` errors only until `busy_until_s`, because they can be permanent
+        (for example, an attachment that is never found)."""
         pause_s = RETRY_S_MIN
         while True:
             try:
@@ -353,13 +352,14 @@ class Follower:
                 may_last = not isinstance(later, NoQuorum | DatabaseProblem)
                 if may_last and asyncio.get_running_loop().time() >= busy_until_s:
                     raise
-                _LOG.info("%s waits at height %d: %s", consumer.name, block.height, later.code)
+                _LOG.info("%s is waiting at height %d: %s", consumer.name, block.height, later.code)
             await asyncio.sleep(pause_s)
             pause_s = min(2 * pause_s, RETRY_S_MAX)
 
 
 async def _consumed_together(consumer: BlockConsumer, blocks: Sequence[FollowedBlock]) -> bool:
-    """False if that fails: only block by block can an action be set aside under its place."""
+    """Processes `blocks` as one batch. Returns False on failure, so that the caller can repeat them
+    one by one and attribute the failure to the right block."""
     actions = (each for block in blocks for each in block.actions)
     wanted = tuple(each for each in actions if type(each.action) in consumer.kinds)
     try:
@@ -372,9 +372,9 @@ async def _consumed_together(consumer: BlockConsumer, blocks: Sequence[FollowedB
 
 
 def _wants(consumer: BlockConsumer, block: FollowedBlock) -> bool:
-    """True also if the consumer cannot tell: where `consume` fails, that is contained."""
+    """Calls `consumer.wants`, treating an exception as True because `consume` contains failures."""
     try:
         return consumer.wants(block)
     except Exception as error:  # noqa: BLE001 - no block ends the node
-        _LOG.error("%s cannot read height %d: %s", consumer.name, block.height, in_short(error))
+        _LOG.error("%s cannot inspect block %d: %s", consumer.name, block.height, in_short(error))
         return True

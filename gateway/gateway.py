@@ -1,7 +1,4 @@
-"""The gateway: software of the member that runs in its node and uses the organization's keys.
-
-Creates the components and runs their background tasks. Must not know HTTP.
-"""
+"""Assembles the gateway's components and runs their background tasks, independently of HTTP."""
 
 import asyncio
 import contextlib
@@ -64,9 +61,9 @@ STAFF_IDS_KEY: Final = b"staff ids"
 
 @dataclass(frozen=True, slots=True)
 class GatewaySettings:
-    """What an operator decides. `patient_wallets` is where a test network leaves demo wallets of
-    new patients; `patient_systems` issue the numbers that identify patients;
-    `patient_webhook` is told that something concerns a patient."""
+    """The operator's gateway settings. `patient_wallets` is the folder for demo wallets on a test
+    network, `patient_systems` lists the identifier systems that identify patients, and
+    `patient_webhook` is the URL to notify of activity on a patient's record."""
 
     patient_wallets: Path | None = None
     patient_systems: tuple[str, ...] = ()
@@ -75,14 +72,14 @@ class GatewaySettings:
     oidc: OidcSettings | None = None
     database: DatabaseUrl | None = None
     time_zone: tzinfo = UTC
-    """Applies to FHIR dates that name no zone."""
+    """The time zone assumed for FHIR dates that do not specify one."""
 
 
 DEFAULT_SETTINGS: Final = GatewaySettings()
 
 
 class Gateway:
-    """Lives in the event loop of the node. Use `open`."""
+    """An organization's gateway. Create it with `open` and use it from the node's event loop."""
 
     def __init__(
         self,
@@ -95,7 +92,6 @@ class Gateway:
         *,
         update_service_wallet: UpdateWallet,
     ) -> None:
-        """`folder` is DIR/gateway."""
         self.submitter = submitter
         self.vault = vault
         self.database = vault.database
@@ -136,12 +132,12 @@ class Gateway:
             self.eraser,
             ReaderIntroducer(submitter, self.staff_names),
         ]
-        """What follows the chain; more may be added before `run`."""
+        """The block consumers. More may be added before `run` is called."""
         self.index_status = self._index_status(RecordIndexUpdater.name, FIRST_LIVE)
         self.index_updater = RecordIndexUpdater(
             self.record_index, submitter.backend, submitter.member, self.index_status.awaited_height
         )
-        """Has a follower of its own, so that the other consumers do not wait for the index."""
+        """Uses a separate follower, so that indexing never delays the other consumers."""
         self.supply = Supply(
             submitter, vault, self.keyring, self.writer, self.search_executor, settings.epcis
         )
@@ -162,9 +158,9 @@ class Gateway:
         random: Random,
         settings: GatewaySettings = DEFAULT_SETTINGS,
     ) -> "Gateway | None":
-        """The gateway of the node in `directory`; None where it holds no service wallet.
+        """Opens the gateway of the node in `directory`, or returns None without a service wallet.
 
-        `passphrase` opens DIR/keys. Blocks. Raises `OperatorError` and `StoreProblem`.
+        `passphrase` decrypts DIR/keys. Blocking. Raises `OperatorError` or `StoreProblem`.
         """
         wallet = service_wallet(directory, passphrase)
         if wallet is None:
@@ -195,11 +191,12 @@ class Gateway:
         return gateway
 
     async def run(self) -> None:
-        """Runs the background tasks until cancelled; if one fails, all end."""
+        """Runs the background tasks until canceled. If one task fails, all are stopped."""
         backend = self.submitter.backend
         if not self.known_patients.identifies_patients:
             _LOG.warning(
-                "gateway.patient_systems is empty: each Patient that is created is a new person"
+                "gateway.patient_systems is empty, so every new Patient is registered as a new "
+                "person"
             )
         self._followers = [
             Follower(backend, self.vault, self.consumers, self.failures),
@@ -228,13 +225,12 @@ class Gateway:
             tasks.create_task(self.supply.run())
 
     def _prepare(self) -> None:
-        """The first use of the database. The node runs already, and does not depend on it."""
+        """Initializes the database. Runs after node startup, which must not depend on it."""
         self.vault.store_write_keys(*self.submitter.wallet.category_keys)
-        self.record_index.cursor(RecordIndexUpdater.name)  # Empties an index of another edition.
+        self.record_index.cursor(RecordIndexUpdater.name)  # Clears an index in an outdated format.
 
     async def indexed(self) -> None:
-        """Waits until the records in all blocks up to the present tip can be found. Raises `Busy`
-        if that takes long."""
+        """Waits until the record index reaches the current tip. Raises `Busy` on timeout."""
         await self.index_status.wait_until_current()
 
     def _index_status(self, consumer: str, first_live: str) -> IndexStatus:
@@ -245,7 +241,7 @@ class Gateway:
         return max((each.heights().get(name, 0) for each in self._followers), default=0)
 
     def usage(self) -> Iterator[Usage]:
-        """How full everything here is that others can fill."""
+        """Yields the usage of every bounded table that members or callers can fill."""
         yield self.reader.access_logger.usage()
         yield self.local_log.usage()
         yield self.failures.usage()
@@ -254,10 +250,9 @@ class Gateway:
         yield from self.supply.usage()
 
     def document(self) -> dict[str, Any]:
-        """For `status`: the progress of the consumers, and problems."""
+        """Returns the `gateway` section of the node status: consumer progress and problems."""
         problem, visibility = self.local_log.problem, self.record_index.visibility
         return {
-            # Clients of the API know this field by its name.
             "consumers": {
                 name: height
                 for follower in self._followers
@@ -274,14 +269,14 @@ class Gateway:
         }
 
     def close(self) -> None:
-        """Closes the files; call it after `run` has ended."""
+        """Closes the gateway's files and threads. Call it after `run` has returned."""
         self.search_executor.close()
         self.local_log.close()
         self.vault.close()
 
 
 def service_wallet(directory: Path, passphrase: bytes) -> Wallet | None:
-    """The wallet of the organization's service; None if the node's keys include none."""
+    """Returns the organization's service wallet, or None if DIR/keys does not contain one."""
     keys_path = directory / "keys"
     if not (keys_path / SERVICE_WALLET).exists():
         return None
@@ -291,13 +286,12 @@ def service_wallet(directory: Path, passphrase: bytes) -> Wallet | None:
 def _forget_in_wallet(
     keys_path: Path, passphrase: bytes, owner: bytes, category: bytes | None, record: bytes | None
 ) -> None:
-    """Deletes the keys of an erased patient or category from the service wallet; the vault would
-    import them again at the next start. One record has no keys of its own there. Raises `Busy` if
-    the wallet cannot be written."""
+    """Deletes the keys of an erased patient or category from the service wallet, since the vault
+    would otherwise import them again on restart. Raises `Busy` if the wallet cannot be written."""
     if record is not None:
         return
     wallet = load_service_wallet(keys_path, passphrase)
-    # DIR/keys may be read-only where there is nothing to delete.
+    # Avoid writing when there is nothing to delete, because DIR/keys may be read-only.
     if wallet.without_patient(owner, category) == wallet:
         return
     try:
@@ -308,18 +302,18 @@ def _forget_in_wallet(
             lambda kept: kept.without_patient(owner, category),
         )
     except OSError:
-        # An `OSError` would end the node, again after each start. The erasure is retried instead.
-        cause = "the service wallet in DIR/keys cannot be written"
+        # An `OSError` would crash the node again on every restart; `Busy` retries the erasure.
+        cause = (
+            "cannot write the service wallet in DIR/keys; check its permissions and the free space"
+        )
         raise Busy("wallet.not_writable", cause) from None
 
 
 class ErasureService:
-    """Stands in for the gateway on a node without one: deletes what the chain has erased, and
-    cannot attest it."""
+    """Deletes erased data on a node that has no gateway. It has no key to attest the deletion."""
 
     def __init__(self, directory: Path, backend: Backend) -> None:
-        """Keeps its cursor in DIR/erasing."""
-        # Without a wallet there is no secret; heights and names of errors need none.
+        # An all-zero key is enough, because this database stores only heights and error names.
         self._database = open_database(directory / ERASING_FOLDER, bytes(32))
         self._failures = Failures(self._database, backend)
         backend.registry.register(self._failures)
@@ -328,11 +322,9 @@ class ErasureService:
         )
 
     async def run(self) -> None:
-        """Runs until cancelled."""
         await self._follower.run()
 
     def document(self) -> dict[str, Any]:
-        """For `status`."""
         return {
             "consumers": self._follower.heights(),
             "database": self._database.status(),
@@ -340,5 +332,4 @@ class ErasureService:
         }
 
     def close(self) -> None:
-        """Closes the files; call it after `run` has ended."""
         self._database.close()

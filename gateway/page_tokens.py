@@ -1,7 +1,6 @@
-"""Tokens for links to a next page: readable by anyone, but only the gateway can make them.
+"""Pagination tokens that anyone can read but only the gateway can create.
 
-A MAC (HMAC-SHA-256) binds a token to a key of the gateway and to its context, so it is not valid
-for another list or another reader.
+HMAC-SHA-256 binds each token to its context, so it is invalid for any other list or reader.
 """
 
 import hmac
@@ -15,21 +14,19 @@ _MAC_BYTES: Final = 32
 
 
 def seal_page(body: bytes, key: bytes, *about: bytes) -> str:
-    """The token for `body`; it is only valid together with the same `about`."""
+    """Returns a pagination token that contains `body` and is bound to the context `about`."""
     return urlsafe_b64encode(_mac(body, key, about) + body).decode().rstrip("=")
 
 
 def open_page(token: str, key: bytes, *about: bytes) -> bytes | None:
-    """The body of a token that `seal_page` made with the same `key` and `about`; None for any
-    other."""
+    """Returns the body of a token, or None if it was not created with this `key` and `about`."""
     raw = _decode(token)
     mac, body = raw[:_MAC_BYTES], raw[_MAC_BYTES:]
     return body if hmac.compare_digest(mac, _mac(body, key, about)) else None
 
 
 def _decode(token: str) -> bytes:
-    """Accepts only the spelling that `seal_page` writes, of several that decode to the same
-    bytes."""
+    """Decodes a base64 token. Returns empty bytes unless the encoding is canonical."""
     if len(token) > TOKEN_CHARACTERS_MAX or not token.isascii():
         return b""
     try:

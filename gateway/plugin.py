@@ -1,4 +1,4 @@
-"""What runs beside a member's node: the gateway, or only the deletion of erased data."""
+"""The node plugin that runs the gateway or, on a node without one, only deletes erased data."""
 
 import logging
 import os
@@ -29,10 +29,10 @@ _LOG: Final = logging.getLogger("medlock.daemon")
 
 
 class GatewayPlugin:
-    """The companion that `node.daemon` expects.
+    """Runs the gateway as a plugin of `node.daemon`.
 
-    Has threads of its own, so that a slow database holds up neither the admission of transactions
-    nor what peers fetch; and separate ones for requests, so that searches delay no key release.
+    The plugin has its own threads, so that a slow database delays neither transaction admission nor
+    peers. Requests use a separate pool, so that searches never delay key grants.
     """
 
     def __init__(self, runs: Gateway | ErasureService, threads: int) -> None:
@@ -43,12 +43,11 @@ class GatewayPlugin:
             self.extension = _served_by(self._requests, extension_of(runs))
 
     async def run(self) -> None:
-        """Until cancelled."""
         with using(self._background):
             await self.runs.run()
 
     def close(self) -> None:
-        """Waits for the threads, and releases the files."""
+        """Waits for the plugin's threads to finish and closes its files."""
         self._requests.close()
         self._background.close()
         self.runs.close()
@@ -72,8 +71,8 @@ def _served_by(workers: Workers, extension: Extension) -> Extension:
 def open_plugin(
     directory: Directory, passphrase: bytes, config: NodeConfig, backend: NodeBackend, clock: Clock
 ) -> GatewayPlugin:
-    """Opens the gateway. A node without the organization's service wallet, or with the gateway
-    disabled in its configuration, only deletes what the chain has erased."""
+    """Opens the gateway plugin. If the gateway is disabled or the node has no service wallet, the
+    plugin only deletes erased data."""
     gateway = None
     if config.gateway_enabled:
         gateway = Gateway.open(
@@ -99,9 +98,9 @@ def open_plugin(
     if gateway is not None:
         backend.gateway = gateway.document
         return GatewayPlugin(gateway, config.workers)
-    why = "keys/ holds no service wallet" if config.gateway_enabled else "gateway.enabled is false"
+    why = "keys/ has no service wallet" if config.gateway_enabled else "gateway.enabled is false"
     _LOG.warning(
-        "no gateway: %s. Erased data is deleted, but the deletion is not attested",
+        "running without a gateway (%s): erased data is deleted, but deletions are not attested",
         why,
     )
     erasing = ErasureService(directory.path, backend)
@@ -110,14 +109,14 @@ def open_plugin(
 
 
 def time_zone_of(config: NodeConfig) -> tzinfo:
-    """The configured time zone, or else the system's. Raises `OperatorError` (E004)."""
+    """Returns the configured time zone or the system's. Raises `OperatorError` (E004)."""
     if config.time_zone is not None:
         return ZoneInfo(config.time_zone)
     try:
         return tzlocal.reload_localzone()
     except (ZoneInfoNotFoundError, ValueError, OSError):
         raise InvalidSetting(
-            "time_zone is not set, and the system's time zone cannot be determined",
+            "time_zone is not set, and the system time zone cannot be determined",
             fix='set it in node.toml, for example time_zone = "Europe/Berlin"',
         ) from None
 

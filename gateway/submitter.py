@@ -1,7 +1,4 @@
-"""Builds, signs and commits transactions as the organization's service.
-
-The only place in the gateway that signs. Must not know what the transactions are for.
-"""
+"""Builds, signs and commits all of the gateway's transactions, as the organization's service."""
 
 import asyncio
 import logging
@@ -28,25 +25,24 @@ from storage.errors import AttachmentErased, QuotaExceeded
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 VALIDITY_MS: Final = 60_000
-"""How long after the next block's time a transaction stays valid: longer than a change of the
-primary takes, and than the clocks of members may differ."""
+"""Validity period of a transaction. It exceeds both a view change and the allowed clock skew."""
 COMMIT_S: Final = 10.0
-"""How long to wait for a commit by default."""
+"""Default timeout for a commit."""
 MANY_ATTACHMENTS: Final = 256
 LARGE_PENDING_MAX: Final = 3
-"""Transactions with that many attachments that wait for a block together. A primary proposes one
-only while it remembers who holds each attachment (`replication.HOLDINGS_MEMBER_MAX`)."""
+"""Maximum number of pending transactions with many attachments. A primary proposes one only while
+it still tracks which members have each attachment (`replication.HOLDINGS_MEMBER_MAX`)."""
 
 
 class NoQuorum(Exception):  # noqa: N818 - nobody here is at fault
-    """Nothing can be committed at present.
+    """The network cannot commit transactions right now.
 
-    If `submitted` is true, the transaction is under way and may still be committed until its
-    validity ends: a caller that retries must expect that it already took effect.
+    If `submitted` is true, the transaction was sent and may still be committed before it expires,
+    so a caller that retries must allow for it having taken effect.
     """
 
     code: Final = "network.no_quorum"
-    cause: Final = "too few members are connected to agree on anything"
+    cause: Final = "too few validators are connected to reach consensus"
 
     def __init__(self, *, submitted: bool) -> None:
         super().__init__(self.code)
@@ -54,10 +50,9 @@ class NoQuorum(Exception):  # noqa: N818 - nobody here is at fault
 
 
 class Submitter:
-    """`member` is the organization's id, `owner` the id under which it owns and writes records."""
+    """Submits transactions for the organization `member`, whose owner ID in records is `owner`."""
 
     def __init__(self, backend: Backend, wallet: Wallet, random: Random, clock: Clock) -> None:
-        """`wallet` is the organization's service wallet."""
         assert wallet.organization is not None, "a service belongs to an organization"
         self.backend = backend
         self.wallet = wallet
@@ -66,7 +61,7 @@ class Submitter:
         self.member = wallet.organization
         self.owner = organization_owner(self.member)
         self.account = account_of(self.member, wallet.principal)
-        """On which its attachments wait for their blocks."""
+        """The storage quota account that is charged for uncommitted attachments."""
         self.network = Network(backend.genesis.chain_id, backend.genesis.hash)
         self._large = asyncio.Semaphore(LARGE_PENDING_MAX)
 
@@ -77,44 +72,46 @@ class Submitter:
         return Recipient(self.owner, entry.encryption_key)
 
     def builder(self) -> TransactionBuilder:
-        """A new transaction with the service as its sender."""
+        """Returns a builder for a new transaction sent by the organization's service."""
         wallet = self.wallet
         if wallet.pending_signing_seeds:
-            # The old key may have ended in a block that `ServiceKeys` has not seen yet.
+            # The old key may have been revoked in a block that `ServiceKeys` has not processed yet.
             entry = queries.principal(self.backend.store.state, wallet.principal)
             wallet = wallet if entry is None else activate_pending_keys(wallet, entry)
         return TransactionBuilder(self.network, wallet, self.random)
 
     def next_block_ms(self) -> int:
-        """The earliest time that the next block can have (UTC milliseconds), for which decisions
-        are made now."""
+        """Returns the earliest possible timestamp of the next block, in Unix milliseconds."""
         tip = self.backend.store.tip()
         assert tip is not None, "a running node has a genesis block"
         return next_block_ms(self.clock.wall_ms(), tip.header)
 
     def parameters(self) -> Parameters:
-        """The consortium's parameters at the tip."""
+        """Returns the consortium parameters at the tip of the chain."""
         return queries.parameters(self.backend.store.state)
 
     def sign(self, builder: TransactionBuilder) -> BuiltTransaction:
-        """The transaction of `builder`, valid for `VALIDITY_MS`."""
+        """Signs the transaction in `builder`, making it valid for `VALIDITY_MS`."""
         built = builder.sign(self.next_block_ms() + VALIDITY_MS)
         if built.left_out:
             _LOG.warning(
-                "%d recipients get no key: nobody can seal to their encryption key on the ledger",
+                (
+                    "skipped %d key recipients because their encryption keys on the ledger are "
+                    "unusable"
+                ),
                 len(built.left_out),
             )
         return built
 
     async def commit(self, builder: TransactionBuilder, timeout_s: float = COMMIT_S) -> Committed:
-        """Signs what `builder` holds, and waits until it is committed."""
+        """Signs the transaction in `builder`, submits it and waits until it is committed."""
         return await self.send(await self.backend.in_thread(lambda: self.sign(builder)), timeout_s)
 
     async def send(self, built: BuiltTransaction, timeout_s: float = COMMIT_S) -> Committed:
-        """Submits a signed transaction and waits until it is committed; may be repeated.
+        """Submits a signed transaction and waits until it is committed. Safe to retry.
 
-        Raises `Rejected` if the ledger's rules refuse it, on admission or in the block,
-        `InvalidMessage`, `Busy`, and `NoQuorum` if it was not committed in time.
+        Raises `Rejected` (on admission or in the block), `InvalidMessage`, `Busy`, or `NoQuorum` if
+        the transaction was not committed in time.
         """
         async with self._large if len(built.attachments) > MANY_ATTACHMENTS else nullcontext():
             if not self.backend.can_commit():
@@ -129,20 +126,19 @@ class Submitter:
         return committed
 
     async def _inline(self, built: BuiltTransaction) -> tuple[bytes, ...]:
-        """The attachments that are sent with the transaction. If together they exceed the limit,
-        all are uploaded first and none is sent with it."""
+        """Returns the attachments to send inline. If they are too large, uploads all instead."""
         if not built.attachments:
             return ()
         backend = self.backend
         parameters = await backend.in_thread(self.parameters)
         if sum(map(len, built.attachments)) <= parameters.inline_attachment_bytes_max:
             return built.attachments
-        # Not an offer for each: peers would take thousands of them for a flood.
+        # Announce them together, because peers would treat thousands of offers as a flood.
         backend.announce(await backend.in_thread(lambda: self._upload(built, parameters)))
         return ()
 
     def _upload(self, built: BuiltTransaction, parameters: Parameters) -> list[bytes]:
-        """Stores the attachments, unless the transaction exceeds a limit; returns their hashes."""
+        """Checks the transaction's limits, stores its attachments and returns their hashes."""
         prepare(built.raw, parameters)
         items = {sha256(raw).digest(): raw for raw in built.attachments}
         store = self.backend.attachments
@@ -151,7 +147,9 @@ class Submitter:
             store.sync()
         except AttachmentErased:
             raise InvalidMessage(
-                "attachment.erased", "attachments", "erased for good; it is not accepted again"
+                "attachment.erased",
+                "attachments",
+                "the attachment was permanently erased and cannot be uploaded again",
             ) from None
         except QuotaExceeded:
             raise Busy("attachment.quota", QUOTA_EXCEEDED) from None

@@ -1,1 +1,1 @@
-"""The HTTP interfaces of the gateway, which extend the node's own API."""
+"""The HTTP routes that the gateway adds to the node's API."""

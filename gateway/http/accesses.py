@@ -1,5 +1,5 @@
-"""What the own staff has read and to whom it has given keys, for privacy officers, with what only
-the gateway knows: who these people are, and what is unusual."""
+"""Audit routes for privacy officers: the records that their staff read and the patient keys that
+they issued, annotated with staff names and flags that only the gateway knows."""
 
 from typing import Final
 
@@ -24,9 +24,9 @@ from node.api.server.routing import Route, responds_with
 
 
 class FlaggedAccess(Record, frozen=True):
-    """An access with its reader's `name`, if the organization knows it. Only what people read has
-    `flags`: the organization has `no_encounter` with the patient within 30 days; the patient has
-    the name of a `colleague`; reader and patient have the `same_family_name`."""
+    """A logged access with the reader's `name`, if known. Only reads by clinicians have `flags`:
+    `no_encounter` (no encounter with the patient within 30 days), `colleague` (the patient has the
+    name of a staff member) and `same_family_name` (reader and patient share a family name)."""
 
     logged: AccessDocument
     name: str | None
@@ -34,28 +34,27 @@ class FlaggedAccess(Record, frozen=True):
 
 
 class FlaggedAccessPage(Record, frozen=True):
-    """`next` is what to pass as `after`, null on the last page."""
+    """A page of flagged accesses. Pass `next` as `after` to continue; it is null at the end."""
 
     accesses: tuple[FlaggedAccess, ...]
     next: str | None
 
 
 class GivenKeys(Record, frozen=True):
-    """An activation or a recovery with its signer's `name`, if the organization knows it."""
+    """A patient activation or key recovery, with the signer's `name` if known."""
 
     given: GivenKeysEntry
     name: str | None
 
 
 class GivenKeysPage(Record, frozen=True):
-    """`next` is what to pass as `after`, null on the last page."""
+    """A page of issued keys. Pass `next` as `after` to continue; it is null at the end."""
 
     given_keys: tuple[GivenKeys, ...]
     next: str | None
 
 
 async def accesses(call: Call) -> web.Response:
-    """What the staff of the gateway's organization has read, oldest first."""
     gateway = gateway_of(call)
     member = _own_organization(call)
     await gateway.indexed()
@@ -78,7 +77,6 @@ async def accesses(call: Call) -> web.Response:
 
 
 async def given_keys(call: Call) -> web.Response:
-    """The activations and recoveries that the staff of the gateway's organization has signed."""
     member = _own_organization(call)
     names = await call.backend.in_thread(gateway_of(call).staff_names.current)
     from_ms, until_ms = call.arguments["from"], call.arguments["until"]
@@ -93,14 +91,14 @@ async def given_keys(call: Call) -> web.Response:
 
 
 def _own_organization(call: Call) -> str:
-    """The gateway's organization. Raises `Problem` (403) unless it is the caller's."""
+    """Returns the gateway's organization. Raises `Problem` (403) if the caller is from another."""
     member = gateway_of(call).submitter.member
     if call.authenticated.member != member:
         raise Problem(
             403,
             "auth.organization",
-            "only its own privacy officers see the names of an organization's staff",
-            fix=f"ask the node of {call.authenticated.member}",
+            "staff names are visible only to the organization's own privacy officers",
+            fix=f"send this request to the node of {call.authenticated.member}",
         )
     return member
 
@@ -110,7 +108,7 @@ ACCESS_ROUTES: Final = (
         "GET",
         "/v1/gateway/accesses",
         "listFlaggedAccesses",
-        "What the own staff has read, with their names and with what is unusual, oldest first",
+        "List record accesses by this organization's staff, with names and anomaly flags",
         accesses,
         scoped(Scope.LEDGER_AUDIT),
         responds_with(FlaggedAccessPage),
@@ -121,7 +119,7 @@ ACCESS_ROUTES: Final = (
         "GET",
         "/v1/gateway/given-keys",
         "listGivenKeys",
-        "Who of the own staff has activated a patient or opened a recovery, oldest first",
+        "List patient activations and key recoveries signed by this organization's staff",
         given_keys,
         scoped(Scope.LEDGER_AUDIT),
         responds_with(GivenKeysPage),

@@ -1,4 +1,4 @@
-"""The key under which the web application holds its gateway."""
+"""Access to the gateway from request handlers."""
 
 from typing import Final
 
@@ -11,5 +11,5 @@ GATEWAY: Final = web.AppKey("gateway", Gateway)
 
 
 def gateway_of(call: Call) -> Gateway:
-    """The gateway of the application; the routes that call this exist only if there is one."""
+    """Returns the gateway that serves `call`. Gateway routes exist only if the node has one."""
     return call.request.app[GATEWAY]

@@ -1,5 +1,4 @@
-"""The routes that a gateway adds to the node's API: FHIR R4, EPCIS 2.0, records by their id, and
-who is who."""
+"""Collects the gateway's routes, including FHIR R4 and EPCIS 2.0, into an API extension."""
 
 from collections.abc import Mapping
 from dataclasses import replace
@@ -25,7 +24,7 @@ from node.api.server.routing import Extension, Route
 
 
 def _when_whole(gateway: Gateway, route: Route) -> Route:
-    """Has `route` wait for an index that lacks records, unless it only reads one by its id."""
+    """Wraps `route` to wait until the record index is complete, unless it reads by ID."""
     is_read = route.method == "GET" and route.path.endswith(("{id}", "{version}"))
     if is_read or (route.access is not None and route.access.public):
         return route
@@ -38,7 +37,7 @@ def _when_whole(gateway: Gateway, route: Route) -> Route:
 
 
 def extension_of(gateway: Gateway) -> Extension:
-    """All routes of `gateway`."""
+    """Returns the API extension with all routes of `gateway`."""
 
     def attach(app: web.Application) -> None:
         app[GATEWAY] = gateway

@@ -1,4 +1,4 @@
-"""The routes by which an administrator replaces keys. No private key passes through them."""
+"""Routes for replacing the gateway's keys. Private keys never pass through them."""
 
 from collections.abc import Awaitable
 from typing import Final
@@ -21,48 +21,45 @@ _OPERATE: Final = scoped(Scope.NODE_OPERATE)
 
 
 class StaffName(Record, frozen=True):
-    """The name of a principal, from DIR/staff.toml or from the identity provider."""
+    """A staff member's name, from DIR/staff.toml or the identity provider."""
 
     id: PrincipalId
     name: str
 
 
 class StaffNameList(Record, frozen=True):
-    """All that the gateway knows."""
+    """All staff names known to the gateway."""
 
     names: tuple[StaffName, ...]
 
 
 async def keys(call: Call) -> web.Response:
-    """Where the gateway's keys stand; the wallet's file is up to date with the answer."""
+    """Returns the status of the gateway's keys, after bringing the wallet file up to date."""
     service_keys = gateway_of(call).service_keys
     await service_keys.settle()
     return call.reply(await call.backend.in_thread(service_keys.document))
 
 
 async def prepare_service_keys(call: Call) -> web.Response:
-    """New keys for the gateway's service."""
     return await _prepared(call, _for_administrator(call).prepare_service_keys())
 
 
 async def prepare_organization_key(call: Call) -> web.Response:
-    """A new key for the organization."""
     return await _prepared(call, _for_administrator(call).prepare_organization_key())
 
 
 async def names(call: Call) -> web.Response:
-    """Who is behind the ids of the staff."""
     found = await call.backend.in_thread(gateway_of(call).staff_names.current)
     return call.reply(StaffNameList(tuple(StaffName(*each) for each in found.items())))
 
 
 def _for_administrator(call: Call) -> ServiceKeys:
-    """Not for services: whoever has stolen one could fill the wallet with keys."""
+    """Requires an administrator, because a stolen service key could be used to fill the wallet."""
     if call.authenticated.kind != "administrator":
         raise Problem(
             403,
             "auth.administrator",
-            "only an administrator has the gateway make new keys",
+            "only an administrator can generate new gateway keys",
             fix="sign in as an administrator of this organization",
         )
     return gateway_of(call).service_keys
@@ -80,7 +77,7 @@ KEY_ROUTES: Final = (
         "GET",
         "/v1/gateway/keys",
         "getGatewayKeys",
-        "Whether the gateway has the keys that the ledger names, and how far a replacement is",
+        "Get the status of the gateway's keys and of any key replacement",
         keys,
         _OPERATE,
         responds_with(KeysDocument),
@@ -90,7 +87,7 @@ KEY_ROUTES: Final = (
         "POST",
         "/v1/gateway/keys/service",
         "prepareServiceKeys",
-        "Make new keys for the gateway's service, to be named in a key.rotate; for administrators",
+        "Generate new service keys for a key.rotate action (administrators only)",
         prepare_service_keys,
         _OPERATE,
         responds_with(GenesisPrincipal),
@@ -100,7 +97,7 @@ KEY_ROUTES: Final = (
         "POST",
         "/v1/gateway/keys/organization",
         "prepareOrganizationKey",
-        "Make a new key, to be named in an organization.rekey; for administrators",
+        "Generate a new organization key for an organization.rekey action (administrators only)",
         prepare_organization_key,
         _OPERATE,
         responds_with(EncryptionKey),
@@ -110,7 +107,7 @@ KEY_ROUTES: Final = (
         "GET",
         "/v1/gateway/staff-names",
         "listStaffNames",
-        "The names of the organization's staff",
+        "List staff names",
         names,
         _OPERATE,
         responds_with(StaffNameList),

@@ -1,7 +1,7 @@
-"""The routes by which a browser signs in with the organization's OpenID Connect provider.
+"""Routes for browser sign-in through the organization's OpenID Connect provider.
 
-They need no access token: a ticket or a session's token in the body takes its place. No cookie is
-involved, so another site cannot use them in somebody's name.
+A ticket or session token in the request body replaces the access token. No cookies are used, so
+these routes are not exposed to cross-site request forgery.
 """
 
 import logging
@@ -35,20 +35,20 @@ _Parameter = Annotated[str, Meta(min_length=1, max_length=4_096)]
 
 
 class ProviderDocument(Record, frozen=True):
-    """The provider at which staff sign in; null if there is none."""
+    """The identity provider for staff sign-in. `issuer` is null if none is configured."""
 
     issuer: str | None
 
 
 class BegunSignIn(Record, frozen=True):
-    """The browser keeps `ticket` to itself, and goes to `url`."""
+    """A started sign-in. The browser stores the secret `ticket` and navigates to `url`."""
 
     url: str
     ticket: _Secret
 
 
 class FinishSignIn(Record, frozen=True):
-    """`state` and `code` are what the provider sent the browser back with."""
+    """A request to complete a sign-in. `state` and `code` come from the provider's redirect."""
 
     ticket: _Secret
     state: _Parameter
@@ -57,46 +57,43 @@ class FinishSignIn(Record, frozen=True):
 
 
 class StaffSession(Record, frozen=True):
-    """The token of a session, and the kinds of principal as which its owner may work."""
+    """A session token and the principal kinds that the signed-in user may act as."""
 
     session: _Secret
     kinds: tuple[LeasedKind, ...]
 
 
 class RenewLease(Record, frozen=True):
-    """`kind` is the same for all leases of a session."""
+    """A request to lease the session's key. `kind` must not change within a session."""
 
     session: _Secret
     kind: LeasedKind
 
 
 class LeaseDocument(Record, frozen=True):
-    """The session's key signs for `principal`, for `valid_ms` from now."""
+    """A key lease: the session's key can sign as `principal` for the next `valid_ms` ms."""
 
     principal: PrincipalId
     valid_ms: Milliseconds
 
 
 class SignOut(Record, frozen=True):
-    """The session to end."""
+    """A request to end a staff session."""
 
     session: _Secret
 
 
 async def provider(call: Call) -> web.Response:
-    """Whether staff can sign in this way."""
     sessions = gateway_of(call).staff_sessions
     return call.reply(ProviderDocument(None if sessions is None else sessions.issuer))
 
 
 async def begin(call: Call) -> web.Response:
-    """Where to sign in."""
     with _sessions(call) as sessions:
         return call.reply(BegunSignIn(*await sessions.begin(_redirect(call))))
 
 
 async def finish(call: Call) -> web.Response:
-    """Exchanges the provider's code for a session."""
     asked = from_document(FinishSignIn, await read_document(call.request), "body")
     check_public_key(asked.signing_key, "body.signing_key")
     with _sessions(call) as sessions:
@@ -107,14 +104,12 @@ async def finish(call: Call) -> web.Response:
 
 
 async def renew(call: Call) -> web.Response:
-    """The first lease of a session, or the next."""
     asked = from_document(RenewLease, await read_document(call.request), "body")
     with _sessions(call) as sessions:
         return call.reply(LeaseDocument(*await sessions.renew(asked.session, asked.kind)))
 
 
 async def end(call: Call) -> web.Response:
-    """Signs out."""
     asked = from_document(SignOut, await read_document(call.request), "body")
     with _sessions(call) as sessions:
         await sessions.end(asked.session)
@@ -127,24 +122,26 @@ def _redirect(call: Call) -> str:
 
 @contextmanager
 def _sessions(call: Call) -> Iterator[StaffSessions]:
-    """The gateway's sessions; what they raise becomes a problem document."""
+    """Yields the gateway's staff sessions and converts their exceptions to problem responses."""
     sessions = gateway_of(call).staff_sessions
     if sessions is None:
-        fix = "sign in with a wallet, or set [oidc] in node.toml"
-        raise Problem(404, "oidc.not_configured", "this node has no identity provider", fix=fix)
+        fix = "sign in with a wallet, or configure [oidc] in node.toml"
+        raise Problem(
+            404, "oidc.not_configured", "no identity provider is configured for this node", fix=fix
+        )
     try:
         yield sessions
     except NotAccepted:
-        detail = "the sign-in has ended, or the identity provider does not accept it"
+        detail = "the sign-in has expired or was denied by the identity provider"
         raise Problem(401, "oidc.not_accepted", detail, fix="sign in again") from None
     except NoRole:
-        detail = "the account has no role that permits this"
-        fix = "ask whoever manages the organization's accounts for the role"
+        detail = "your account does not have the required role"
+        fix = "ask your organization's account administrator to assign the role"
         raise Problem(403, "oidc.no_role", detail, fix=fix) from None
     except ProviderError as error:
-        _LOG.warning("staff cannot sign in with the identity provider: %s", error)
-        detail = "the identity provider cannot be reached, or its answer cannot be used"
-        fix = "try again; the node's log has the reason"
+        _LOG.warning("staff sign-in through the identity provider failed: %s", error)
+        detail = "the identity provider is unreachable or sent an invalid response"
+        fix = "try again, and check the node's log for details"
         raise Problem(502, "oidc.provider_failed", detail, fix=fix) from None
     except NoQuorum as error:
         raise Busy(error.code, error.cause) from None
@@ -155,7 +152,7 @@ OIDC_ROUTES: Final = (
         "GET",
         _BASE,
         "getIdentityProvider",
-        "The OpenID Connect provider of the organization's staff",
+        "Get the OpenID Connect provider for staff sign-in",
         provider,
         PUBLIC,
         responds_with(ProviderDocument),
@@ -164,7 +161,7 @@ OIDC_ROUTES: Final = (
         "POST",
         f"{_BASE}/begin",
         "beginSignIn",
-        "Begin a sign-in at the provider, which sends the browser back to /app/",
+        "Start a sign-in at the identity provider, which redirects back to /app/",
         begin,
         PUBLIC,
         responds_with(BegunSignIn),
@@ -174,7 +171,7 @@ OIDC_ROUTES: Final = (
         "POST",
         f"{_BASE}/finish",
         "finishSignIn",
-        "Exchange the provider's code for a session that belongs to a signing key",
+        "Exchange an authorization code for a session bound to a signing key",
         finish,
         PUBLIC,
         responds_with(StaffSession),
@@ -185,7 +182,10 @@ OIDC_ROUTES: Final = (
         "POST",
         f"{_BASE}/renew",
         "renewLease",
-        "Have the ledger accept a session's key for some minutes, if the provider still agrees",
+        (
+            "Lease a session's key on the ledger for a few minutes, after rechecking with the "
+            "provider"
+        ),
         renew,
         PUBLIC,
         responds_with(LeaseDocument),
@@ -196,10 +196,10 @@ OIDC_ROUTES: Final = (
         "POST",
         f"{_BASE}/end",
         "signOut",
-        "End a session, and the lease of its key",
+        "End a session and its key lease",
         end,
         PUBLIC,
-        (ResponseSpec(204, "there is no such session any more"),),
+        (ResponseSpec(204, "the session has ended"),),
         body=(Media(JSON, SignOut),),
         problems=(400, 404, 413, 415, 422, 503),
     ),

@@ -1,5 +1,4 @@
-"""Who is who among the hospital's patients, for its own staff and software: recognised by number,
-merged, and separated."""
+"""Patient identity routes for hospital staff and systems: matching, merging and separating."""
 
 import logging
 from typing import Annotated, Final
@@ -30,19 +29,19 @@ from node.backend import Busy
 _LOG: Final = logging.getLogger("medlock.gateway")
 _BASE: Final = "/v1/gateway/patients"
 CHOSEN_MAX: Final = 1_024
-_PATIENT: Final = {"type": "object", "description": "a Patient of FHIR R4"}
+_PATIENT: Final = {"type": "object", "description": "a FHIR R4 Patient resource"}
 
 
 class RecognizedPatient(Record, frozen=True):
-    """The pseudonym of a patient of the hospital; null for somebody new."""
+    """The pseudonym of the matching patient, or null if the hospital does not know the person."""
 
     patient: PrincipalId | None
 
 
 class DuplicateDocument(Record, frozen=True):
-    """Two pseudonyms that may be one person. They have a `number` in common or, if that is false,
-    only family name, birth date and sex. Where something `differs` (elements of Patient), one of
-    the two has a wrong number."""
+    """Two pseudonyms that may belong to the same person. `number` is true if they share an
+    identifier, and false if they share only family name, birth date and sex. If `differs` lists any
+    Patient elements, one of the two has a wrong identifier."""
 
     patient: PrincipalId
     other: PrincipalId
@@ -51,21 +50,21 @@ class DuplicateDocument(Record, frozen=True):
 
 
 class Duplicates(Record, frozen=True):
-    """All of them."""
+    """A list of possible duplicate patients."""
 
     duplicates: tuple[DuplicateDocument, ...]
 
 
 class Merge(Record, frozen=True):
-    """`patient` and `into` are one person; `into` is used from now on."""
+    """A request to merge `patient` into `into`, the pseudonym that is used from then on."""
 
     patient: PrincipalId
     into: PrincipalId
 
 
 class Separate(Record, frozen=True):
-    """`patient` and `other` (null: somebody new) are two people. `records` belong to the other one,
-    and so does what refers to a Patient among them."""
+    """A request to separate `patient` from `other` (null registers a new patient). `records` move
+    to the other patient, along with all records that refer to a Patient among them."""
 
     patient: PrincipalId
     other: PrincipalId | None
@@ -73,8 +72,8 @@ class Separate(Record, frozen=True):
 
 
 class Separated(Record, frozen=True):
-    """The pseudonym of the other person, the former ids of the records that are theirs now, and
-    those that do not say whose they are."""
+    """The result of a separation: the other patient's pseudonym, the former IDs of the moved
+    records, and the records that could not be attributed to either patient."""
 
     other: PrincipalId
     moved: tuple[RecordId, ...]
@@ -82,14 +81,15 @@ class Separated(Record, frozen=True):
 
 
 async def recognize(call: Call) -> web.Response:
-    """Whether the hospital knows whom a Patient resource is about."""
     gateway = gateway_of(call)
     value = parse(await read_bounded(call.request, JSON_TYPES, DOCUMENT_BODY_BYTES_MAX))
     person = None
     if isinstance(value, dict):
         person = demographics_of(value, gateway.submitter.next_block_ms())
     if person is None:
-        raise Problem(400, "fhir.wrong_type", "a Patient expected", field="body.resourceType")
+        raise Problem(
+            400, "fhir.wrong_type", "expected a Patient resource", field="body.resourceType"
+        )
     _log_search(call, "whether a patient is known")
     await gateway.indexed()
     claimed: bytes | None = call.arguments["patient"] or None
@@ -106,7 +106,7 @@ async def recognize(call: Call) -> web.Response:
 
 
 def _log_search(call: Call, asked: str) -> None:
-    """Logs what a person asked about the hospital's patients, as for searches in FHIR."""
+    """Logs a patient lookup by a human user, in the same way as a FHIR search."""
     if call.authenticated.kind != "service":
         _LOG.info("%s asked %s", call.authenticated.principal.hex(), asked)
 
@@ -115,23 +115,29 @@ def _another_person(other: AnotherPerson) -> Problem:
     return Problem(
         409,
         CONTRADICTED,
-        "these are two people, as far as the hospital knows: they differ in what is named here",
+        (
+            "the listed fields contradict the hospital's Patient record, so these are two "
+            "different people"
+        ),
         field=", ".join(f"body.{each}" for each in other.elements),
-        fix="correct what is named here, or the known Patient",
+        fix="correct these fields, either in the request or in the existing Patient",
     )
 
 
 async def duplicates(call: Call) -> web.Response:
-    """Patients who may be one person, for staff to merge. People ask about one of them, as in
-    `gateway.fhir.http.patient_searches`: the list of all is also a list of patients."""
+    """Lists possible duplicate patients. Human users must name a patient, because the full list
+    would amount to a patient directory (see `gateway.fhir.http.patient_searches`)."""
     patient: bytes = call.arguments["patient"]
     if not patient and call.authenticated.kind != "service":
         raise Problem(
             403,
             "search.no_person",
-            "people ask about a patient, not about all patients",
+            "staff can only list the duplicates of a specific patient",
             field="query.patient",
-            fix="name the patient; the organization's service lists all",
+            fix=(
+                "pass the patient parameter; only the organization's service can list all "
+                "duplicates"
+            ),
         )
     _log_search(call, "for duplicates of a patient")
     known = gateway_of(call).known_patients
@@ -140,7 +146,6 @@ async def duplicates(call: Call) -> web.Response:
 
 
 async def merge(call: Call) -> web.Response:
-    """Merges two records of one person, for the caller."""
     asked = from_document(Merge, await read_document(call.request))
     gateway = gateway_of(call)
     known = gateway.known_patients
@@ -155,7 +160,6 @@ async def merge(call: Call) -> web.Response:
 
 
 async def separate(call: Call) -> web.Response:
-    """Separates two people who share a record, for the caller."""
     asked = from_document(Separate, await read_document(call.request))
     gateway = gateway_of(call)
     await gateway.indexed()
@@ -164,12 +168,12 @@ async def separate(call: Call) -> web.Response:
             asked.patient, asked.other, asked.records, call.authenticated.principal
         )
     except UnfinishedSeparation as unfinished:
-        # No 503: a client that repeats the request as it was would register one more patient.
+        # Not 503: a client that retried the same request would register yet another patient.
         raise Problem(
             409,
             "patient.separation_unfinished",
-            "the two are separated on the ledger, but not all records have moved",
-            fix=f"ask again, and name the other patient: {unfinished.other.hex()}",
+            "the patients were separated on the ledger, but some records have not been moved yet",
+            fix=f"repeat the request with this ID as the other patient: {unfinished.other.hex()}",
         ) from None
     except (NoQuorum, Unavailable) as later:
         raise Busy(later.code, later.cause) from None
@@ -177,9 +181,9 @@ async def separate(call: Call) -> web.Response:
         raise Problem(
             422,
             refusal.code,
-            "one of the records cannot be read, so it cannot be moved",
+            "one of the records cannot be moved because it cannot be read",
             field="body.records",
-            fix="name the records that can, without a Patient among them",
+            fix="list only the readable records, and do not include a Patient resource",
         ) from None
     return call.reply(Separated(*done))
 
@@ -189,11 +193,11 @@ PATIENT_ROUTES: Final = (
         "POST",
         f"{_BASE}/recognize",
         "recognizePatient",
-        "The pseudonym of the person whom a Patient resource is about, if the hospital knows them",
+        "Find the pseudonym of the known patient who matches a Patient resource",
         recognize,
         fhir("rs", "Patient"),
         responds_with(RecognizedPatient),
-        (cursor("patient", 16, "the pseudonym of whom they are said to be"),),
+        (cursor("patient", 16, "the pseudonym that the Patient resource is expected to match"),),
         body=tuple(Media(each, _PATIENT) for each in JSON_TYPES),
         problems=(400, 409, 413, 415, 503),
     ),
@@ -201,17 +205,17 @@ PATIENT_ROUTES: Final = (
         "GET",
         f"{_BASE}/duplicates",
         "listDuplicates",
-        "Patients who may be one person: by a record number, or by name, birth date and sex",
+        "List possible duplicate patients, matched by identifier or by name, birth date and sex",
         duplicates,
         fhir("rs", "Patient"),
         responds_with(Duplicates),
-        (cursor("patient", 16, "only who may be the same person as this one"),),
+        (cursor("patient", 16, "list only the possible duplicates of this patient"),),
     ),
     Route(
         "POST",
         f"{_BASE}/merge",
         "mergePatients",
-        "Merge two records of one person",
+        "Merge two patients who are the same person",
         merge,
         fhir("u", "Patient"),
         responds_with(Merge),
@@ -222,7 +226,7 @@ PATIENT_ROUTES: Final = (
         "POST",
         f"{_BASE}/separate",
         "separatePatients",
-        "Separate two people who share a record, and move what is about the other",
+        "Separate two people who share a patient record, and move the affected records",
         separate,
         fhir("u", "Patient"),
         responds_with(Separated),

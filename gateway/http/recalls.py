@@ -1,4 +1,4 @@
-"""The routes about recalls that need the organization's keys, which its staff do not have."""
+"""Recall routes that need the organization's private keys, which only the gateway has."""
 
 import logging
 from typing import Annotated, Final
@@ -32,12 +32,12 @@ from storage.errors import AttachmentErased, AttachmentMissing
 _LOG: Final = logging.getLogger("medlock.gateway")
 CANDIDATES_MAX: Final = 5_000
 DISPENSINGS_MAX: Final = 50
-"""A request costs one MAC for each pair of candidate and dispensing."""
+"""Page size limit. A request computes one MAC for each pair of candidate and dispensing."""
 _BODY_BYTES_MAX: Final = 1 << 20
 
 
 class Candidates(Redacted, frozen=True):
-    """The site's own names for its patients, spelled as when the goods were dispensed."""
+    """The site's local patient identifiers, exactly as they were given when dispensing."""
 
     patients: Annotated[
         tuple[Annotated[str, Meta(min_length=1, max_length=256)], ...],
@@ -46,8 +46,8 @@ class Candidates(Redacted, frozen=True):
 
 
 class MatchDocument(Redacted, frozen=True):
-    """A dispensing, and which of the candidates got it: null if none did, or if the event is not
-    `readable` here."""
+    """A dispensing and the candidate `patient` who received it. `patient` is null if no candidate
+    matches or if the event is not `readable` by this gateway."""
 
     dispensing: DispensingDocument
     patient: str | None
@@ -55,14 +55,14 @@ class MatchDocument(Redacted, frozen=True):
 
 
 class MatchPage(Record, frozen=True):
-    """`next` is the value for `after`, null on the last page."""
+    """A page of dispensings. Pass `next` as `after` to continue; it is null at the end."""
 
     matches: tuple[MatchDocument, ...]
     next: str | None
 
 
 async def patients(call: Call) -> web.Response:
-    """Which of the candidates got recalled goods from the organization. No name is kept."""
+    """Matches candidate patients to dispensings of recalled goods, without storing any names."""
     gateway = gateway_of(call)
     body = await read_bounded(call.request, (JSON,), _BODY_BYTES_MAX)
     names = from_document(Candidates, parse_json(body)).patients
@@ -79,7 +79,7 @@ async def patients(call: Call) -> web.Response:
 
     found = await call.backend.in_thread(search)
     _LOG.info(
-        "%s searched %d names for the patients of recall %s",
+        "%s checked %d patient names against recall %s",
         call.authenticated.principal.hex(),
         len(names),
         call.arguments["id"].hex(),
@@ -92,7 +92,6 @@ async def patients(call: Call) -> web.Response:
 
 
 async def note(call: Call) -> web.Response:
-    """What the author of a recall wrote to the members."""
     submitter = gateway_of(call).submitter
 
     def opened(state: StateReader) -> str | None:
@@ -114,15 +113,21 @@ RECALL_ROUTES: Final = (
         "POST",
         "/v1/recalls/{id}/patients",
         "findRecallPatients",
-        "Which of the listed patients got recalled goods from the organization",
+        "Find which of the given patients received recalled goods from this organization",
         patients,
-        # The answer is about patients, so the right to query goods is not enough.
+        # The response identifies patients, so the supply chain query scope is not enough.
         fhir("rs", "Patient"),
         responds_with(MatchPage),
         (
             RECALL_ID,
             AFTER_DISPENSING,
-            number("limit", 1, DISPENSINGS_MAX, "dispensings on a page", DISPENSINGS_MAX),
+            number(
+                "limit",
+                1,
+                DISPENSINGS_MAX,
+                "maximum number of dispensings per page",
+                DISPENSINGS_MAX,
+            ),
         ),
         (Media(JSON, Candidates),),
         (404,),
@@ -131,7 +136,7 @@ RECALL_ROUTES: Final = (
         "GET",
         "/v1/recalls/{id}/note",
         "readRecallNote",
-        "Open the note of a recall, for the organization's staff",
+        "Decrypt the note attached to a recall",
         note,
         scoped(Scope.EPCIS_QUERY),
         responds_with(NoteDocument),

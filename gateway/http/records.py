@@ -1,9 +1,9 @@
-"""The routes by which staff read with their own wallets what is sealed to their organization.
+"""Routes that let staff read records and notes that are sealed to their organization.
 
-The gateway has the key. For a clinician it decides, logs the access in their name and opens the
-record, exactly as for a FHIR read. For a privacy officer it opens notes: the reason of an emergency
-and of a dispute is sealed to the organization that has to judge it. The only notes that it opens
-for others are patients' answers to the organization's care plans.
+The gateway has the key. For a clinician, it checks access, logs the read in their name and decrypts
+the record, exactly as for a FHIR read. For a privacy officer, it decrypts notes, such as the reason
+for an emergency or a dispute, which are sealed to the reviewing organization. Other staff can only
+read patients' responses to the organization's care plans.
 """
 
 from http import HTTPStatus
@@ -38,13 +38,13 @@ from storage.errors import AttachmentErased, AttachmentMissing
 
 
 class NoteDocument(Record, frozen=True):
-    """What somebody wrote about a patient, in words."""
+    """The decrypted text of a note."""
 
     text: str
 
 
 class ReferenceDocument(Record, frozen=True):
-    """What `careplan.propose` and `goal.report` name as their `document`."""
+    """The value that `careplan.propose` and `goal.report` use as `document` to cite a record."""
 
     reference: Reference
 
@@ -54,12 +54,11 @@ _NOT_RELEASED: Final = "key.not_released"
 
 
 async def content(call: Call) -> web.Response:
-    """The content of a record, byte for byte as its author sealed it."""
     return web.Response(body=(await _opened(call)).content, content_type=OCTETS)
 
 
 async def reference(call: Call) -> web.Response:
-    """The keyed hash by which the chain names a record. Only its readers may know it."""
+    """Returns the keyed hash that cites a record on the chain. Only its readers may learn it."""
     opened = await _opened(call)
     found = await call.backend.in_thread(lambda: document_reference(gateway_of(call), opened))
     return call.reply(ReferenceDocument(or_404(found, "record", "path.id")))
@@ -81,7 +80,7 @@ async def _opened(call: Call) -> Opened:
 
 
 async def note(call: Call) -> web.Response:
-    """The text of a sealed note about a patient. Suspended readers get none."""
+    """Returns the decrypted text of a note about a patient, unless the caller is suspended."""
     submitter, inheritance = gateway_of(call).submitter, gateway_of(call).inheritance
     patient, digest = call.arguments["owner"], call.arguments["hash"]
     if not call.may(Scope.LEDGER_AUDIT) and not await _answers_own_plan(call, patient, digest):
@@ -93,7 +92,7 @@ async def note(call: Call) -> web.Response:
     chain_id = submitter.network.chain_id
 
     def opened() -> str | None:
-        # What is sealed to one member is not for the privacy officers of another.
+        # Another member's privacy officers must not read notes sealed to this organization.
         is_ours = call.authenticated.member == submitter.member
         if not is_ours or submitter.backend.store.state.get(NOTE.key(patient, digest)) is None:
             return None
@@ -102,7 +101,7 @@ async def note(call: Call) -> web.Response:
             try:
                 return open_note(raw, chain_id, patient, submitter.wallet.keyring())
             except NotARecipient:
-                # A successor judges the open cases of its predecessors, and needs their reasons.
+                # A successor reviews its predecessors' open cases, so it needs their notes.
                 return open_note(raw, chain_id, patient, inheritance.keyring())
         except (AttachmentMissing, AttachmentErased, NotARecipient, Tampered, InvalidMessage):
             return None
@@ -112,8 +111,8 @@ async def note(call: Call) -> web.Response:
 
 
 async def _answers_own_plan(call: Call, patient: bytes, digest: bytes) -> bool:
-    """True if the note came with the answer to a care plan of the caller's organization, and the
-    caller may know of the patient."""
+    """Returns whether the note is a response to a care plan of the caller's organization and the
+    patient is visible to the caller."""
     plans = await read_state(call, lambda state: care_plans_of(state, patient, CARE_PLANS_MAX))
     wanted = (call.authenticated.member, digest)
     is_answer = any((plan.organization, plan.note) == wanted for _, plan in plans)
@@ -121,9 +120,9 @@ async def _answers_own_plan(call: Call, patient: bytes, digest: bytes) -> bool:
 
 
 def _problem(refusal: ReadError) -> Problem:
-    """What a FHIR client is told, as a problem document."""
+    """Converts a read error to a problem response with the same text that FHIR clients get."""
     found = errors.to_problem(refusal)
-    # Clients repeat what failed with 503, and each time would log another access.
+    # Not 503: clients retry that status, and every retry would log another access.
     waits = refusal.code == _NOT_RELEASED
     status = HTTPStatus.FAILED_DEPENDENCY if waits else HTTPStatus(found.status)
     first = found.issues[0]
@@ -133,20 +132,26 @@ def _problem(refusal: ReadError) -> Problem:
 
 
 _READING: Final = (
-    identifier("id", 32, "the record's id"),
-    number("version", 1, 2**32 - 1, "that version; the current one where left out"),
-    choice("purpose", get_args(Purpose), "TREAT", "what for (HL7 v3 PurposeOfUse)"),
+    identifier("id", 32, "the record ID"),
+    number("version", 1, 2**32 - 1, "the version to read (default: the current version)"),
+    choice("purpose", get_args(Purpose), "TREAT", "the purpose of the read (HL7 v3 PurposeOfUse)"),
 )
 RECORD_ROUTES: Final = (
     Route(
         "GET",
         "/v1/records/{id}/content",
         "readContent",
-        "Open a record for the caller; the access is logged first",
+        "Log an access and return the decrypted content of a record",
         content,
-        # Which type of resource it is turns out when it is open.
+        # The resource type is not known until the record is decrypted.
         fhir("r", ANY_TYPE),
-        (ResponseSpec(200, "as its author sealed it", (Media(OCTETS, {"type": "string"}),)),),
+        (
+            ResponseSpec(
+                200,
+                "the content exactly as its author wrote it",
+                (Media(OCTETS, {"type": "string"}),),
+            ),
+        ),
         _READING,
         problems=(404, 410, 413, 422, 424, 503),
     ),
@@ -154,7 +159,7 @@ RECORD_ROUTES: Final = (
         "GET",
         "/v1/records/{id}/reference",
         "readReference",
-        "The reference by which a care plan names a record; decided and logged as a read",
+        "Get the reference that care plans use to cite a record (logged as a read)",
         reference,
         fhir("r", ANY_TYPE),
         responds_with(ReferenceDocument),
@@ -165,11 +170,11 @@ RECORD_ROUTES: Final = (
         "GET",
         "/v1/patients/{owner}/notes/{hash}",
         "readNote",
-        "Open a note to the organization: any for privacy officers, else answers to its care plans",
+        "Decrypt a note (privacy officers: any note; other staff: care plan responses)",
         note,
         Access(frozenset({Scope.LEDGER_AUDIT}), fhir=FhirNeed("r", "CarePlan")),
         responds_with(NoteDocument),
-        (identifier("owner", 16, "the patient"), identifier("hash", 32, "the note's hash")),
+        (identifier("owner", 16, "the patient ID"), identifier("hash", 32, "the hash of the note")),
         problems=(404,),
     ),
 )

@@ -1,1 +1,1 @@
-"""The vault, the organization's category keys in it, and to whom they are released."""
+"""Key management: the vault, and the rotation and granting of category keys."""

@@ -1,7 +1,7 @@
-"""The keys that a read needs: those in the vault, and those that authors release for it.
+"""Obtains the category keys for a read, from the vault or by waiting for a key grant.
 
-The author's node releases a key in response to an access on the chain, so a reader waits for it
-after logging the access. Must not know contents.
+The author's node grants a key only in response to an on-chain access, so a reader first logs the
+access and then waits here.
 """
 
 import asyncio
@@ -20,24 +20,24 @@ from ledger.governance.succession import acting_for
 from ledger.state import decoded
 
 GRANT_TIMEOUT_S: Final = 5.0
-"""How long a reader waits until the author's node has released a key."""
+"""How long a read waits for the author's node to grant a key."""
 
 LOOK_S: Final = 0.25
-"""How often to check for a released key while no block arrives."""
+"""How often to check for a granted key while no new block arrives."""
 
 Found = dict[CategoryName, CategoryKey | ReadError]
 
 
 @dataclass(frozen=True, slots=True)
 class WantedKey:
-    """`is_logged`: an access on the chain asks for the key."""
+    """A key needed for a read. `is_logged` is true if an on-chain access has requested it."""
 
     name: CategoryName
     is_logged: bool
 
 
 class AwaitedKeys:
-    """Runs in the event loop."""
+    """Looks up category keys and waits for pending key grants. Runs in the event loop."""
 
     def __init__(self, submitter: Submitter, keyring: Keyring, grant_timeout_s: float) -> None:
         self._submitter = submitter
@@ -46,14 +46,14 @@ class AwaitedKeys:
         self._grant_timeout_s = grant_timeout_s
 
     async def holds(self, names: Sequence[CategoryName]) -> bool:
-        """True if every key is available without waiting."""
+        """Returns whether all the named keys are available without waiting."""
         for name in dict.fromkeys(names):
             if not isinstance(await self._find(name), CategoryKey):
                 return False
         return True
 
     async def keys(self, wanted: Sequence[WantedKey]) -> Found:
-        """The key for each name, or the reason why there is none."""
+        """Returns each wanted key by name, or the error that explains why it is unavailable."""
         tip = self._backend.store.tip()
         assert tip is not None, "a running node has a genesis block"
         found: Found = {}
@@ -66,7 +66,7 @@ class AwaitedKeys:
                 awaited.append(name)
             else:
                 found[name] = Unavailable(
-                    "key.not_found", "this gateway does not have the key that opens it"
+                    "key.not_found", "this gateway does not have the decryption key"
                 )
         if awaited:
             await self._await(awaited, found, tip.header.height)
@@ -82,7 +82,8 @@ class AwaitedKeys:
             return Unreadable(refusal.code)
 
     async def _await(self, awaited: Sequence[CategoryName], found: Found, after: int) -> None:
-        """Checks again after every block above `after`, until all are found or the time is over."""
+        """Adds keys to `found` as blocks above `after` arrive, until none is missing or time is
+        up."""
         height = after
         try:
             async with asyncio.timeout(self._grant_timeout_s):
@@ -95,8 +96,8 @@ class AwaitedKeys:
             return
 
     async def _moved(self, height: int) -> int:
-        """The next height, or after a moment the same one: a released key may arrive later than its
-        block."""
+        """Returns the next block height, or `height` again after a short timeout, because the
+        attachment with a granted key can arrive later than its block."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(LOOK_S):
                 async for following in self._backend.heights(height):
@@ -112,11 +113,11 @@ class AwaitedKeys:
         state = decoded(self._backend.store.state)
         author = queries.organization_of_owner(state, name.author)
         if author is None:
-            return "waiting for the patient to release the key"
+            return "waiting for the patient to grant the key"
         member = acting_for(state, author)
         if member is None:
             return (
-                f"{author} wrote this, and has left without a successor; only the patient can give "
-                "the key, as a standing key with a consent"
+                f"the author, {author}, left the consortium without a successor; only the patient "
+                "can grant the key, by attaching it to a consent as a standing key"
             )
-        return f"waiting for {member}'s node to release the key"
+        return f"waiting for {member}'s node to grant the key"

@@ -1,6 +1,6 @@
-"""Rotates our category keys when consents end by their time, which no action on the chain says.
+"""Rotates category keys when consents expire, since no on-chain action marks an expiry.
 
-The ends are kept in the database. What is missed here is noticed by the next write.
+Expiry times are stored in the database. If one is missed, the next write still rotates the key.
 """
 
 from collections.abc import Awaitable, Callable, Iterable, Sequence
@@ -24,8 +24,8 @@ SCHEMA: Final = Schema(
     "expiry",
     1,
     (
-        # `height` is the block that deals with the end, 0 before: where that fails, the block is
-        # consumed again, and later blocks are not concerned.
+        # `height` is the block assigned to handle the expiry, or 0 until then. If that fails, only
+        # that block is retried, and later blocks are unaffected.
         """CREATE TABLE consent_end (owner {bytes}, category {bytes}, at_ms bigint,
             height bigint NOT NULL, sealed {bytes} NOT NULL,
             PRIMARY KEY (owner, category, at_ms)) {clustered}""",
@@ -35,7 +35,7 @@ SCHEMA: Final = Schema(
 
 
 class ConsentEnd(NamedTuple):
-    """In block time: when somebody's right to one of our keys expires."""
+    """The block time at which a reader's right to one of this organization's keys expires."""
 
     at_ms: int
     owner: bytes
@@ -43,7 +43,7 @@ class ConsentEnd(NamedTuple):
 
 
 class ConsentExpiry:
-    """A `gateway.follower.BlockConsumer` that needs the time of blocks only."""
+    """A block consumer that rotates keys for expired consents. It uses only block timestamps."""
 
     name = "expiry"
     kinds: frozenset[type[Action]] = frozenset()
@@ -54,22 +54,20 @@ class ConsentExpiry:
         database: Database,
         rotate: Callable[[Sequence[CategoryName]], Awaitable[None]],
     ) -> None:
-        """`rotate` rotates those of the keys that somebody has without a right."""
         self._submitter = submitter
         self._rotate = rotate
         database.declare(SCHEMA)
         self._database = database
         self._is_resumed = False
         self._soonest_ms: int | None = 0
-        """No end is earlier; None if there is none. Changes under the database's write lock."""
+        """A lower bound on the next expiry, or None. Updated under the database's write lock."""
 
     def wants(self, block: FollowedBlock) -> bool:
-        """True if a consent may have ended."""
         soonest_ms = self._soonest_ms
         return soonest_ms is not None and soonest_ms <= block.timestamp_ms
 
     async def consume(self, block: FollowedBlock) -> None:
-        """Rotates the keys that the time of `block` has made outdated."""
+        """Rotates the keys whose consents have expired by the timestamp of `block`."""
         in_thread = self._submitter.backend.in_thread
         await in_thread(partial(self._assign, block))
         errors: list[Exception] = []
@@ -80,7 +78,7 @@ class ConsentExpiry:
             raise errors[0]
 
     def forget(self, owner: bytes, category: bytes | None, record: bytes | None) -> None:
-        """A `gateway.records.erasure.Forget`."""
+        """Deletes the stored expiry times of an erased patient or category."""
         tags = self._tags(owner, category or b"")
         with self._database.writing() as rows:
             if category is not None:
@@ -100,7 +98,7 @@ class ConsentExpiry:
         self._is_resumed = True
 
     def _assigned(self, height: int, failed: int) -> list[ConsentEnd]:
-        """The next ends of a block. Those that were done are deleted, those that `failed` not."""
+        """Returns the next page of expiries for a block, skipping the `failed` ones that remain."""
         with self._database.reading() as rows:
             found = []
             for at_ms, sealed, *tags in rows.all(
@@ -130,8 +128,7 @@ class ConsentExpiry:
             )
 
     async def watch(self, names: Iterable[CategoryName]) -> None:
-        """Notes when the next consent expires on which somebody has one of these keys, in any
-        epoch."""
+        """Stores the next expiry time of the consents under which these keys were granted."""
         if ends := await self._submitter.backend.in_thread(partial(self._look, names)):
             await self._submitter.backend.in_thread(partial(self._keep, ends))
 

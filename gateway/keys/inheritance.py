@@ -1,7 +1,8 @@
-"""The keys of former members whose successor the organization is (docs/adr/0049).
+"""Keys inherited from former members that this organization succeeds (ADR 0049).
 
-They stay in their attachments on the chain. The category keys that they open are only sealed to
-readers and never stored, so our own readers need a logged access and a release like all others.
+Inherited keys stay in their on-chain attachments. The category keys that they decrypt are sealed
+directly to readers and never stored, so this organization's own staff need a logged access and a
+key grant like any other reader.
 """
 
 import logging
@@ -31,8 +32,7 @@ _LOG: Final = logging.getLogger("medlock.gateway")
 
 
 class Inheritance:
-    """A `gateway.follower.BlockConsumer` that accepts handovers. Methods that are not coroutines
-    block."""
+    """A block consumer that accepts key handovers. Its synchronous methods are blocking."""
 
     name = "handover"
     kinds: frozenset[type[Action]] = frozenset({HandoverOffer})
@@ -42,18 +42,18 @@ class Inheritance:
         self._chain_id = submitter.network.chain_id
 
     def authors(self, state: StateReader) -> dict[bytes, str]:
-        """Our predecessors, by their owner ids."""
+        """Returns the member IDs of this organization's predecessors, by owner ID."""
         found = queries.predecessors(state, self._submitter.member)
         return {organization_owner(each): each for each in found}
 
     def keyring(self) -> tuple[tuple[bytes, PrivateKey], ...]:
-        """What opens seals to our predecessors, as `Wallet.keyring`. Raises `Busy`, `Tampered`."""
+        """Returns the predecessors' keys in `Wallet.keyring` form. Raises `Busy` or `Tampered`."""
         found = self.authors(self._submitter.backend.store.state)
         return tuple((owner, key) for owner, each in found.items() for key in self._keys_of(each))
 
     async def find(self, name: CategoryName, member: str) -> CategoryKey | None:
-        """A key of the predecessor `member`; None if it is erased, or its author has not sealed it
-        to itself. Raises `Busy`, `Tampered`."""
+        """Returns a category key of the predecessor `member`, or None if it was erased or never
+        sealed to that member. Raises `Busy` or `Tampered`."""
         return await self._submitter.backend.in_thread(lambda: self._open(name, member))
 
     def _open(self, name: CategoryName, member: str) -> CategoryKey | None:
@@ -68,11 +68,10 @@ class Inheritance:
             return None
 
     def wants(self, block: FollowedBlock) -> bool:
-        """True if a member has offered its keys."""
         return any(isinstance(each.action, HandoverOffer) for each in block.actions)
 
     async def consume(self, block: FollowedBlock) -> None:
-        """Accepts the offers to us that have the key that they name."""
+        """Accepts each handover offered to this organization that contains the promised key."""
         for each in block.actions:
             offer = each.action
             if not isinstance(offer, HandoverOffer):
@@ -85,18 +84,18 @@ class Inheritance:
             try:
                 await self._submitter.commit(builder)
             except Rejected as refusal:
-                _LOG.info("the ledger refused to note a handover as accepted: %s", refusal.code)
+                _LOG.info("the ledger rejected the acceptance of a key handover: %s", refusal.code)
             else:
-                _LOG.info("%s has handed its keys over to us, and they open", member)
+                _LOG.info("verified and accepted the key handover from %s", member)
 
     def _acceptable(self, offer: HandoverOffer) -> str | None:
-        """The member that makes `offer`, if it is to us, waits for us and is good."""
+        """Returns the offering member if `offer` is addressed to us, still pending and valid."""
         state = decoded(self._submitter.backend.store.state)
         proposal = governance_queries.proposal(state, offer.proposal)
         latest = HANDOVER.get(state, offer.proposal)
-        assert proposal is not None, "an offer names a proposal that exists"
-        assert isinstance(proposal.subject, OrganizationRelease), "and that releases a member"
-        assert latest is not None, "offers are replaced, but never removed"
+        assert proposal is not None, "a handover offer refers to an existing proposal"
+        assert isinstance(proposal.subject, OrganizationRelease), "the proposal removes a member"
+        assert latest is not None, "handover offers are replaced but never deleted"
         member = proposal.subject.organization
         is_ours = proposal.subject.successor == self._submitter.member
         if not is_ours or latest.accepted or latest.sealed != offer.sealed:
@@ -109,20 +108,23 @@ class Inheritance:
         if any(each.public == offer.encryption_key for each in keys):
             return member
         _LOG.error(
-            "the handover of %s is not accepted: it does not open, or lacks the key that the "
-            "ledger names; ask that member to run medlock consortium organization hand-over again",
+            (
+                "rejected the key handover from %s: it cannot be decrypted or lacks the key "
+                "registered on the ledger; ask that member to run medlock consortium "
+                "organization hand-over again"
+            ),
             member,
         )
         return None
 
     def _keys_of(self, member: str) -> tuple[PrivateKey, ...]:
-        """Ours, or those of a predecessor, which are sealed to the next one in the line."""
+        """Returns the private keys of `member` by decrypting each handover in the succession."""
         if member == self._submitter.member:
             return self._submitter.wallet.organization_keys
         left = former_member(decoded(self._submitter.backend.store.state), member)
         assert left is not None, "a predecessor is a former member"
-        assert left.successor is not None, "with a successor"
-        assert left.handover is not None, "which has accepted a handover"
+        assert left.successor is not None, "a predecessor has a successor"
+        assert left.handover is not None, "the successor accepted a handover"
         successors = self._keys_of(left.successor)
         return open_handover(self._read(left.handover), self._chain_id, member, successors)
 
@@ -130,4 +132,6 @@ class Inheritance:
         try:
             return self._submitter.backend.attachments.read(digest)
         except (AttachmentMissing, AttachmentDamaged):
-            raise Busy("attachment.missing", "this node has not fetched a sealed key yet") from None
+            raise Busy(
+                "attachment.missing", "this node has not downloaded a sealed key yet"
+            ) from None

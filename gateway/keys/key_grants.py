@@ -1,8 +1,8 @@
-"""Releases category keys to other organizations whose accesses are on the chain.
+"""Grants category keys to other organizations after their accesses are logged on the chain.
 
-The access is committed before the key is released, and no person is involved. The same holds for
-emergencies: the node of the patient's hospital releases the key of the summary that it wrote. A
-successor does the same for what its predecessors wrote, also for its own readers.
+Grants are automatic and always follow the committed access. This includes emergencies, where the
+patient's hospital grants the key to the emergency summary that it wrote. A successor grants the
+keys of its predecessors in the same way, even to its own readers.
 """
 
 import asyncio
@@ -28,11 +28,11 @@ from ledger.state import DecodedState, decoded
 _LOG: Final = logging.getLogger("medlock.gateway")
 TRANSACTION_GRANTS_MAX: Final = 64
 ATTEMPTS_MAX: Final = 3
-"""How often refused releases are computed again from the current state."""
+"""How many times a rejected batch of key grants is recomputed from the current state."""
 
 
 class PendingGrant(NamedTuple):
-    """A key to release because of the committed `access`; its author is we, or `predecessor`."""
+    """A key to grant for a committed `access`. `predecessor` is set if the key is inherited."""
 
     access: bytes
     name: CategoryName
@@ -41,8 +41,7 @@ class PendingGrant(NamedTuple):
 
 
 class KeyGranter:
-    """A `gateway.follower.BlockConsumer`. Handles other organizations' accesses to what our
-    organization wrote."""
+    """A block consumer that grants keys when others access records that this organization wrote."""
 
     name = "release"
     kinds: frozenset[type[Action]] = frozenset({AccessLog})
@@ -53,14 +52,13 @@ class KeyGranter:
         self._inheritance = Inheritance(submitter)
 
     def wants(self, block: FollowedBlock) -> bool:
-        """True if an access was logged."""
         return any(True for _ in _logged(block))
 
     async def consume(self, block: FollowedBlock) -> None:
-        """Releases the keys that the accesses in `block` need, in as few transactions as possible.
+        """Grants the keys that the accesses in `block` need, in as few transactions as possible.
 
-        If somebody opens unusually many emergencies, the log says so before they get another key.
-        The keys are released all the same: after an accident, there are as many patients.
+        A surge of emergencies is logged as a warning first, but the keys are still granted, because
+        a major accident causes the same pattern.
         """
         accesses = list(_logged(block))
         if cited := _emergencies(block):
@@ -75,12 +73,12 @@ class KeyGranter:
             await self._release([one])
 
     def _warn(self, emergencies: Sequence[bytes]) -> None:
-        """Logs which other organizations had opened unusually many emergencies."""
+        """Logs a warning for each other organization that opened unusually many emergencies."""
         recent: dict[str, int] = {}
         with self._submitter.backend.store.snapshot() as state:
             for each in emergencies:
                 opened = patient_queries.emergency(state, each)
-                assert opened is not None, "an access cites an emergency that exists"
+                assert opened is not None, "a logged access cites an existing emergency"
                 if patient_queries.in_surge(state, opened):
                     recent[opened.organization] = max(
                         opened.recent, recent.get(opened.organization, 0)
@@ -88,8 +86,11 @@ class KeyGranter:
         for member, count in recent.items():
             if member != self._submitter.member:
                 _LOG.warning(
-                    "%s has opened %d emergencies in a short time, and reads in one of them; "
-                    "medlock emergency list --as AUDITOR names those that we have to review",
+                    (
+                        "%s has opened %d emergencies in a short time and is reading records "
+                        "under one of them; run medlock emergency list --as AUDITOR to see those "
+                        "awaiting review"
+                    ),
                     member,
                     count,
                 )
@@ -101,7 +102,7 @@ class KeyGranter:
         with self._submitter.backend.store.snapshot() as snapshot:
             state = decoded(snapshot)
             at_ms = self._submitter.next_block_ms()
-            # A release is for an organization, not for one of its readers.
+            # Keys are granted per organization, so its individual readers share one grant.
             found: dict[tuple[CategoryName, bytes], PendingGrant] = {}
             inherited = self._inheritance.authors(state)
             for each in accesses:
@@ -113,10 +114,10 @@ class KeyGranter:
         self, state: DecodedState, access: bytes, inherited: Mapping[bytes, str], at_ms: int
     ) -> Iterator[PendingGrant]:
         entry = ACCESS.get(state, access)
-        assert entry is not None, "a committed access stands in the state"
+        assert entry is not None, "a committed access is stored in the state"
         patient = owner_of(access)
         if entry.actor == patient:
-            return  # Every epoch is sealed to the patient when it opens.
+            return  # Every epoch is already sealed to the patient when it is opened.
         is_foreign = entry.organization != self._submitter.member
         for content in entry.contents:
             predecessor = inherited.get(content.author)
@@ -130,7 +131,7 @@ class KeyGranter:
                     yield PendingGrant(access, name, reader, predecessor)
 
     async def _release_all(self, due: Sequence[PendingGrant]) -> bool:
-        """False if the ledger refused some of it."""
+        """Commits the key grants in batches. Returns False if the ledger rejected any batch."""
         done = True
         for start in range(0, len(due), TRANSACTION_GRANTS_MAX):
             done &= await self._release(due[start : start + TRANSACTION_GRANTS_MAX])
@@ -151,10 +152,10 @@ class KeyGranter:
         try:
             committed = await self._submitter.commit(builder)
         except Rejected as refusal:
-            # The consent was revoked meanwhile, or we released the key before a restart.
-            _LOG.info("the ledger refused a release of keys: %s", refusal.code)
+            # Either the consent was just revoked, or the key was granted before a restart.
+            _LOG.info("the ledger rejected a key grant: %s", refusal.code)
             return False
-        _LOG.info("released %d keys at height %d", len(held), committed.height)
+        _LOG.info("granted %d keys at height %d", len(held), committed.height)
         return True
 
     async def _key(self, name: CategoryName, predecessor: str | None) -> CategoryKey | None:
@@ -164,22 +165,24 @@ class KeyGranter:
             else:
                 key = await self._inheritance.find(name, predecessor)
         except Tampered as refusal:
-            _LOG.error("cannot release a key of ours, its seal does not open: %s", refusal.code)
+            _LOG.error(
+                "cannot grant a category key because its seal cannot be decrypted: %s", refusal.code
+            )
             return None
         if key is None:
-            _LOG.error("cannot release a key of ours, this gateway does not have it")
+            _LOG.error("cannot grant a category key because this gateway does not have it")
         return key
 
 
 def _logged(block: FollowedBlock) -> Iterator[bytes]:
-    """The ids of the accesses that the block logged."""
+    """Yields the IDs of the accesses logged in `block`."""
     for each in block.actions:
         if isinstance(each.action, AccessLog):
             yield access_id(each.action.access, block.timestamp_ms)
 
 
 def _emergencies(block: FollowedBlock) -> list[bytes]:
-    """The emergencies that the accesses in the block cite."""
+    """Returns the IDs of the emergencies cited by the accesses in `block`."""
     return [
         each.action.cited
         for each in block.actions
@@ -190,11 +193,11 @@ def _emergencies(block: FollowedBlock) -> list[bytes]:
 
 
 def _recipient(state: DecodedState, reader: bytes, member: str | None) -> Recipient:
-    """The reader, with the public key in the state."""
+    """Returns the reader as a key recipient, using the public key registered on the ledger."""
     if member is None:
         principal = queries.principal(state, reader)
-        assert principal is not None, "whoever logged an access is enrolled"
+        assert principal is not None, "the actor of a logged access is enrolled"
         return Recipient(reader, principal.encryption_key)
     organization = queries.organization(state, member)
-    assert organization is not None, "whoever logged an access is a member"
+    assert organization is not None, "the organization of a logged access is a member"
     return Recipient(reader, organization.encryption_key)

@@ -1,7 +1,7 @@
-"""Finds category keys: in the vault, or sealed to the organization on the chain.
+"""Finds category keys in the vault or in on-chain seals, and caches them in the vault.
 
-Keeps what it finds. Must not know who may read: a key that is sealed to the organization is its
-own, and reads are decided and logged elsewhere.
+No access control happens here. Any key sealed to the organization belongs to it, and reads are
+authorized and logged by `gateway.records.reading`.
 """
 
 from collections import OrderedDict
@@ -22,11 +22,11 @@ from ledger.state import StateReader, decoded
 from storage.errors import AttachmentDamaged, AttachmentErased, AttachmentMissing
 
 CLOSED_MAX: Final = 65_536
-"""Attachments that are remembered as not sealed to us."""
+"""Size of the cache of attachments that are known not to be sealed to this organization."""
 
 
 class Keyring:
-    """The keys that the organization has, or can open."""
+    """The category keys that the organization has stored or can decrypt."""
 
     def __init__(self, submitter: Submitter, vault: Vault) -> None:
         self._submitter = submitter
@@ -34,29 +34,27 @@ class Keyring:
         self._closed: OrderedDict[bytes, None] = OrderedDict()
 
     def kept(self, name: CategoryName) -> CategoryKey | None:
-        """The key if it is in the vault; does not search for it. Blocks."""
+        """Returns the key if it is in the vault, without searching the chain. Blocking."""
         return self._vault.category_key(name)
 
     async def find(self, name: CategoryName) -> CategoryKey | None:
-        """The key of that name; None if it is sealed to others only, or its attachment is not on
-        this node.
+        """Returns a category key, or None if it is not sealed to us or not yet downloaded.
 
-        Looks in the vault, then in the epoch's seals, then for a release to this organization.
-        Raises `Tampered` if it is sealed to us but does not open. Works without the database.
+        Searches the vault, the epoch's seals and then key grants, and works without the database.
+        Raises `Tampered` if a seal addressed to this organization cannot be decrypted.
         """
         return await self._submitter.backend.in_thread(lambda: self.search(name))
 
     def is_fetched(self, name: CategoryName) -> bool:
-        """False while this node lacks the seals of the epoch. Ask before `find`, whose None is
-        then not final. Blocks."""
+        """Returns whether this node has downloaded the epoch's seals. Call it before `find` to tell
+        whether a None result is final. Blocking."""
         backend = self._submitter.backend
         place = (name.owner, name.category, name.author, name.epoch)
         epoch, attachments = patient_queries.epoch(backend.store.state, *place), backend.attachments
         return epoch is None or attachments.has(epoch.seals) or attachments.erased(epoch.seals)
 
     def recipients(self, name: CategoryName) -> frozenset[bytes] | None:
-        """Those to whom the epoch was sealed when it was opened; None if that is not known here.
-        Blocks."""
+        """Returns the IDs that the epoch was originally sealed to, or None if unknown. Blocking."""
         epoch = patient_queries.epoch(
             self._submitter.backend.store.state, name.owner, name.category, name.author, name.epoch
         )
@@ -69,8 +67,8 @@ class Keyring:
         return frozenset(each.recipient for each in seals.seals)
 
     def search(self, name: CategoryName) -> CategoryKey | None:
-        """`find`, for a caller in a thread."""
-        # Another attempt to connect may take longer than a reader waits for a release.
+        """Finds a category key like `find`, but blocks the calling thread."""
+        # Skip an unreachable database: reconnecting can outlast a reader's wait for a key grant.
         has_vault = not self._vault.database.is_unreachable()
         with suppress(DatabaseProblem):
             if has_vault and (kept := self.kept(name)) is not None:
@@ -93,13 +91,14 @@ class Keyring:
         return None
 
     def keep(self, *keys: CategoryKey, general: bool = False) -> None:
-        """Stores keys that are on the chain, unless their scope is erased by now. `general`: they
-        are of their owners' general categories. Blocks.
+        """Caches committed keys in the vault, unless their scope has been erased. `general` marks
+        them as keys of their owners' general categories. Blocking.
 
-        A problem of the database, which reports it, fails nothing: the keys are found again.
+        Database errors are ignored, because the keys can be recovered from the chain.
         """
         store = self._vault.store_write_keys if general else self._vault.store_recovered_keys
-        # Checked within the transaction: an erasure either is seen here, or deletes afterwards.
+        # Checked inside the transaction, so that a concurrent erasure is either visible here or
+        # deletes the key afterward.
         with suppress(DatabaseProblem), self._vault.database.writing():
             state = decoded(self._submitter.backend.store.state)
             for key in keys:
@@ -107,7 +106,7 @@ class Keyring:
                     store(key)
 
     def _sealed(self, state: StateReader, name: CategoryName) -> Iterator[bytes]:
-        """The attachments in which the key may be sealed to us."""
+        """Yields the hashes of the attachments that may seal the key to this organization."""
         place = (name.owner, name.category, name.author, name.epoch)
         epoch = patient_queries.epoch(state, *place)
         if epoch is not None:

@@ -1,6 +1,6 @@
-"""Completes the hospital's recoveries when their waiting time is over.
+"""Completes the hospital's key recoveries once their waiting period has ended.
 
-No block says that a time has come, and an idle network makes none, so the clock is watched.
+This polls the clock instead of following blocks, because an idle network produces no blocks.
 """
 
 import asyncio
@@ -19,14 +19,13 @@ AT_ONCE_MAX: Final = 16
 
 
 async def complete_recoveries(submitter: Submitter) -> None:
-    """Runs until cancelled."""
     while True:
         await asyncio.sleep(POLL_S)
         await complete_due(submitter)
 
 
 async def complete_due(submitter: Submitter) -> None:
-    """Completes what is due now. What fails is still due the next time."""
+    """Completes the key recoveries that are due. Any that fail are retried by the next call."""
 
     def look() -> tuple[WaitingEntry, ...]:
         with submitter.backend.store.snapshot() as state:
@@ -38,6 +37,6 @@ async def complete_due(submitter: Submitter) -> None:
         try:
             committed = await submitter.commit(builder)
         except (Rejected, InvalidMessage, NoQuorum, Busy) as later:
-            _LOG.debug("a recovery is not completed yet: %s", later.code)
+            _LOG.debug("cannot complete a key recovery yet: %s", later.code)
         else:
-            _LOG.info("completed a recovery at height %d", committed.height)
+            _LOG.info("completed a key recovery at height %d", committed.height)

@@ -1,8 +1,7 @@
-"""Gives a patient who has new keys everything that our organization or its predecessors have
-written about them.
+"""Restores a patient's access to existing records after the patient's keys change.
 
-Each epoch that has records is sealed to the new encryption key. No private key of the patient is
-involved, and nobody learns anything that they did not know (ADR 0040).
+Every epoch in use that this organization or a predecessor wrote is sealed to the new encryption
+key. This needs none of the patient's private keys and reveals nothing new to anyone (ADR 0040).
 """
 
 import logging
@@ -44,7 +43,7 @@ KEY_CHANGES: Final[frozenset[type[Action]]] = frozenset(
 
 
 def with_new_keys(block: FollowedBlock) -> list[bytes]:
-    """The principals who got a new encryption key in `block`."""
+    """Returns the principals whose encryption key changed in `block`."""
     found: dict[bytes, None] = {}
     for each in block.actions:
         action = each.action
@@ -56,17 +55,17 @@ def with_new_keys(block: FollowedBlock) -> list[bytes]:
 
 
 class _Due(NamedTuple):
-    """The epochs that are not sealed to the key that a patient has had since `changed_ms`."""
+    """The epochs that are not yet sealed to the key that a patient has had since `changed_ms`."""
 
     patient: Recipient
     changed_ms: int
     names: list[CategoryName]
     inherited: dict[bytes, str]
-    """Our predecessors, by the owner ids under which they are authors."""
+    """The member IDs of this organization's predecessors, by owner ID."""
 
 
 class KeyResealer:
-    """A `gateway.follower.BlockConsumer`."""
+    """A block consumer that reseals category keys to a patient's new encryption key."""
 
     name = "reseal"
     kinds: frozenset[type[Action]] = KEY_CHANGES | {CategoryOpen}
@@ -78,12 +77,11 @@ class KeyResealer:
         self._inheritance = Inheritance(submitter)
 
     def wants(self, block: FollowedBlock) -> bool:
-        """True if somebody got a new encryption key, or a category was opened."""
         return bool(with_new_keys(block) or self._first_epochs(block))
 
     async def consume(self, block: FollowedBlock) -> None:
-        """Opens the next epochs for each of these patients, and reseals the earlier ones. Fails, to
-        be retried, if we lack one of the keys; the others are resealed all the same."""
+        """Starts new epochs for patients with new keys and reseals the earlier epochs. If a key is
+        missing, it reseals the others and then raises so that the block is retried."""
         in_thread = self._submitter.backend.in_thread
         for patient in with_new_keys(block):
             current = await in_thread(partial(self._current, patient))
@@ -91,8 +89,8 @@ class KeyResealer:
             if not current:
                 continue
             if await in_thread(partial(self._is_untouched, patient, ours)):
-                # Also epochs that the ledger takes for fresh: one that was under way during the
-                # change is sealed to the old key.
+                # Rotate even epochs that the ledger considers current: one that was in flight
+                # during the key change is sealed to the old key.
                 await self._rotator.rotate(ours, anyway=True)
             await self._reseal_all(patient, current)
         for name in await in_thread(partial(self._overtaken, block)):
@@ -100,7 +98,7 @@ class KeyResealer:
             await self._reseal_all(name.owner, [name])
 
     def _first_epochs(self, block: FollowedBlock) -> list[CategoryName]:
-        """What our first epochs are called in the categories that anybody opens in `block`."""
+        """Returns the name of our first epoch in each category that `block` opens."""
         return [
             CategoryName(action.owner, action.category, self._submitter.owner, FIRST_EPOCH)
             for action in (each.action for each in block.actions)
@@ -108,7 +106,7 @@ class KeyResealer:
         ]
 
     def _overtaken(self, block: FollowedBlock) -> list[CategoryName]:
-        """Those that a change of keys may have overtaken, so that it found nothing to reseal."""
+        """Returns the new epochs that raced with a key change and may be sealed to the old key."""
         state = decoded(self._submitter.backend.store.state)
         return [
             name
@@ -127,7 +125,7 @@ class KeyResealer:
         for start in range(0, len(keys), TRANSACTION_RESEALS_MAX):
             await self._reseal(due, keys[start : start + TRANSACTION_RESEALS_MAX])
         if len(keys) < len(due.names):
-            raise LookupError("a category key of ours is missing, and cannot be resealed")
+            raise LookupError("cannot reseal a category key because this gateway does not have it")
 
     def _current(self, patient: bytes) -> list[CategoryName]:
         state = decoded(self._submitter.backend.store.state)
@@ -139,7 +137,7 @@ class KeyResealer:
         with self._submitter.backend.store.snapshot() as snapshot:
             state = decoded(snapshot)
             entry = queries.principal(state, patient)
-            assert entry is not None, "whoever has changed their keys is known"
+            assert entry is not None, "a principal whose keys changed is enrolled"
             names = [
                 CategoryName(patient, category, author, epoch)
                 for category, author in ((each.category, each.author) for each in current)
@@ -159,7 +157,7 @@ class KeyResealer:
             )
 
     def _is_untouched(self, patient: bytes, current: Sequence[CategoryName]) -> bool:
-        """False if something was resealed since the change: the rotation came before that."""
+        """Returns whether nothing was resealed since the key change, so rotation is still due."""
         state = decoded(self._submitter.backend.store.state)
         changed_ms = key_changes.changed_ms(state, patient)
         return not any(
@@ -189,6 +187,6 @@ class KeyResealer:
         try:
             committed = await self._submitter.commit(builder)
         except Rejected as refusal:
-            # The state has moved on, by another change of keys or an erasure: look again.
-            raise Busy(refusal.code, "the ledger refused to reseal keys") from None
+            # Another key change or an erasure came first. `Busy` retries against the new state.
+            raise Busy(refusal.code, "the ledger rejected the resealed keys") from None
         _LOG.info("resealed %d keys at height %d", len(keys), committed.height)

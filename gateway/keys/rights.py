@@ -1,7 +1,7 @@
-"""Who may have which of our keys: what an access needs, and whether a release is still justified.
+"""Determines which category keys an access needs and whether earlier key grants are still valid.
 
-Pure reads of the state, by the rules that the ledger applies to a release. Blocks. Must not know
-keys.
+These blocking functions only read the state, using the rules that the ledger applies to
+`key.release`. They never handle key material.
 """
 
 from collections.abc import Iterator
@@ -35,7 +35,7 @@ _EPOCH_BYTES: Final = 4
 
 
 class ReleasedKey(NamedTuple):
-    """A release of one of our keys: the epoch, its reader, and what it is based on."""
+    """A grant of one epoch of a category key to `reader`. `entry` records its basis."""
 
     epoch: int
     reader: bytes
@@ -43,7 +43,7 @@ class ReleasedKey(NamedTuple):
 
 
 def reader_of(access: AccessEntry) -> bytes:
-    """To whom a key is released: an organization's owner id, or a proxy's own id."""
+    """Returns the ID that keys are granted to: an organization's owner ID or a proxy's own ID."""
     if access.organization is None:
         return access.actor
     return organization_owner(access.organization)
@@ -52,12 +52,11 @@ def reader_of(access: AccessEntry) -> bytes:
 def needed_epochs(
     state: DecodedState, access_id: bytes, access: AccessEntry, content: AccessedContent, at_ms: int
 ) -> tuple[int, ...]:
-    """The epochs of K(patient, category, author) that a committed access permits its reader to open
-    now and that are not released to that reader yet, ascending.
+    """Returns the epochs, in order, that a committed access permits but its reader still lacks.
 
-    If the access names records, these are the epochs of all their versions, because whoever may
-    read a record may read its history. For a whole category, the current epoch, and earlier ones
-    that still have records.
+    An access to specific records needs the epochs of all their versions, because reading a record
+    includes its history. An access to a whole category needs the current epoch and every earlier
+    one that still has records.
     """
     patient = owner_of(access_id)
     current = CATEGORY.get(state, patient, content.category, content.author)
@@ -107,7 +106,7 @@ def _epochs_of_records(
 
 
 def epochs_in_use(state: DecodedState, patient: bytes, content: AccessedContent) -> set[int]:
-    """Epochs whose key seals a version of a record."""
+    """Returns the epochs of a category key that encrypt at least one record version."""
     found: set[int] = set()
     after = b""
     while page := queries.records_of(state, patient, PAGE, after):
@@ -130,7 +129,7 @@ def _versions(state: DecodedState, record: bytes) -> Iterator[RecordEntry]:
 
 
 def is_past(state: DecodedState, name: CategoryName, at_ms: int) -> bool:
-    """True if this epoch has ended: nothing may be written under it."""
+    """Returns whether the epoch has ended, so that no new records may be written under it."""
     try:
         check_fresh(state, name.owner, name.category, name.author, name.epoch, at_ms)
     except Rejected as refusal:
@@ -139,28 +138,28 @@ def is_past(state: DecodedState, name: CategoryName, at_ms: int) -> bool:
 
 
 def may_be_sealed_to_old_key(state: DecodedState, name: CategoryName) -> bool:
-    """True for a first epoch whose transaction may have been signed before the patient's key
-    changed, and was committed after that. A seal does not show which key it is for."""
+    """Returns whether a first epoch may have been signed before the patient's key changed but
+    committed afterward. Timing is the only evidence, since a seal does not identify its key."""
     changed = changed_ms(state, name.owner) if name.epoch == FIRST_EPOCH else 0
     validity_ms = queries.highest_parameters_in(decoded(state)).validity_ms_max
     return 0 < changed < _opened_ms(state, name) <= changed + validity_ms
 
 
 def is_closed(state: DecodedState, owner: bytes, category: bytes) -> bool:
-    """True if the category is erased, or its erasure is pending."""
+    """Returns whether the category has been erased or its erasure is pending."""
     return is_erased(scope_of(state, owner), category)
 
 
 def current_name(
     state: DecodedState, owner: bytes, category: bytes, author: bytes
 ) -> CategoryName | None:
-    """The current epoch of the key, even if nothing may be written under it."""
+    """Returns the name of the category key's latest epoch, even if that epoch has ended."""
     entry = CATEGORY.get(state, owner, category, author)
     return None if entry is None else CategoryName(owner, category, author, entry.epoch)
 
 
 def current_names(state: DecodedState, owner: bytes, author: bytes) -> list[CategoryName]:
-    """The current epochs of all keys of `owner` with this author."""
+    """Returns the latest epoch of every category key that `author` has for `owner`."""
     found: list[CategoryName] = []
     after: tuple[bytes, bytes] | None = None
     while page := queries.categories_of(state, owner, PAGE, after):
@@ -174,12 +173,12 @@ def current_names(state: DecodedState, owner: bytes, author: bytes) -> list[Cate
 
 
 def released_keys(state: DecodedState, name: CategoryName) -> list[ReleasedKey]:
-    """The releases of a key to others than its patient, whose right to it never ends."""
+    """Returns the grants of a category key, except those to the patient, which never lapse."""
     return [each for each in all_releases(state, name) if each.reader != name.owner]
 
 
 def all_releases(state: DecodedState, name: CategoryName) -> list[ReleasedKey]:
-    """All releases of a key, of every epoch up to that of `name`."""
+    """Returns the grants of all epochs of a category key."""
     prefix = RELEASE.prefix + name.owner + name.category + name.author
     end = len(prefix) + _EPOCH_BYTES
     return [
@@ -189,17 +188,17 @@ def all_releases(state: DecodedState, name: CategoryName) -> list[ReleasedKey]:
 
 
 def has_lapsed(state: DecodedState, name: CategoryName, at_ms: int) -> bool:
-    """True if, as far as the chain shows, somebody has this epoch's key on a basis that no longer
-    permits them to see anything under it. They must not be able to open what is written next.
+    """Returns whether any reader has this epoch's key on a basis that no longer permits access, so
+    that the key must be rotated before the next write.
 
-    Only the basis on which the key was released counts. If another one would permit the same, the
-    reader's next access cites that one, and gets the next epoch's key.
+    Only the basis of the original grant counts. A reader who has another valid basis cites it in
+    their next access and receives the next epoch's key.
     """
     opened_ms = _opened_ms(state, name)
     for one in released_keys(state, name):
         if one.epoch == name.epoch and not _still_rests(state, name, one, at_ms):
             return True
-        # The next epochs were sealed at once to whoever has a standing right.
+        # Later epochs were sealed directly to readers with a standing key, without a new grant.
         ended_ms = _standing_end_ms(state, one)
         if one.epoch < name.epoch and ended_ms is not None and opened_ms < ended_ms <= at_ms:
             return True
@@ -207,8 +206,8 @@ def has_lapsed(state: DecodedState, name: CategoryName, at_ms: int) -> bool:
 
 
 def standing_readers(state: DecodedState, name: CategoryName, at_ms: int) -> list[bytes]:
-    """Readers who were given a standing key, of any epoch, with a consent that still permits it:
-    they get the next epochs without asking."""
+    """Returns the readers with a standing key whose consent is still valid. They receive new epochs
+    automatically."""
     found = dict.fromkeys(
         one.reader
         for one in released_keys(state, name)
@@ -219,8 +218,8 @@ def standing_readers(state: DecodedState, name: CategoryName, at_ms: int) -> lis
 
 
 def next_end_ms(state: DecodedState, name: CategoryName, at_ms: int) -> int | None:
-    """When, in block time, the next of the consents expires on which somebody has the current key.
-    Emergencies are not included: they end when they are reviewed."""
+    """Returns the block time at which the next consent that covers the current key expires.
+    Emergencies are excluded, because they end on review."""
     ends = []
     for one in released_keys(state, name):
         if one.epoch == name.epoch or one.entry.consent is not None:
@@ -232,7 +231,7 @@ def next_end_ms(state: DecodedState, name: CategoryName, at_ms: int) -> int | No
 def _still_rests(state: DecodedState, name: CategoryName, one: ReleasedKey, at_ms: int) -> bool:
     if one.entry.consent is not None:
         return _stands(state, name, one.entry.consent, one.reader, at_ms)
-    assert one.entry.access is not None, "a release rests on an access or comes with a consent"
+    assert one.entry.access is not None, "a key grant cites an access or a consent"
     access = _access(state, one.entry.access)
     actor = Actor(access.actor, access.organization)
     targets = [Target(name.owner, name.category, name.author, None, None)]
@@ -249,8 +248,8 @@ def _still_rests(state: DecodedState, name: CategoryName, one: ReleasedKey, at_m
 def _stands(
     state: DecodedState, name: CategoryName, consent: bytes, reader: bytes, at_ms: int
 ) -> bool:
-    """True if the consent that came with a standing key still permits its grantee to read the whole
-    category, for some purpose."""
+    """Returns whether the consent behind a standing key still lets its grantee read the whole
+    category for at least one purpose."""
     member = queries.organization_of_owner(state, reader)
     entry = _consent(state, consent)
     if member is None or not entry.in_force(at_ms):
@@ -272,7 +271,7 @@ def _standing_end_ms(state: DecodedState, one: ReleasedKey) -> int | None:
 
 
 def _cited_consent(state: DecodedState, one: ReleasedKey) -> bytes | None:
-    assert one.entry.access is not None, "a release rests on an access or comes with a consent"
+    assert one.entry.access is not None, "a key grant cites an access or a consent"
     access = _access(state, one.entry.access)
     return access.cited if access.basis == "consent" else None
 

@@ -1,28 +1,25 @@
-"""Rotations: the next epoch of our category keys, sealed to those who still have a right to them.
+"""Rotates category keys by opening a new epoch, sealed only to those who still have access.
 
-Whoever had a key and has lost the right to it can still open what was written under it. What is
-written from now on is under the next key, which is never sealed to them.
+A reader who loses access can still decrypt existing records, but not those written afterward.
 
-How it works. The chain says when a rotation is due: a revocation, a denial, the end of an
-emergency, patients who were merged or separated (`consume`), or the end of a consent by its time
-(`gateway.keys.expiry`). Besides, `ready` is asked before a record is written, so that no record
-depends on how soon `consume` comes. All lead to
-`rotate`, which rotates what the state at that moment calls overdue, so to ask twice does no harm.
+A rotation is triggered by a revocation, a denial, the end of an emergency, a patient merge or
+separation (`consume`), or a consent expiry (`gateway.keys.expiry`). Every write also calls `ready`
+first, so confidentiality does not depend on how quickly `consume` runs. All of these call `rotate`,
+which is idempotent because it derives the overdue epochs from the current state.
 
-A recipient whose encryption key is unusable gets no seal, and everyone else does. Where this is the
-patient, `consume` fails, which `status` shows, and is retried until it can seal a next epoch to
-them.
+A recipient with an unusable encryption key is skipped. If that is the patient, `consume` fails,
+shows up in `medlock status`, and is retried until a new epoch can be sealed to the patient.
 
-The order of a rotation, under one lock:
-1. the state at the tip tells which epochs are overdue, and who remains;
-2. a fresh key is drawn for each and sealed to them, its author included;
-3. one transaction commits them, or the ledger refuses all of them, because the state has moved;
-4. the vault keeps the keys.
+A rotation takes these steps under one lock:
+1. Read the overdue epochs and their remaining readers from the state at the tip.
+2. Generate a key for each epoch and seal it to those readers, including the author.
+3. Commit all keys in one transaction, which the ledger rejects if the state has changed.
+4. Store the keys in the vault.
 
-What a crash leaves:
-- before 3: nothing; the follower's cursor is behind, so the block comes again;
-- between 3 and 4: the key is on the chain, sealed to this organization, and `Keyring` finds it;
-- after 4: nothing to do; when the block comes again, no epoch is overdue.
+Each step is crash-safe:
+- Before step 3, nothing has changed, and the follower delivers the block again.
+- Between steps 3 and 4, `Keyring` recovers the key from its on-chain seal to this organization.
+- After step 4, the block is delivered again but no epoch is overdue.
 """
 
 import asyncio
@@ -64,14 +61,14 @@ ATTEMPTS_MAX: Final = 3
 
 
 class OverdueRotation(NamedTuple):
-    """An epoch that must not be written under any more, and the recipients of the next one."""
+    """An epoch that may no longer be used for writing, and the recipients of the next epoch."""
 
     name: CategoryName
     recipients: tuple[Recipient, ...]
 
 
 class KeyRotator:
-    """The block consumer that rotates keys, and the one place where keys of ours are rotated."""
+    """The block consumer that performs all rotations of this organization's patient keys."""
 
     name = "rotation"
     kinds: frozenset[type[Action]] = frozenset(
@@ -91,27 +88,26 @@ class KeyRotator:
         self._keyring = keyring
         self._rotating = asyncio.Lock()
         self.expiry = ConsentExpiry(submitter, vault.database, self.rotate)
-        """Follows the chain too."""
+        """A second block consumer, which triggers rotations when consents expire."""
 
-    # Rotations that a block requires.
+    # Rotations triggered by blocks.
 
     def wants(self, block: FollowedBlock) -> bool:
-        """True if a right ended, or if a key was released that will have to be replaced."""
         return bool(_patients(block.actions))
 
     async def consume(self, block: FollowedBlock) -> None:
-        """Rotates the keys that `block` has made outdated; notes what will expire."""
+        """Rotates the keys that `block` made outdated and schedules upcoming consent expiries."""
         names = [name for each in _patients(block.actions) for name in await self._ours(each)]
         await self.rotate(names)
         await self.expiry.watch(names)
-        # Not for each release: there are as many as accesses, and they end no epoch.
+        # Skip key grants: there is one for every access, and they never end an epoch.
         ending = [each for each in block.actions if not isinstance(each.action, KeyRelease)]
         for patient in _patients(ending):
             await self._seal_to_patient(await self._ours(patient))
 
     async def _seal_to_patient(self, names: Sequence[CategoryName]) -> None:
-        """Opens the next epoch of those of `names`, all of one patient, that are not sealed to the
-        patient. Raises `InvalidMessage` as long as their encryption key is unusable."""
+        """Rotates those of a patient's keys that are not sealed to the patient. Raises
+        `InvalidMessage` while the patient's encryption key is unusable."""
         unsealed = await self._submitter.backend.in_thread(lambda: self._unsealed(names))
         if unsealed:
             await self.rotate(unsealed, anyway=True)
@@ -137,19 +133,18 @@ class KeyRotator:
 
         return await self._submitter.backend.in_thread(look)
 
-    # Rotations before a write, and due ones.
+    # Rotations before a write.
 
     async def ready(self, names: Sequence[CategoryName]) -> list[CategoryKey]:
-        """The keys under which may be written now in the categories of `names`, which are open and
-        ours, in any epoch; rotates them first if necessary.
+        """Returns the keys to write under in the categories of `names`, rotating them if overdue.
 
-        Raises `Rejected`, `NoQuorum`, `Busy`.
+        The categories must be open for this organization. Raises `Rejected`, `NoQuorum` or `Busy`.
         """
         backend = self._submitter.backend
         overdue, current = await backend.in_thread(lambda: self._look(names))
         if overdue:
             await self.rotate(names)
-            # Looked up again: the names found before are of the epochs that have just ended.
+            # The earlier result names the epochs that just ended, so look them up again.
             _, current = await backend.in_thread(lambda: self._look(names))
         keys = []
         for name in current:
@@ -157,10 +152,8 @@ class KeyRotator:
             if key is None and await backend.in_thread(partial(self._is_closed, name)):
                 raise Rejected("scope.erased", "category")
             if key is None:
-                # The next epoch can be opened without the current key.
-                _LOG.error(
-                    "a category key of ours is missing, opening the next epoch of its category"
-                )
+                # Opening the next epoch does not require the current key.
+                _LOG.error("a category key is missing; starting a new epoch")
                 await self.rotate([name], anyway=True)
                 _, (fresh,) = await backend.in_thread(partial(self._look, [name]))
                 key = await self._find(fresh)
@@ -173,8 +166,7 @@ class KeyRotator:
         return is_closed(decoded(self._submitter.backend.store.state), name.owner, name.category)
 
     async def rotate(self, names: Sequence[CategoryName], *, anyway: bool = False) -> None:
-        """Rotates those of `names`, in their current epochs, that are overdue, or all of them if
-        `anyway`. Raises `NoQuorum` and `Busy`."""
+        """Rotates the overdue keys in `names`, or all if `anyway`. Raises `NoQuorum` or `Busy`."""
         for start in range(0, len(names), TRANSACTION_ROTATIONS_MAX):
             await self._rotate(names[start : start + TRANSACTION_ROTATIONS_MAX], anyway=anyway)
 
@@ -197,7 +189,7 @@ class KeyRotator:
     def _look(
         self, names: Sequence[CategoryName], *, anyway: bool = False
     ) -> tuple[list[OverdueRotation], list[CategoryName]]:
-        """The overdue ones among `names`, and all of them in their current epochs."""
+        """Returns the overdue rotations among `names`, and the current epoch of each name."""
         with self._submitter.backend.store.snapshot() as snapshot:
             state = decoded(snapshot)
             at_ms = self._submitter.next_block_ms()
@@ -217,11 +209,11 @@ class KeyRotator:
             return overdue, current
 
     async def _commit(self, overdue: Sequence[OverdueRotation]) -> bool:
-        """False if the ledger refused it because the state has changed."""
+        """Commits the rotations. Returns False if the ledger rejected them as outdated."""
         builder = self._submitter.builder()
 
         def seal() -> list[CategoryKey]:
-            # The next key is random; only the name of the current one is used.
+            # The new key is random, so a zero placeholder can stand in for the current secret.
             return [
                 builder.rotate_category(CategoryKey(each.name, bytes(32)), each.recipients)
                 for each in overdue
@@ -231,10 +223,10 @@ class KeyRotator:
         try:
             committed = await self._submitter.commit(builder)
         except Rejected as refusal:
-            _LOG.info("the ledger refused a rotation of keys: %s", refusal.code)
+            _LOG.info("the ledger rejected a key rotation: %s", refusal.code)
             return False
-        # Never before the commit: where another rotation came first, the vault would hold a key
-        # that nobody else has, under the name of the one on the chain.
+        # Store only after the commit. If another rotation had won the race, the vault would have a
+        # key that no one else has, under the name of the committed key.
         await self._submitter.backend.in_thread(lambda: self._keyring.keep(*fresh))
         _LOG.info("rotated %d keys at height %d", len(fresh), committed.height)
         return True
@@ -243,12 +235,12 @@ class KeyRotator:
         try:
             return await self._keyring.find(name)
         except Tampered as refusal:
-            _LOG.error("a category key of ours does not open: %s", refusal.code)
+            _LOG.error("cannot decrypt a category key: %s", refusal.code)
             return None
 
 
 def _patients(actions: Sequence[FollowedAction]) -> list[bytes]:
-    """The patients for whom a right ended or a key was released."""
+    """Returns the patients whose access rights or key grants are changed by `actions`."""
     found: dict[bytes, None] = {}
     for each in actions:
         action = each.action
@@ -269,17 +261,18 @@ def _patients(actions: Sequence[FollowedAction]) -> list[bytes]:
 
 
 def _current(state: DecodedState, names: Iterable[CategoryName]) -> list[CategoryName]:
-    """The same keys in their current epochs, each once."""
+    """Returns the current epoch of each key in `names`, without duplicates."""
     current = [current_name(state, each.owner, each.category, each.author) for each in names]
     return list(dict.fromkeys(each for each in current if each is not None))
 
 
 def _recipients(state: DecodedState, name: CategoryName, at_ms: int) -> tuple[Recipient, ...]:
-    """Who may still read: the patient, the author, and readers with a standing right."""
+    """Returns the next epoch's recipients: the patient, the author and readers with standing
+    keys."""
     patient = queries.principal(state, name.owner)
-    assert patient is not None, "only patients' categories are rotated"
+    assert patient is not None, "only patient categories are rotated"
     found = {name.owner: Recipient(name.owner, patient.encryption_key)}
-    # The author too, which is this organization: after a crash the chain is where it finds the key.
+    # Sealing to the author lets this gateway recover the key from the chain after a crash.
     for owner in (name.author, *standing_readers(state, name, at_ms)):
         member = queries.organization_of_owner(state, owner)
         organization = None if member is None else queries.organization(state, member)

@@ -1,8 +1,8 @@
-"""Replaces the keys in the service wallet while the gateway runs.
+"""Replaces the keys in the service wallet while the gateway is running.
 
-The gateway makes new keys and writes them to disk; an administrator has the ledger accept the
-public ones; the gateway sees that, and uses them (`client.wallets.key_replacement`). It signs nothing for
-this, so it works even if a thief has locked it out.
+The gateway generates new keys and saves them, an administrator registers the public keys on the
+ledger, and the gateway then switches to them (`client.wallets.key_replacement`). The gateway signs
+nothing in this process, so it works even after an attacker has locked the service out.
 """
 
 import threading
@@ -32,13 +32,14 @@ from ledger.state import decoded
 from node.backend import Busy
 
 UpdateWallet: TypeAlias = Callable[[Callable[[Wallet], Wallet]], Wallet]
-"""Applies a change to the stored service wallet, durably, and returns the result. Blocks."""
+"""A blocking function that durably applies a change to the service wallet and returns the
+result."""
 
 
 class KeysDocument(Record, frozen=True):
-    """Whether the gateway has the keys that the ledger names for its `service` and its
-    organization. The times are those of the last replacement of the organization's key; when
-    `overlap` has become false, the old key opens nothing that is written."""
+    """Whether the gateway has the keys registered on the ledger for its `service` and organization.
+    The times refer to the last replacement of the organization key. Once `overlap` is false, the
+    old key cannot decrypt newly written data."""
 
     service: PrincipalId
     has_service_key: bool
@@ -49,7 +50,7 @@ class KeysDocument(Record, frozen=True):
 
 
 class ServiceKeys:
-    """A `gateway.follower.BlockConsumer`, and the one place that changes `Submitter.wallet`."""
+    """A block consumer that activates new service keys. Nothing else changes `Submitter.wallet`."""
 
     name = "keys"
     kinds: frozenset[type[Action]] = frozenset({KeyRotate, OrganizationRekey})
@@ -60,13 +61,13 @@ class ServiceKeys:
         self._changing = threading.Lock()
 
     async def prepare_service_keys(self) -> GenesisPrincipal:
-        """New keys for the service, durable at return. Raises `Busy`, `WalletError`."""
+        """Generates and saves new service keys. Raises `Busy` or `WalletError`."""
         random = self._submitter.random
         return pending_card(await self._change(lambda it: with_pending_keys(it, random)))
 
     async def prepare_organization_key(self) -> EncryptionKey:
-        """A new key for the organization, durable at return. Raises `Busy`, `WalletError`, and
-        `Rejected` if the ledger would not take it yet."""
+        """Generates and saves a new organization key. Raises `Busy`, `WalletError`, or `Rejected`
+        if the last replacement is too recent."""
         submitter = self._submitter
 
         def add(wallet: Wallet) -> Wallet:
@@ -77,7 +78,6 @@ class ServiceKeys:
         return (await self._change(add)).organization_keys[-1].public
 
     def wants(self, block: FollowedBlock) -> bool:
-        """True if keys were replaced that may be ours."""
         service = self._submitter.wallet.principal
         return any(
             isinstance(each.action, OrganizationRekey)
@@ -86,17 +86,16 @@ class ServiceKeys:
         )
 
     async def consume(self, block: FollowedBlock) -> None:  # noqa: ARG002 - the tip decides
-        """See `settle`."""
         await self.settle()
 
     async def settle(self) -> None:
-        """Puts the keys to use that the ledger names, in the wallet's file too."""
+        """Switches to the keys registered on the ledger and updates the wallet file."""
         wallet = self._submitter.wallet
         if await self._submitter.backend.in_thread(lambda: self._settled(wallet)) != wallet:
             await self._change(self._settled)
 
     def document(self) -> KeysDocument:
-        """For `status`."""
+        """Returns the `gateway.keys` section of the node status."""
         submitter = self._submitter
         state, at_ms = decoded(submitter.backend.store.state), submitter.next_block_ms()
         wallet = self._settled(submitter.wallet)
@@ -126,6 +125,9 @@ class ServiceKeys:
         try:
             return await self._submitter.backend.in_thread(work)
         except OSError:
-            # An `OSError` would end the node.
-            cause = "the service wallet in DIR/keys cannot be written"
+            # An uncaught `OSError` would stop the node.
+            cause = (
+                "cannot write the service wallet in DIR/keys; check its permissions and the "
+                "free space"
+            )
             raise Busy("wallet.not_writable", cause) from None

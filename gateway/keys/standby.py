@@ -1,8 +1,8 @@
-"""Releases keys while the gateway's database is out of order or being rebuilt.
+"""Keeps granting keys while the gateway's database is unavailable or being rebuilt.
 
-Other hospitals wait for our keys, in emergencies too. The chain has all that a release needs, so a
-second follower, which stores nothing, serves the newest blocks until the regular one is there
-again. Where both release a key, the ledger refuses the second.
+Other hospitals depend on these keys, even in emergencies. The chain has everything that a grant
+needs, so a standby follower with in-memory state serves the newest blocks until the regular one
+catches up. If both grant the same key, the ledger rejects the second grant.
 """
 
 import asyncio
@@ -20,14 +20,13 @@ from node.backend import Backend
 
 LOOK_S: Final = 0.5
 BEHIND_BLOCKS: Final = 4 * CHECKPOINT_BLOCKS
-"""More than a restart explains."""
+"""The lag that starts the standby follower. It exceeds the lag after a normal restart."""
 
 
 async def run_standby(
     backend: Backend, database: Database, granter: KeyGranter, regular: Callable[[], int]
 ) -> None:
-    """Runs until cancelled. `regular` tells up to which height the regular follower has released
-    keys."""
+    """Runs the standby follower as needed. `regular` returns the regular follower's height."""
 
     def tip_height() -> int:
         tip = backend.store.tip()

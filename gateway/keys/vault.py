@@ -1,7 +1,7 @@
-"""The vault: category keys, and who the hospital's patients are.
+"""The vault, which stores category keys and the identities of the hospital's patients.
 
-Each row is sealed before it reaches the database, and is found by keyed hashes. Must not know the
-chain, from which all of this can be recovered.
+Rows are encrypted before they reach the database and are looked up by keyed hashes. All of this
+data can be recovered from the chain.
 """
 
 from collections.abc import Iterator
@@ -28,7 +28,7 @@ SCHEMA: Final = Schema(
     "vault",
     1,
     (
-        # `general`: 1 if the key may be that of the owner's general category.
+        # `general` is 1 if the key may belong to the owner's general category.
         """CREATE TABLE category_key (number {id}, tag {bytes} NOT NULL UNIQUE,
             owner {bytes} NOT NULL, category {bytes} NOT NULL, general bigint NOT NULL,
             sealed {bytes} NOT NULL)""",
@@ -46,7 +46,7 @@ _LIKENESS: Final = 1
 
 
 class PatientEntry(Redacted, frozen=True):
-    """Whom a `version` of a Patient record is about. `is_ours`: our organization wrote it."""
+    """The demographics in one `version` of a Patient record. `is_ours` is true if we wrote it."""
 
     record: RecordId
     version: Version
@@ -60,28 +60,25 @@ _ENTRY: Final = Codec[PatientEntry](PatientEntry, name="vault_patient", bytes_ma
 
 
 class Vault(Cursors):
-    """Any number of threads. Methods block and raise `DatabaseProblem`; a change is durable at
-    return, or with the caller's transaction."""
+    """Encrypted storage for keys and patient identities. Methods are thread-safe, block, and raise
+    `DatabaseProblem`. A change is durable on return, or when the caller's transaction commits."""
 
     def __init__(self, database: Database, author: bytes) -> None:
-        """`author` is our organization's owner id."""
         super().__init__(database)
         database.declare(SCHEMA)
         self.database = database
         self._keys = database.keys
         self._author = author
 
-    # Keys.
+    # Category keys.
 
     def category_key(self, name: CategoryName) -> CategoryKey | None:
-        """The key of that name, if it is stored."""
         found = self._category_keys("tag = ?", self._key_tag(name))
         return next((key for key in found if key.name == name), None)
 
     def current_key(self, owner: bytes) -> CategoryKey | None:
-        """Our newest stored key of the general category of `owner`: the first category that was
-        stored to write under. A rebuilt vault does not know that, and takes the category of our
-        Patient records."""
+        """Returns our newest key for the general category of `owner`, which is the first category
+        stored for writing. A rebuilt vault falls back to the category of our Patient records."""
         with self.database.reading():
             first = self._category_keys("owner = ? AND general = 1", self._tag(owner))[:1]
             categories = {key.name.category for key in first} or {
@@ -95,7 +92,7 @@ class Vault(Cursors):
         return max(ours, key=lambda key: key.name.epoch, default=None)
 
     def store_write_keys(self, *keys: CategoryKey) -> None:
-        """Stores keys to write under; see `current_key`."""
+        """Stores keys used for writing. The first for an owner determines its general category."""
         with self.database.writing() as rows:
             for key in keys:
                 name = key.name
@@ -103,7 +100,7 @@ class Vault(Cursors):
                 self._keep_key(rows, key, general=general)
 
     def store_recovered_keys(self, *keys: CategoryKey) -> None:
-        """Stores keys that do not tell which category is the general one."""
+        """Stores keys recovered from the chain, without marking any category as the general one."""
         with self.database.writing() as rows:
             for key in keys:
                 self._keep_key(rows, key, general=False)
@@ -144,8 +141,8 @@ class Vault(Cursors):
         author: bytes,
         person: Demographics | None,
     ) -> None:
-        """Stores whom this version of `record` is about, unless a later one is known. `person` is
-        None if it is no Patient."""
+        """Stores the demographics in a version of `record`, unless a later version is stored.
+        `person` is None if that version is not a Patient."""
         if person is None and version == 1:
             return
         owner, tag = owner_of(record), self._tag(record)
@@ -166,24 +163,23 @@ class Vault(Cursors):
                 rows.many("INSERT INTO person_term VALUES (?, ?, ?)", terms)
 
     def entry(self, record: bytes) -> PatientEntry | None:
-        """What is known of a Patient record, whoever wrote it."""
+        """Returns the stored entry for a Patient record by any author, or None."""
         found = self._entries("SELECT tag, sealed FROM person WHERE tag = ?", self._tag(record))
         return next((each for each in found if each.record == record), None)
 
     def patients_of(self, owner: bytes) -> tuple[tuple[bytes, Demographics], ...]:
-        """The Patient records of our organization for `owner`, and whom each is about."""
+        """Returns the ID and demographics of each Patient record that we wrote for `owner`."""
         return tuple((each.record, each.person) for each in self._ours(owner))
 
     def patients_with_number(self, number: str) -> tuple[tuple[bytes, Demographics], ...]:
-        """The Patient records of our organization that have `number` now, and whom each is
-        about."""
+        """Returns the ID and demographics of our Patient records with the identifier `number`."""
         found = self._entries(
             "SELECT tag, sealed FROM person_term JOIN person USING (tag) "
             "WHERE kind = ? AND term = ?",
             _NUMBER,
             self._term(number),
         )
-        # Only what is sealed is believed: the other columns can be changed on a server.
+        # Recheck the decrypted entry, because the database server could alter the other columns.
         return tuple(
             (each.record, each.person)
             for each in found
@@ -191,7 +187,7 @@ class Vault(Cursors):
         )
 
     def shared_numbers(self) -> tuple[str, ...]:
-        """The numbers that several Patient records of ours have."""
+        """Returns the identifiers that appear in more than one of our Patient records."""
         return tuple(
             number
             for term, entries in self._sharing(_NUMBER)
@@ -200,7 +196,7 @@ class Vault(Cursors):
         )
 
     def similar_patients(self) -> tuple[tuple[bytes, ...], ...]:
-        """Groups of Patient records of ours with the same family name, birth date and sex."""
+        """Returns groups of our Patient records with the same family name, birth date and sex."""
         return tuple(tuple(each.record for each in group) for _, group in self._sharing(_LIKENESS))
 
     def _sharing(self, kind: int) -> Iterator[tuple[bytes, list[PatientEntry]]]:
@@ -230,14 +226,14 @@ class Vault(Cursors):
     def _term(self, text: str) -> bytes:
         return self._keys.tag("person", text)
 
-    # Both.
+    # Erasure and key derivation.
 
     def forget(
         self, owner: bytes, category: bytes | None = None, record: bytes | None = None
     ) -> None:
-        """Deletes what is stored of `record`, of `category`, or, with neither, of `owner` as a
-        whole. May be repeated. `Database.purge` removes the last traces."""
-        assert category is None or record is None, "one scope"
+        """Deletes the rows for `record`, for `category`, or for all of `owner` if neither is given.
+        Idempotent. Call `Database.purge` afterward to remove remnants from the disk."""
+        assert category is None or record is None, "pass a category or a record, not both"
         scope, tags = "owner = ?", [self._tag(owner)]
         if record is not None:
             scope, tags = "tag = ?", [self._tag(record)]
@@ -252,12 +248,10 @@ class Vault(Cursors):
                 rows.run(statement.format(scope), tags)
 
     def derive(self, purpose: bytes) -> bytes:
-        """A key of 32 bytes for another part of the gateway; `purpose` has at most 12 bytes. Does
-        not block."""
+        """Derives a 32-byte subkey for `purpose` (at most 12 bytes). Does not block."""
         return self._keys.derive(b"for " + purpose)
 
     def close(self) -> None:
-        """Closes the database."""
         self.database.close()
 
     def _tag(self, *parts: bytes | str) -> bytes:
@@ -271,17 +265,17 @@ def _is_usual(owner: bytes, category: bytes) -> bool:
 def open_vault(
     directory: Path, passphrase: bytes, author: bytes, random: Random, url: str | None = None
 ) -> Vault:
-    """The vault of the node in `directory`, or in the PostgreSQL database at `url`.
+    """Opens the vault of the node in `directory`, or in the PostgreSQL database at `url`.
 
-    `passphrase` opens DIR/keys, `author` is the organization's owner id. Raises `OperatorError`:
-    E009 and E010 for the key, E029 for files of an earlier version. Does not connect yet.
+    `author` is the organization's owner ID. The connection is made on first use. Raises
+    `OperatorError`: E009 or E010 for the key file, E029 for files in an obsolete format.
     """
     folder = directory / GATEWAY_FOLDER
     if any(folder.glob("*.vault")):
-        # No erasure would reach them any more.
+        # Erasures would never reach these obsolete files, so they must not be left behind.
         raise ObsoleteStoreFormat(
-            f"{folder} holds the files of a version without a database",
-            fix=f"delete {folder}: the gateway is rebuilt from the chain",
+            f"{folder} contains files from an older software version that had no database",
+            fix=f"delete {folder}; the gateway will rebuild its data from the chain",
         )
     key = open_vault_key(directory / "keys", passphrase, random, may_make=not any(folder.glob("*")))
     folder.mkdir(mode=0o700, exist_ok=True)

@@ -1,8 +1,4 @@
-"""The vault's key: 32 random bytes in a file that is encrypted with the passphrase of the node's
-keys.
-
-Must not know what is in the vault.
-"""
+"""The vault key: 32 random bytes in a file encrypted with the node's key passphrase."""
 
 from pathlib import Path
 from typing import Final
@@ -21,21 +17,23 @@ _WALLET_BYTES_MAX: Final = 64 << 20
 
 
 def open_vault_key(keys_path: Path, passphrase: bytes, random: Random, *, may_make: bool) -> bytes:
-    """The key in `keys_path`; creates one if there is none and `may_make` (there is no vault yet).
+    """Returns the vault key in `keys_path`, creating it if it is missing and `may_make` is true.
 
-    Uses the same key derivation limits as the service wallet. Raises `OperatorError` (E009, E010).
+    A new key file uses the service wallet's KDF limits. Raises `OperatorError` (E009, E010).
     """
     path = keys_path / VAULT_KEY
     if not path.exists():
         if not may_make:
             raise KeysUnavailable(
-                f"{path} is missing, without which the gateway's vault cannot be opened",
-                fix="restore it from a copy; or move DIR/gateway away: keys are then found again "
-                "from the chain, and the index is built anew",
+                f"cannot open the gateway's vault because {path} is missing",
+                fix=(
+                    "restore the file from a backup, or move DIR/gateway away to rebuild the "
+                    "keys and the index from the chain"
+                ),
             )
         return _make(path, passphrase, random)
     if path.stat().st_mode & 0o077:
-        raise InsecurePermissions(f"{path} can be read by others", fix=f"chmod 600 {path}")
+        raise InsecurePermissions(f"{path} is accessible to other users", fix=f"chmod 600 {path}")
     try:
         key = unlock("medlock-gateway", read_bounded(path, _FILE_BYTES_MAX), passphrase)
     except OSError as error:
@@ -43,7 +41,7 @@ def open_vault_key(keys_path: Path, passphrase: bytes, random: Random, *, may_ma
     except WalletError as error:
         raise KeysUnavailable(f"{path}: {error.cause}") from None
     if len(key) != KEY_BYTES:
-        raise KeysUnavailable(f"{path} is not the key of a vault")
+        raise KeysUnavailable(f"{path} does not contain a vault key")
     return key
 
 

@@ -1,6 +1,6 @@
-"""The gateway as a client of an OpenID Connect provider: the code flow with PKCE, and refreshing.
+"""An OpenID Connect client for the authorization code flow with PKCE and for token refresh.
 
-OpenID Connect Core 1.0 §3.1 and §12, Discovery 1.0, RFC 7636. Must not know the ledger.
+See OpenID Connect Core 1.0 §3.1 and §12, Discovery 1.0, and RFC 7636.
 """
 
 import base64
@@ -34,14 +34,14 @@ ALGORITHMS: Final = (
 RESPONSE_BYTES_MAX: Final = 256 << 10
 TIMEOUT_S: Final = 10.0
 CACHE_S: Final = 300.0
-"""How long the provider's addresses and keys are used without asking again."""
+"""How long the provider's metadata and signing keys are cached."""
 LEEWAY_S: Final = 60.0
 
 
 @dataclass(frozen=True, slots=True)
 class OidcSettings:
-    """The table [oidc] of node.toml. `roles` has, for each kind of staff, the values of
-    `roles_claim` that give it."""
+    """The [oidc] table of node.toml. `roles` maps each kind of staff to its `roles_claim`
+    values."""
 
     issuer: str
     client_id: str
@@ -53,17 +53,17 @@ class OidcSettings:
 
 
 class NotAccepted(Exception):  # noqa: N818 - what it is
-    """The provider does not accept this person, or this code."""
+    """The identity provider denied the user or the authorization code."""
 
 
 class ProviderError(Exception):
-    """The provider cannot be reached, or its answer cannot be used. The message is a fixed
-    sentence for the operator, without anything that the provider sent."""
+    """The identity provider is unreachable or sent an invalid response. The message is meant for
+    the operator and never includes text from the provider."""
 
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Person:
-    """Whom the provider has just accepted; `kinds` is empty if they have no configured role."""
+    """A user authenticated by the provider. `kinds` is empty if they have no configured role."""
 
     subject: str
     name: str | None
@@ -91,7 +91,8 @@ class _Tokens(msgspec.Struct):
 
 
 class Provider:
-    """Every method raises `ProviderError`. `clock` gives seconds since 1970."""
+    """An OpenID Connect provider. All methods raise `ProviderError`. `clock` returns Unix
+    seconds."""
 
     def __init__(self, settings: OidcSettings, clock: Callable[[], float]) -> None:
         self._settings = settings
@@ -101,7 +102,7 @@ class Provider:
         self._fetched_s = 0.0
 
     async def authorization_url(self, redirect: str, state: str, nonce: str, verifier: str) -> str:
-        """Where a browser goes to sign in."""
+        """Returns the provider URL that the browser navigates to for sign-in."""
         challenge = base64.urlsafe_b64encode(sha256(verifier.encode()).digest()).rstrip(b"=")
         query = {
             "response_type": "code",
@@ -112,14 +113,14 @@ class Provider:
             "nonce": nonce,
             "code_challenge": challenge.decode(),
             "code_challenge_method": "S256",
-            # Computers on a ward are shared: the session at the provider may be somebody else's.
+            # Ward computers are shared, so an existing provider session may be someone else's.
             "prompt": "login",
         }
         endpoint = (await self._discovered()).authorization_endpoint
         return endpoint + ("&" if "?" in endpoint else "?") + urlencode(query)
 
     async def redeem(self, code: str, redirect: str, nonce: str, verifier: str) -> Person:
-        """The person to whom the provider gave `code`. Raises `NotAccepted`."""
+        """Redeems an authorization code and returns the signed-in user. Raises `NotAccepted`."""
         tokens = await self._tokens(
             grant_type="authorization_code",
             code=code,
@@ -130,17 +131,20 @@ class Provider:
         if claims.get("nonce") != nonce:
             raise NotAccepted
         if not tokens.refresh_token:
-            raise ProviderError("it gives no refresh token; try offline_access in oidc.scopes")
+            raise ProviderError(
+                "the provider issued no refresh token; add offline_access to oidc.scopes"
+            )
         return await self._person(claims, tokens.access_token, tokens.refresh_token)
 
     async def refresh(self, person: Person) -> Person:
-        """What the provider says about `person` now. Raises `NotAccepted`."""
+        """Refreshes the tokens of `person` and returns their current roles. Raises
+        `NotAccepted`."""
         tokens = await self._tokens(grant_type="refresh_token", refresh_token=person.refresh_token)
         claims = {"sub": person.subject}
         if tokens.id_token is not None:
             claims = await self._verified(tokens.id_token)
         if claims["sub"] != person.subject:
-            raise ProviderError("its ID token is about somebody else")
+            raise ProviderError("the refreshed ID token is for a different user")
         refresh_token = tokens.refresh_token or person.refresh_token
         return await self._person(claims, tokens.access_token, refresh_token)
 
@@ -155,7 +159,7 @@ class Provider:
                 dict[str, Any], "user information", endpoint, f"Bearer {access_token}"
             )
             if more.get("sub") != claims["sub"]:
-                raise ProviderError("its user information is about somebody else")
+                raise ProviderError("the UserInfo response is for a different user")
             claims = more | claims
         roles, name = (_claim(claims, each) for each in wanted)
         held = roles if isinstance(roles, list) else [roles]
@@ -177,24 +181,26 @@ class Provider:
         if tokens.error == "invalid_grant":
             raise NotAccepted
         if tokens.error is not None or not tokens.access_token:
-            raise ProviderError("it gives this gateway no tokens; check client id and secret")
+            raise ProviderError("the provider issued no tokens; check the client ID and secret")
         return tokens
 
     async def _verified(self, id_token: str) -> dict[str, Any]:
-        """The claims of an ID token (Core §3.1.3.7)."""
+        """Verifies an ID token and returns its claims (Core §3.1.3.7)."""
         claims = self._signed(id_token)
         if claims is None:
-            # The provider may have a new key.
+            # Fetch the key set again, in case the provider has rotated its keys.
             self._key_set = await _ask(_KeySet, "keys", (await self._discovered()).jwks_uri)
             claims = self._signed(id_token)
         if claims is None:
-            raise ProviderError("its ID token has a wrong signature, issuer, audience or subject")
+            raise ProviderError(
+                "the ID token has an invalid signature, issuer, audience or subject"
+            )
         client_id = self._settings.client_id
         if claims.get("azp", claims["aud"]) not in (client_id, [client_id]):
-            raise ProviderError("its ID token was issued to another client")
+            raise ProviderError("the ID token was issued to a different client")
         expires_s = claims["exp"]
         if not isinstance(expires_s, int | float) or not self._clock() - LEEWAY_S < expires_s:
-            raise ProviderError("its ID token has expired; check the clocks")
+            raise ProviderError("the ID token has expired; check the system clocks")
         return claims
 
     def _signed(self, id_token: str) -> dict[str, Any] | None:
@@ -204,7 +210,7 @@ class Provider:
                     id_token,
                     jwt.PyJWK(jwk).key,
                     ALGORITHMS,
-                    # Times are compared with the node's clock, which PyJWT cannot be given.
+                    # PyJWT cannot use the node's clock, so `_verified` checks the expiry.
                     {
                         "require": ["exp", "sub"],
                         "verify_exp": False,
@@ -224,17 +230,17 @@ class Provider:
             url = self._settings.issuer.rstrip("/") + "/.well-known/openid-configuration"
             found = await _ask(_Metadata, "configuration", url)
             if found.issuer != self._settings.issuer:
-                raise ProviderError("it names another issuer than oidc.issuer")
+                raise ProviderError("the provider's issuer does not match oidc.issuer")
             if not all(
                 each is None or is_private_url(each) for each in msgspec.structs.astuple(found)
             ):
-                raise ProviderError("one of its addresses does not begin with https://")
+                raise ProviderError("a provider endpoint does not start with https://")
             self._metadata, self._key_set, self._fetched_s = found, None, self._clock()
         return self._metadata
 
 
 def _claim(claims: Mapping[str, Any], name: str) -> Any:
-    """The claim of that name, or else at that path ("realm_access.roles"); None if it is absent."""
+    """Returns the claim with this name or dotted path ("realm_access.roles"), or None."""
     found: Any = claims
     for part in [name] if name in claims else name.split("."):
         found = found.get(part) if isinstance(found, dict) else None
@@ -248,7 +254,8 @@ async def _ask(
     authorization: str | None = None,
     form: Mapping[str, str] | None = None,
 ) -> T:
-    """The answer to a GET, or to a POST of `form`, whose refusals are documents too."""
+    """Sends a GET request, or a POST if `form` is given, and decodes the JSON response. A 4xx
+    response to a POST is decoded too, because it carries the OAuth error."""
     headers = {"Accept": "application/json"}
     if authorization is not None:
         headers["Authorization"] = authorization
@@ -263,14 +270,14 @@ async def _ask(
         ) as response:
             is_refusal = form is not None and response.status // 100 == 4
             if response.status != HTTPStatus.OK and not is_refusal:
-                raise ProviderError(f"it answers {response.status} when asked for {what}")
+                raise ProviderError(f"the request for {what} returned HTTP {response.status}")
             body = b""
             async for piece in response.content.iter_any():
                 body += piece
                 if len(body) > RESPONSE_BYTES_MAX:
-                    raise ProviderError(f"it sends too much when asked for {what}")
+                    raise ProviderError(f"the response to the request for {what} is too large")
         return msgspec.json.decode(body, type=shape)
     except (aiohttp.ClientError, OSError) as error:
-        raise ProviderError(f"it cannot be asked for {what} ({type(error).__name__})") from None
+        raise ProviderError(f"the request for {what} failed ({type(error).__name__})") from None
     except (msgspec.DecodeError, ValueError, RecursionError):
-        raise ProviderError(f"its answer is malformed when asked for {what}") from None
+        raise ProviderError(f"the response to the request for {what} is malformed") from None

@@ -1,8 +1,8 @@
-"""Sessions of staff who signed in at the provider, and the leases of their keys.
+"""Staff sessions authenticated by the identity provider, and the leases of their signing keys.
 
-Nothing is stored for a sign-in that has only begun: anybody can begin one. The browser keeps a
-ticket, from which state, nonce and PKCE verifier follow by a secret of this process. So a code is
-of use only to the browser that asked for it. Must not know HTTP.
+Anyone can start a sign-in, so nothing is stored until it completes. Instead, the browser keeps a
+ticket, from which the state, nonce and PKCE verifier are derived with a per-process secret. An
+authorization code is therefore useful only to the browser that requested it.
 """
 
 import asyncio
@@ -24,23 +24,23 @@ from limits.table import FairTable
 from limits.usage import Producer, Usage
 
 LEASE_MS: Final = LEASE_MS_MAX - 30_000
-"""Short enough to have ended in time at a node whose clock is behind."""
+"""Lease duration, with a margin so that it ends in time even on a node with a slow clock."""
 TICKET_MS: Final = 600_000
 SESSION_MS: Final = 14 * 3_600_000
-"""Longer than a shift."""
+"""Maximum session duration, chosen to outlast a hospital shift."""
 SESSIONS_MAX: Final = 8_192
 SECRET_BYTES: Final = 48
-"""Of a ticket, and of a session's token."""
+"""Length of a sign-in ticket and of a session token."""
 _TIME_BYTES: Final = 8
 _ID_BYTES: Final = 16
 
 
 class NoRole(Exception):  # noqa: N818 - what it is
-    """The provider accepts the person, but names no role that gives this kind of principal."""
+    """The user is authenticated but has no role that maps to the requested kind of principal."""
 
 
 class Lease(NamedTuple):
-    """The session's key signs for `principal`, for `valid_ms` from now."""
+    """A key lease: the session's key can sign as `principal` for the next `valid_ms` ms."""
 
     principal: bytes
     valid_ms: int
@@ -52,14 +52,14 @@ class _Session:
     signing_key: bytes
     ends_ms: int
     lease: KeyLease | None = None
-    """The last one that was submitted; the ledger may not have it."""
+    """The last lease submitted, which may not have been committed."""
     changing: asyncio.Lock = field(default_factory=asyncio.Lock)
-    """Providers end a session whose refresh token is used twice."""
+    """Serializes refreshes, because providers end a session whose refresh token is used twice."""
 
 
 class StaffSessions:
-    """Lives in the event loop. `id_key` is the lasting secret from which the ids of principals are
-    derived. Methods raise what `Provider` and `Submitter.commit` raise."""
+    """The active staff sessions. Principal IDs are derived from the persistent secret `id_key`.
+    Runs in the event loop and propagates the exceptions of `Provider` and `Submitter.commit`."""
 
     def __init__(
         self, settings: OidcSettings, submitter: Submitter, names: StaffNames, id_key: bytes
@@ -73,7 +73,7 @@ class StaffSessions:
         self._sessions: FairTable[bytes, bytes, _Session] = FairTable(SESSIONS_MAX)
 
     async def begin(self, redirect: str) -> tuple[str, bytes]:
-        """Where the browser goes, and the ticket that it keeps until it is back at `redirect`."""
+        """Returns the sign-in URL and a ticket for the browser to present after the redirect."""
         ends_ms = self._submitter.clock.wall_ms() + TICKET_MS
         ticket = ends_ms.to_bytes(_TIME_BYTES) + self._submitter.random(SECRET_BYTES - _TIME_BYTES)
         return await self._provider.authorization_url(redirect, *self._derived(ticket)), ticket
@@ -81,7 +81,7 @@ class StaffSessions:
     async def finish(
         self, redirect: str, ticket: bytes, state: str, code: str, signing_key: bytes
     ) -> tuple[bytes, Person]:
-        """The token of a new session for `signing_key`, and whose it is. Raises `NoRole`."""
+        """Creates a session for `signing_key` and returns its token and user. Raises `NoRole`."""
         now_ms = self._submitter.clock.wall_ms()
         expected, nonce, verifier = self._derived(ticket)
         is_ours = state.isascii() and hmac.compare_digest(state, expected)
@@ -97,21 +97,21 @@ class StaffSessions:
         return token, person
 
     async def renew(self, token: bytes, kind: LeasedKind) -> Lease:
-        """Leases the session's key, if the provider still accepts its owner as `kind`. A session
-        keeps the kind of its first lease. Raises `NoRole`."""
+        """Leases the session's key if the provider still authorizes the user as `kind`. The first
+        lease fixes the kind for the whole session. Raises `NoRole`."""
         async with self._session(token).changing:
             session, submitter = self._session(token), self._submitter
             if session.lease is not None and session.lease.kind != kind:
                 raise NoRole
             subject, in_thread = session.person.subject, submitter.backend.in_thread
             principal = await in_thread(lambda: self._principal(subject, kind))
-            # Whoever asks all the time must not fill the chain.
+            # Reuse a recent lease, so that frequent renewals cannot flood the chain.
             if await self._left_ms(principal, session.signing_key) < LEASE_MS // 2:
                 await self._lease(session, principal, kind)
             return Lease(principal, await self._left_ms(principal, session.signing_key))
 
     async def end(self, token: bytes) -> None:
-        """Signs out: ends the session, if there is one, and its lease."""
+        """Ends the session, if it exists, and revokes its key lease."""
         session = self._sessions.pop(*_place(token))
         if session is not None:
             async with session.changing:
@@ -121,12 +121,11 @@ class StaffSessions:
                     await self._commit(KeyLease(last.principal, last.kind, last.signing_key, 0))
 
     def usage(self) -> Usage:
-        """How many sessions there are."""
         held = len(self._sessions)
         return Usage("staff sessions", Producer.CALLERS, held, SIGNING_KEYS_MAX, SESSIONS_MAX)
 
     async def _lease(self, session: _Session, principal: bytes, kind: LeasedKind) -> None:
-        # Counted from before the provider is asked, so that no delay makes a lease end later.
+        # Start the lease before contacting the provider, so that a delay cannot extend it.
         until_ms = self._submitter.next_block_ms() + LEASE_MS
         try:
             session.person = await self._provider.refresh(session.person)
@@ -136,7 +135,7 @@ class StaffSessions:
         if kind not in session.person.kinds:
             raise NoRole
         if name := session.person.name:
-            # Before the lease: a patient is told the name when its bearer first reads.
+            # Store the name first, because it is sent to the patient on the user's first read.
             await self._submitter.backend.in_thread(lambda: self._names.keep(principal, name))
         before, session.lease = (
             session.lease,
@@ -154,7 +153,7 @@ class StaffSessions:
         await self._submitter.commit(builder)
 
     async def _left_ms(self, principal: bytes, signing_key: bytes) -> int:
-        """For how long the ledger still accepts the key."""
+        """Returns how many more milliseconds the ledger will accept `signing_key`."""
         backend = self._submitter.backend
         entry = await backend.in_thread(lambda: queries.principal(backend.store.state, principal))
         for key in entry.signing_keys if entry else ():
@@ -169,8 +168,8 @@ class StaffSessions:
         return session
 
     def _make_room(self, owner: bytes, now_ms: int) -> None:
-        """Forgets the sessions that have ended, and the oldest of `owner` if they have as many as
-        the ledger takes keys."""
+        """Evicts expired sessions, and the oldest of `owner` if they are at the ledger's key
+        limit."""
         for anybody in self._sessions.owners():
             for digest, session in list(self._sessions.entries(anybody)):
                 if session.ends_ms <= now_ms:
@@ -179,8 +178,9 @@ class StaffSessions:
             self._sessions.pop(owner, digest)
 
     def _principal(self, subject: str, kind: LeasedKind) -> bytes:
-        """The first of the person's ids that is theirs or free. Another member could see an id in a
-        transaction that waits, and enrol it first."""
+        """Returns the user's first derived principal ID that is unused or already theirs. There are
+        several because another member could see an ID in a pending transaction and enroll it first.
+        """
 
         def is_usable(candidate: bytes) -> bool:
             entry = queries.principal(self._submitter.backend.store.state, candidate)
@@ -193,7 +193,7 @@ class StaffSessions:
         return hmac.digest(self._id_key, named, "sha256")[:_ID_BYTES]
 
     def _derived(self, ticket: bytes) -> tuple[str, str, str]:
-        """State, nonce and PKCE verifier."""
+        """Derives the OAuth state, nonce and PKCE verifier from a sign-in ticket."""
 
         def one(purpose: bytes) -> str:
             return hmac.digest(self._ticket_key, ticket + purpose, "sha256").hex()
@@ -202,5 +202,5 @@ class StaffSessions:
 
 
 def _place(token: bytes) -> tuple[bytes, bytes]:
-    """Owner and key of a session in the table, which does not hold the token itself."""
+    """Returns the owner and key of a session in the table, which stores only token hashes."""
     return token[:_ID_BYTES], sha256(token).digest()

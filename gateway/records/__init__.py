@@ -1,1 +1,1 @@
-"""How the gateway reads, writes, logs and erases records."""
+"""Reading, writing, access logging, indexing and erasure of records in the gateway."""

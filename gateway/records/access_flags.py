@@ -1,7 +1,7 @@
-"""What is unusual about an access by the own staff, as far as only their hospital can tell: it
-knows its encounters, and the names of its patients and its staff.
+"""Flags unusual accesses by staff, using the hospital's own encounters and names.
 
-A flag is a reason to ask, and no proof. Privacy officers get the flags, never what they rest on.
+A flag is a reason to investigate, not proof. Privacy officers see only the flags, never the data
+behind them.
 """
 
 import re
@@ -16,19 +16,19 @@ from ledger.schema.policies import DAY_MS
 Flag = Literal["no_encounter", "colleague", "same_family_name"]
 
 ENCOUNTER_MARGIN_MS: Final = 30 * DAY_MS
-"""For how long before and after an encounter it is usual to read: to prepare, and to follow up."""
+"""How long before and after an encounter a read counts as normal preparation or follow-up."""
 
 
 class AccessFlags:
-    """For one request. `staff` are the names of the organization's people. Blocks."""
+    """Computes access flags for one request. `staff` lists the staff names. Blocking."""
 
     def __init__(self, record_index: RecordIndex, staff: Iterable[str]) -> None:
         self._record_index = record_index
         self._staff = tuple(_words(name) for name in staff)
 
     def of(self, pseudonyms: Sequence[bytes], reader: str | None, at_ms: int) -> Iterator[Flag]:
-        """The flags of an access at `at_ms`, by somebody called `reader`, to the records of the
-        person who has `pseudonyms`."""
+        """Yields the flags for a read at `at_ms` by the staff member named `reader`. `pseudonyms`
+        are all of the patient's pseudonyms."""
         if not any(
             start - ENCOUNTER_MARGIN_MS <= at_ms < end + ENCOUNTER_MARGIN_MS
             for encounter in self._record_index.own_entries(pseudonyms, "Encounter")

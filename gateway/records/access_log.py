@@ -1,9 +1,8 @@
-"""Logs accesses on the chain, those of concurrent readers in one transaction.
+"""Logs accesses on the chain, batching concurrent reads into one transaction.
 
-An access is sent at once unless a transaction is under way; then the next accesses are collected
-and sent together after it. If the ledger rejects a batch, each access is sent again on its own, so
-that one whose basis has ended does not affect the others. There is no background task: one of the
-waiting callers sends for all.
+An access is sent immediately unless a transaction is in flight, in which case it joins the next
+batch. If the ledger rejects a batch, each access is resent separately, so that one invalid access
+does not affect the others. There is no background task: one waiting caller sends for all.
 """
 
 import asyncio
@@ -24,21 +23,20 @@ from limits.usage import Producer, Usage
 from node.backend import Busy
 
 COMMIT_S: Final = 5.0
-"""How long a reader waits until the access is committed."""
+"""How long a read waits for its access to be committed."""
 WAITING_MAX: Final = 4_096
-"""Accesses that may wait to be sent."""
+"""Maximum number of accesses waiting to be logged."""
 BATCH_WEIGHT_SHARE: Final = 2
-"""A batch takes at most this fraction (one part in so many) of a transaction's weight, which leaves
-the rest of a block to other transactions."""
+"""A batch uses at most 1/N of the transaction weight limit, leaving room for other transactions."""
 BATCH_WEIGHT_MAX: Final = 1_024
-"""However large transactions may be: every other reader waits for the batch that is under way."""
+"""Absolute limit on the weight of a batch, because all other readers wait for it to commit."""
 _FRAME_BYTES: Final = 1_024
-"""The size of a transaction without its actions."""
+"""Allowance for the size of a transaction without its actions."""
 
 
 @dataclass(frozen=True, slots=True)
 class Logged:
-    """A committed access: its id on the chain, its transaction and the height."""
+    """A committed access: its on-chain ID, transaction ID and block height."""
 
     access: bytes
     transaction: bytes
@@ -51,7 +49,7 @@ Failure = InvalidMessage | Busy | NoQuorum
 
 @dataclass(eq=False, slots=True)
 class _Call:
-    """One waiting caller, with its accesses."""
+    """A waiting caller and the accesses that it wants to log."""
 
     entries: "list[_Entry]" = field(default_factory=list)
     woken: asyncio.Event = field(default_factory=asyncio.Event)
@@ -71,24 +69,24 @@ class _Entry:
 
 
 class AccessLogger:
-    """One per gateway; runs in the event loop."""
+    """The gateway's queue of accesses to log on the chain. Runs in the event loop."""
 
     def __init__(self, submitter: Submitter, commit_s: float = COMMIT_S) -> None:
         self._submitter = submitter
         self._commit_s = commit_s
         self._waiting: list[_Entry] = []
         self._places = FairBudget(WAITING_MAX)
-        """Of the readers whose accesses wait, or are being committed."""
+        """Per-reader quota for accesses that are waiting or being committed."""
         self._is_sending = False
 
     async def log(self, claims: Sequence[AccessClaim]) -> tuple[Outcome, ...]:
-        """One outcome for each of `claims`: committed, or rejected on admission or in its block.
+        """Logs `claims` and returns the outcome of each, either `Logged` or `Rejected`.
 
-        Raises `NoQuorum`, `Busy`, and `InvalidMessage` if the service itself is refused.
+        Raises `NoQuorum`, `Busy`, or `InvalidMessage` if the service cannot submit transactions.
         """
         actors = Counter(claim.actor for claim in claims)
         if any(count > self._places.available((actor,)) for actor, count in actors.items()):
-            raise Busy("access.too_many_waiting", "too many accesses wait to be logged")
+            raise Busy("access.too_many_waiting", "too many accesses are waiting to be logged")
         for actor, count in actors.items():
             self._places.take((actor,), count)
         try:
@@ -98,7 +96,6 @@ class AccessLogger:
                 self._places.give_back((actor,), count)
 
     def usage(self) -> Usage:
-        """How many accesses are to be logged."""
         return self._places.usage("accesses to log", Producer.CALLERS)
 
     async def _log(self, claims: Sequence[AccessClaim]) -> tuple[Outcome, ...]:
@@ -118,15 +115,14 @@ class AccessLogger:
         return tuple(_outcome(entry) for entry in call.entries)
 
     async def _send_next(self) -> None:
-        """Sends as many waiting accesses as fit, then wakes their callers and the next one that has
-        to send."""
+        """Sends one batch of waiting accesses, then wakes their callers and the next sender."""
         self._is_sending = True
         batch = self._take()
         try:
             await self._send(batch)
         finally:
             self._is_sending = False
-            # If this call was cancelled, the others of its batch wait again.
+            # If this call was canceled, requeue the other callers' accesses.
             self._waiting[:0] = [entry for entry in batch if entry.outcome is None]
             for entry in batch:
                 entry.call.woken.set()
@@ -159,8 +155,7 @@ class AccessLogger:
                 tasks.create_task(self._send([entry]))
 
     async def _commit(self, batch: Sequence[_Entry]) -> Rejected | InvalidMessage | None:
-        """Commits `batch` as one transaction. Returns the refusal if one of the accesses may have
-        caused it."""
+        """Commits `batch` as one transaction. Returns the error if an access may have caused it."""
         submitter = self._submitter
         builder = submitter.builder()
         cases = [builder.log_access(entry.claim) for entry in batch]
@@ -185,12 +180,12 @@ class AccessLogger:
         if tip.header.height == height:
             return tip.header.timestamp_ms
         header = await self._submitter.backend.in_thread(lambda: store.header(height))
-        assert header is not None, "it is committed"
+        assert header is not None, "a committed block has a header"
         return header.timestamp_ms
 
 
 def action_of(claim: AccessClaim, access: bytes) -> AccessLog:
-    """The action that logs `claim` with the case id `access`."""
+    """Returns the `access.log` action for `claim`, with the case ID `access`."""
     return AccessLog(
         access,
         claim.actor,
@@ -210,7 +205,7 @@ def _entry(call: _Call, claim: AccessClaim) -> _Entry:
 
 
 def _in_turn(entries: Sequence[_Entry]) -> list[_Entry]:
-    """The first of every reader, then the second of each."""
+    """Orders `entries` round-robin by reader, so that no reader can starve the others."""
     turns: Counter[bytes] = Counter()
     numbered = []
     for entry in entries:
@@ -220,7 +215,7 @@ def _in_turn(entries: Sequence[_Entry]) -> list[_Entry]:
 
 
 def _outcome(entry: _Entry) -> Outcome:
-    assert entry.outcome is not None, "it waited until there was one"
+    assert entry.outcome is not None, "the caller waited for the outcome"
     if isinstance(entry.outcome, Logged | Rejected):
         return entry.outcome
     raise entry.outcome

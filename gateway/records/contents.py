@@ -1,6 +1,6 @@
-"""Reads record contents from the attachments: checked against the chain, then decrypted.
+"""Verifies record attachments against the chain and decrypts them.
 
-Blocks. Must not know who reads: the caller has logged the access before.
+All methods block. The caller must have authorized and logged the access.
 """
 
 from collections.abc import Iterator
@@ -19,12 +19,12 @@ from storage.attachments import AttachmentStore
 from storage.errors import AttachmentDamaged, AttachmentErased, AttachmentMissing
 
 WHOLE_BYTES_MAX: Final = 64 << 20
-"""Sealed bytes that one read opens at once, summed over its records."""
+"""Maximum total ciphertext that one read decrypts in memory."""
 
 
 @dataclass(frozen=True, slots=True)
 class Sealed:
-    """A version of a record, and the key that opens it."""
+    """A record version and the key that decrypts it."""
 
     record: bytes
     entry: RecordEntry
@@ -32,26 +32,26 @@ class Sealed:
 
     @property
     def content(self) -> RecordContent:
-        """What the chain says about its content."""
-        assert self.entry.content is not None, "a retraction has nothing to open"
+        """The on-chain metadata of the record's content."""
+        assert self.entry.content is not None, "a retracted version has no content"
         return self.entry.content
 
 
 def name_of(record: bytes, entry: RecordEntry) -> CategoryName:
-    """The name of the key under which a version with a content is sealed."""
-    assert entry.content is not None, "a retraction is sealed under nothing"
+    """Returns the name of the category key that encrypts a record version."""
+    assert entry.content is not None, "a retracted version has no key"
     return category_name(record, entry, entry.content)
 
 
 class Contents:
-    """Opens contents in the node's attachment store."""
+    """Decrypts content from the node's attachment store."""
 
     def __init__(self, attachments: AttachmentStore, chain_id: str) -> None:
         self._attachments = attachments
         self._chain_id = chain_id
 
     def size(self, entry: RecordEntry) -> int:
-        """Sealed bytes of a version; 0 if they are not on this node."""
+        """Returns the ciphertext size of a record version, or 0 if it is not on this node."""
         if entry.content is None:
             return 0
         try:
@@ -60,10 +60,10 @@ class Contents:
             return 0
 
     def open(self, sealed: Sealed) -> bytes:
-        """The whole content, byte for byte as its author sealed it.
+        """Returns the decrypted content of a record version.
 
-        Raises `Unavailable` if the attachment is not on this node (yet), `Erased`, `TooLarge`, and
-        `Unreadable` if the hash, the content id or the key commitment does not match.
+        Raises `Unavailable` if the attachment has not been downloaded, `Erased`, `TooLarge`, or
+        `Unreadable` if the hash, content ID or key commitment does not match.
         """
         raw = self._read(sealed.content.ciphertext, WHOLE_BYTES_MAX)
         try:
@@ -72,7 +72,7 @@ class Contents:
             raise Unreadable(refusal.code) from None
 
     def open_event(self, entry: EventEntry, key: CategoryKey, bytes_max: int) -> bytes:
-        """The document of an EPCIS event. Raises as `open`."""
+        """Returns the decrypted document of an EPCIS event. Raises the same errors as `open`."""
         raw = self._read(entry.content.ciphertext, bytes_max)
         try:
             return open_document(raw, entry, key, self._chain_id)
@@ -90,8 +90,8 @@ class Contents:
             raise _missing() from None
 
     def pieces(self, sealed: Sealed) -> Iterator[bytes]:
-        """The content in pieces, in bounded memory. It is only known to be complete after the last
-        piece: if an exception is raised before that, discard what was yielded."""
+        """Yields the decrypted content in chunks, using bounded memory. Verification completes only
+        after the last chunk, so discard the output if an exception is raised."""
         content_id = content_id_of(sealed.key, self._chain_id, sealed.record, sealed.entry.version)
         opener = ContentOpener(content_id, sealed.key, sealed.content.key_commitment)
         try:
@@ -108,4 +108,6 @@ class Contents:
 
 
 def _missing() -> Unavailable:
-    return Unavailable("attachment.missing", "this node has not fetched its sealed content yet")
+    return Unavailable(
+        "attachment.missing", "this node has not downloaded the record's content yet"
+    )

@@ -1,7 +1,7 @@
-"""Deferred accesses: commits what the local log recorded while there was no quorum, in order.
+"""Commits, in order, the accesses that were written to the local log while there was no quorum.
 
-No line is ever skipped: if the chain refuses one, the log and `status` say so, and all later lines
-wait. Must not know who read what, or why.
+No line is ever skipped. If the ledger rejects one, the error is logged and shown by `medlock
+status`, and all later lines wait.
 """
 
 import asyncio
@@ -22,30 +22,29 @@ _LOG: Final = logging.getLogger("medlock.gateway")
 TRANSACTION_ACCESSES_MAX: Final = 64
 TRANSACTION_BYTES_MAX: Final = 131_072
 LOOK_S: Final = 2.0
-"""How often to look for new lines."""
+"""How often to check the local log for new lines."""
 RETRY_S_MAX: Final = 10.0
 
 
 class Lines(Protocol):
-    """The local log: `gateway.records.local_log.LocalLog`."""
+    """The part of `gateway.records.local_log.LocalLog` that is needed to commit its lines."""
 
     @property
     def problem(self) -> Exception | None:
-        """Why the log cannot be used; None if it can."""
+        """The error that makes the log unusable, if any."""
         ...
 
     def pending(self, known: LocalLogEntry) -> tuple[AccessLog, ...]:
-        """The lines that the chain does not have yet, in order. Raises if the log was tampered
-        with."""
+        """Returns the uncommitted lines in order. Raises if the log was tampered with."""
         ...
 
     def committed(self, head: bytes) -> None:
-        """The chain now has everything up to `head`."""
+        """Records that all lines up to `head` are committed."""
         ...
 
 
 class Refused(Exception):  # noqa: N818 - says what is the matter
-    """The chain refuses a line; the lines after it cannot be committed either."""
+    """The ledger rejected a line of the local log, which also blocks all later lines."""
 
     def __init__(self, code: str) -> None:
         super().__init__(code)
@@ -53,10 +52,9 @@ class Refused(Exception):  # noqa: N818 - says what is the matter
 
 
 class DeferredAccesses:
-    """Runs beside the follower: what it commits was never in a block."""
+    """A background task that commits the lines of the local log once there is a quorum."""
 
     def __init__(self, submitter: Submitter, lines: Lines, broken: type[Exception]) -> None:
-        """`broken` is the exception that `lines` raises if it was tampered with."""
         self._submitter = submitter
         self._lines = lines
         self._broken = broken
@@ -64,11 +62,11 @@ class DeferredAccesses:
         self._problem: str | None = None
 
     def document(self) -> dict[str, Any]:
-        """For `status`."""
+        """Returns the `gateway.deferred` section of the node status."""
         return {"waiting": self._waiting, "problem": self._problem}
 
     async def run(self) -> None:
-        """Runs until cancelled."""
+        """Commits pending lines until canceled."""
         pause_s = LOOK_S
         while True:
             try:
@@ -79,21 +77,21 @@ class DeferredAccesses:
             except (NoQuorum, Busy):
                 pause_s = min(2 * pause_s, RETRY_S_MAX)
             except Refused as refusal:
-                self._report(f"the chain refuses a line of the local log: {refusal.code}")
+                self._report(f"the ledger rejected a line of the local log: {refusal.code}")
                 pause_s = RETRY_S_MAX
             except self._broken as broken:
-                self._report(f"the local log was changed: {broken}")
+                self._report(f"the local log was modified: {broken}")
                 pause_s = RETRY_S_MAX
             except Exception as defect:
                 if is_local(defect):
                     raise
-                self._report(f"an unexpected error: {in_short(defect)}")
+                self._report(f"unexpected error: {in_short(defect)}")
                 pause_s = RETRY_S_MAX
             await asyncio.sleep(pause_s)
 
     async def commit_all(self) -> None:
-        """Commits every pending line. Raises `Refused`, `NoQuorum`, `Busy`, and the log's exception
-        if it was tampered with."""
+        """Commits all pending lines. Raises `Refused`, `NoQuorum`, `Busy`, or the log's own
+        exception if it was tampered with."""
         known: LocalLogEntry | None = None
         parameters = await self._submitter.backend.in_thread(self._submitter.parameters)
         while True:
@@ -107,7 +105,7 @@ class DeferredAccesses:
                 for part in _parts(waiting, most, parameters.transaction_weight_max):
                     await self._commit(part)
             except (Rejected, InvalidMessage) as refusal:
-                # An earlier attempt may have been committed after all: ask the chain again.
+                # An earlier attempt may have been committed after all, so check the chain again.
                 if stuck and await self._known() == known:
                     raise Refused(refusal.code) from refusal
 
@@ -128,22 +126,22 @@ class DeferredAccesses:
             builder.add(action)
         committed = await self._submitter.commit(builder)
         last = part[-1].deferred
-        assert last is not None, "what was logged here is deferred"
+        assert last is not None, "every line of the local log is a deferred access"
         await self._submitter.backend.in_thread(lambda: self._lines.committed(last.head))
         self._waiting -= len(part)
-        _LOG.info("%d deferred accesses are committed at height %d", len(part), committed.height)
+        _LOG.info("committed %d deferred accesses at height %d", len(part), committed.height)
 
     def _report(self, problem: str | None) -> None:
-        """Logs a problem once."""
+        """Sets the current problem and logs it if it is new."""
         if problem is not None and problem != self._problem:
-            _LOG.error("deferred accesses are not committed: %s", problem)
+            _LOG.error("cannot commit deferred accesses: %s", problem)
         self._problem = problem
 
 
 def _parts(
     waiting: Sequence[AccessLog], count_max: int, weight_max: int
 ) -> Iterator[list[AccessLog]]:
-    """Splits the lines into transactions, in order."""
+    """Splits the pending lines into transactions, preserving their order."""
     part: list[AccessLog] = []
     size = weight = 0
     for action in waiting:

@@ -1,6 +1,6 @@
-"""Wallets for the patients of a test network, so that one person can play everybody.
+"""Patient wallets for test networks, which let one person act in every role.
 
-On any other network the hospital makes no keys for a patient (ADR 0040).
+On any other network, the hospital never generates a patient's keys (ADR 0040).
 """
 
 from collections.abc import Sequence
@@ -13,21 +13,19 @@ from node.operator.keys import PASSPHRASE, RANDOM_PASSPHRASE, find_passphrase
 
 
 class DemoWallets:
-    """A folder of patients' wallets. Blocks."""
+    """A folder of patient wallets, encrypted with the passphrase in its `passphrase` file or else
+    with the node's. All methods block."""
 
     def __init__(self, folder: Path, keys_passphrase: bytes, random: Random) -> None:
-        """A file `passphrase` in `folder` encrypts them; without it, the node's own passphrase
-        does."""
         self._folder = folder
         self._keys_passphrase = keys_passphrase
         self._random = random
 
     def path(self, patient: bytes) -> Path:
-        """The wallet file of `patient`."""
         return self._folder / f"patient-{patient.hex()}.wallet"
 
     def keep(self, patients: Sequence[Wallet]) -> None:
-        """Saves the wallets, on disk at return. Raises `OperatorError` and `OSError`."""
+        """Durably saves the wallets of new patients. Raises `OperatorError` or `OSError`."""
         self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         passphrase = self._keys_passphrase
         if (self._folder / PASSPHRASE).exists():
@@ -37,6 +35,6 @@ class DemoWallets:
             write_atomically(self.path(patient.principal), raw)
 
     def discard(self, patients: Sequence[Wallet]) -> None:
-        """Deletes the wallets of patients who were not registered."""
+        """Deletes the wallets of patients whose registration failed."""
         for patient in patients:
             self.path(patient.principal).unlink(missing_ok=True)

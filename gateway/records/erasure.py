@@ -1,8 +1,7 @@
-"""Erasures: deletes from this machine what the chain has erased, then attests the deletion; and
-records that were moved to the patient whom they are about.
+"""Deletes erased data, and the old copies of moved records, from this node and attests erasures.
 
-Runs on every node; without a gateway there is no key to sign an attestation with. Every step can be
-repeated, so after a crash the work is simply done again.
+This runs on every node, but only a gateway has a key to sign attestations. Every step is
+idempotent, so the work is simply repeated after a crash.
 """
 
 import logging
@@ -30,18 +29,16 @@ from node.backend import Backend
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 HASHES_MAX: Final = 65_536
-"""Attachments that one query for the scope of an erasure returns."""
+"""Page size for listing the attachments that an erasure covers."""
 CHUNK_HASHES_MAX: Final = 128
-"""Attachments that are overwritten in one call; the store is locked meanwhile."""
+"""Maximum number of attachments overwritten per call, because the store is locked meanwhile."""
 
 Forget = Callable[[bytes, bytes | None, bytes | None], None]
-"""Durably deletes what is kept of an owner, or of one of the owner's categories or records. Must be
-repeatable. Blocks."""
+"""A blocking, idempotent hook that durably deletes the data of an owner, category or record."""
 
 
 class Eraser:
-    """A `gateway.follower.BlockConsumer`. `forget` delete what is kept outside of the attachments,
-    in the vault and in the index."""
+    """A block consumer that executes erasures. Its `forget` hooks clear the vault and the index."""
 
     name = "erasure"
     kinds: frozenset[type[Action]] = frozenset({ErasureApprove, RecordMove})
@@ -53,22 +50,20 @@ class Eraser:
         forget: Sequence[Forget] = (),
         database: Database | None = None,
     ) -> None:
-        """Without a `submitter` nothing is attested. `database` is purged after `forget`."""
+        """Creates an eraser, which attests only if it has a `submitter`, and purges `database`."""
         self._database = database
         self._backend = backend
         self._submitter = submitter
         self._forget = list(forget)
 
     def add_forget_hook(self, forget: Forget) -> None:
-        """Calls `forget` too, from the next erasure on."""
         self._forget.append(forget)
 
     def wants(self, block: FollowedBlock) -> bool:
-        """True if an erasure was approved, or a record moved."""
         return any(isinstance(each.action, ErasureApprove | RecordMove) for each in block.actions)
 
     async def consume(self, block: FollowedBlock) -> None:
-        """Deletes and attests the erasures that `block` completed."""
+        """Deletes the data of the erasures that `block` completed, and attests each erasure."""
         for erasure in _approved(block):
             entry = await self._entry(erasure)
             if entry is not None and entry.status == "erased":
@@ -84,7 +79,7 @@ class Eraser:
             await self._backend.in_thread(self._database.purge)
 
     async def _clear(self, record: bytes) -> None:
-        """Deletes a record that stands under another id now."""
+        """Deletes the old copy of a record that was moved to a new ID."""
 
         def contents() -> tuple[bytes, ...]:
             state = decoded(self._backend.store.state)
@@ -108,7 +103,7 @@ class Eraser:
             await self._attest(self._submitter, erasure)
 
     async def _delete(self, erasure: bytes) -> int:
-        """Overwrites every attachment that the erasure covers; returns their number."""
+        """Overwrites every attachment that the erasure covers and returns their count."""
         deleted, after = 0, b""
         while True:
             hashes = await self._backend.in_thread(partial(self._covered, erasure, after))
@@ -133,7 +128,8 @@ class Eraser:
 
     async def _attest(self, submitter: Submitter, erasure: bytes) -> None:
         def is_owed() -> bool:
-            """False for what was erased before our admission: we never had it."""
+            """Returns False for erasures from before this member joined, which need no
+            attestation."""
             listed = patient_queries.attestations(self._backend.store.state, erasure)
             return (submitter.member, None) in listed
 
@@ -144,8 +140,8 @@ class Eraser:
         try:
             await submitter.commit(builder)
         except Rejected as refusal:
-            # We attested it before a restart, or the organization no longer stores data.
-            _LOG.info("the ledger refused the attestation of an erasure: %s", refusal.code)
+            # Either it was attested before a restart, or the organization no longer stores data.
+            _LOG.info("the ledger rejected an erasure attestation: %s", refusal.code)
         else:
             _LOG.info("attested an erasure")
 

@@ -1,6 +1,6 @@
-"""Keeps requests from relying on an index that is known to lack records.
+"""Keeps requests from using an index that is known to be incomplete.
 
-A search would silently miss an allergy, and a known patient would be registered a second time.
+Otherwise, a search could silently miss an allergy, or a known patient could be registered twice.
 """
 
 import asyncio
@@ -17,18 +17,18 @@ from node.backend import Backend, Busy
 WAIT_S: Final = 10.0
 POLL_S: Final = 0.01
 FIRST_LIVE: Final = "first live block"
-"""Kept among the cursors: earlier blocks are older than the index. Rewound with it."""
+"""Name of the cursor for the first block after the index was created. It is reset with the
+index."""
 EVENTS_FIRST_LIVE: Final = "first live block of events"
 
 
 class IndexStatus:
-    """Its coroutines raise `Busy` if they would wait long."""
+    """Tracks how complete an index is. The wait methods raise `Busy` on timeout."""
 
     def __init__(
         self, backend: Backend, database: Database, indexed: Callable[[], int], first_live: str
     ) -> None:
-        """`indexed` tells up to which height the index is complete. `first_live` is the name under
-        which its age is kept."""
+        """Tracks an index whose height is `indexed()`. The cursor `first_live` stores its age."""
         self._backend = backend
         self._database = database
         self._cursors = Cursors(database)
@@ -40,8 +40,9 @@ class IndexStatus:
         self._missed_at = 0
 
     async def start(self) -> None:
-        """Finds out whether the index is younger than the chain. Returns when the node has caught
-        up: until then, the blocks that it fetches may hold earlier writes of ours."""
+        """Determines whether the index is being rebuilt. Returns once the node has caught up,
+        because the blocks that it downloads until then may contain this gateway's earlier writes.
+        """
         first = await run_with_retries(
             self._backend, partial(self._cursors.cursor, self._first_live)
         )
@@ -56,26 +57,26 @@ class IndexStatus:
             )
 
     def awaited_height(self) -> int:
-        """The height up to which requests may be waiting for the index."""
+        """Returns the highest block for which requests may be waiting on the index."""
         return max(self._missed_at, self._or_tip(self._started_at))
 
     def note_missed_write(self) -> None:
-        """A write was committed to the chain, and could not be indexed."""
+        """Records that a write was committed to the chain but could not be indexed."""
         self._missed_at = self._tip_height()
 
     async def wait_until_complete(self) -> None:
-        """Waits until the index is rebuilt, and has every write that this process acknowledged."""
+        """Waits until the index is rebuilt and has every write that this process acknowledged."""
         await self._wait_for(self._missed_at)
 
     async def wait_until_resumed(self) -> None:
-        """Also waits for what the last process committed and had no time to index. Without a
-        quorum nothing is indexed, and nothing written either."""
+        """Waits until the index also has the writes committed before the last restart. Skips those
+        without a quorum, when nothing can be indexed or written."""
         await self._wait_for(
             self.awaited_height() if self._backend.can_commit() else self._missed_at
         )
 
     async def wait_until_current(self) -> None:
-        """Waits for all blocks up to the present tip."""
+        """Waits until the index has every block up to the current tip."""
         await self._wait_for(self._tip_height())
 
     async def _wait_for(self, height: int) -> None:

@@ -1,8 +1,8 @@
-"""Which of the hospital's patients a Patient resource is about.
+"""Matches Patient resources to the hospital's known patients.
 
-Knows what the current versions of our own Patient records say, through the search index: so it
-follows them through updates, deletions and erasures, however they were written. Which pseudonyms
-are one person, the ledger says.
+The demographics come from the current versions of this organization's Patient records. The record
+index keeps them up to date through updates, deletions and erasures, however those were submitted.
+The ledger determines which pseudonyms belong to the same person.
 """
 
 import asyncio
@@ -27,7 +27,7 @@ CONTRADICTED: Final = "patient.another_person"
 
 
 class AnotherPerson(Exception):  # noqa: N818 - what it is
-    """A write would give one pseudonym to two people. `elements` of the Patient tell them apart."""
+    """A write would assign one pseudonym to two people, who differ in the Patient `elements`."""
 
     def __init__(self, elements: Sequence[str]) -> None:
         super().__init__(CONTRADICTED)
@@ -35,8 +35,8 @@ class AnotherPerson(Exception):  # noqa: N818 - what it is
 
 
 class Duplicate(NamedTuple):
-    """Two pseudonyms that may be one person: they have a `number` in common, or else family name,
-    birth date and sex. Where they have a number and something `differs`, one has a wrong number."""
+    """Two pseudonyms that share an identifier (`number`), or else family name, birth date and sex.
+    If they share an identifier but `differs` is not empty, one of them has a wrong identifier."""
 
     patient: bytes
     other: bytes
@@ -45,8 +45,8 @@ class Duplicate(NamedTuple):
 
 
 class KnownPatients:
-    """One per gateway. `systems` issue the numbers by which the hospital identifies people. Methods
-    that are not coroutines block."""
+    """The hospital's patient matcher. `systems` are the identifier systems that identify people.
+    Its synchronous methods are blocking."""
 
     def __init__(self, backend: Backend, vault: Vault, systems: Iterable[str]) -> None:
         self._backend = backend
@@ -57,8 +57,8 @@ class KnownPatients:
 
     @asynccontextmanager
     async def claimed(self, people: Iterable[Demographics]) -> AsyncIterator[None]:
-        """While somebody is being registered, whoever comes with the same number waits: the second
-        has to find the first."""
+        """Locks the identifiers of `people` during registration, so that a concurrent request for
+        the same person waits and then finds the new patient."""
         wanted = {number for each in people for number in self.numbers(each)}
         async with self._released:
             await self._released.wait_for(lambda: self._claimed.isdisjoint(wanted))
@@ -72,20 +72,20 @@ class KnownPatients:
 
     @property
     def identifies_patients(self) -> bool:
-        """False if no number identifies anybody here."""
+        """Whether any identifier system is configured for matching patients."""
         return bool(self._systems)
 
     def numbers(self, person: Demographics) -> frozenset[str]:
-        """The numbers that prove who `person` is."""
+        """Returns the identifiers of `person` that belong to a configured system."""
         return issued_by(person.numbers, self._systems)
 
     def recognize(
         self, person: Demographics, more: Iterable[tuple[bytes, Demographics]] = ()
     ) -> bytes | None:
-        """The pseudonym of `person`; None for somebody new.
+        """Returns the pseudonym of `person`, or None for a new patient.
 
-        `more` are people with their pseudonyms who are known in this transaction only. Raises
-        `AnotherPerson` if a number is known, and everybody who has it is somebody else.
+        `more` lists patients who exist only in the current transaction. Raises `AnotherPerson` if
+        an identifier is known but all patients who have it contradict `person`.
         """
         numbers, state = self.numbers(person), self._state()
         known = [each for number in numbers for each in self._numbered(state, number)]
@@ -98,11 +98,11 @@ class KnownPatients:
             raise AnotherPerson(sorted(told_apart))
         if any(are_separated(state, *pair) for pair in combinations(same, 2)):
             raise AnotherPerson(("identifier",))
-        # Several are duplicates, which staff may merge: each will do, but always the same one.
+        # Several matches are duplicates that staff can merge. Always pick the same one.
         return same[0]
 
     def records_of(self, person: Demographics) -> list[bytes]:
-        """The Patient records of `person` under the pseudonym that `recognize` gives, sorted."""
+        """Returns the sorted IDs of the Patient records under the pseudonym matching `person`."""
         patient = self.recognize(person)
         return sorted(
             {
@@ -114,13 +114,13 @@ class KnownPatients:
         )
 
     def holders(self, number: str) -> set[bytes] | None:
-        """The pseudonyms of those who have `number`; None if its system identifies nobody."""
+        """Returns the pseudonyms with this identifier, or None if its system is not configured."""
         if not issued_by((number,), self._systems):
             return None
         return {patient for patient, _ in self._numbered(self._state(), number)}
 
     def check_matches_patient(self, patient: bytes, person: Demographics) -> None:
-        """Raises `AnotherPerson` if `person` is not whom we know as `patient`."""
+        """Raises `AnotherPerson` if `person` contradicts every Patient record of `patient`."""
         known = self._vault.patients_of(patient)
         found = [
             identity_conflicts(other, person, self._systems, correcting=False) for _, other in known
@@ -129,7 +129,7 @@ class KnownPatients:
             raise AnotherPerson(found[0])
 
     def check_mergeable(self, patient: bytes, other: bytes) -> None:
-        """Raises `AnotherPerson` if nothing that we know of the two could be one person."""
+        """Raises `AnotherPerson` if the demographics show that these are two different people."""
         differing = [
             contradictions(one, another)
             for _, one in self._vault.patients_of(patient)
@@ -141,10 +141,8 @@ class KnownPatients:
     def check_matches_record(
         self, record: bytes, person: Demographics, *, correcting: bool = False
     ) -> None:
-        """Raises `AnotherPerson` if `person` is not whom the Patient in `record` is about.
-
-        `correcting`: the writer has read the resource, and changes it.
-        """
+        """Raises `AnotherPerson` if `person` does not match the Patient in `record`. `correcting`
+        means that the writer has read the resource and is changing it deliberately."""
         entry = self._vault.entry(record)
         if entry is None:
             raise AnotherPerson(())
@@ -153,15 +151,15 @@ class KnownPatients:
             raise AnotherPerson(elements)
 
     def has_number(self, record: bytes, system: str, value: str) -> bool:
-        """True if the Patient in `record` is identified by this number."""
+        """Returns whether the Patient in `record` has this identifier, from a configured system."""
         entry = self._vault.entry(record)
         if entry is None:
             return False
         return f"{system}|{value}" in self.numbers(entry.person)
 
     def duplicates(self, patient: bytes | None = None) -> tuple[Duplicate, ...]:
-        """Pairs that staff may merge, or correct; those with a number in common first. With
-        `patient`, only the pairs with them."""
+        """Returns possible duplicates, those with a shared identifier first. If `patient` is given,
+        returns only the pairs that include that patient."""
         state = self._state()
         found: dict[tuple[bytes, bytes], tuple[str, ...]] = {}
         for number in issued_by(self._vault.shared_numbers(), self._systems):

@@ -1,14 +1,15 @@
-"""The local log: accesses written down here first, while there is no quorum to log them with.
+"""A tamper-evident local log of the accesses made while the network has no quorum.
 
-    file = magic ‖ version ‖ entries before ‖ head before        line = size ‖ access ‖ head after
+ file = magic ‖ version ‖ previous entry count ‖ previous head ‖ line …
+ line = size ‖ access ‖ new head
 
-Heads chain the lines as `ledger.access.local_log` says, so the chain takes them up in their order only. A
-mark beside the file says how many lines were durable, under a key that whoever edits files has not
-got: a line that was changed, left out, or cut off is found, at the start and before anything is
-committed. Then nothing is deferred any more, until a person has looked. What comes behind the
-marked lines and is not whole was torn by a crash before anybody relied on it.
+The heads form a hash chain (`ledger.access.local_log`), so the ledger accepts lines only in order.
+A separate mark file records how many lines are durable, authenticated with a key that someone
+editing the files does not have. Changed, removed or truncated lines are detected at startup and
+before each commit, and no more accesses are deferred until an operator intervenes. An incomplete
+line after the mark is a torn write that no reader relied on.
 
-Lines hold pseudonyms, as the chain will. Blocks; must not know who reads why.
+Lines contain only pseudonyms, like the chain. All methods block.
 """
 
 import logging
@@ -33,9 +34,9 @@ from storage.protocols import Disk
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 FILE_BYTES_MAX: Final = 64 << 20
-"""With committed lines, until the file is started again."""
+"""Maximum file size. Committed lines count toward it until the file is reset."""
 LINE_BYTES_MIN: Final = 1_024
-"""What a line counts for at least: each takes memory and time, however short it is."""
+"""Minimum size charged for a line, because even a short line costs memory and time."""
 LOG_FILE: Final = "local.log"
 MARK_FILE: Final = "local.mark"
 _NEW: Final = "local.new"
@@ -48,8 +49,7 @@ _BLANK: Final = bytes(_HEAD_BYTES)
 
 
 class LocalLogBroken(Exception):  # noqa: N818 - says what is the matter
-    """The log differs from what was written. `line` counts from 1, over the organization's whole
-    log."""
+    """The local log was modified. `line` is 1-based and counts all lines ever logged."""
 
     code: Final = "local_log.broken"
 
@@ -60,7 +60,7 @@ class LocalLogBroken(Exception):  # noqa: N818 - says what is the matter
 
 
 class LocalLogFull(Exception):  # noqa: N818 - says what is the matter
-    """This reader can defer nothing more until the chain has committed the pending lines."""
+    """A reader's share of the local log is full until the pending lines are committed."""
 
     code: Final = "local_log.full"
 
@@ -76,11 +76,11 @@ def _size(line: _Line) -> int:
 
 
 class LocalLog:
-    """One writer; any thread. An inconsistency is kept in `problem`, and raised by every later
-    write and read of pending lines."""
+    """The thread-safe local access log. Once corruption is detected, it is stored in `problem` and
+    raised by every later call to `append` or `pending`."""
 
     def __init__(self, folder: Path, key: bytes, disk: Disk | None = None) -> None:
-        """Opens the log in `folder` (DIR/gateway), or creates it. `key` authenticates the mark."""
+        """Opens or creates the log in `folder` (DIR/gateway). `key` authenticates the mark."""
         self._disk = disk or RealDisk()
         self._folder = folder
         self._path = folder / LOG_FILE
@@ -89,7 +89,7 @@ class LocalLog:
         self._base = EMPTY
         self._lines: list[_Line] = []
         self._room = FairBudget(FILE_BYTES_MAX)
-        """Of the readers whose accesses are in the file."""
+        """Per-reader quota for space in the file."""
         self._bytes = _HEADER.size
         self._committed = 0
         self._mark: HighWaterMark | None = None
@@ -100,10 +100,9 @@ class LocalLog:
             self._break(broken)
 
     def append(self, actions: Sequence[AccessLog], accessed_ms: int) -> None:
-        """Logs accesses that are about to happen, on disk at return.
+        """Durably logs accesses that were authorized at `accessed_ms` and are about to happen.
 
-        `accessed_ms` is the time for which they were decided. Raises `LocalLogBroken`,
-        `LocalLogFull`, `OSError`.
+        Raises `LocalLogBroken`, `LocalLogFull` or `OSError`.
         """
         with self._changing:
             self._raise_problem()
@@ -132,12 +131,11 @@ class LocalLog:
         self._room.take((line.action.actor,), _size(line))
 
     def usage(self) -> Usage:
-        """How full the file is."""
         return self._room.usage("local log", Producer.CALLERS)
 
     def pending(self, known: LocalLogEntry) -> tuple[AccessLog, ...]:
-        """The lines that the chain, whose state of this log is `known`, does not have yet, in
-        order; each has to be committed unchanged. Raises `LocalLogBroken`."""
+        """Returns the lines after `known`, the log's on-chain state. They must be committed
+        unchanged and in order. Raises `LocalLogBroken`."""
         with self._changing:
             self._check_file()
             self.follow(known)
@@ -145,7 +143,7 @@ class LocalLog:
             return tuple(line.action for line in self._lines[self._committed :])
 
     def follow(self, known: LocalLogEntry) -> None:
-        """Compares the log with what the chain knows of it, and notes what is committed."""
+        """Verifies the log against its on-chain state and records which lines are committed."""
         with self._changing:
             if self.problem is not None:
                 return
@@ -155,8 +153,7 @@ class LocalLog:
                 self._break(broken)
 
     def committed(self, head: bytes) -> None:
-        """The chain has everything up to `head`. A crash before this call is harmless: `follow`
-        notices it."""
+        """Marks the lines up to `head` as committed. After a crash, `follow` recovers this."""
         with self._changing:
             for index, line in enumerate(self._lines):
                 if line.head == head:
@@ -164,12 +161,11 @@ class LocalLog:
             self._begin_anew()
 
     def close(self) -> None:
-        """Closes the mark's file."""
         if self._mark is not None:
             self._mark.close()
             self._mark = None
 
-    # The chain's view.
+    # Synchronization with the chain.
 
     @property
     def _entries(self) -> int:
@@ -187,10 +183,12 @@ class LocalLog:
             if self._entries == 0:
                 self._rebase(known)
                 return
-            raise LocalLogBroken(self._entries + 1, "missing, although the chain has it")
+            raise LocalLogBroken(
+                self._entries + 1, "committed on the chain but missing from the file"
+            )
         head = self._lines[position - 1].head if position else self._base.head
         if head != known.head:
-            raise LocalLogBroken(known.entries, "differs from the line that the chain has")
+            raise LocalLogBroken(known.entries, "differs from the line committed on the chain")
         self._committed = max(self._committed, position)
         self._begin_anew()
 
@@ -205,7 +203,7 @@ class LocalLog:
         self._bytes, self._committed = _HEADER.size, 0
         self._raise_mark()
 
-    # The files.
+    # File access.
 
     def _open(self) -> None:
         for leftover in (_NEW, _BEGUN):
@@ -213,12 +211,12 @@ class LocalLog:
         mark_path = self._folder / MARK_FILE
         if not self._disk.exists(mark_path):
             if self._disk.exists(self._path):
-                raise LocalLogBroken(1, "the log's mark is missing")
+                raise LocalLogBroken(1, "the mark file is missing")
             self._begin_mark(mark_path)
         self._mark = self._open_mark(mark_path)
         if not self._disk.exists(self._path):
             if self._mark.mark.number:
-                raise LocalLogBroken(1, "the log is missing")
+                raise LocalLogBroken(1, "the log file is missing")
             self._write_header(EMPTY)
         self._read()
 
@@ -232,13 +230,13 @@ class LocalLog:
         try:
             return HighWaterMark(self._disk, path)
         except (StoreDamaged, StoreMissing):
-            raise LocalLogBroken(1, "the log's mark is damaged") from None
+            raise LocalLogBroken(1, "the mark file is corrupt") from None
 
     def _read(self) -> None:
         raw = self._raw_file()
         durable = self._mark_of().number
         if len(raw) < _HEADER.size or raw[: len(_MAGIC)] != _MAGIC:
-            raise LocalLogBroken(1, "not a local log, or written by a newer release")
+            raise LocalLogBroken(1, "not a local log, or written by a newer software version")
         _, entries, head = _HEADER.unpack(raw[: _HEADER.size])
         self._base = LocalLogEntry(head, entries)
         end = _HEADER.size
@@ -249,11 +247,11 @@ class LocalLog:
             self._add(line)
             end += len(line.raw)
         if self._entries < durable:
-            raise LocalLogBroken(self._entries + 1, "changed, or missing")
+            raise LocalLogBroken(self._entries + 1, "modified or missing")
         self._check_mark(durable)
         if end < len(raw):
             _LOG.warning(
-                "the local log: removed %d bytes of an incomplete write",
+                "removed %d bytes of an incomplete write from the local log",
                 len(raw) - end,
             )
             self._cut(end)
@@ -261,28 +259,28 @@ class LocalLog:
         self._raise_mark()
 
     def _check_mark(self, durable: int) -> None:
-        """Checks the hash chain up to the line that the mark names."""
+        """Verifies the hash chain up to the line recorded in the mark."""
         if durable == 0 and not self._lines:
-            return  # Nothing was ever deferred here; the chain may know an earlier log.
+            return  # Nothing was ever deferred here, though the chain may have an earlier log.
         position = durable - self._base.entries
         if position < 0:
             raise LocalLogBroken(self._base.entries, "the mark is older than the log")
         head = self._lines[position - 1].head if position else self._base.head
         if self._mark_of().note != self._note(durable, head):
-            raise LocalLogBroken(max(durable, 1), "changed, with the lines before it")
+            raise LocalLogBroken(max(durable, 1), "this line or an earlier one was modified")
 
     def _check_file(self) -> None:
-        """Checks that the file is as it was written."""
+        """Marks the log as broken if the file differs from what this process wrote."""
         if self.problem is not None:
             return
         raw = self._raw_file()
         end = _HEADER.size
         if raw[:end] != _HEADER.pack(_MAGIC, self._base.entries, self._base.head):
-            self._break(LocalLogBroken(self._base.entries + 1, "the header before it was changed"))
+            self._break(LocalLogBroken(self._base.entries + 1, "the file header was modified"))
             return
         for number, line in enumerate(self._lines, start=self._base.entries + 1):
             if raw[end : end + len(line.raw)] != line.raw:
-                self._break(LocalLogBroken(number, "changed, or missing"))
+                self._break(LocalLogBroken(number, "modified or missing"))
                 return
             end += len(line.raw)
         if end != len(raw):
@@ -309,7 +307,7 @@ class LocalLog:
             try:
                 file.sync()
             except OSError:
-                self._break(LocalLogBroken(self._entries + 1, "the disk failed to write it"))
+                self._break(LocalLogBroken(self._entries + 1, "could not be synced to disk"))
                 raise
         finally:
             file.close()
@@ -352,7 +350,7 @@ class LocalLog:
     def _break(self, broken: LocalLogBroken) -> None:
         self.problem = broken
         _LOG.error(
-            "the local log of accesses was changed, nothing is deferred any more: %s",
+            "the local access log was modified, so reads without a quorum are disabled: %s",
             str(broken),
         )
 
@@ -377,7 +375,7 @@ def _line(action: AccessLog, accessed_ms: int, previous: bytes) -> _Line:
 
 
 def _read_line(raw: bytes, start: int, previous: bytes) -> _Line | None:
-    """The line at `start`; None if it is incomplete, or does not follow `previous`."""
+    """Returns the line at `start`, or None if it is incomplete or does not chain to `previous`."""
     size = int.from_bytes(raw[start : start + _SIZE_BYTES], "big")
     body = start + _SIZE_BYTES
     end = body + size + _HEAD_BYTES

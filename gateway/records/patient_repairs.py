@@ -1,9 +1,9 @@
-"""Merges two records of one person, and separates two people who share one pseudonym.
+"""Merges duplicate patients, and separates two people who share one pseudonym.
 
-A separation first ends the keys that both could read, on the chain. Then what this organization
-wrote about the other person is put again under their pseudonym, with all versions, and erased where
-it was. If that is interrupted, the same call goes on with what is left, once it names the other
-person: new ids follow from the old ones, so references between the records hold.
+A separation first ends, on the chain, the key epochs that both people could read. This
+organization's records about the other person are then copied to that person's pseudonym, with all
+versions, and the originals are erased. An interrupted separation resumes when the call is repeated
+with the other pseudonym. New IDs are derived from the old ones, so references stay valid.
 """
 
 import asyncio
@@ -36,13 +36,13 @@ from node.backend import Busy
 
 IDS_KEY: Final = b"moved"
 ANSWERS_MAX: Final = 64
-"""Separations whose outcome is remembered, for clients that ask again because they lost it."""
+"""Number of separation results cached for clients that retry after losing the response."""
 RECORDS_MAX: Final = 65_536
-"""Records of one patient that are looked through."""
+"""Maximum number of a patient's records that a separation examines."""
 VERSIONS_MAX: Final = 1_024
-"""Versions of one record that can be moved."""
+"""Maximum number of versions of a record that can be moved."""
 _CHUNK_VERSIONS: Final = 128
-"""Versions that one transaction moves; at least one record."""
+"""Target number of versions moved per transaction. A record is never split."""
 
 
 _Question: TypeAlias = tuple[bytes, bytes | None, tuple[bytes, ...], bytes]
@@ -50,8 +50,8 @@ _Question: TypeAlias = tuple[bytes, bytes | None, tuple[bytes, ...], bytes]
 
 
 class Separation(NamedTuple):
-    """`other` is the pseudonym of whoever got records. `unclear` are records that do not say to
-    which of the two they belong; they stay where they were."""
+    """The result of a separation. `other` is the pseudonym that received the `moved` records.
+    `unclear` records could not be attributed to either person and were not moved."""
 
     other: bytes
     moved: tuple[bytes, ...]
@@ -59,7 +59,7 @@ class Separation(NamedTuple):
 
 
 class UnfinishedSeparation(Exception):  # noqa: N818 - what it is
-    """The chain says that the two are two people, but not all records have moved to `other`."""
+    """The separation is committed, but some records have not been moved to `other` yet."""
 
     def __init__(self, other: bytes) -> None:
         super().__init__("patient.separation_unfinished")
@@ -68,18 +68,18 @@ class UnfinishedSeparation(Exception):  # noqa: N818 - what it is
 
 @dataclass(frozen=True, slots=True, repr=False)
 class _Record:
-    """A record of ours with all its versions, oldest first."""
+    """One of this organization's records with all its versions, oldest first."""
 
     id: bytes
     versions: tuple[RecordEntry, ...]
 
     def sealed(self) -> Iterator[RecordEntry]:
-        """The versions that have a content."""
+        """Yields the versions that are not retracted."""
         return (each for each in self.versions if not each.retracted)
 
 
 class PatientRepairs:
-    """One per gateway. `actor` is the member of staff who decides."""
+    """Merges and separates patients on behalf of a staff member, the `actor`."""
 
     def __init__(
         self,
@@ -99,24 +99,22 @@ class PatientRepairs:
         self._asked: OrderedDict[_Question, asyncio.Task[Separation]] = OrderedDict()
 
     async def merge(self, patient: bytes, into: bytes, actor: bytes) -> None:
-        """Says on the chain that both are one person, and that `into` is used from now on. Raises
-        `Rejected`, `NoQuorum`, `Busy`."""
+        """Merges `patient` into `into` on the chain. Raises `Rejected`, `NoQuorum` or `Busy`."""
         builder = self._submitter.builder()
         builder.add(PatientMerge(patient, into, actor))
         await self._submitter.commit(builder)
-        # To separate them again is a new request, even if it reads like an earlier one.
+        # After a merge, an identical separation request is a new request and not a retry.
         for question in [each for each in self._asked if {patient, into} & set(each[:2])]:
             del self._asked[question]
 
     async def separate(
         self, patient: bytes, other: bytes | None, chosen: Collection[bytes], actor: bytes
     ) -> Separation:
-        """Separates `patient` from `other`, who is registered if None, and moves to them the
-        records `chosen` and whatever belongs with these (`gateway.fhir.model.separation`).
+        """Separates `patient` from `other` (None registers a new patient) and moves the `chosen`
+        records and related ones (`gateway.fhir.model.separation`) to `other`.
 
-        Asked the same again, it gives the same answer: to repeat it would register somebody else.
-        Raises `Rejected`, `NoQuorum`, `Busy`, `ReadError`, and `UnfinishedSeparation` once the
-        two are separated.
+        A repeated call returns the cached result instead of registering another patient. Raises
+        `Rejected`, `NoQuorum`, `Busy` or `ReadError`, or `UnfinishedSeparation` once committed.
         """
         question = (patient, other, tuple(sorted(chosen)), actor)
         if question not in self._asked:
@@ -148,7 +146,7 @@ class PatientRepairs:
         ids = {each: self._new_id(other, each) for each in division.moved}
         by_id = {each.id: each for each in records}
         try:
-            # The Patients come last: until then, the same call finds what goes with them.
+            # Patient records move last, so that a retry can still find the records that cite them.
             for chunk in _chunks([by_id[each] for each in division.moved]):
                 await self._move(chunk, ids, keys)
         except (Rejected, NoQuorum, Busy, ReadError) as error:
@@ -160,7 +158,7 @@ class PatientRepairs:
         return new_record_id(other, hmac.digest(secret, other + record, "sha256")[:16])
 
     def _records(self, patient: bytes, chosen: Collection[bytes]) -> list[_Record]:
-        """What our organization wrote about `patient`."""
+        """Returns the records that this organization wrote about `patient`, except erased ones."""
         with self._submitter.backend.store.snapshot() as snapshot:
             state = DecodedState(snapshot)
             if chosen and is_held(state, patient, None):
@@ -181,7 +179,9 @@ class PatientRepairs:
         names = {name_of(record.id, entry) for record in records for entry in record.sealed()}
         found = {name: await self._keyring.find(name) for name in names}
         if None in found.values():
-            raise Unavailable("key.missing", "a key of these records is not on this node yet")
+            raise Unavailable(
+                "key.missing", "this node has not downloaded a key for these records yet"
+            )
         return {name: key for name, key in found.items() if key is not None}
 
     def _held(
@@ -200,7 +200,8 @@ class PatientRepairs:
         return self._contents.open(Sealed(record, entry, keys[name_of(record, entry)]))
 
     async def _separated(self, patient: bytes, other: bytes | None, actor: bytes) -> bytes:
-        """The pseudonym of the other person, once the chain says that the two are two."""
+        """Commits the separation, unless it is already committed, and returns the other
+        pseudonym."""
         if other is None:
             new = self._writer.new_patient()
             separation = PatientSeparate(patient, new.principal, actor)
@@ -221,7 +222,7 @@ class PatientRepairs:
         ids: Mapping[bytes, bytes],
         keys: Mapping[CategoryName, CategoryKey],
     ) -> None:
-        """Puts `records` again, all versions of each, and erases them where they were."""
+        """Copies all versions of `records` to their new IDs and erases the originals."""
         places = await self._submitter.backend.in_thread(
             lambda: {
                 entry.content.category: self._place(
@@ -256,7 +257,7 @@ class PatientRepairs:
             )
 
     def _place(self, new: bytes, old: bytes, category: bytes) -> Destination:
-        """Where the other person has what is in `category` of the one."""
+        """Returns the other patient's category that corresponds to `category`."""
         patient, other = owner_of(old), owner_of(new)
         general = self._vault.current_key(patient)
         if general is not None and general.name.category == category:
@@ -267,7 +268,7 @@ class PatientRepairs:
 
 
 def _chunks(records: Iterable[_Record]) -> Iterator[list[_Record]]:
-    """What one transaction moves each, in order."""
+    """Splits `records` into batches of one transaction each, preserving their order."""
     chunk: list[_Record] = []
     for each in records:
         if chunk and sum(len(one.versions) for one in (*chunk, each)) > _CHUNK_VERSIONS:

@@ -1,8 +1,8 @@
-"""Tells the hospital's messaging system that something concerns the record of one of its patients,
-so that it can send them a text or an email. A message says whom, and never what or by whom.
+"""Notifies the hospital's messaging system of activity on a patient's record, so that it can send
+the patient a text or email. A notification names only the patient, never the action or actor.
 
-The address is the operator's, from node.toml; no client can name one, and redirects are not
-followed. Nothing is queued: the chain is the queue, and the consumer's cursor the position in it.
+The URL comes only from node.toml, and redirects are not followed. The chain itself serves as the
+delivery queue, with the consumer's cursor as the position.
 """
 
 import asyncio
@@ -34,12 +34,12 @@ RESPONSE_TIMEOUT_S: Final = 10.0
 RETRY_S_MIN: Final = 0.5
 RETRY_S_MAX: Final = 300.0
 AGE_MS_MAX: Final = 3 * 24 * 3_600_000
-"""Older blocks are not reported: neither after a long outage, nor when the webhook is new."""
+"""Maximum age of a reported block, which avoids a flood after an outage or a new configuration."""
 
 
 class PatientWebhook:
-    """A `gateway.follower.BlockConsumer`. It waits for its receiver, so it needs a follower of its
-    own."""
+    """A block consumer that calls the webhook. It waits for delivery, so it needs its own
+    follower."""
 
     name = "webhook"
     kinds = frozenset(ALERTING) - {ErasureAttest}
@@ -48,15 +48,14 @@ class PatientWebhook:
         self._submitter = submitter
         self._url = url
         self.problem: str | None = None
-        """Why the last attempt failed; None if it succeeded."""
+        """The error from the last delivery attempt, or None if it succeeded."""
 
     def wants(self, block: FollowedBlock) -> bool:
-        """True for a recent block in which something concerns a patient."""
         age_ms = self._submitter.clock.wall_ms() - block.timestamp_ms
         return bool(block.actions) and age_ms < AGE_MS_MAX
 
     async def consume(self, block: FollowedBlock) -> None:
-        """Sends one message for the block, until it is accepted or the block is too old."""
+        """Sends one notification for `block`, retrying until it is accepted or too old."""
         patients = await self._submitter.backend.in_thread(lambda: set(self._concerned(block)))
         body = msgspec.json.encode(
             {"height": block.height, "patients": sorted(each.hex() for each in patients)}
@@ -66,7 +65,9 @@ class PatientWebhook:
             self.problem = await self._post(body)
             if self.problem is None:
                 return
-            _LOG.warning("gateway.patient_webhook at height %d: %s", block.height, self.problem)
+            _LOG.warning(
+                "gateway.patient_webhook failed at height %d: %s", block.height, self.problem
+            )
             await asyncio.sleep(pause_s)
             pause_s = min(2 * pause_s, RETRY_S_MAX)
 
@@ -79,8 +80,8 @@ class PatientWebhook:
                     yield patient
 
     def _is_routine(self, state: StateReader, action: Action) -> bool:
-        """True if the hospital reads what it wrote itself. The messaging system does so to find a
-        phone number, which must not cause the next message."""
+        """Returns whether the hospital is reading its own record. The messaging system does this to
+        look up a phone number, which must not trigger another notification."""
         return (
             isinstance(action, AccessLog)
             and action.basis == "author"
@@ -93,7 +94,7 @@ class PatientWebhook:
         return entry if home == self._submitter.member else None
 
     async def _post(self, body: bytes) -> str | None:
-        """None if the receiver has accepted `body`, else why not."""
+        """Posts `body` to the webhook. Returns None on success, or else an error message."""
         signature = self._submitter.wallet.signing_key.sign_raw(SIGNED_PREFIX + body)
         try:
             async with aiohttp.request(
@@ -108,8 +109,8 @@ class PatientWebhook:
                 timeout=aiohttp.ClientTimeout(total=RESPONSE_TIMEOUT_S),
             ) as response:
                 accepted = HTTPStatus.OK <= response.status < HTTPStatus.MULTIPLE_CHOICES
-                return None if accepted else f"the receiver answered {response.status}"
+                return None if accepted else f"the receiver returned HTTP {response.status}"
         except TimeoutError:
-            return f"no answer within {RESPONSE_TIMEOUT_S:g} s"
+            return f"no response within {RESPONSE_TIMEOUT_S:g} s"
         except (aiohttp.ClientError, OSError, ValueError):
-            return "no connection to the receiver, or it was lost"
+            return "the connection to the receiver failed or was lost"

@@ -1,7 +1,6 @@
-"""What a requester may see, by the ledger's decision function, for records and whole groups.
+"""Applies the ledger's access decision to individual records and to groups of records.
 
-Evaluates one state for one time, and caches nothing beyond that. Blocks. Must not know keys or
-contents.
+Each evaluation uses one state snapshot and one timestamp, and caches nothing else. Blocking.
 """
 
 from collections.abc import Collection, Iterator
@@ -22,15 +21,15 @@ from ledger.state import StateReader, decoded
 
 PAGE: Final = 256
 GROUPS_MAX: Final = 4_096
-"""Groups of one owner that are evaluated."""
+"""Maximum number of record groups evaluated for one owner."""
 RECORDS_MAX: Final = 65_536
-"""Records of one owner that are evaluated at once."""
+"""Maximum number of records evaluated for one owner in a single read."""
 _PATIENT: Final[PrincipalKind] = "patient"
 
 
 @dataclass(frozen=True, slots=True)
 class Requester:
-    """Who of the gateway's organization reads, and for what purpose."""
+    """A reader from the gateway's organization and the purpose of the read."""
 
     principal: bytes
     purpose: Purpose
@@ -40,9 +39,9 @@ class Requester:
 class Group:
     """All records of one owner with the same category and author.
 
-    `decision` is for the whole group; None if the owner is an organization, whose records every
-    member may read. If it denies, `per_record` is true if some of the records may still be permitted,
-    because a consent is for a data period.
+    `decision` covers the whole group. It is None for an organization's own records, which every
+    member may read. `per_record` is true if the group is denied but a consent with a data period
+    may still permit some of its records.
     """
 
     owner: bytes
@@ -53,13 +52,13 @@ class Group:
 
     @property
     def permit(self) -> bool:
-        """True if all of it may be read."""
+        """Whether every record in the group may be read."""
         return self.decision is None or self.decision.permit
 
 
 @dataclass(frozen=True, slots=True)
 class Basis:
-    """What permits a read: an access.log cites it."""
+    """The legal basis for a read, as cited by its `access.log` action."""
 
     kind: BasisKind
     cited: Cited | None
@@ -67,10 +66,10 @@ class Basis:
 
 @dataclass(frozen=True, slots=True)
 class ReadPlan:
-    """A version that may be read. `entry` is that version, and has a content.
+    """A permitted read of the record version `entry`.
 
-    `basis` is None for an organization's own record, whose reads are not logged. `at_once`: the
-    access is logged for the whole category and author instead of this record.
+    `basis` is None for an organization's own records, whose reads are not logged. If `at_once` is
+    true, the access is logged for the whole category and author instead of this record.
     """
 
     record: bytes
@@ -83,10 +82,10 @@ class ReadPlan:
 
 
 class Permissions:
-    """Evaluates one requester, in one state, for one time."""
+    """The access decisions for one requester, state snapshot and timestamp."""
 
     def __init__(self, state: StateReader, requester: Requester, member: str, at_ms: int) -> None:
-        """`member` is the requester's organization, `at_ms` the time of the next block."""
+        """Evaluates `requester`, who belongs to `member`, at `at_ms`, the next block's time."""
         self._state = decoded(state)
         self._requester = requester
         self._member = member
@@ -97,8 +96,8 @@ class Permissions:
     # Groups.
 
     def groups(self, owner: bytes) -> tuple[Group, ...]:
-        """Every group of `owner`, including denied ones. Raises `Unknown` if there is no such
-        patient or organization."""
+        """Returns all record groups of `owner`, even denied ones. Raises `Unknown` if none
+        exists."""
         if owner not in self._groups:
             self._check_known(owner)
             self._groups[owner] = {
@@ -108,8 +107,8 @@ class Permissions:
         return tuple(self._groups[owner].values())
 
     def sees(self, owner: bytes, category: bytes, author: bytes, record: bytes) -> bool:
-        """True if the requester may see the current version of `record`, which is in that group.
-        For searches, which do not read the records."""
+        """Returns whether the requester may see `record`, which is in the given group, in
+        searches."""
         if owner not in self._groups:
             try:
                 self.groups(owner)
@@ -153,13 +152,13 @@ class Permissions:
         return Group(owner, category, author, decision, per_record)
 
     def _is_bounded(self, target: Target) -> bool:
-        """True if a permission in force has a data period: it may permit some records of a group
-        that is denied as a whole."""
+        """Returns whether an active consent with a data period may permit part of a denied
+        group."""
         for grantee in (self._actor.principal, organization_owner(self._member)):
             listed = ACTIVE_CONSENTS.get(self._state, target.patient, grantee)
             for consent in listed.consents if listed is not None else ():
                 entry = CONSENT.get(self._state, consent)
-                assert entry is not None, "what is listed stands in the state"
+                assert entry is not None, "a listed consent is stored in the state"
                 if entry.effect == "permit" and entry.data_period is not None:
                     return True
         return False
@@ -167,8 +166,8 @@ class Permissions:
     # Records.
 
     def plan(self, record: bytes, version: int | None = None) -> ReadPlan:
-        """How `version` of `record` (None: the current one) may be read. Raises a `ReadError` if
-        it may not."""
+        """Plans a read of `version` of `record` (default: current). Raises `ReadError` if
+        denied."""
         entry = queries.record(self._state, record)
         if entry is not None and version is not None:
             entry = queries.record_version(self._state, record, version)
@@ -181,16 +180,16 @@ class Permissions:
             raise Retracted
         moved = content.category != target.category
         if moved:
-            # An earlier version that was in another category: that category must permit it, too.
+            # This earlier version was in a different category, which must permit the read too.
             basis = self._basis(Target(target.patient, content.category, target.author, None, None))
         return ReadPlan(
             record, version, entry, target.author, content.category, basis, at_once=moved
         )
 
     def plans_of(self, owner: bytes) -> list[ReadPlan]:
-        """The current versions of all records of `owner` that may be read, by record.
+        """Plans a read of the current version of every permitted record of `owner`.
 
-        Raises `Denied` if there are records and none may be read, `Erased`, `Unknown`.
+        Raises `Erased`, `Unknown`, or `Denied` if there are records but none is permitted.
         """
         groups = {(each.category, each.author): each for each in self.groups(owner)}
         if groups and not any(each.permit or each.per_record for each in groups.values()):
@@ -231,8 +230,8 @@ class Permissions:
     # Decisions.
 
     def decision(self, record: bytes) -> Decision | None:
-        """The decision on the current version of `record`; None for an organization's own record,
-        which every member may read. Raises `Unknown`."""
+        """Returns the access decision for `record`, or None for an organization's own record, which
+        every member may read. Raises `Unknown`."""
         target = target_of(self._state, record)
         if target is None:
             raise Unknown
@@ -242,7 +241,7 @@ class Permissions:
         return self._refusal(target) if self._is_own(target.patient) else self._decide(target)
 
     def _basis(self, target: Target) -> Basis | None:
-        """What permits reading `target`. Raises `Denied` or `Erased`."""
+        """Returns the basis that permits reading `target`. Raises `Denied` or `Erased`."""
         decision = self._decision(target)
         if decision is not None and not decision.permit:
             raise _refused_by(decision)
@@ -253,24 +252,23 @@ class Permissions:
         return patient_queries.decision(self._state, self._actor, target, purpose, self._at_ms)
 
     def _refusal(self, target: Target) -> Decision | None:
-        """For organizations' own records: a decision if this requester may read none of them."""
+        """Returns a denial if the requester may not even read organizations' own records."""
         why = refused(self._state, self._actor, target)
         return None if why is None else Decision(False, None, None, why, ())
 
     def _is_own(self, owner: bytes) -> bool:
-        """True if `owner` is an organization."""
         return queries.organization_of_owner(self._state, owner) is not None
 
 
 def _cited(decision: Decision | None) -> Basis | None:
     if decision is None:
         return None
-    assert decision.basis is not None, "what is permitted rests on something"
+    assert decision.basis is not None, "a permit has a basis"
     return Basis(decision.basis, decision.cited)
 
 
 def _refusal_of(groups: Collection[Group]) -> ReadError:
-    """The most informative refusal for the groups: a denial that names consents."""
+    """Returns the most informative error for denied groups, preferring one that cites consents."""
     decisions = [each.decision for each in groups if each.decision is not None]
     decisions.sort(key=lambda each: (each.why == "scope.erased", -len(each.considered)))
     return _refused_by(decisions[0])

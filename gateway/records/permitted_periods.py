@@ -1,8 +1,7 @@
-"""The ledger's decision for all records of a patient at once.
+"""Computes the ledger's access decision for all of a patient's records in bulk.
 
-Within a group of records, the decision depends only on when a record was written, and changes only
-at the ends of the consents' data periods. So one decision between two ends holds for everything
-written there. Must not know the database.
+Within a record group, the decision depends only on when a record was written, and it changes only
+at the boundaries of the consents' data periods. One decision per interval is therefore enough.
 """
 
 from collections.abc import Collection, Iterator
@@ -20,21 +19,21 @@ from ledger.schema.fields import Purpose
 from ledger.state import DecodedState
 
 ANY_STAFF: Final = b""
-"""Stands for everybody of the organization whom none of the patient's consents names."""
+"""Placeholder for any staff member who is not named in one of the patient's consents."""
 END_MS: Final = (1 << 43) - 1
-"""Later than every block (the year 2248), and small enough to be part of a 63-bit number."""
+"""A time after every block (the year 2248) that still fits into a 63-bit resource ID."""
 GRANTEES_MAX: Final = 4_096
-"""Grantees of one patient among whom the organization's clinicians are looked for."""
+"""Maximum number of a patient's grantees that are searched for this organization's clinicians."""
 _DECISION_COST: Final = 10
-"""What a decision costs apart from its consents, each of which costs 1."""
+"""Fixed cost of one access decision. Each consent examined adds 1."""
 
 Periods: TypeAlias = tuple[tuple[int, int], ...]
-"""Times of writing (UTC milliseconds), each from its first up to, not including, its second."""
+"""Half-open intervals of record write times, in Unix milliseconds."""
 ALWAYS: Final[Periods] = ((0, END_MS),)
 
 
 class GroupKey(NamedTuple):
-    """Names all records of one owner with the same category and author."""
+    """Identifies all records of one owner with the same category and author."""
 
     owner: bytes
     category: bytes
@@ -42,7 +41,7 @@ class GroupKey(NamedTuple):
 
 
 def named_staff(state: DecodedState, member: str, patient: bytes) -> list[bytes]:
-    """The clinicians of `member` whom a consent of this person names.
+    """Returns the clinicians of `member` who are named in one of the patient's consents.
 
     Raises `OverflowError` if there are more than `GRANTEES_MAX` grantees.
     """
@@ -61,11 +60,11 @@ def named_staff(state: DecodedState, member: str, patient: bytes) -> list[bytes]
 
 
 class PermittedPeriods:
-    """What one reader of `member` may see of a patient's `groups` at the time `at_ms`, apart from
-    whether the reader is suspended, and from records that were erased individually.
+    """The periods of a patient's record `groups` that one reader of `member` may see at `at_ms`.
+    Reader suspensions and erasures of individual records are not considered.
 
-    `cost` estimates one call of `of`, in consents examined; `until_ms` is when time alone may
-    change its answer.
+    `cost` estimates the consents examined by one call to `of`. The result is valid until `until_ms`
+    unless the state changes.
     """
 
     def __init__(
@@ -96,7 +95,7 @@ class PermittedPeriods:
             for end in (each.data_period.start_ms, each.data_period.end_ms)
         }
         self._ends = sorted({0, END_MS, *ends})
-        # Categories that nothing names are decided alike, and so are all other authors.
+        # Categories that no consent or emergency names share a decision, as do all other authors.
         alike: dict[tuple[bytes | None, bool], list[GroupKey]] = {}
         scope = scope_of(state, patient)
         for group in groups:
@@ -108,7 +107,7 @@ class PermittedPeriods:
         self.cost = (len(self._ends) - 1) * each_period
 
     def of(self, purpose: Purpose) -> dict[GroupKey, Periods]:
-        """The periods whose records may be read for `purpose`; erased groups are left out."""
+        """Returns the readable periods of each group for `purpose`, omitting erased groups."""
         found: dict[GroupKey, Periods] = {}
         for groups in self._alike:
             found |= dict.fromkeys(groups, self._periods(groups[0], purpose))

@@ -1,8 +1,8 @@
-"""Reads records through the gateway: decided by the ledger, logged on the chain, then opened.
+"""Reads records by checking access, logging it on the chain, and only then decrypting.
 
-The only way from a requester to plaintext. Without a quorum, only what the organization wrote
-itself and the summaries of an open emergency can be read, after a line in the local log is on disk;
-the chain commits it later. Must not know HTTP or what is in a record.
+This is the only path from a requester to plaintext. Without a quorum, only the organization's own
+writes and the summaries of an open emergency are readable, and the access is first written to the
+local log, to be committed later.
 """
 
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
@@ -32,17 +32,17 @@ from node.backend import Busy
 
 T = TypeVar("T")
 TRIES_MAX: Final = 3
-"""How often a read is decided again because its basis ended before its log entry was committed."""
+"""How many times a read is reevaluated when its basis ends before the access is committed."""
 PIECE_BYTES: Final = 1 << 20
-"""Bytes of a stream that are opened at once."""
+"""Approximate size of each decrypted chunk of a stream."""
 
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Opened:
-    """A version of a record in plaintext: `content` is what its author sealed, byte for byte.
+    """A decrypted record version.
 
-    `access` and `transaction` name the logged access on the chain; None for an organization's own
-    record, and for an access that is only in the local log so far.
+    `access` and `transaction` identify the on-chain access. They are None for an organization's own
+    record and for an access that is only in the local log so far.
     """
 
     record: bytes
@@ -55,7 +55,8 @@ class Opened:
 
 @dataclass(frozen=True, slots=True, repr=False)
 class OpenedStream:
-    """The same with the content in `pieces`: complete only if they end without an exception."""
+    """A record version that is decrypted in chunks. It is verified only once `pieces` is
+    exhausted."""
 
     record: bytes
     entry: RecordEntry
@@ -67,8 +68,8 @@ class OpenedStream:
 
 @dataclass(frozen=True, slots=True)
 class _Permitted:
-    """A plan whose access is logged. `logged` is None if it is in the local log, or if no log entry
-    is needed because there is no patient."""
+    """A read that may proceed. `logged` is None if it is in the local log or involves no
+    patient."""
 
     plan: ReadPlan
     logged: Logged | None
@@ -78,7 +79,7 @@ _Outcome = Opened | ReadError
 
 
 class AuditedReader:
-    """One per gateway; runs in the event loop."""
+    """Authorizes, logs and decrypts record reads for the gateway. Runs in the event loop."""
 
     def __init__(
         self,
@@ -97,44 +98,43 @@ class AuditedReader:
         self._contents = Contents(submitter.backend.attachments, submitter.network.chain_id)
         local_log.follow(self._known())
 
-    # Decisions. Nothing is opened here, so nothing is logged.
+    # Access decisions. These decrypt nothing, so they are not logged.
 
     @contextmanager
     def permissions_for(self, requester: Requester) -> Iterator[Permissions]:
-        """Decisions on one state, for the next block's time. Blocks: call it in a thread."""
+        """Yields the requester's permissions on a state snapshot at the next block time.
+        Blocking."""
         at_ms = self._submitter.next_block_ms()
         with self._backend.store.snapshot() as state:
             yield Permissions(state, requester, self._submitter.member, at_ms)
 
     async def groups(self, requester: Requester, owner: bytes) -> tuple[Group, ...]:
-        """Every category and author of `owner` (a patient, or an organization by its owner id) with
-        the decision for `requester`, including denials. Raises `Unknown`."""
+        """Returns all record groups of the patient or organization `owner`, each with its access
+        decision for `requester`. Raises `Unknown`."""
         return await self._evaluate(requester, lambda permissions: permissions.groups(owner))
 
     async def decision(self, requester: Requester, record: bytes) -> Decision | None:
-        """The decision on the current version of `record`; None for an organization's own, which
+        """Returns the access decision for `record`, or None for an organization's own record, which
         every member may read. Raises `Unknown`."""
         return await self._evaluate(requester, lambda permissions: permissions.decision(record))
 
-    # Contents.
+    # Reads.
 
     async def open(self, requester: Requester, records: Sequence[bytes]) -> tuple[Opened, ...]:
-        """The current versions of `records`, in their order; raises the first refusal.
-
-        Raises `Denied`, `Unknown`, `Erased`, `Retracted`, `Unreadable`, `TooLarge`, `Unavailable`.
-        """
+        """Returns the current versions of `records` in order. Raises the first `ReadError`."""
         return _all_opened(await self.outcomes(requester, records))
 
     async def outcomes(
         self, requester: Requester, records: Sequence[bytes]
     ) -> tuple[_Outcome, ...]:
-        """As `open`, but returns refusals in place of the records that are refused."""
+        """Returns the current version of each record, or the `ReadError` that prevented its
+        read."""
         return await self.versions(requester, [(record, None) for record in records])
 
     async def versions(
         self, requester: Requester, versions: Sequence[tuple[bytes, int | None]]
     ) -> tuple[_Outcome, ...]:
-        """As `outcomes` for (record, version); None is the current version."""
+        """Returns each (record, version) or its `ReadError`. Version None is the current one."""
         wanted = tuple(dict.fromkeys(versions))
         plans = await self._evaluate(
             requester,
@@ -146,7 +146,7 @@ class AuditedReader:
         return tuple(found[each] for each in versions)
 
     async def open_version(self, requester: Requester, record: bytes, version: int) -> Opened:
-        """Version `version` of `record`; raises as `open`."""
+        """Returns one specific version of `record`. Raises `ReadError`."""
         plans = await self._evaluate(
             requester, lambda permissions: self._fitting([permissions.plan(record, version)])
         )
@@ -154,11 +154,11 @@ class AuditedReader:
         return opened
 
     async def open_groups(self, requester: Requester, owner: bytes) -> dict[bytes, _Outcome]:
-        """The current versions of all records of `owner` that `requester` may see, by record, with
-        one log entry for each category and author. Leaves out retracted and erased records.
+        """Reads every record of `owner` that `requester` may see, except retracted and erased ones,
+        logging one access per category and author.
 
-        A record that does not open has its refusal. Raises `Unknown`, `Erased`, and `Denied` if
-        there are records and `requester` may see none of them.
+        Maps each record to its current version or its `ReadError`. Raises `Unknown`, `Erased`, or
+        `Denied` if there are records but none is permitted.
         """
         plans = await self._evaluate(requester, lambda permissions: permissions.plans_of(owner))
         fitting = await self._backend.in_thread(lambda: self._fitting(plans))
@@ -168,7 +168,7 @@ class AuditedReader:
     async def stream(
         self, requester: Requester, record: bytes, version: int | None = None
     ) -> OpenedStream:
-        """As `open` or `open_version` for one record of any size, in pieces."""
+        """Opens a record version of any size as a stream of chunks. Raises `ReadError`."""
         plan = await self._evaluate(
             requester, lambda permissions: permissions.plan(record, version)
         )
@@ -203,7 +203,7 @@ class AuditedReader:
     async def _carry_out(
         self, requester: Requester, plans: Sequence[ReadPlan | ReadError]
     ) -> tuple[_Outcome, ...]:
-        """Logs, then opens the planned reads."""
+        """Logs the planned reads, then decrypts them."""
         logged = await self._log(requester, plans)
         keys = await self._awaited_keys.keys(
             [_wanted(each) for each in logged if isinstance(each, _Permitted)]
@@ -215,12 +215,13 @@ class AuditedReader:
         )
 
     def _fitting(self, plans: Sequence[ReadPlan | ReadError]) -> list[ReadPlan | ReadError]:
-        """Refuses what exceeds the limit of one read before anything is logged."""
+        """Replaces the plans that exceed the read size limit with `TooLarge`, before any
+        logging."""
         room = WHOLE_BYTES_MAX
         fitting: list[ReadPlan | ReadError] = []
         for plan in plans:
             size = self._contents.size(plan.entry) if isinstance(plan, ReadPlan) else 0
-            if size > room:  # it takes no room: one huge record must not hide those after it
+            if size > room:  # Not counted, so one huge record cannot hide those after it.
                 fitting.append(TooLarge())
             else:
                 fitting.append(plan)
@@ -241,12 +242,13 @@ class AuditedReader:
             return refusal
         return Opened(plan.record, plan.entry, name, content, *_place(permitted.logged))
 
-    # Logging, which comes before opening.
+    # Access logging, which always precedes decryption.
 
     async def _log(
         self, requester: Requester, plans: Sequence[ReadPlan | ReadError]
     ) -> list[_Permitted | ReadError]:
-        """Each plan with its log entry, or the reason why it must not be opened."""
+        """Logs the planned reads and returns each with its log entry, or an error that blocks
+        it."""
         outcomes: list[ReadPlan | _Permitted | ReadError] = [
             _Permitted(plan, None) if isinstance(plan, ReadPlan) and plan.basis is None else plan
             for plan in plans
@@ -259,13 +261,15 @@ class AuditedReader:
             again = [plan for plan in open_plans if plan not in settled]
             settled |= zip(again, await self._decided_anew(requester, again), strict=True)
             outcomes = [settled[each] if isinstance(each, ReadPlan) else each for each in outcomes]
-        unsettled = Unavailable("access.unsettled", "the consents changed while it was read")
+        unsettled = Unavailable(
+            "access.unsettled", "the patient's consents changed during the read; try again"
+        )
         return [unsettled if isinstance(each, ReadPlan) else each for each in outcomes]
 
     async def _log_once(
         self, requester: Requester, plans: Sequence[ReadPlan]
     ) -> "dict[ReadPlan, ReadPlan | _Permitted | ReadError]":
-        """The outcome of each plan; those that the ledger rejected are missing."""
+        """Makes one attempt to log `plans`. The result omits those that the ledger rejected."""
         claims = _claims(requester, plans)
         if not self._backend.can_commit():
             return await self._defer(claims)
@@ -277,7 +281,7 @@ class AuditedReader:
             refusal = Unavailable(busy.code, busy.cause, busy.retry_after_s)
             return dict.fromkeys(plans, refusal)
         except InvalidMessage as invalid:
-            cause = "the ledger refuses log entries of this organization's service"
+            cause = "the ledger does not accept access log entries from this organization's service"
             return dict.fromkeys(plans, Unavailable(invalid.code, cause))
         settled: dict[ReadPlan, ReadPlan | _Permitted | ReadError] = {}
         for (_, covered), outcome in zip(claims, outcomes, strict=True):
@@ -300,10 +304,9 @@ class AuditedReader:
     async def _defer(
         self, claims: Sequence[tuple[AccessClaim, Sequence[ReadPlan]]]
     ) -> "dict[ReadPlan, ReadPlan | _Permitted | ReadError]":
-        """Without a quorum: writes the accesses that may be deferred, and whose keys are available,
-        to the local log."""
+        """Writes accesses to the local log if they can be deferred and their keys are available."""
         settled: dict[ReadPlan, ReadPlan | _Permitted | ReadError] = {}
-        no_quorum = Unavailable(NO_QUORUM, "too few members are connected to log the access")
+        no_quorum = Unavailable(NO_QUORUM, "too few validators are connected to log the access")
         lines: list[tuple[AccessClaim, Sequence[ReadPlan]]] = []
         for claim, plans in claims:
             if claim.basis in DEFERRABLE and await self._holds_keys(plans):
@@ -327,13 +330,11 @@ class AuditedReader:
         try:
             await self._backend.in_thread(lambda: self._append(actions, accessed_ms))
         except LocalLogBroken as broken:
-            return Unavailable(broken.code, f"the local log of accesses was changed at {broken}")
+            return Unavailable(broken.code, f"the local access log was modified at {broken}")
         except LocalLogFull as full:
-            return Unavailable(full.code, "the local log of accesses is full")
+            return Unavailable(full.code, "the local access log is full")
         except OSError:
-            return Unavailable(
-                "local_log.unwritable", "the local log of accesses cannot be written"
-            )
+            return Unavailable("local_log.unwritable", "cannot write the local access log")
         return None
 
     def _append(self, actions: Sequence[AccessLog], accessed_ms: int) -> None:
@@ -341,7 +342,7 @@ class AuditedReader:
         self._local_log.append(actions, accessed_ms)
 
     def _known(self) -> LocalLogEntry:
-        """Up to where the chain has our local log."""
+        """Returns the on-chain state of this organization's local log."""
         return patient_queries.local_log(self._backend.store.state, self._submitter.member)
 
 
@@ -362,11 +363,11 @@ def _plan_or_refusal(
 def _claims(
     requester: Requester, plans: Sequence[ReadPlan]
 ) -> list[tuple[AccessClaim, Sequence[ReadPlan]]]:
-    """The log entries for `plans`, each with the plans that it covers: one for each patient and
-    basis with up to 128 records, and one for each category and author that is read as a whole."""
+    """Groups `plans` into access log entries: one per patient and basis for up to 128 records, and
+    one per category and author that is read as a whole."""
     grouped: dict[tuple[object, ...], list[ReadPlan]] = {}
     for plan in plans:
-        assert plan.basis is not None, "an unlogged read has no claim"
+        assert plan.basis is not None, "only logged reads have claims"
         key: tuple[object, ...] = (owner_of(plan.record), plan.basis)
         if plan.at_once:
             key += (plan.category, plan.author)
@@ -381,7 +382,7 @@ def _claims(
 
 def _claim(requester: Requester, part: Sequence[ReadPlan]) -> AccessClaim:
     first = part[0]
-    assert first.basis is not None, "an unlogged read has no claim"
+    assert first.basis is not None, "only logged reads have claims"
     return AccessClaim(
         owner_of(first.record),
         requester.principal,
@@ -395,7 +396,7 @@ def _claim(requester: Requester, part: Sequence[ReadPlan]) -> AccessClaim:
 
 
 def _gathered(pieces: Iterator[bytes]) -> bytes:
-    """The next piece of about one mebibyte; empty at the end."""
+    """Joins the next chunks into about 1 MiB. Returns empty bytes at the end of the stream."""
     gathered = bytearray()
     for piece in pieces:
         gathered += piece

@@ -1,9 +1,8 @@
-"""The catalogue: an index of the records that this organization may search.
+"""The record index, which makes the records that this organization can decrypt searchable.
 
-Contains the current versions of what the organization wrote, of organizations' own records, and of
-what it has opened of others. Being in the index gives no right: every search checks the permissions
-of its caller again. The index is in the gateway's database, is never replicated, and can be rebuilt
-from the chain. Must not know HTTP.
+It contains the current versions of the organization's own writes, of organizations' shared records,
+and of other records that it has read. Being indexed grants no access: every search checks the
+caller's permissions. The index is local to the gateway and can be rebuilt from the chain.
 """
 
 import asyncio
@@ -54,11 +53,11 @@ from node.backend import Busy
 from node.containment import failing, in_short
 
 BATCH_RECORDS_MAX: Final = 128
-"""Records that are opened and indexed at once."""
+"""Maximum number of records decrypted and indexed per batch."""
 BATCH_BYTES: Final = 1 << 20
-"""A batch also ends once its contents have this size: parsed, they can be fifty times as large."""
+"""Maximum content size per batch. Parsed JSON can take fifty times as much memory."""
 HISTORY_VERSIONS_MAX: Final = 100
-"""Earlier versions of one record that the history of a type lists."""
+"""Maximum number of earlier versions per record in a type-level history."""
 CURSOR: Final = "catalogue"
 _TYPE: Final = re.compile(r"[A-Za-z]{1,64}")
 _LOG: Final = logging.getLogger("medlock.gateway")
@@ -66,8 +65,8 @@ _LOG: Final = logging.getLogger("medlock.gateway")
 
 @dataclass(frozen=True, slots=True, repr=False)
 class IndexItem:
-    """A version of a record in plaintext, with its category and author. `resource` is None if it
-    is not a FHIR resource: the catalogue remembers that, so that it is not opened again."""
+    """A decrypted record version to index. `resource` is None if the content is not FHIR, which the
+    index remembers to avoid decrypting it again."""
 
     record: bytes
     version: int
@@ -78,8 +77,8 @@ class IndexItem:
 
 
 def index_item(record: bytes, entry: RecordEntry, content: bytes) -> IndexItem:
-    """The item for the opened `content`."""
-    assert entry.content is not None, "what was opened has a content"
+    """Returns the index item for a record version and its decrypted `content`."""
+    assert entry.content is not None, "a decrypted version has content"
     return IndexItem(
         record,
         entry.version,
@@ -102,8 +101,8 @@ def _resource(content: bytes) -> dict[str, Value] | None:
 
 
 class RecordIndex:
-    """One per gateway. Methods that are not coroutines block, so call them in a thread, and raise
-    `DatabaseProblem`."""
+    """The gateway's searchable index of records. Its synchronous methods block, so call them in a
+    thread, and they raise `DatabaseProblem`."""
 
     def __init__(
         self, submitter: Submitter, vault: Vault, keyring: Keyring, time_zone: tzinfo = UTC
@@ -121,11 +120,10 @@ class RecordIndex:
         self._being_written: set[bytes] = set()
         self._written = asyncio.Condition()
         self.conditional = asyncio.Lock()
-        """Held by a conditional create from its search until the new resource can be found."""
+        """Locked by a conditional create from its search until the new resource is indexed."""
 
     def _prepare(self) -> None:
-        """Starts again at the first block if the index was made by other rules, or for another
-        time zone."""
+        """Clears the index for a rebuild if it was built with other rules or another time zone."""
         if self._is_prepared:
             return
         edition = f"{TABLE_EDITION} {zone_edition(self._time_zone)}"
@@ -149,12 +147,10 @@ class RecordIndex:
             yield rows
 
     def cursor(self, name: str) -> int:
-        """See `gateway.follower.CursorStore`."""
         with self._reading() as rows:
             return cursors.height(rows, name)
 
     def advance(self, name: str, height: int) -> None:
-        """See `gateway.follower.CursorStore`."""
         with self._writing() as rows:
             cursors.advance(rows, name, height)
 
@@ -162,11 +158,11 @@ class RecordIndex:
         with self._reading() as rows:
             return self._index.count(rows)
 
-    # Requests.
+    # Queries.
 
     @contextmanager
     def view(self, requester: Requester) -> Iterator[View]:
-        """What `requester` may see after all blocks that are committed by now. Raises `Busy`."""
+        """Yields the view of the index that `requester` has at the current tip. Raises `Busy`."""
         self._prepare()
         with (
             self.visibility.reading(requester, SEARCH_S_MAX) as (rows, row_filter),
@@ -177,23 +173,23 @@ class RecordIndex:
             yield View(self._index, rows, row_filter, state, permissions)
 
     def known(self, records: Sequence[bytes]) -> dict[bytes, IndexedRecord]:
-        """Those of `records` that are in the index, without a check of permissions."""
+        """Returns the index entries of `records`, without checking permissions."""
         with self._reading() as rows:
             return self._index.known(rows, records)
 
     def type_of(self, record: bytes) -> str | None:
-        """The type of an indexed record, without a check of permissions."""
+        """Returns the resource type of an indexed record, without checking permissions."""
         known = self.known([record]).get(record)
         return known.type if known is not None and known.type else None
 
     def with_suffix(self, suffix: bytes) -> list[bytes]:
-        """See `Index.with_suffix`; without a check of permissions."""
+        """Returns the indexed record IDs that end in `suffix`, without checking permissions."""
         with self._reading() as rows:
             return self._index.with_suffix(rows, suffix)
 
     def own_entries(self, patients: Iterable[bytes], resource_type: str) -> list[Entry]:
-        """What is indexed of the resources of one type that our organization wrote about
-        `patients`, without a check of permissions."""
+        """Returns the index entries of one resource type that this organization wrote about
+        `patients`, without checking permissions."""
         own = self._submitter.owner
         with self._reading() as rows:
             return [
@@ -207,17 +203,16 @@ class RecordIndex:
     def add(
         self, items: Sequence[IndexItem], outdated: Sequence[bytes] = (), height: int = 0
     ) -> None:
-        """Adds those of `items` that are still current, and withdraws what the index has of earlier
-        versions of the records in `outdated`; in one transaction, durable at return.
+        """Indexes the `items` that are still current and withdraws old versions of `outdated`.
 
-        `height`: all blocks up to this one are indexed.
+        The same durable transaction advances the index cursor to `height`, if one is given.
         """
         if not items and not outdated:
             return
         with self._backend.store.snapshot() as snapshot:
             state = DecodedState(snapshot)
             extracted = [(each, self._entry(state, each)) for each in items]
-        # The state is read in the transaction: an erasure that it does not show yet comes after.
+        # Read the state inside the transaction, so that any erasure not seen here runs afterward.
         with self._writing() as rows, self._backend.store.snapshot() as snapshot:
             state = DecodedState(snapshot)
             current = [each for each in extracted if _is_current(state, each[0])]
@@ -245,8 +240,8 @@ class RecordIndex:
             self._vault.store_person(item.record, item.version, item.category, item.author, person)
 
     def _replaced(self, rows: Rows, records: Sequence[bytes]) -> None:
-        """`_outdate`, except for updates that this gateway is about to index and acknowledge:
-        between the two versions, a search would find neither."""
+        """Withdraws replaced versions, except those that this gateway is about to reindex, because
+        a search in between would find neither version."""
 
         def is_being_updated(record: bytes) -> bool:
             if record not in self._being_written:
@@ -259,8 +254,8 @@ class RecordIndex:
         self._outdate(rows, [each for each in records if not is_being_updated(each)])
 
     def _outdate(self, rows: Rows, records: Sequence[bytes]) -> None:
-        """Withdraws the versions that the ledger has replaced: the next one may be in a category
-        that is closed to us."""
+        """Withdraws replaced versions, since the new version may be in a category we cannot
+        read."""
         indexed = self._index.known(rows, records)
         with self._backend.store.snapshot() as snapshot:
             state = DecodedState(snapshot)
@@ -277,7 +272,7 @@ class RecordIndex:
     def forget(
         self, owner: bytes, category: bytes | None = None, record: bytes | None = None
     ) -> None:
-        """Deletes every row about a record, a category, or `owner` as a whole."""
+        """Deletes the index and vault rows of a record, a category, or all of `owner`."""
         with self._writing() as rows:
             if record is not None:
                 self._index.remove(rows, [record])
@@ -288,8 +283,8 @@ class RecordIndex:
 
     @asynccontextmanager
     async def being_written(self, records: Collection[bytes]) -> AsyncIterator[None]:
-        """While `records` are being written through this gateway, `index` waits: the writer adds
-        them itself, without opening them."""
+        """Makes `index` wait for `records` while this gateway writes them. The writer already has
+        the plaintext and indexes them itself."""
         fresh = set(records) - self._being_written
         self._being_written |= fresh
         try:
@@ -300,10 +295,10 @@ class RecordIndex:
                 self._written.notify_all()
 
     async def index(self, records: Sequence[bytes], height: int = 0, *, anew: bool = False) -> None:
-        """Opens and indexes those of `records` that the organization may index and, unless `anew`,
-        that are not in the catalogue yet; withdraws outdated versions. See `add` for `height`.
+        """Decrypts and indexes the eligible `records` and withdraws outdated versions. Records that
+        are already indexed are skipped unless `anew` is true. `height` is passed to `add`.
 
-        Raises `Busy` if a content or its sealed key is not on this node yet.
+        Raises `Busy` if this node has not downloaded a record's content or key yet.
         """
         async with self._written:
             await self._written.wait_for(lambda: self._being_written.isdisjoint(records))
@@ -314,14 +309,13 @@ class RecordIndex:
                 await self._backend.in_thread(partial(self._open_and_add, wanted, outdated, height))
 
     async def rebuild(self) -> int:
-        """Indexes anew what the organization may open without a log entry; returns the number of
-        records in the index. Searches find everything meanwhile. A record on which this fails is
-        logged and left as it is."""
+        """Reindexes every record that needs no logged access and returns the size of the index.
+        Searches keep working meanwhile. A record that fails is logged and left unchanged."""
         after = b""
         while page := await self._backend.in_thread(partial(self._records, after)):
             after = page[-1]
             for _, error in await failing(partial(self.index, anew=True), page, passing=(Busy,)):
-                _LOG.error("a record is not indexed: %s", in_short(error))
+                _LOG.error("cannot index a record: %s", in_short(error))
         return await self._backend.in_thread(self.__len__)
 
     def _records(self, after: bytes) -> list[bytes]:
@@ -335,10 +329,10 @@ class RecordIndex:
         try:
             key = self._keyring.search(name)
         except Tampered as refusal:
-            _LOG.warning("records cannot be indexed: %s", refusal.code)
+            _LOG.warning("cannot index records: %s", refusal.code)
             return None
         if key is None and not is_fetched:
-            raise Busy("attachment.missing", "this node has not fetched a sealed key yet")
+            raise Busy("attachment.missing", "this node has not downloaded a sealed key yet")
         return key
 
     def _open_and_add(
@@ -358,7 +352,7 @@ class RecordIndex:
             except Unavailable as later:
                 raise Busy(later.code, later.cause) from None
             except ReadError as refusal:
-                _LOG.info("a record is not indexed: %s", refusal.code)
+                _LOG.info("cannot index a record: %s", refusal.code)
                 continue
             items.append(index_item(record, entry, content))
             size += len(content)
@@ -367,7 +361,7 @@ class RecordIndex:
     def _wanted(
         self, records: Sequence[bytes], *, anew: bool
     ) -> tuple[list[tuple[bytes, RecordEntry]], list[bytes]]:
-        """The records to open, and those of which an earlier version may be kept."""
+        """Returns the records to decrypt and the records that may have an outdated index entry."""
         wanted, outdated, indexed = [], [], self.known(records)
         with self._backend.store.snapshot() as snapshot:
             state = decoded(snapshot)
@@ -383,15 +377,15 @@ class RecordIndex:
         return wanted, outdated
 
     def _is_ours(self, state: DecodedState, record: bytes, entry: RecordEntry) -> bool:
-        """True for what our organization wrote, and for organizations' own records, which every
-        member may open without a log entry."""
+        """Returns whether we wrote the record or an organization owns it, so no access is
+        logged."""
         if entry.organization == self._submitter.member:
             return True
         return queries.organization_of_owner(state, owner_of(record)) is not None
 
 
 def _is_current(state: DecodedState, item: IndexItem) -> bool:
-    """False for what was replaced or erased after it was opened: nothing would remove it later."""
+    """Returns False if `item` was replaced or erased after decryption and must not be indexed."""
     entry = queries.record(state, item.record)
     return (
         entry is not None
@@ -402,15 +396,15 @@ def _is_current(state: DecodedState, item: IndexItem) -> bool:
 
 
 def _about_owner(state: DecodedState, entry: Entry, owner: bytes) -> Entry:
-    """`entry` without subjects who are other patients than `owner`. An author can seal any subject,
-    and would otherwise add to the lists of somebody who never consented to it."""
+    """Returns `entry` without subject references to patients other than `owner`. Otherwise, an
+    author could make a record appear in the lists of a patient who never consented to it."""
 
     def is_another(resource_type: str, name: str) -> bool:
         named = to_record(name) or to_pseudonym(name)
         if resource_type not in {"", "Patient"} or named is None or named.startswith(owner):
             return False
         patient = named[:OWNER_BYTES]
-        # An id that an author chose can look like one of ours.
+        # An ID chosen by an author may only look like a pseudonym, so check that it exists.
         is_known = queries.principal(state, patient) is not None
         return is_known and patient not in same_person(state, owner)
 
@@ -424,7 +418,7 @@ def _about_owner(state: DecodedState, entry: Entry, owner: bytes) -> Entry:
 def _listing(state: DecodedState, item: IndexItem, entry: bytes | None) -> SearchItem:
     owner = owner_of(item.record)
     public = owner == item.author and queries.organization_of_owner(state, owner) is not None
-    # Every member reads organizations' own records without a log entry: none is about a patient.
+    # Every member can read organizations' own records unlogged, so index no patient data there.
     if public and item.resource and item.resource["resourceType"] not in SHAREABLE_TYPES:
         entry = None
     return SearchItem(
@@ -433,8 +427,8 @@ def _listing(state: DecodedState, item: IndexItem, entry: bytes | None) -> Searc
 
 
 def _history(state: DecodedState, record: bytes, category: bytes, last: int) -> list[PastVersion]:
-    """The versions up to `last`, back to where the record came into `category`: who may see it now
-    may not be permitted to see what it was before."""
+    """Returns the versions up to `last` since the record entered `category`. A reader of that
+    category may not be permitted to see earlier ones."""
     count = min(last, HISTORY_VERSIONS_MAX)
     versions: list[PastVersion] = []
     for each in reversed(queries.record_versions(state, record, count, last - count)):

@@ -1,8 +1,8 @@
-"""Keeps the catalogue up to date with the records on the chain.
+"""Keeps the record index up to date with the chain.
 
-Records written through this gateway are in the catalogue before their block arrives; this adds
-those written another way, for example with the command line. It has a follower of its own: when
-thousands of records arrive, indexing takes a small share of the node's time, and is finished later.
+Records written through this gateway are indexed by the writer. This adds those written in other
+ways, such as from the command line. It uses a separate follower and throttles itself, so that a
+burst of thousands of records takes only a small share of the node's CPU time.
 """
 
 import asyncio
@@ -18,19 +18,19 @@ from ledger.schema.record import RecordAmend, RecordPut, RecordRetract
 from node.backend import Backend
 
 BATCH_RECORDS: Final = 64
-"""Records of a block that are indexed without a pause."""
+"""Number of records indexed between pauses."""
 LAG_S: Final = 0.05
-"""How long to wait before a new block is indexed: nobody waits for records written another way."""
+"""Delay before a new block is indexed. No request waits for records written in other ways."""
 SENDERS_MAX: Final = 65_536
-"""Senders whose organization is remembered."""
+"""Size of the cache that maps senders to their organizations."""
 SHARE: Final = 20
-"""For larger blocks, one part in this many of the time is spent on indexing."""
+"""Indexing of large blocks is throttled to 1/N of the elapsed time."""
 
 Change: TypeAlias = RecordPut | RecordAmend | RecordRetract
 
 
 class RecordIndexUpdater:
-    """A `gateway.follower.BlockConsumer` and `BatchConsumer`."""
+    """The block consumer that updates the record index. It is also a `BatchConsumer`."""
 
     name = CURSOR
     batch_actions = BATCH_RECORDS
@@ -39,8 +39,8 @@ class RecordIndexUpdater:
     def __init__(
         self, record_index: RecordIndex, backend: Backend, member: str, awaited: Callable[[], int]
     ) -> None:
-        """`member` is our organization. Blocks up to the height that is `awaited` by requests are
-        indexed without pauses."""
+        """Indexes for the organization `member`, without throttling up to the height
+        `awaited()`."""
         self._record_index = record_index
         self._backend = backend
         self._member = member
@@ -48,11 +48,10 @@ class RecordIndexUpdater:
         self._awaited = awaited
 
     def wants(self, block: FollowedBlock) -> bool:
-        """True for blocks with records."""
         return any(True for _ in _changes(block))
 
     async def consume(self, block: FollowedBlock) -> None:
-        """Indexes the records of `block` that the organization may index."""
+        """Indexes the records in `block` that this organization may index."""
         await self._look_up_senders(block)
         records = [
             change.record
@@ -68,15 +67,15 @@ class RecordIndexUpdater:
                 await asyncio.sleep((SHARE - 1) * (loop.time() - started_s))
 
     def _may_concern_us(self, sender: bytes, change: Change) -> bool:
-        """False for another organization's new record about a patient. These are most records of a
-        busy chain, and each would cost a read of the state."""
+        """Returns False for another organization's new patient record. Most records on a busy chain
+        are of this kind, and each would cost a state read."""
         organization = self._organizations[sender]
         if organization == self._member or not isinstance(change, RecordPut):
             return True
         return owner_of(change.record) == organization_owner(organization)
 
     async def _look_up_senders(self, block: FollowedBlock) -> None:
-        """Remembers the senders' organizations, which never change."""
+        """Caches the organization of each sender in `block`, which never changes."""
         senders = dict.fromkeys(each.sender for each in block.actions)
         unknown = [each for each in senders if each not in self._organizations]
         if not unknown:
@@ -94,7 +93,7 @@ class RecordIndexUpdater:
 
 
 def _changes(block: FollowedBlock) -> Iterator[tuple[bytes, Change]]:
-    """The changes of records, each with its sender."""
+    """Yields the sender and action of each record change in `block`."""
     for each in block.actions:
         if isinstance(each.action, Change):
             yield each.sender, each.action

@@ -1,4 +1,4 @@
-"""What one requester may see of the catalogue."""
+"""A view of the record index, restricted to what one requester may see."""
 
 from collections.abc import Iterable, Sequence
 from functools import partial
@@ -19,8 +19,8 @@ from ledger.state import DecodedState
 
 
 class View:
-    """One snapshot of the index and one state; for one request, in one thread. Methods raise
-    `TooCostly` once the time limit has passed."""
+    """A snapshot of the index and the state, for one request in one thread. Methods raise
+    `TooCostly` after the search time limit."""
 
     def __init__(
         self,
@@ -40,8 +40,8 @@ class View:
     def find(
         self, query: Query, position: Position | None = None, *, patients: bool = True
     ) -> SearchResult:
-        """The page of `query` at `position`, among what the requester may see; without `patients`
-        only among what belongs to organizations."""
+        """Returns the page of `query` results at `position` that the requester may see. If
+        `patients` is false, only organizations' own records are searched."""
         return self._search(patients=patients).find(query, position)
 
     def history(
@@ -53,31 +53,30 @@ class View:
         *,
         patients: bool = True,
     ) -> History:
-        """See `Search.history`, and `find` for `patients`."""
+        """Returns a page of the version history of `types` that the requester may see."""
         return self._search(patients=patients).history(types, since_ms, count, position)
 
     def owners(self, query: Query, limit: int) -> set[bytes]:
-        """See `Search.owners`."""
+        """Returns up to `limit` owners of the visible records that match `query`."""
         return self._search().owners(query, limit)
 
     def is_organization(self, owner: bytes) -> bool:
-        """True if `owner` is an organization, and so what it owns is about no patient."""
+        """Returns whether `owner` is an organization, whose records are not about a patient."""
         return queries.organization_of_owner(self.state, owner) is not None
 
     def everything(
         self, owner: bytes, since_ms: int | None, types: Sequence[str]
     ) -> tuple[bytes, ...]:
-        """See `Search.compartment`."""
+        """Returns the visible records in the FHIR compartment of the patient `owner`."""
         records = self._search().compartment(owner, since_ms, types)
-        # Callers go on to ask for the type of each.
+        # Prefetch the entries, because callers look up the type of each record next.
         self._known |= self._index.known(self._rows, records)
         return records
 
     def missing(self, owner: bytes) -> tuple[bytes, ...]:
-        """Records of `owner` that the requester may see and whose current version is not in the
-        catalogue.
+        """Returns the visible records of `owner` whose current version is not indexed.
 
-        Raises `Denied` if there are records and the requester may see none of them; `Unknown`.
+        Raises `Unknown`, or `Denied` if there are records but none is visible to the requester.
         """
         current = {plan.record: plan.entry.version for plan in self.permissions.plans_of(owner)}
         known = self._index.known(self._rows, list(current))
@@ -88,8 +87,8 @@ class View:
         )
 
     def visible_type(self, record: bytes) -> str | None:
-        """The type of a record; None if its current version is not in the catalogue or the
-        requester may not see it."""
+        """Returns a record's type, or None if it is not visible or not indexed at its latest
+        version."""
         entry = queries.record(self.state, record)
         known = self._known.get(record) or self._index.known(self._rows, [record]).get(record)
         if entry is None or known is None or not known.searchable or known.version != entry.version:

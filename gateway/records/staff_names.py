@@ -1,9 +1,8 @@
-"""Tells patients the names of the staff who read their records.
+"""Discloses to patients the names of the staff who read their records.
 
-The names come from a file that the operator writes, or from the identity provider: the chain knows
-people by random ids. When somebody of our organization has read a patient's data for the first
-time, their name is sealed to the patient, and to those who act for the patient; and again when the
-patient has new keys.
+The chain identifies people only by random IDs, so names come from an operator's file or from the
+identity provider. On a staff member's first read of a patient's data, their name is sealed to the
+patient and the patient's proxies. It is sealed again whenever the patient's keys change.
 """
 
 import asyncio
@@ -37,15 +36,15 @@ STAFF_NAMESPACE: Final = "staff names"
 STAFF_BYTES_MAX: Final = 4 << 20
 NAME_LENGTH_MAX: Final = 200
 PROXIES_MAX: Final = 16
-"""Those who act for a patient, and to whom a name is sealed too."""
+"""Maximum number of a patient's proxies that a staff name is also sealed to."""
 TRANSACTION_NAMES_MAX: Final = 16
 _ID: Final = re.compile(r"[0-9a-f]{32}\Z")
 
 
 class StaffNames:
-    """DIR/staff.toml: ids of principals and their names. It may be absent, and is read again when
-    it has changed. An invalid or unreadable file names nobody; the reason is logged once.
-    `signed_in` stores the names that the identity provider gave; those in the file come first."""
+    """Staff names by principal ID, from DIR/staff.toml or else from the identity provider
+    (`signed_in`). The file is optional and is reloaded when it changes. An invalid or unreadable
+    file is ignored, and the reason is logged once."""
 
     def __init__(self, path: Path, signed_in: EncryptedMap) -> None:
         self._signed_in = signed_in
@@ -54,19 +53,19 @@ class StaffNames:
         self._names: Mapping[bytes, str] = {}
 
     def current(self) -> Mapping[bytes, str]:
-        """The names by principal. Blocks."""
+        """Returns all known staff names by principal ID. Blocking."""
         names = {principal: name.decode() for principal, name in self._signed_in.items()}
         return names | dict(self._in_file())
 
     def name_of(self, principal: bytes) -> str | None:
-        """One of `current`, without reading the others. Blocks."""
+        """Returns the name of one staff member, or None if it is unknown. Blocking."""
         if (name := self._in_file().get(principal)) is not None:
             return name
         raw = self._signed_in.get(principal)
         return None if raw is None else raw.decode()
 
     def keep(self, principal: bytes, name: str) -> None:
-        """Stores the name that the identity provider gave. Blocks."""
+        """Stores a name supplied by the identity provider. Blocking."""
         raw = name[:NAME_LENGTH_MAX].encode(errors="replace")
         if self._signed_in.get(principal) != raw:
             self._signed_in.put(principal, raw)
@@ -77,32 +76,32 @@ class StaffNames:
         except FileNotFoundError:
             self._seen, self._names = None, {}
             return self._names
-        # Unlike mtime, ctime also changes when the gateway is given permission to read the file.
+        # Unlike mtime, ctime also changes when the file's permissions are fixed.
         seen = (stat.st_ctime_ns, stat.st_size)
         if seen != self._seen:
             self._seen, self._names = seen, {}
             try:
                 self._names = read_names(read_bounded(self._path, STAFF_BYTES_MAX))
             except OSError as error:
-                # Raised, it would end the node.
-                _LOG.warning("%s cannot be read: %s", self._path, error.strerror)
+                # An uncaught `OSError` would stop the node.
+                _LOG.warning("cannot read %s: %s", self._path, error.strerror)
             except ValueError as problem:
-                _LOG.warning("%s names nobody: %s", self._path, problem)
+                _LOG.warning("ignoring %s: %s", self._path, problem)
         return self._names
 
 
 def read_names(raw: bytes) -> dict[bytes, str]:
-    """The names in a file; raises `ValueError` with what is wrong, and no name in it."""
+    """Parses a staff names file. Raises `ValueError` with a message that reveals no names."""
     if len(raw) > STAFF_BYTES_MAX:
-        raise ValueError(f"more than {STAFF_BYTES_MAX} bytes")
+        raise ValueError(f"the file is larger than {STAFF_BYTES_MAX} bytes")
     try:
         document = tomllib.loads(raw.decode())
     except (tomllib.TOMLDecodeError, UnicodeDecodeError, RecursionError):
-        raise ValueError("it is not TOML in UTF-8") from None
+        raise ValueError("the file is not valid UTF-8 TOML") from None
     names = {}
     for principal, name in document.items():
         if _ID.match(principal) is None:
-            raise ValueError("every line begins with the id of a principal, 32 hex digits")
+            raise ValueError("every key must be a principal ID of 32 hex digits")
         if not isinstance(name, str) or not 1 <= len(name) <= NAME_LENGTH_MAX:
             raise ValueError(f"{principal} needs a name of 1 to {NAME_LENGTH_MAX} characters")
         names[bytes.fromhex(principal)] = name
@@ -110,7 +109,7 @@ def read_names(raw: bytes) -> dict[bytes, str]:
 
 
 class _Introduction(NamedTuple):
-    """A name that a patient does not know yet, with an access by its bearer."""
+    """A reader's name to disclose to a patient, with one of that reader's accesses."""
 
     access: bytes
     name: str
@@ -118,7 +117,7 @@ class _Introduction(NamedTuple):
 
 
 class ReaderIntroducer:
-    """A `gateway.follower.BlockConsumer`."""
+    """A block consumer that discloses readers' names to the patients whose records they read."""
 
     name = "introduce"
     kinds: frozenset[type[Action]] = KEY_CHANGES | {AccessLog}
@@ -128,11 +127,10 @@ class ReaderIntroducer:
         self._staff = staff
 
     def wants(self, block: FollowedBlock) -> bool:
-        """True if an access was logged, or keys have changed."""
         return any(type(each.action) in self.kinds for each in block.actions)
 
     async def consume(self, block: FollowedBlock) -> None:
-        """Names the readers of our organization to patients who do not know them."""
+        """Seals the names of this organization's readers to patients who do not have them yet."""
         due = await self._submitter.backend.in_thread(lambda: self._look(block))
         for start in range(0, len(due), TRANSACTION_NAMES_MAX):
             part = due[start : start + TRANSACTION_NAMES_MAX]
@@ -148,7 +146,7 @@ class ReaderIntroducer:
         for access, actor in _accesses(state, block):
             patient = owner_of(access)
             entry = patient_queries.access(state, access)
-            assert entry is not None, "a committed access stands in the state"
+            assert entry is not None, "a committed access is stored in the state"
             if entry.organization != self._submitter.member or (patient, actor) in seen:
                 continue
             seen.add((patient, actor))
@@ -162,7 +160,7 @@ class ReaderIntroducer:
                 yield _Introduction(access, name, readers)
 
     def _readers(self, state: DecodedState, patient: bytes) -> tuple[Recipient, ...]:
-        """The patient, and those who act for them now."""
+        """Returns the patient and the patient's active proxies as key recipients."""
         at_ms = self._submitter.next_block_ms()
         proxies = patient_queries.proxies_of(state, patient, PROXIES_MAX)
         people = [patient, *(proxy for proxy, entry in proxies if in_force(entry, at_ms))]
@@ -172,7 +170,7 @@ class ReaderIntroducer:
         )
 
     async def _introduce(self, due: Sequence[_Introduction]) -> bool:
-        """False if the ledger refused it."""
+        """Commits the sealed reader names. Returns False if the ledger rejected them."""
         builder = self._submitter.builder()
 
         def seal() -> None:
@@ -184,14 +182,14 @@ class ReaderIntroducer:
         try:
             await self._submitter.commit(builder)
         except Rejected as refusal:
-            # The patient's records were erased meanwhile.
-            _LOG.info("the ledger refused to name a reader: %s", refusal.code)
+            # The patient's records were erased in the meantime.
+            _LOG.info("the ledger rejected a reader's name: %s", refusal.code)
             return False
         return True
 
 
 def _accesses(state: DecodedState, block: FollowedBlock) -> Iterator[tuple[bytes, bytes]]:
-    """(Access, actor) of those that `block` logs, and of all of a patient who has new keys."""
+    """Yields (access, actor) for new accesses, and for all accesses to patients with new keys."""
     for each in block.actions:
         if isinstance(each.action, AccessLog):
             yield access_id(each.action.access, block.timestamp_ms), each.action.actor

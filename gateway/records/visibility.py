@@ -1,11 +1,11 @@
-"""Who may find what: the ledger's decisions as tables that a search joins (ADR 0045).
+"""Materializes the ledger's access decisions as tables that searches join against (ADR 0045).
 
-Each row of the search index carries a group. Group 0 is open to all our staff; for the others,
-`permission` has the periods that a reader may see. The tables are brought up to the tip of the
-chain and to the clock before each search, and what is not decided is not found.
+Each row of the search index belongs to a group. Group 0 is visible to all staff. For other groups,
+`permission` lists the periods that each reader may see. Before each search, the tables are updated
+to the current tip and time, and undecided records are hidden.
 
-This is no `BlockConsumer`: a follower sets aside an action that fails, and waits for a quorum. A
-revocation must never be set aside, and searches go on without a quorum.
+This is deliberately not a `BlockConsumer`. A follower defers failed actions and waits for a quorum,
+but a revocation must never be deferred, and searches must work without a quorum.
 """
 
 import asyncio
@@ -51,24 +51,24 @@ SCHEMA: Final = Schema(
     "permissions",
     1,
     (
-        # `carried` is what the group's rows in the search index carry: `id`, or 0.
+        # `carried` is the group number on this group's rows in the search index: `id` or 0.
         (
             "CREATE TABLE grp (id {id}, owner {bytes}, category {bytes}, author {bytes},"
             " carried bigint)"
         ),
         "CREATE UNIQUE INDEX grp_owner ON grp (owner, category, author)",
-        # `low` and `high` are ids of resources; `purposes` has a bit for each.
+        # `low` and `high` are resource IDs. `purposes` is a bit mask.
         (
             "CREATE TABLE permission (grp bigint, reader bigint, low bigint, high bigint,"
             " purposes bigint, PRIMARY KEY (grp, reader, low, purposes)) {clustered}"
         ),
-        # Readers for whom, at this patient, their own rows count and not those of reader 0.
+        # Readers who have their own permission rows for a patient instead of those of reader 0.
         (
             "CREATE TABLE named_reader (reader bigint, owner {bytes},"
             " PRIMARY KEY (reader, owner)) {clustered}"
         ),
         "CREATE INDEX named_reader_owner ON named_reader (owner)",
-        # Purposes that are left for the first search that needs them, unless it has `failed`.
+        # Purposes whose decision is postponed to the first search that needs it, unless `failed`.
         (
             "CREATE TABLE undecided (reader bigint, owner {bytes}, purposes bigint, failed bigint,"
             " PRIMARY KEY (reader, owner)) {clustered}"
@@ -76,7 +76,7 @@ SCHEMA: Final = Schema(
         "CREATE INDEX undecided_owner ON undecided (owner)",
         "CREATE TABLE due (owner {bytes}, at_ms bigint, PRIMARY KEY (owner)) {clustered}",
         "CREATE INDEX due_time ON due (at_ms)",
-        # Records that are erased or moved on the chain, and still in the search index.
+        # Records that were erased or moved on the chain but are still in the search index.
         "CREATE TABLE withheld (record {bytes}, owner {bytes}, PRIMARY KEY (record)) {clustered}",
     ),
 )
@@ -95,20 +95,20 @@ AFFECTED_PATIENTS: Final[Mapping[type[Action], Callable[[Any], tuple[bytes, ...]
         }
     )
 )
-"""The actions that change what staff may see of a patient, and the patients whom each concerns."""
+"""Maps each action type that can change staff access to the patients that it affects."""
 
 ID_SHIFT: Final = 20
-"""The id of a resource in the index is its time of writing, shifted left by this many bits."""
+"""A resource ID in the index is the resource's write time, shifted left by this many bits."""
 UPDATE_COST_MAX: Final = 10_000
-"""The `PermittedPeriods.cost` that is spent on a patient when something changes."""
+"""Maximum `PermittedPeriods.cost` spent on one patient when their permissions change."""
 SEARCH_COST_MAX: Final = 500_000
-"""The cost that a search spends on what is left undecided for its reader and purpose."""
+"""Maximum cost that a search spends on postponed decisions for its reader and purpose."""
 STEP_PATIENTS_MAX: Final = 32
-"""Patients who are updated in one transaction."""
+"""Maximum number of patients updated per database transaction."""
 RETRY_MS: Final = 60_000
-"""When a patient whose update failed is tried again."""
+"""Delay before retrying a patient whose permission update failed."""
 CATCH_UP_S: Final = 10.0
-"""How long a search works on earlier blocks before it gives up."""
+"""How long a search may spend catching up with the chain before it fails."""
 _BITS: Final[Mapping[Purpose, int]] = MappingProxyType(
     {each: 1 << index for index, each in enumerate(get_args(Purpose))}
 )
@@ -121,17 +121,17 @@ _UNDECIDED: Final = (
 _LOG: Final = logging.getLogger("medlock.gateway")
 
 Regroup: TypeAlias = Callable[[Rows, bytes, bytes, bytes, int], None]
-"""Gives all rows of the index that have this owner, category and author another group."""
+"""A callback that moves the index rows of an owner, category and author to another group."""
 Outdate: TypeAlias = Callable[[Rows, Sequence[bytes]], None]
-"""Takes the versions of these records that were replaced out of the index."""
+"""A callback that removes the replaced versions of the given records from the index."""
 
 
 @dataclass(frozen=True, slots=True)
 class RowFilter:
-    """What one requester may find, in one snapshot of the database.
+    """The index rows that one requester may find in one database snapshot.
 
-    `purpose` is a bit, or 0 for somebody who may read nothing. `reader` is 0 unless a consent names
-    them. `incomplete`: some patient's records are left out because they are not decided.
+    `purpose` is a purpose bit, or 0 if the requester may read nothing. `reader` is 0 unless a
+    consent names them. `incomplete` is true if some records are hidden because they are undecided.
     """
 
     purpose: int
@@ -140,8 +140,7 @@ class RowFilter:
     incomplete: bool = False
 
     def condition(self, table: str) -> str:
-        """SQL without parameters that is true for the visible rows of `table`, which has the
-        columns `id` and `grp`."""
+        """Returns the SQL condition for the visible rows of `table`, using its `id` and `grp`."""
         if not self.purpose:
             return "1 = 0"
         reader = "0"
@@ -166,8 +165,8 @@ class RowFilter:
 
 @dataclass(slots=True)
 class _Decided:
-    """Decisions about one patient, as bits of purposes: `permitted` by group, reader, and start
-    and end of the period; `undecided` for each reader."""
+    """Access decisions for one patient, as purpose bit masks. `permitted` is keyed by group,
+    reader, period start and period end, and `undecided` by reader."""
 
     undecided: dict[bytes, int]
     permitted: dict[tuple[GroupKey, bytes, int, int], int] = field(default_factory=dict)
@@ -176,7 +175,7 @@ class _Decided:
     failed: bool = False
 
     def is_open(self, group: GroupKey) -> bool:
-        """True if every reader may see all of `group`, for every purpose."""
+        """Returns whether every reader may see all of `group` for every purpose."""
         return all(
             self.permitted.get((group, reader, *ALWAYS[0])) == _EVERY_PURPOSE
             for reader in self.undecided
@@ -184,10 +183,10 @@ class _Decided:
 
 
 class Visibility:
-    """One per gateway. Methods that are not coroutines block, and any thread may call them.
+    """Maintains the permission tables. Its synchronous methods are blocking and thread-safe.
 
-    Whatever is stored is decided inside the transaction that stores it. Transactions take turns,
-    so a decision never replaces one that was made on a later state.
+    Every decision is made inside the transaction that stores it. Write transactions are serialized,
+    so a decision never overwrites one that was based on a later state.
     """
 
     name = "permissions"
@@ -205,16 +204,17 @@ class Visibility:
             self._backend, frozenset({*AFFECTED_PATIENTS, RecordAmend, RecordRetract})
         )
         self.height = 0
-        """The patients whom the blocks up to here concern are updated, or listed in `due`. Threads
-        that race may set it back, which only repeats work."""
+        """All patients affected by blocks up to this height are updated or listed in `due`. Racing
+        threads may lower the value, which only repeats work."""
         self._stored: int | None = None
 
-    # The index.
+    # Index maintenance.
 
     def groups(
         self, rows: Rows, keys: Iterable[tuple[bytes, bytes, bytes]]
     ) -> dict[tuple[bytes, bytes, bytes], int]:
-        """The group for rows of each (owner, category, author), valid in this transaction."""
+        """Returns the group number for each (owner, category, author), valid in this
+        transaction."""
         by_owner: defaultdict[bytes, set[GroupKey]] = defaultdict(set)
         for key in keys:
             by_owner[key[0]].add(GroupKey(*key))
@@ -237,8 +237,8 @@ class Visibility:
     def forget(
         self, rows: Rows, owner: bytes, category: bytes | None = None, record: bytes | None = None
     ) -> None:
-        """Deletes what is kept of a record, a category or all of `owner`. Call it in the
-        transaction that deletes them from the index."""
+        """Deletes the permission rows of a record, a category or all of `owner`. Call it in the
+        transaction that deletes their index rows."""
         if record is not None:
             rows.run("DELETE FROM withheld WHERE record = ?", (record,))
             return
@@ -256,13 +256,15 @@ class Visibility:
     def reading(
         self, requester: Requester, limit_s: float | None = None
     ) -> Iterator[tuple[Rows, RowFilter]]:
-        """`Database.reading`, with what `requester` may find after every block that is committed
-        by now. Raises `Busy` if it takes long to get there."""
+        """Yields a read transaction and the row filter for `requester` at the current tip. Raises
+        `Busy` if the tables cannot catch up in time."""
         tip, at_ms = self._tip(), self._submitter.next_block_ms()
         until_s = time.monotonic() + CATCH_UP_S
         while self._step(tip, at_ms):
             if time.monotonic() > until_s:
-                raise Busy("gateway.behind", "the gateway is still applying earlier consents")
+                raise Busy(
+                    "gateway.behind", "the gateway is still applying earlier consent changes"
+                )
         with self._state() as state:
             refusal = refused_reader(state, Actor(requester.principal, self._submitter.member))
         purpose = _BITS[requester.purpose] if refusal is None else 0
@@ -276,7 +278,7 @@ class Visibility:
             yield rows, RowFilter(purpose, reader if named else 0, withholds, incomplete)
 
     def _complete(self, requester: Requester, asked: tuple[int, int, int]) -> None:
-        """Decides what updates have left undecided for this reader and purpose."""
+        """Makes the decisions that earlier updates postponed for this reader and purpose."""
         first = f"{_UNDECIDED} AND u.failed = 0 LIMIT 1"
         with self._database.reading() as rows:
             if rows.one(first, asked) is None:
@@ -292,7 +294,9 @@ class Visibility:
                 self._store(rows, owner, groups, decided)
                 failed = any(decided.undecided.values())
                 if failed:
-                    _LOG.warning("a patient is left out of searches: their consents are undecided")
+                    _LOG.warning(
+                        "excluding a patient from searches: cannot evaluate their consents"
+                    )
                 rows.run(
                     "UPDATE undecided SET purposes = purposes - ?, failed = ?"
                     " WHERE reader = ? AND owner = ?",
@@ -302,7 +306,7 @@ class Visibility:
     # Following the chain.
 
     async def run(self) -> None:
-        """Keeps up with the chain until cancelled, so that searches find little left to do."""
+        """Updates the tables in the background until canceled, so that searches rarely have to."""
         await self._catch_up()
         async for height in self._backend.heights(self.height):
             if height % CHECKPOINT_BLOCKS and self._passes(height):
@@ -311,7 +315,7 @@ class Visibility:
                 await self._catch_up()
 
     def _passes(self, height: int) -> bool:
-        """True if it is known without reading anything that this block leaves nothing to do."""
+        """Returns whether the block at `height` is known to be irrelevant without any disk read."""
         if height <= self.height:
             return True
         fresh = self._backend.fresh(height) if height == self.height + 1 else None
@@ -327,12 +331,16 @@ class Visibility:
             except Exception as error:
                 if is_local(error):
                     raise
-                _LOG.warning("permissions wait at height %d: %s", self.height, in_short(error))
+                _LOG.warning(
+                    "cannot update search permissions past height %d: %s",
+                    self.height,
+                    in_short(error),
+                )
                 await asyncio.sleep(pause_s)
                 pause_s = min(2 * pause_s, RETRY_S_MAX)
 
     def _step(self, tip: int, at_ms: int) -> bool:
-        """Does a bounded part of the work up to this height and time; False if there was none."""
+        """Does one bounded step toward `tip` and `at_ms`. Returns False if no work was left."""
         if self._stored is None:
             self._resume()
             return True
@@ -351,7 +359,7 @@ class Visibility:
     def _resume(self) -> None:
         with self._database.writing() as rows:
             height, tip = cursors.height(rows, self.name), self._tip()
-            # A node that has lost its chain is behind the cursor; an empty index needs no blocks.
+            # A node that lost its chain is behind the cursor, and an empty index needs no replay.
             if height > tip or rows.one("SELECT 1 FROM grp LIMIT 1") is None:
                 height = tip
                 cursors.rewind(rows, self.name)
@@ -363,8 +371,8 @@ class Visibility:
         actions = [each.action for block in blocks for each in block.actions]
         checkpoint = last - stored >= CHECKPOINT_BLOCKS
         if actions or checkpoint:
-            # Even to see that a patient is not here: a writer may be adding their first group,
-            # decided on an earlier state. A transaction that changes nothing is not synced.
+            # Take the write lock even to find that a patient is not indexed, because a writer may
+            # be adding their first group from an older state. Empty transactions are not synced.
             with self._database.writing() as rows, self._state() as state:
                 changes = (
                     each for each in actions if isinstance(each, RecordAmend | RecordRetract)
@@ -376,10 +384,10 @@ class Visibility:
                     self._stored = last
         self.height = max(self.height, last)
 
-    # One patient.
+    # Per-patient updates.
 
     def _update(self, rows: Rows, state: DecodedState, owner: bytes) -> None:
-        """Replaces all rows about a patient."""
+        """Recomputes all permission rows of one patient."""
 
         def everybody() -> dict[bytes, int]:
             named = named_staff(state, self._submitter.member, owner)
@@ -390,7 +398,8 @@ class Visibility:
         _clear(rows, owner)
         rows.many("DELETE FROM permission WHERE grp = ?", [each[:1] for each in groups.values()])
         for key, (number, before) in groups.items():
-            # Others' records stay in their group: a consent that ends then rewrites none of them.
+            # Other authors' records never join group 0, so an ending consent rewrites no index
+            # rows.
             indexed = 0 if key.author == self._submitter.owner and decided.is_open(key) else number
             if indexed != before:
                 rows.run("UPDATE grp SET carried = ? WHERE id = ?", (indexed, number))
@@ -409,8 +418,7 @@ class Visibility:
         wanted: Callable[[], dict[bytes, int]],
         cost_max: int,
     ) -> _Decided:
-        """Decides the `wanted` purposes of each reader, as far as `cost_max` goes. If that fails,
-        nobody is permitted anything."""
+        """Decides the `wanted` purposes of each reader, up to `cost_max`. Denies all on error."""
         member, at_ms = self._submitter.member, self._submitter.next_block_ms()
         try:
             decided = _Decided(wanted())
@@ -428,7 +436,7 @@ class Visibility:
         except Exception as error:
             if is_local(error):
                 raise
-            _LOG.error("a patient is left out of searches: %s", in_short(error))
+            _LOG.error("excluding a patient from searches: %s", in_short(error))
             return _Decided({ANY_STAFF: _EVERY_PURPOSE}, until_ms=at_ms + RETRY_MS, failed=True)
         return decided
 
@@ -465,7 +473,7 @@ class Visibility:
 
 
 def _note(rows: Rows, state: DecodedState, actions: Sequence[Action]) -> bool:
-    """Makes the patients whom `actions` concern due; False if none of them is in the index."""
+    """Schedules updates for the patients affected by `actions`. Returns whether any is indexed."""
     named = {patient for each in actions for patient in AFFECTED_PATIENTS[type(each)](each)}
     indexed = [
         each
@@ -475,7 +483,7 @@ def _note(rows: Rows, state: DecodedState, actions: Sequence[Action]) -> bool:
     for patient in indexed:
         _schedule(rows, patient, 0)
     for record in _single_records(state, actions):
-        # An erasure can still be refused after its first step.
+        # An erasure can still be denied after its first step.
         rows.run("DELETE FROM withheld WHERE record = ?", (record,))
         if is_record_erased(state, record):
             add = "INSERT INTO withheld SELECT record, ? FROM resource WHERE record = ?"
@@ -494,7 +502,7 @@ def _single_records(state: DecodedState, actions: Sequence[Action]) -> Iterator[
 
 
 def _groups_of(rows: Rows, owner: bytes) -> dict[GroupKey, tuple[int, int]]:
-    """The columns `id` and `carried` of each group of a patient."""
+    """Returns the `id` and `carried` columns for each record group of a patient."""
     found = rows.all("SELECT category, author, id, carried FROM grp WHERE owner = ?", (owner,))
     return {GroupKey(owner, each[0], each[1]): (each[2], each[3]) for each in found}
 

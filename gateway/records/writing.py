@@ -1,8 +1,8 @@
-"""Writes records, whatever they contain.
+"""Encrypts records of any format and commits them to the chain.
 
-A record is sealed under the current epoch of the organization's category key. If somebody who has
-lost the right to read holds that epoch's key, it is rotated first. If the epoch ends before the
-transaction is committed, the content is sealed again, once. Must not know FHIR.
+A record is encrypted under the current epoch of the organization's category key, which is rotated
+first if a former reader still has it. If the epoch ends before the transaction commits, the content
+is encrypted again and resubmitted once.
 """
 
 import asyncio
@@ -29,17 +29,17 @@ from node.backend import Committed
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 STALE_KEYS: Final = frozenset({"category.epoch_not_current", "category.already_open"})
-"""The ledger's refusals if the chain has moved on since the keys were chosen."""
+"""Rejection codes that mean the chosen keys became outdated before the commit."""
 TRANSACTION_CATEGORIES_MAX: Final = 256
-"""Categories that one transaction opens."""
+"""Maximum number of categories opened per transaction."""
 
 T = TypeVar("T")
 
 
 class Destination(NamedTuple):
-    """Where a record is written: its owner, and the category; None means the general category.
-    `readers` are the members to whom the key of one of the organization's own categories is sealed;
-    None means all."""
+    """The owner and category to write a record to. A `category` of None is the general category.
+    For the organization's own categories, `readers` lists the members that get the key (None: all).
+    """
 
     owner: bytes
     category: bytes | None = None
@@ -47,14 +47,14 @@ class Destination(NamedTuple):
 
 
 class NewPatient(NamedTuple):
-    """The pseudonym of somebody who is not registered yet."""
+    """The pseudonym of a patient who is about to be registered."""
 
     principal: bytes
     demo_wallet: Wallet | None
 
 
 class Written(NamedTuple, Generic[T]):
-    """`outcome` is what the `compose` function returned."""
+    """A committed write. `outcome` is the return value of the `compose` function."""
 
     committed: Committed
     transaction: bytes
@@ -62,18 +62,18 @@ class Written(NamedTuple, Generic[T]):
 
 
 class Draft:
-    """A transaction under construction. Sealing takes time: compose it in a thread."""
+    """A transaction under construction. Encryption is CPU-intensive, so use it in a thread."""
 
     def __init__(self, builder: TransactionBuilder, keys: dict[Destination, CategoryKey]) -> None:
         self.builder = builder
         self._keys = keys
         self._new: dict[bytes, tuple[Recipient, ...]] = {}
-        """The readers of each new patient's categories."""
+        """The key recipients for each new patient's categories."""
         self.fresh: list[CategoryKey] = []
         """The keys of the new patients' general categories."""
 
     def register(self, patient: NewPatient, author: Recipient) -> None:
-        """Registers a new patient with a general category, which can be written to at once."""
+        """Registers a new patient with a general category that is immediately writable."""
         wallet = patient.demo_wallet
         if wallet is None:
             key = self.builder.register_without_keys(patient.principal, author)
@@ -85,28 +85,27 @@ class Draft:
         self._keys[Destination(patient.principal)] = key
 
     def key(self, destination: Destination) -> CategoryKey:
-        """The key for `destination`, which was passed to `write` or belongs to a new patient."""
+        """Returns the key for `destination`, which was passed to `write` or is a new patient's."""
         if destination not in self._keys:
             owner, category, _ = destination
             self._keys[destination] = self.builder.open_category(owner, self._new[owner], category)
         return self._keys[destination]
 
     def put(self, destination: Destination, content: bytes, record: bytes | None = None) -> bytes:
-        """A new record; returns its id, which is `record` if it had to be known before."""
+        """Adds a new record and returns its ID. Pass `record` to choose the ID in advance."""
         return self.builder.put(content, self.key(destination), record)
 
     def amend(self, destination: Destination, record: bytes, version: int, content: bytes) -> None:
-        """Version `version` of `record`: its current one plus one. `destination` is where the
-        record is."""
+        """Adds `version`, the current version plus one, to the `record` stored in `destination`."""
         self.builder.amend(record, version, content, self.key(destination))
 
     def retract(self, record: bytes, version: int) -> None:
-        """Marks `record` as entered in error, by its last version."""
+        """Marks `record` as entered in error, making `version` its final version."""
         self.builder.retract(record, version)
 
 
 class RecordWriter:
-    """One per gateway; any number of concurrent writers in the event loop."""
+    """Writes records for the gateway. Supports concurrent callers in the event loop."""
 
     def __init__(
         self,
@@ -125,24 +124,22 @@ class RecordWriter:
         self._renewed: dict[Destination, frozenset[str]] = {}
 
     async def key_for(self, owner: bytes, category: bytes | None = None) -> CategoryKey:
-        """The key under which the organization may write for `owner` now: the current epoch of the
-        general category, or of `category`. Opens the category if the organization has not written
-        there yet; rotates its key if somebody holds it who must not.
+        """Returns the current write key for a category of `owner` (default: the general one),
+        opening the category or rotating its key first if necessary.
 
-        Raises `Rejected` (`owner.unknown`, `scope.erased` …), `NoQuorum`, `Busy`.
+        Raises `Rejected` (such as `owner.unknown` or `scope.erased`), `NoQuorum` or `Busy`.
         """
         return (await self._keys([Destination(owner, category)]))[Destination(owner, category)]
 
     async def last_key(self, destination: Destination) -> CategoryKey | None:
-        """The key under which `destination` was last written to; None if there is none, or it is
-        not available here."""
+        """Returns the key of the latest epoch of `destination`, or None if it is not available."""
         found = await self._submitter.backend.in_thread(lambda: self._look(destination))
         name = found if isinstance(found, CategoryName) else found.ended
         return None if name is None else await self._keyring.find(name)
 
     async def _renew(self, destination: Destination) -> None:
-        """Opens the next epoch of one of the organization's own categories if a member that may
-        read it has joined since. The ledger itself ends the epochs when a member leaves."""
+        """Opens a new epoch of one of the organization's own categories if an intended reader has
+        joined the consortium. The ledger itself ends these epochs when a member leaves."""
         backend = self._submitter.backend
         members = frozenset(each.id for each in queries.members(backend.store.state))
         if self._renewed.get(destination) == members:
@@ -154,7 +151,8 @@ class RecordWriter:
         self._renewed[destination] = members
 
     def _outdated_epoch(self, destination: Destination) -> "_ToOpen | None":
-        """The next epoch, if the current one is not sealed to all of its intended readers."""
+        """Returns the next epoch to open if the current one is not sealed to all intended
+        readers."""
         name = self._look(destination)
         sealed_to = self._keyring.recipients(name) if isinstance(name, CategoryName) else None
         if not isinstance(name, CategoryName) or sealed_to is None:
@@ -166,7 +164,7 @@ class RecordWriter:
         return _ToOpen(name.category, recipients, name)
 
     async def destination_of(self, record: bytes) -> Destination | None:
-        """The category in which a record is; None for an unknown record."""
+        """Returns the owner and current category of `record`, or None if it does not exist."""
 
         def look() -> Destination | None:
             target = target_of(decoded(self._submitter.backend.store.state), record)
@@ -175,20 +173,20 @@ class RecordWriter:
         return await self._submitter.backend.in_thread(look)
 
     def new_patient(self, *, demo_wallet: bool = True) -> NewPatient:
-        """A patient who is about to be registered. Only on a test network they get a
-        `demo_wallet`, which `write` saves before anything is sent."""
+        """Generates the pseudonym of a new patient. On a test network, it also generates a
+        `demo_wallet`, which `write` saves before submitting anything."""
         if self._wallets is None or not demo_wallet:
             return NewPatient(self._submitter.random(OWNER_BYTES), None)
         wallet = new_wallet("patient", None, self._submitter.random)
         return NewPatient(wallet.principal, wallet)
 
     async def put(self, owner: bytes, content: bytes) -> Written[bytes]:
-        """A new record in the general category of `owner`; `outcome` is its id."""
+        """Writes a new record to the general category of `owner`. The `outcome` is its ID."""
         destination = Destination(owner)
         return await self.write([destination], lambda draft: draft.put(destination, content))
 
     async def amend(self, record: bytes, version: int, content: bytes) -> Written[None]:
-        """Version `version` of `record`, in its current category."""
+        """Writes a new version of `record` to its current category."""
         destination = await self._known_destination(record)
         return await self.write(
             [destination], lambda draft: draft.amend(destination, record, version, content)
@@ -212,12 +210,11 @@ class RecordWriter:
         patients: Sequence[NewPatient] = (),
         timeout_s: float = COMMIT_S,
     ) -> Written[T]:
-        """Commits one transaction: registers `patients`, then adds what `compose`, called in a
-        thread, asks for, with the keys of `destinations` and of the new patients' categories.
+        """Commits one transaction that registers `patients` and includes what `compose` adds.
 
-        Calls `compose` again if an epoch ended meanwhile. Raises `Rejected`, `InvalidMessage`,
-        `Busy` and `NoQuorum`; after a `NoQuorum` with `submitted`, the transaction may still be
-        committed.
+        `compose` runs in a thread, with the keys of `destinations` and of the new patients, and
+        runs again if an epoch ends meanwhile. Raises `Rejected`, `InvalidMessage`, `Busy` or
+        `NoQuorum`. After `NoQuorum` with `submitted`, the transaction may still be committed.
         """
         backend, folder = self._submitter.backend, self._wallets
         wallets = [each.demo_wallet for each in patients if each.demo_wallet is not None]
@@ -246,7 +243,9 @@ class RecordWriter:
         except Rejected as refusal:
             if refusal.code not in STALE_KEYS:
                 raise
-            _LOG.info("a category key was rotated meanwhile, sealing again: %s", refusal.code)
+            _LOG.info(
+                "a category key was rotated during a write; encrypting again: %s", refusal.code
+            )
             return await self._attempt(destinations, compose, patients, timeout_s)
 
     async def _attempt(
@@ -288,14 +287,14 @@ class RecordWriter:
         }
 
     async def _names_of(self, destinations: Sequence[Destination]) -> list[CategoryName]:
-        """The categories as they are open for the organization, in any epoch; opens them if
-        necessary."""
+        """Returns the key name for each destination, opening the categories that are not open
+        yet."""
         in_thread = self._submitter.backend.in_thread
         names: dict[Destination, CategoryName] = {}
 
         def look() -> dict[Destination, _ToOpen]:
-            """Fills `names`; returns what to open next. That is one category for each owner, since
-            two destinations may mean the same one."""
+            """Fills `names` and returns the categories to open next. Returns at most one per owner,
+            because two destinations may resolve to the same category."""
             closed: dict[bytes, tuple[Destination, _ToOpen]] = {}
             for each in destinations:
                 found = names.get(each) or self._look(each)
@@ -336,15 +335,15 @@ class RecordWriter:
         if category is not None:
             name = current_name(state, destination.owner, category, submitter.owner)
             if name is not None:
-                # `KeyRotator` opens the next epochs for patients: it knows who may still read.
+                # Patient epochs are left to `KeyRotator`, which knows who may still read them.
                 if name.owner == name.author and is_past(state, name, submitter.next_block_ms()):
                     return _ToOpen(category, _recipients(state, destination, submitter), name)
                 return name
         return _ToOpen(category, _recipients(state, destination, submitter))
 
     def _general(self, state: DecodedState, owner: bytes) -> bytes | None:
-        """The category of most records about `owner`: ours, else that of the patient's hospital, so
-        that a consent to it covers what we write; None if it is ambiguous."""
+        """Returns the general category of `owner`, or None if it is ambiguous. Falls back to that
+        of the patient's hospital, so that consents for that category also cover our records."""
         kept = self._vault.current_key(owner)
         if kept is not None:
             return kept.name.category
@@ -363,15 +362,14 @@ class RecordWriter:
 
 
 class _ToOpen(NamedTuple):
-    """A category to which the organization has not written yet (None for a new category), or one of
-    its own whose epoch has `ended`."""
+    """A category to open (None for a new one), or one of our own whose epoch has `ended`."""
 
     category: bytes | None
     recipients: tuple[Recipient, ...]
     ended: CategoryName | None = None
 
     def write_key(self, builder: TransactionBuilder, owner: bytes) -> CategoryKey:
-        """Opens the category, or its next epoch, in the transaction of `builder`."""
+        """Adds the action that opens the category or its next epoch, and returns the new key."""
         if self.ended is None:
             return builder.open_category(owner, self.recipients, self.category)
         return builder.open_next_epoch(self.ended, self.recipients)
