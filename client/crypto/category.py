@@ -1,8 +1,8 @@
-"""Category keys: K(owner, category, author organization, epoch), which encrypts the keys of
-contents.
+"""Category keys, which encrypt the per-record data keys.
 
-K is sealed to each of its readers; all these seals are one attachment, whose hash is on the chain.
-Whoever has K can read what this author wrote in this category and epoch, and nothing else.
+There is one key for each owner, category, author organization and epoch, and it decrypts only what
+that author wrote in that category and epoch. The key is sealed to each reader, and all of these
+seals form one attachment whose hash is on the chain.
 """
 
 from collections.abc import Callable, Sequence
@@ -24,8 +24,8 @@ SEALS_BYTES_MAX: Final = 4 << 20
 
 
 class CategoryName(Record, frozen=True):
-    """Identifies a key. `owner` and `author` are a principal's id or
-    `ledger.ids.organization_owner`."""
+    """Identifies a category key. `owner` and `author` are principal IDs or organization owner
+    IDs."""
 
     owner: PrincipalId
     category: CategoryId
@@ -34,22 +34,21 @@ class CategoryName(Record, frozen=True):
 
 
 class CategoryKey(Redacted, frozen=True):
-    """K itself, with its name."""
+    """A secret category key and its name."""
 
     name: CategoryName
     secret: Annotated[bytes, Meta(min_length=KEY_BYTES, max_length=KEY_BYTES)]
 
 
 class Recipient(Record, frozen=True):
-    """Somebody to whom a key is sealed: a principal, or an organization under its
-    `organization_owner`. A patient who has no `key` yet gets no seal."""
+    """A principal or organization to seal a key to. A patient with no `key` yet is skipped."""
 
     id: PrincipalId
     key: EncryptionKey | None
 
 
 class SealedKey(Record, frozen=True):
-    """K, sealed to one recipient."""
+    """A secret key sealed to one recipient."""
 
     recipient: PrincipalId
     suite: Unsigned
@@ -57,13 +56,13 @@ class SealedKey(Record, frozen=True):
 
 
 class Seals(Record, frozen=True):
-    """The attachment: one seal for each recipient, in the order of their ids."""
+    """An attachment with one sealed key per recipient, sorted by recipient ID."""
 
     seals: Annotated[tuple[SealedKey, ...], Meta(min_length=1, max_length=RECIPIENTS_MAX)]
 
 
 class _SealContext(Record, frozen=True):
-    """HPKE's `info`: a seal is only valid for this key and recipient."""
+    """The HPKE `info`, which binds a seal to one chain, category key and recipient."""
 
     purpose: str
     chain_id: ChainId
@@ -72,8 +71,7 @@ class _SealContext(Record, frozen=True):
 
 
 class SealedAttachment(NamedTuple):
-    """`raw` is an attachment with seals. `left_out` are the ids of recipients who have none,
-    because nobody can seal to their encryption key."""
+    """An encoded attachment with seals. `left_out` lists the recipients with unusable keys."""
 
     raw: bytes
     left_out: tuple[bytes, ...]
@@ -84,18 +82,16 @@ _CONTEXT: Final = Codec[_SealContext](_SealContext, name="seal_context", bytes_m
 
 
 def new_category_key(name: CategoryName, random: Random) -> CategoryKey:
-    """A fresh K under `name`."""
     return CategoryKey(name, random(KEY_BYTES))
 
 
 def seal_to_each(
     secret: bytes, recipients: Sequence[Recipient], info: Callable[[bytes], bytes]
 ) -> tuple[tuple[SealedKey, ...], tuple[bytes, ...]]:
-    """A seal of `secret` for each recipient with a usable key, and the ids of those with an
-    unusable one. `info` returns HPKE's `info` for the id of a recipient.
+    """Seals `secret` to each recipient. Returns the seals and the IDs of skipped recipients.
 
-    One unusable key must not keep a secret from everyone else. Raises `InvalidMessage` if nobody
-    has a usable one.
+    Recipients with an unusable key are skipped, so that one bad key cannot block everyone else.
+    `info` returns the HPKE `info` for a recipient ID. Raises `InvalidMessage` if no key is usable.
     """
     seals: list[SealedKey] = []
     left_out: list[bytes] = []
@@ -111,22 +107,22 @@ def seal_to_each(
         else:
             seals.append(SealedKey(each.id, each.key.suite, sealed))
     if not seals:
-        raise refusal or InvalidMessage("seals.count", "recipients", "nobody has a key")
+        raise refusal or InvalidMessage("seals.count", "recipients", "no recipient has a key")
     return tuple(seals), tuple(left_out)
 
 
 def seal_category_key(
     key: CategoryKey, chain_id: str, recipients: Sequence[Recipient]
 ) -> SealedAttachment:
-    """The attachment that seals `key` to `recipients`, each once.
+    """Returns the attachment that seals `key` to `recipients`.
 
-    Raises `InvalidMessage` for repeated recipients, and if nobody has a usable key.
+    Raises `InvalidMessage` if a recipient is repeated or none has a usable key.
     """
     ordered = sorted(recipients, key=lambda each: each.id)
     if not 1 <= len(ordered) <= RECIPIENTS_MAX:
-        raise InvalidMessage("seals.count", "recipients", f"between 1 and {RECIPIENTS_MAX}")
+        raise InvalidMessage("seals.count", "recipients", f"expected 1 to {RECIPIENTS_MAX}")
     if len({each.id for each in ordered}) != len(ordered):
-        raise InvalidMessage("seals.repeated_recipient", "recipients", "each once")
+        raise InvalidMessage("seals.repeated_recipient", "recipients", "duplicate recipient")
     seals, left_out = seal_to_each(
         key.secret, ordered, lambda recipient: _context(chain_id, key.name, recipient)
     )
@@ -136,18 +132,17 @@ def seal_category_key(
 def open_category_key(
     seals: bytes, name: CategoryName, chain_id: str, keyring: Sequence[tuple[bytes, PrivateKey]]
 ) -> CategoryKey:
-    """K from the attachment `seals`, opened with the first matching key of `keyring` (recipient id,
-    key).
+    """Decrypts a category key from `seals` using `keyring`, a list of (recipient ID, key).
 
-    Raises `NotARecipient` if it is sealed to others, `Tampered` if our seal does not open,
-    `InvalidMessage` if it is not such an attachment.
+    Raises `NotARecipient`, `Tampered` if the matching seal cannot be decrypted, or `InvalidMessage`
+    if the attachment is malformed.
     """
     ours = _find(check_seals(SEALS.decode(seals)), keyring)
     if not ours:
         raise NotARecipient(
             "key.not_sealed_to_us",
-            "the category key is sealed to others",
-            "ask the author organization for access",
+            "the category key is not sealed to this wallet",
+            "request access from the organization that wrote the record",
         )
     for sealed, key in ours:
         try:
@@ -158,16 +153,16 @@ def open_category_key(
             return CategoryKey(name, secret)
     raise Tampered(
         "sealing.does_not_open",
-        "the sealed key was changed, moved, or sealed to a key that is no longer ours",
-        "fetch it again from another node",
+        "the sealed key was modified, belongs elsewhere, or was sealed to a key this wallet lacks",
+        "download it again from another node",
     )
 
 
 def check_seals(seals: Seals) -> Seals:
-    """`seals`; raises `InvalidMessage` if recipients are repeated or out of order."""
+    """Returns `seals`. Raises `InvalidMessage` if recipients are repeated or out of order."""
     ids = [each.recipient for each in seals.seals]
     if ids != sorted(set(ids)):
-        raise InvalidMessage("seals.order", "seals.seals", "distinct recipients, in order")
+        raise InvalidMessage("seals.order", "seals.seals", "recipients must be unique and sorted")
     return seals
 
 

@@ -1,16 +1,16 @@
-"""The content of one record version, as the attachment that every member stores.
+"""Encrypts the content of a record version into the attachment that every member stores.
 
-Each version has a new key (DEK), wrapped under the category key; the content is in AES-256-GCM
-chunks with a counter and a last-chunk flag (the STREAM construction: Hoang, Reyhanitabar, Rogaway,
-Vizár, 2015), so that truncated, exchanged and repeated chunks are detected. The associated data is
-the content's id. Sizes are padded (Padmé: Nikitin et al., "Reducing Metadata Leakage from Encrypted
-Files and Communication with PURBs", 2019), inside of the encryption.
+Each version has a new data encryption key (DEK), wrapped under the category key. The content is
+split into AES-256-GCM chunks with a counter and a last-chunk flag, so that truncated, reordered and
+repeated chunks are detected (the STREAM construction: Hoang, Reyhanitabar, Rogaway, Vizár, 2015).
+The content ID is the associated data. The plaintext is padded to hide its size (Padmé: Nikitin et
+al., "Reducing Metadata Leakage from Encrypted Files and Communication with PURBs", 2019).
 
-    attachment = header ‖ chunk …         header = canonical ContentHeader, of one length
+    attachment = header ‖ chunk …         header = canonical ContentHeader, of fixed length
     plaintext  = length (8 bytes, big-endian) ‖ content ‖ zeros
 
-AEADs do not commit to their key, so the chain has a keyed hash of record and version, which readers
-verify.
+AES-GCM does not commit to its key, so an author could craft one ciphertext that decrypts
+differently for different readers. Readers therefore verify a key commitment stored on the chain.
 """
 
 from collections.abc import Iterable, Iterator
@@ -33,7 +33,7 @@ from client.redacted import Redacted
 
 DEK_BYTES: Final = 32
 CHUNK_BYTES: Final = 1 << 16
-"""Plaintext bytes of every chunk but the last, which has 1 to this many."""
+"""Plaintext size of each chunk. The last chunk has from 1 byte up to this size."""
 PADDED_BYTES_MIN: Final = 256
 CONTENT_BYTES_MAX: Final = 1 << 30
 
@@ -45,8 +45,8 @@ _FULL_CHUNK_BYTES: Final = CHUNK_BYTES + _TAG_BYTES
 
 
 class ContentId(Record, frozen=True):
-    """Identifies a content. It is the associated data of the encryption, so that a content cannot
-    be opened as another one."""
+    """Identifies encrypted content. As associated data, it keeps a ciphertext from being passed off
+    as another record or version."""
 
     chain_id: ChainId
     owner: PrincipalId
@@ -58,14 +58,14 @@ class ContentId(Record, frozen=True):
 
 
 class ContentHeader(Record, frozen=True):
-    """`wrapped_key` is nonce ‖ AES-256-GCM of DEK ‖ label, under the category key."""
+    """The attachment header. `wrapped_key` is nonce ‖ AES-256-GCM(category key, DEK ‖ label)."""
 
     suite: Literal[1]
     wrapped_key: Annotated[bytes, Meta(min_length=_WRAPPED_BYTES, max_length=_WRAPPED_BYTES)]
 
 
 class SealedContent(Record, frozen=True):
-    """The attachment, and what the chain says about it."""
+    """An encrypted attachment and the values that describe it on the chain."""
 
     attachment: bytes
     hash: bytes
@@ -74,7 +74,7 @@ class SealedContent(Record, frozen=True):
 
 
 class DataKey(Redacted, frozen=True):
-    """The DEK of one content, and the label that is wrapped with it (`client.crypto.label`)."""
+    """The DEK of a record version and the label wrapped with it (`client.crypto.label`)."""
 
     content_id: ContentId
     secret: Annotated[bytes, Meta(min_length=DEK_BYTES, max_length=DEK_BYTES)]
@@ -82,14 +82,14 @@ class DataKey(Redacted, frozen=True):
 
     @property
     def commitment(self) -> bytes:
-        """BLAKE2b-256 of record ‖ version (8 bytes, big-endian), keyed with the DEK."""
+        """The key commitment: BLAKE2b-256 of record ‖ version (8 bytes), keyed with the DEK."""
         named = self.content_id.record + self.content_id.version.to_bytes(8, "big")
         return blake2b(named, key=self.secret, digest_size=32).digest()
 
     @property
     def reference(self) -> bytes:
-        """BLAKE2b-256 of the same with another personalisation: names this version on the chain for
-        its readers, and reveals nothing to others (`ledger.schema.fields.Reference`)."""
+        """A hash like `commitment` with a different personalization. It cites this version on the
+        chain and is meaningful only to its readers (`ledger.schema.fields.Reference`)."""
         named = self.content_id.record + self.content_id.version.to_bytes(8, "big")
         return blake2b(named, key=self.secret, digest_size=32, person=b"medlock refers").digest()
 
@@ -100,13 +100,13 @@ HEADER_BYTES: Final = len(_HEADER.encode(ContentHeader(1, bytes(_WRAPPED_BYTES))
 
 
 def content_id_of(key: CategoryKey, chain_id: str, record: bytes, version: int) -> ContentId:
-    """The id of version `version` of `record` in the category of `key`."""
+    """Returns the content ID of a record version that is encrypted under `key`."""
     name = key.name
     return ContentId(chain_id, name.owner, record, version, name.category, name.epoch, name.author)
 
 
 def padded_size(size: int) -> int:
-    """Padmé: `size` rounded up so that it reveals O(log log size) bits; overhead at most 12 %."""
+    """Rounds `size` up with Padmé, which leaks O(log log size) bits and adds at most 12%."""
     size = max(size, PADDED_BYTES_MIN)
     exponent = size.bit_length() - 1
     mask = (1 << (exponent - exponent.bit_length())) - 1
@@ -116,7 +116,7 @@ def padded_size(size: int) -> int:
 def seal_content(
     content: bytes, content_id: ContentId, key: CategoryKey, random: Random, label: bytes = NO_LABEL
 ) -> SealedContent:
-    """Seals `content` under the category key."""
+    """Encrypts `content` with a new data key that is wrapped under the category key."""
     data_key = DataKey(content_id, random(DEK_BYTES), label)
     attachment = b"".join(seal_stream((content,), len(content), data_key, key, random))
     return SealedContent(
@@ -127,9 +127,9 @@ def seal_content(
 def seal_stream(
     pieces: Iterable[bytes], size: int, data_key: DataKey, key: CategoryKey, random: Random
 ) -> Iterator[bytes]:
-    """The attachment for a content of `size` bytes that arrives in `pieces`, in bounded memory.
+    """Encrypts `size` bytes of streamed content and yields the attachment, in bounded memory.
 
-    `data_key` must be new: chunk nonces repeat under a used one.
+    `data_key` must be new, because reusing one would repeat the chunk nonces.
     """
     sealer = ContentSealer(size, data_key, key, random)
     for piece in pieces:
@@ -138,14 +138,13 @@ def seal_stream(
 
 
 class ContentSealer:
-    """Seals a content that arrives in pieces, in bounded memory: `seal_stream` for callers that
-    cannot block for the next piece."""
+    """Encrypts content incrementally, for callers that cannot block as `seal_stream` does."""
 
     def __init__(self, size: int, data_key: DataKey, key: CategoryKey, random: Random) -> None:
-        """`size` is that of the content, in bytes. `data_key` must be new."""
+        """Starts encrypting `size` bytes. `data_key` must be new, or nonces would repeat."""
         if size > CONTENT_BYTES_MAX:
             raise InvalidMessage(
-                "content.too_large", "content", f"at most {CONTENT_BYTES_MAX} bytes"
+                "content.too_large", "content", f"content is limited to {CONTENT_BYTES_MAX} bytes"
             )
         self._size = size
         self._seen = 0
@@ -157,16 +156,15 @@ class ContentSealer:
         self._counter = 0
 
     def update(self, piece: bytes) -> bytes:
-        """Takes content, returns the bytes of the attachment that are complete."""
+        """Adds plaintext and returns the attachment bytes that are ready."""
         self._seen += len(piece)
         return self._sealed(piece)
 
     def finish(self) -> Iterator[bytes]:
-        """The rest of the attachment; raises `InvalidMessage` if the content did not have `size`
-        bytes."""
+        """Yields the rest of the attachment. Raises `InvalidMessage` if the size was wrong."""
         if self._seen != self._size:
             raise InvalidMessage(
-                "content.wrong_size", "content", "its size differs from the declared one"
+                "content.wrong_size", "content", "the content does not have its declared size"
             )
         zeros = padded_size(_LENGTH_BYTES + self._size) - _LENGTH_BYTES - self._size
         while zeros:
@@ -176,7 +174,7 @@ class ContentSealer:
         yield self._cipher.encrypt(_nonce(self._counter, last=True), rest, self._bound)
 
     def _sealed(self, plain: bytes) -> bytes:
-        """Seals all chunks except the last, which only `finish` can recognise."""
+        """Encrypts full chunks, holding back the last one, which `finish` must flag as final."""
         ready, self._unsent = [self._unsent], b""
         self._buffer += plain
         while len(self._buffer) > CHUNK_BYTES:
@@ -189,7 +187,7 @@ class ContentSealer:
 
 
 def sealed_size(size: int) -> int:
-    """The size of the attachment for a content of `size` bytes."""
+    """Returns the attachment size for content of `size` bytes."""
     padded = padded_size(_LENGTH_BYTES + size)
     return HEADER_BYTES + padded + _TAG_BYTES * -(-padded // CHUNK_BYTES)
 
@@ -197,30 +195,30 @@ def sealed_size(size: int) -> int:
 def open_content(
     attachment: bytes, content_id: ContentId, key: CategoryKey, key_commitment: bytes
 ) -> bytes:
-    """The whole content, verified; raises `Tampered` if anything does not match."""
+    """Verifies and decrypts a whole attachment. Raises `Tampered` if any check fails."""
     opener = ContentOpener(content_id, key, key_commitment)
     return opener.update(attachment) + opener.finish()
 
 
 def reference_of(attachment: bytes, content_id: ContentId, key: CategoryKey) -> bytes:
-    """The reference by which the chain names this version, if it does (a care plan's `document`).
+    """Returns the reference that cites this version on the chain, as in a care plan's `document`.
 
-    Raises `Tampered` if the attachment does not match the id and the key.
+    Raises `Tampered` if the attachment does not match the content ID and key.
     """
     if len(attachment) < HEADER_BYTES:
-        raise _tampered("content.cut", "the attachment ends too early")
+        raise _tampered("content.cut", "the attachment is truncated")
     return _unwrap(attachment[:HEADER_BYTES], content_id, key).reference
 
 
 class ContentOpener:
-    """Opens an attachment that arrives in pieces, in bounded memory.
+    """Decrypts an attachment incrementally, in bounded memory.
 
-    `update` returns what the author sealed, in order; only when `finish` returns is it known to be
-    complete. Every failure is `Tampered`.
+    `update` returns authenticated plaintext in order, but truncation is detected only by `finish`.
+    Every failure raises `Tampered`.
     """
 
     def __init__(self, content_id: ContentId, key: CategoryKey, key_commitment: bytes) -> None:
-        """`key_commitment` is the one on the chain."""
+        """Starts decrypting. `key_commitment` must come from the chain."""
         self._content_id = content_id
         self._key = key
         self._commitment = key_commitment
@@ -232,7 +230,7 @@ class ContentOpener:
         self._plain_bytes = 0
 
     def update(self, piece: bytes) -> bytes:
-        """Takes ciphertext, returns the content that can be decrypted so far."""
+        """Adds ciphertext and returns the plaintext that can be decrypted so far."""
         self._buffer += piece
         if self._cipher is None:
             if len(self._buffer) < HEADER_BYTES:
@@ -244,12 +242,12 @@ class ContentOpener:
         return b"".join(opened)
 
     def finish(self) -> bytes:
-        """The rest of the content, after the last piece."""
+        """Verifies the end of the attachment and returns the remaining plaintext."""
         if self._cipher is None or len(self._buffer) <= _TAG_BYTES:
-            raise _tampered("content.cut", "the attachment ends too early")
+            raise _tampered("content.cut", "the attachment is truncated")
         rest = self._open_chunk(len(self._buffer), last=True)
         if self._length is None or self._plain_bytes != padded_size(_LENGTH_BYTES + self._length):
-            raise _tampered("content.wrong_padding", "its length differs from the declared one")
+            raise _tampered("content.wrong_padding", "the content does not have its declared size")
         return rest
 
     def _open_header(self) -> None:
@@ -264,36 +262,36 @@ class ContentOpener:
         self._bound = CONTENT_ID.encode(self._content_id) + header
 
     def _open_chunk(self, size: int, *, last: bool) -> bytes:
-        assert self._cipher is not None, "the header comes first"
+        assert self._cipher is not None, "the header is decrypted before any chunk"
         chunk = bytes(self._buffer[:size])
         del self._buffer[:size]
         try:
             plain = self._cipher.decrypt(_nonce(self._counter, last=last), chunk, self._bound)
         except (InvalidTag, OverflowError):
             raise _tampered(
-                "content.tampered", "a part of it was changed, removed, exchanged or moved"
+                "content.tampered", "a chunk was modified, removed, replaced or reordered"
             ) from None
         self._counter += 1
         return self._unpad(plain)
 
     def _unpad(self, plain: bytes) -> bytes:
-        """Removes the length at the beginning and the zeros at the end."""
+        """Strips the length prefix and the zero padding from a decrypted chunk."""
         start = self._plain_bytes
         self._plain_bytes += len(plain)
         if self._length is None:
             if len(plain) < _LENGTH_BYTES:
-                raise _tampered("content.wrong_padding", "the length is missing")
+                raise _tampered("content.wrong_padding", "the length prefix is missing")
             self._length = int.from_bytes(plain[:_LENGTH_BYTES], "big")
         first = max(_LENGTH_BYTES - start, 0)
         end = min(max(_LENGTH_BYTES + self._length - start, 0), len(plain))
         if any(plain[max(end, first) :]):
-            raise _tampered("content.wrong_padding", "padding that is not zeros")
+            raise _tampered("content.wrong_padding", "the padding is not all zeros")
         return plain[first:end]
 
 
 def _wrap(data_key: DataKey, key: CategoryKey, random: Random) -> bytes:
     assert data_key.content_id.owner == data_key.content_id.record[:16], (
-        "a record id begins with its owner"
+        "a record ID starts with its owner ID"
     )
     nonce = random(_NONCE_BYTES)
     bound = CONTENT_ID.encode(data_key.content_id)
@@ -311,15 +309,15 @@ def _unwrap(header: bytes, content_id: ContentId, key: CategoryKey) -> DataKey:
         raise _tampered(error.code, error.cause) from None
     except InvalidTag:
         raise _tampered(
-            "content.wrong_place", "sealed under another category key or as another content"
+            "content.wrong_place", "encrypted under another category key or for another record"
         ) from None
     return DataKey(content_id, plain[:DEK_BYTES], plain[DEK_BYTES:])
 
 
 def _nonce(counter: int, *, last: bool) -> bytes:
-    """Seven zero bytes, the counter, the flag: a DEK is used for one attachment only."""
+    """Returns a chunk's nonce. A counter is safe because each DEK encrypts only one attachment."""
     return bytes(7) + counter.to_bytes(4, "big") + bytes((last,))
 
 
 def _tampered(code: str, cause: str) -> Tampered:
-    return Tampered(code, cause, "fetch it again from another node")
+    return Tampered(code, cause, "download it again from another node")

@@ -1,4 +1,4 @@
-"""The private encryption keys of a leaving member, sealed to its successor (docs/adr/0049)."""
+"""Seals the private encryption keys of a departing member to its successor (ADR 0049)."""
 
 from collections.abc import Sequence
 from typing import Annotated, Final
@@ -19,7 +19,7 @@ class _Keys(Redacted, frozen=True):
 
 
 class _Context(Record, frozen=True):
-    """HPKE's `info`: a handover is only valid for this member."""
+    """The HPKE `info`, which binds a handover to one chain and departing member."""
 
     purpose: str
     chain_id: ChainId
@@ -33,16 +33,16 @@ _CONTEXT: Final = Codec[_Context](_Context, name="handover_context", bytes_max=5
 def seal_handover(
     keys: Sequence[PrivateKey], chain_id: str, member: str, successor: EncryptionKey
 ) -> bytes:
-    """The attachment that seals the `keys` of `member` to its successor."""
+    """Returns the attachment that seals the `keys` of `member` to its successor."""
     return seal(_KEYS.encode(_Keys(tuple(keys))), successor, _context(chain_id, member))
 
 
 def open_handover(
     attachment: bytes, chain_id: str, member: str, successors: Sequence[PrivateKey]
 ) -> tuple[PrivateKey, ...]:
-    """The keys of `member`, opened with one of the keys that its successor has or had.
+    """Decrypts the keys of `member` with one of its successor's current or former keys.
 
-    Raises `Tampered` if none opens the attachment, `InvalidMessage` if there are no keys in it.
+    Raises `Tampered` if none of them works, or `InvalidMessage` if the contents are malformed.
     """
     for key in successors:
         try:
@@ -55,8 +55,8 @@ def open_handover(
         return keys
     raise Tampered(
         "sealing.does_not_open",
-        f"the keys of {member} were changed, or are not sealed to its successor",
-        f"ask {member} to hand them over again",
+        f"the key handover from {member} was modified or is not sealed to its successor",
+        f"ask {member} to repeat the handover",
     )
 
 

@@ -1,5 +1,7 @@
-"""Hidden serial numbers in a wallet: the product keys of its organization, and the names of packs
-on the chain. The node is asked by tag; it never sees a hidden serial number."""
+"""Translates hidden serial numbers to their on-chain tags using a wallet's product keys.
+
+Queries use only the tags, so the node never sees a hidden serial number.
+"""
 
 from chain.errors import InvalidMessage
 from client import endpoints
@@ -13,8 +15,8 @@ from client.wallets.wallet import Wallet
 
 
 class ProductKeys:
-    """Asks a node once for each product, and opens keys that are sealed to the wallet or to its
-    organization. Raises `Tampered` for an attachment with a wrong hash or seal."""
+    """Fetches and caches the product keys that are sealed to a wallet or its organization. Methods
+    raise `Tampered` for an attachment with a wrong hash or seal."""
 
     def __init__(self, api: Client, wallet: Wallet, chain_id: str) -> None:
         self._api = api
@@ -23,9 +25,9 @@ class ProductKeys:
         self._found: dict[str, bytes | None] = {}
 
     async def key(self, gtin: str) -> bytes | None:
-        """The key for the serial numbers of a product; None if they are not hidden.
+        """Returns the key for a product's serial numbers, or None if they are not hidden.
 
-        Raises `NotARecipient` if they are, and the key is sealed to others only.
+        Raises `NotARecipient` if the key has not been shared with this wallet.
         """
         if gtin not in self._found:
             self._found[gtin] = await self._look(gtin)
@@ -45,13 +47,13 @@ class ProductKeys:
         return open_product_key(attachment, gtin, self._chain_id, self._wallet.keyring())
 
     async def of(self, event: Event) -> dict[str, bytes]:
-        """The keys that are needed to capture `event`. Raises `NotARecipient`."""
+        """Returns the product keys needed to capture `event`, by GTIN. Raises `NotARecipient`."""
         found = {gtin: await self.key(gtin) for gtin in serials_named(event)}
         return {gtin: secret for gtin, secret in found.items() if secret is not None}
 
     async def readable(self, event: Event) -> dict[str, bytes | None]:
-        """The keys of the products in `event` whose serial numbers are hidden; None for those that
-        are sealed to others or cannot be opened."""
+        """Returns the key of each product in `event` with hidden serials, or None if
+        unavailable."""
         found: dict[str, bytes | None] = {}
         for gtin in serials_named(event):
             try:
@@ -64,7 +66,7 @@ class ProductKeys:
         return found
 
     async def ledger_name(self, thing: Scanned) -> str:
-        """The ledger's name for what a person or a scanner entered. Raises `NotARecipient`."""
+        """Returns the on-chain name of a typed or scanned identifier. Raises `NotARecipient`."""
         if not thing.shows_serial:
             return thing.name
         secret = await self.key(thing.identifier.gtin)

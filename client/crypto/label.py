@@ -1,7 +1,7 @@
-"""The label of a record: what a list shows of it. It is sealed in the header of the record's
-attachment, so a list of thousands of records needs none of their contents.
+"""Record labels: short summaries for lists, encrypted in the header of a record's attachment so
+that listing thousands of records does not require their content.
 
-    label = kind "\\n" date "\\n" code "\\n" title, in UTF-8, cut or filled with zeros to one length
+    label = kind, date, code and title on separate lines, in UTF-8, cut or zero-padded to one length
 """
 
 from typing import Any, Final
@@ -27,18 +27,18 @@ _DATES: Final = (
 )
 _DATE_CHARACTERS: Final = len("2025-12-31")
 _SYSTEMS: Final = {"http://loinc.org": "loinc", "http://snomed.info/sct": "sct"}
-"""Code systems for which readers may have plainer words than the title."""
+"""Code systems whose codes a reader can translate to plainer wording than the title."""
 _ELLIPSIS: Final = "…".encode()
 _FIELDS: Final = ("resourceType", "title", *_CONCEPTS, *_DATES)
-# Skips all other fields without building them: a resource may have megabytes.
+# Decodes only the fields that a label needs, because a resource can be megabytes in size.
 _DECODER: Final = msgspec.json.Decoder(
     msgspec.defstruct("Labelled", [(name, object, None) for name in _FIELDS])
 )
 
 
 def encode_label(kind: str, date: str = "", code: str = "", title: str = "") -> bytes:
-    """`kind` is a FHIR resource type, `date` the day that the record is about, `code` that of its
-    title, such as "loinc-6301-6". What is unknown is empty."""
+    """Encodes a label from a FHIR resource type (`kind`), the clinical `date`, the title's `code`
+    (such as "loinc-6301-6") and the `title`. Unknown parts are empty."""
     raw = "\n".join(" ".join(each.split()) for each in (kind, date, code, title)).encode()
     if len(raw) > LABEL_BYTES:
         raw = raw[: LABEL_BYTES - len(_ELLIPSIS)].decode(errors="ignore").encode() + _ELLIPSIS
@@ -46,7 +46,7 @@ def encode_label(kind: str, date: str = "", code: str = "", title: str = "") -> 
 
 
 def label_of(content: bytes) -> bytes:
-    """The label of a FHIR resource in JSON; `NO_LABEL` for any other content."""
+    """Returns the label for a FHIR resource in JSON, or `NO_LABEL` for any other content."""
     try:
         resource = msgspec.structs.asdict(_DECODER.decode(content))
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
@@ -66,7 +66,7 @@ def label_of(content: bytes) -> bytes:
 
 
 def _text(value: Any, *path: str) -> str:
-    """The text at `path`, through the first item of each array; empty if there is none."""
+    """Returns the string at `path`, following the first item of each array, or an empty string."""
     for name in path:
         first = value[0] if isinstance(value, list) and value else value
         value = first.get(name) if isinstance(first, dict) else None

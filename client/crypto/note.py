@@ -1,7 +1,7 @@
-"""Sealed notes: a reason or an answer in words, about one patient, for those concerned.
+"""Encrypted free-text notes about a patient, such as the reason for an emergency access.
 
-The chain has the hash of the attachment only. A note is written once, for few readers, and has no
-category: a new key encrypts the text and is sealed to each reader. Sizes are padded.
+Only the attachment's hash is on the chain. A note is written once for a few readers, so it has no
+category: a new key encrypts the padded text and is sealed to each reader.
 """
 
 from collections.abc import Sequence
@@ -35,7 +35,7 @@ _LENGTH_BYTES: Final = 4
 
 
 class _NoteContext(Record, frozen=True):
-    """What a note is bound to: it cannot be opened for another patient or on another chain."""
+    """The associated data that binds a note to one chain and patient."""
 
     purpose: str
     chain_id: ChainId
@@ -43,14 +43,14 @@ class _NoteContext(Record, frozen=True):
 
 
 class _SealContext(Record, frozen=True):
-    """HPKE's `info` of the seal for one reader."""
+    """The HPKE `info`, which binds a note's key to one recipient."""
 
     context: _NoteContext
     recipient: PrincipalId
 
 
 class Note(Record, frozen=True):
-    """The attachment. `text` is nonce ‖ AES-256-GCM of length ‖ words ‖ zeros."""
+    """A note attachment. `text` is nonce ‖ AES-256-GCM(length ‖ text ‖ zeros)."""
 
     suite: Literal[1]
     seals: Annotated[tuple[SealedKey, ...], Meta(min_length=1, max_length=RECIPIENTS_MAX)]
@@ -65,16 +65,16 @@ _SEAL_CONTEXT: Final = Codec[_SealContext](_SealContext, name="seal_place", byte
 def seal_note(
     words: str, chain_id: str, patient: bytes, recipients: Sequence[Recipient], random: Random
 ) -> SealedAttachment:
-    """The attachment with `words` about `patient`, sealed to `recipients`.
+    """Encrypts the text `words` about `patient` for `recipients` and returns the attachment.
 
-    Raises `InvalidMessage` for too many words, repeated recipients, and if nobody has a usable key.
+    Raises `InvalidMessage` for an empty or oversized text, repeated recipients, or no usable key.
     """
     raw = words.encode()
     if not 1 <= len(raw) <= NOTE_BYTES_MAX:
-        raise InvalidMessage("note.size", "note", f"between 1 and {NOTE_BYTES_MAX} bytes")
+        raise InvalidMessage("note.size", "note", f"expected 1 to {NOTE_BYTES_MAX} bytes")
     ordered = sorted(recipients, key=lambda each: each.id)
     if not 1 <= len(ordered) <= RECIPIENTS_MAX:
-        raise InvalidMessage("note.recipients", "recipients", f"between 1 and {RECIPIENTS_MAX}")
+        raise InvalidMessage("note.recipients", "recipients", f"expected 1 to {RECIPIENTS_MAX}")
     context, secret = _NoteContext("medlock note", chain_id, patient), random(_KEY_BYTES)
     seals, left_out = seal_to_each(secret, ordered, lambda recipient: _info(context, recipient))
     check_seals(Seals(seals))
@@ -88,9 +88,9 @@ def seal_note(
 def open_note(
     attachment: bytes, chain_id: str, patient: bytes, keyring: Sequence[tuple[bytes, PrivateKey]]
 ) -> str:
-    """The words, for a reader whose keyring (recipient id, key) opens one of the seals.
+    """Decrypts the text of a note using `keyring`, a list of (recipient ID, key).
 
-    Raises `NotARecipient`, `Tampered`, or `InvalidMessage` if it is not a note.
+    Raises `NotARecipient`, `Tampered`, or `InvalidMessage` if the attachment is not a note.
     """
     note = NOTE.decode(attachment)
     context = _NoteContext("medlock note", chain_id, patient)
@@ -102,7 +102,9 @@ def open_note(
     ]
     if not ours:
         raise NotARecipient(
-            "note.not_sealed_to_us", "the note is sealed to others", "ask who wrote it"
+            "note.not_sealed_to_us",
+            "the note is not sealed to this wallet",
+            "ask the note's author for its content",
         )
     for sealed, key in ours:
         try:
@@ -114,17 +116,17 @@ def open_note(
             continue
     raise Tampered(
         "note.does_not_open",
-        "the note was changed, moved, or sealed to a key that is no longer ours",
-        "fetch it again from another node",
+        "the note was modified, belongs elsewhere, or was sealed to a key this wallet lacks",
+        "download it again from another node",
     )
 
 
 def _words(plain: bytes) -> str:
-    """Raises `ValueError` if the padding is not what `seal_note` writes."""
+    """Strips the padding from a decrypted note. Raises `ValueError` if it is invalid."""
     length = int.from_bytes(plain[:_LENGTH_BYTES], "big")
     raw = plain[_LENGTH_BYTES : _LENGTH_BYTES + length]
     if len(raw) != length or len(plain) != padded_size(_LENGTH_BYTES + length):
-        raise ValueError("wrong padding")
+        raise ValueError("invalid padding")
     return raw.decode()
 
 

@@ -1,9 +1,8 @@
-"""The key for a product's hidden serial numbers, sealed to the organizations that may identify its
-packs.
+"""Product keys, which hide serial numbers from organizations that need not identify the packs.
 
-The manufacturer creates it once; with it, each organization computes the same tags from the serial
-numbers on its packs (`client.epcis.facts.hidden_serial`). The chain has only the hash of each
-attachment.
+The manufacturer creates the key once and seals it to its partners, who all derive the same tags
+from the printed serial numbers (`client.epcis.facts.hidden_serial`). Only the hash of each
+attachment is on the chain.
 """
 
 from collections.abc import Sequence
@@ -30,7 +29,7 @@ KEY_BYTES: Final = 32
 
 
 class _SealContext(Record, frozen=True):
-    """HPKE's `info`: a seal is only valid for this product, recipient and chain."""
+    """The HPKE `info`, which binds a seal to one chain, product and recipient."""
 
     purpose: str
     chain_id: ChainId
@@ -44,13 +43,13 @@ _CONTEXT: Final = Codec[_SealContext](_SealContext, name="product_seal_context",
 def seal_product_key(
     secret: bytes, gtin: str, chain_id: str, recipients: Sequence[Recipient]
 ) -> SealedAttachment:
-    """The attachment that seals `secret`, the key of the product `gtin`, to `recipients`.
+    """Returns the attachment that seals `secret`, the key of the product `gtin`, to `recipients`.
 
-    Raises `InvalidMessage` for repeated recipients, and if nobody has a usable key.
+    Raises `InvalidMessage` if a recipient is repeated or none has a usable key.
     """
-    assert len(secret) == KEY_BYTES, "created by us, or opened by `open_product_key`"
+    assert len(secret) == KEY_BYTES, "a product key has 32 bytes"
     if not 1 <= len(recipients) <= RECIPIENTS_MAX:
-        raise InvalidMessage("seals.count", "recipients", f"between 1 and {RECIPIENTS_MAX}")
+        raise InvalidMessage("seals.count", "recipients", f"expected 1 to {RECIPIENTS_MAX}")
     ordered = sorted(recipients, key=lambda each: each.id)
     seals, left_out = seal_to_each(
         secret, ordered, lambda recipient: _info(chain_id, gtin, recipient)
@@ -61,11 +60,10 @@ def seal_product_key(
 def open_product_key(
     attachment: bytes, gtin: str, chain_id: str, keyring: Sequence[tuple[bytes, PrivateKey]]
 ) -> bytes:
-    """The key of the product `gtin`, opened with the first matching key of `keyring` (recipient id,
-    key).
+    """Decrypts the key of the product `gtin` using `keyring`, a list of (recipient ID, key).
 
-    Raises `NotARecipient` if it is sealed to others, `Tampered` if our seal does not open,
-    `InvalidMessage` if it is not such an attachment.
+    Raises `NotARecipient`, `Tampered` if the matching seal cannot be decrypted, or `InvalidMessage`
+    if the attachment is malformed.
     """
     seals = check_seals(SEALS.decode(attachment)).seals
     ours = [
@@ -85,14 +83,17 @@ def open_product_key(
             return secret
     raise Tampered(
         "sealing.does_not_open",
-        "the sealed key was changed, moved, or sealed to a key that is no longer ours",
-        "fetch it again from another node, or have the manufacturer share it again",
+        "the sealed key was modified, belongs elsewhere, or was sealed to a key this wallet lacks",
+        "download it again from another node, or ask the manufacturer to share it again",
     )
 
 
 def sealed_to(details: ProductDetails, organization: str | None) -> bytes | None:
-    """Returns the hash of the attachment that contains the product's key for `organization`, or
-    None if its serial numbers are not hidden. Raises `NotARecipient` if the key was not shared."""
+    """Returns the hex hash of the attachment that seals a product's key to `organization`.
+
+    `product` is the node's JSON for the product. Returns None if its serial numbers are not hidden.
+    Raises `NotARecipient` if the key has not been shared with the organization.
+    """
     product = details.product
     if product.seals is None or product.manufacturer == organization:
         return product.seals
@@ -103,12 +104,17 @@ def sealed_to(details: ProductDetails, organization: str | None) -> bytes | None
 
 
 def not_shared(gtin: str, manufacturer: str = "the manufacturer") -> NotARecipient:
-    """The error for an organization that does not have the key of the product `gtin`."""
+    """Returns the error for an organization that does not have the key of the product `gtin`."""
     return NotARecipient(
         "product.key_not_shared",
-        f"the serial numbers of product {gtin} are hidden, and its key is not sealed to us",
-        f"ask {manufacturer} for it: medlock supply product share {gtin} MEMBER; where your"
-        " organization has it, its service's wallet opens it",
+        (
+            f"the serial numbers of product {gtin} are hidden, and its key is not sealed to this "
+            "wallet"
+        ),
+        (
+            f"ask {manufacturer} to run medlock supply product share {gtin} MEMBER; if your "
+            "organization already has the key, use its service wallet"
+        ),
     )
 
 

@@ -1,10 +1,10 @@
-"""Seals a key to one principal: HPKE (RFC 9180) in base mode, with a suite number.
+"""Seals a secret to one recipient's public key with HPKE (RFC 9180) in base mode.
 
-Suite 2 (the default) is ML-KEM-768 + X25519, so that what is stored today remains confidential if
-one of the two is broken later; suite 1 is X25519 alone, which browsers support. Both use
-HKDF-SHA256 and AES-256-GCM. Raw forms: a public key of suite 2 is ML-KEM-768's 1,184 bytes followed
-by X25519's 32; a private one is a seed of 32 bytes, which SHAKE-256 expands to ML-KEM-768's 64-byte
-seed and X25519's 32 bytes (X-Wing, draft-connolly-cfrg-xwing-kem, 5.2).
+Suite 2, the default, combines ML-KEM-768 and X25519, so that stored data stays confidential even if
+one of them is broken later. Suite 1 is X25519 alone, which browsers support. Both use HKDF-SHA256
+and AES-256-GCM. A raw suite 2 public key is 1,184 bytes of ML-KEM-768 followed by 32 bytes of
+X25519. A private key is a 32-byte seed that SHAKE-256 expands to the 64-byte ML-KEM-768 seed and
+the X25519 key (X-Wing, draft-connolly-cfrg-xwing-kem, section 5.2).
 """
 
 from collections.abc import Callable
@@ -31,7 +31,7 @@ from client.errors import Tampered
 from client.redacted import Redacted
 
 Random: TypeAlias = Callable[[int], bytes]
-"""Returns the given number of random bytes: the system's, or a test's."""
+"""A source of random bytes, such as `os.urandom` or a seeded generator in tests."""
 
 _MLKEM_PUBLIC_BYTES: Final = 1_184
 _MLKEM_SEED_BYTES: Final = 64
@@ -48,14 +48,13 @@ _SUITES: Final = {
 
 
 class PrivateKey(Redacted, frozen=True):
-    """A private encryption key in its raw form; its representation does not contain it."""
+    """A raw private encryption key. Its `repr` does not reveal the secret."""
 
     suite: Unsigned
     secret: Annotated[bytes, Meta(min_length=PRIVATE_BYTES, max_length=PRIVATE_BYTES)]
 
     @property
     def public(self) -> EncryptionKey:
-        """The public key."""
         private = _private(self)
         if isinstance(private, X25519PrivateKey):
             return EncryptionKey(self.suite, private.public_key().public_bytes_raw())
@@ -65,41 +64,39 @@ class PrivateKey(Redacted, frozen=True):
 
 
 def new_private_key(suite: Suite, random: Random) -> PrivateKey:
-    """A fresh key of `suite`."""
     return PrivateKey(suite.value, random(PRIVATE_BYTES))
 
 
 def check_private_key(key: PrivateKey, field: str) -> None:
-    """Refuses unknown suites and keys of the wrong length (`InvalidMessage`)."""
+    """Raises `InvalidMessage` if `key` has an unknown suite or the wrong length."""
     if key.suite not in {suite.value for suite in Suite}:
-        raise InvalidMessage("key.unknown_suite", f"{field}.suite", "suites are 1 and 2")
+        raise InvalidMessage("key.unknown_suite", f"{field}.suite", "expected suite 1 or 2")
     if len(key.secret) != PRIVATE_BYTES:
-        raise InvalidMessage("key.wrong_length", field, f"{PRIVATE_BYTES} bytes expected")
+        raise InvalidMessage("key.wrong_length", field, f"expected {PRIVATE_BYTES} bytes")
 
 
 def seal(plaintext: bytes, to: EncryptionKey, info: bytes) -> bytes:
-    """Seals `plaintext` to the owner of `to`, bound to `info`.
+    """Encrypts `plaintext` to the public key `to`, bound to the context `info`.
 
-    The result is RFC 9180's `enc ‖ ct`. Raises `InvalidMessage` (`key.*`) for an invalid key.
+    Returns RFC 9180's `enc ‖ ct`. Raises `InvalidMessage` (`key.*`) if the key is invalid.
     """
     check_encryption_key(to, "encryption_key")
     suite = Suite(to.suite)
     try:
         return _SUITES[suite].encrypt(plaintext, _public(suite, to.public), info=info)
     except ValueError:
-        raise InvalidMessage("key.invalid_point", "encryption_key", "no usable key") from None
+        raise InvalidMessage("key.invalid_point", "encryption_key", "the key is unusable") from None
 
 
 def open_sealed(sealed: bytes, key: PrivateKey, info: bytes) -> bytes:
-    """The plaintext that `seal` sealed; raises `Tampered` for another key, another `info` or
-    changed bytes."""
+    """Decrypts the output of `seal`. Raises `Tampered` if the key, `info` or data is wrong."""
     try:
         return _SUITES[Suite(key.suite)].decrypt(sealed, _private(key), info=info)
     except (InvalidTag, ValueError):
         raise Tampered(
             "sealing.does_not_open",
-            "the sealed key was changed, moved, or sealed to another key",
-            "fetch it again from another node",
+            "the sealed key was modified, belongs elsewhere, or was sealed to another key",
+            "download it again from another node",
         ) from None
 
 

@@ -1,4 +1,4 @@
-"""EPCIS 2.0 and GS1 as values: identifiers, barcodes, vocabularies, events, event hash ids.
+"""Parsing of EPCIS 2.0 and GS1 data: identifiers, barcodes, vocabularies, events and hash IDs.
 
-Pure: bytes in, values or errors out. No clock, no network.
+Everything in this package is pure and uses neither the clock nor the network.
 """

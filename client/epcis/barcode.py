@@ -1,13 +1,12 @@
-"""GS1 element strings, as a scanner or a label gives them.
+"""Parses GS1 element strings from scanners and printed labels.
 
-Raw (`]d2010952114101234521 2017␝10LOT`, FNC1 as ASCII 29, with or without the symbology identifier)
-or in the human-readable form with brackets (`(01)09521141012345(21)2017`).
-Source: GS1 General Specifications 3 (application identifiers), 7.8 (element strings), 7.12 (the
-century of a date), 5 (symbology identifiers of GS1 symbols).
+Accepts the raw form (`]d2010952114101234521 2017␝10LOT`, with FNC1 as ASCII 29 and an optional
+symbology identifier) and the human-readable form (`(01)09521141012345(21)2017`). See GS1 General
+Specifications 3 (application identifiers), 5 (symbology identifiers), 7.8 (element strings) and
+7.12 (the century of a date).
 
-Only what identifies an item and says when it expires has to be valid; a symbol may have any other
-elements beside. A barcode has two digits of the year only, so reading one needs to be told the
-present year.
+Only the elements that identify the item and its expiry are validated. Barcodes have two-digit
+years, so callers must pass the current year.
 """
 
 import calendar
@@ -27,7 +26,7 @@ from client.epcis.keys import SERIAL_CHARS_MAX, Identifier, from_elements
 ELEMENT_STRING_CHARS_MAX: Final = 512
 
 SEPARATOR: Final = "\x1d"
-"""FNC1, as scanners transmit it between elements."""
+"""The FNC1 character that scanners send between elements."""
 
 _SYMBOLOGIES: Final = ("]C1", "]d2", "]Q3", "]e0", "]J1")
 _BRACKETED: Final = re.compile(r"\(([0-9]{2,4})\)")
@@ -49,18 +48,17 @@ _KEYS: Final = (
     ("414", "254"),
     ("417",),
 )
-"""The keys in a symbol, those of the item itself before those of its location and parties."""
+"""GS1 keys with their qualifiers, in order of preference: items before locations and parties."""
 _BESIDE: Final = ("10", "17", "7003")
-"""What a symbol says of an item beside its key: its lot, and when it expires."""
+"""Application identifiers for an item's lot and expiry, which are validated along with its key."""
 
 _Elements = list[tuple[str, str, int]]
-"""Application identifier, value, and where the element begins."""
+"""Parsed elements as (application identifier, value, offset)."""
 
 
 @dataclass(frozen=True, slots=True)
 class ElementString:
-    """The content of a symbol. `item` is the item: with its serial number, else its lot, else its
-    class."""
+    """A parsed barcode. `item` is its most specific identifier: serial number, lot or class."""
 
     elements: tuple[tuple[str, str], ...]
     item: Identifier
@@ -68,14 +66,14 @@ class ElementString:
     expiry: date | None
 
     def value(self, ai: str) -> str:
-        """The value of the application identifier `ai`, or ""."""
+        """Returns the value for the application identifier `ai`, or an empty string."""
         return dict(self.elements).get(ai, "")
 
 
 @dataclass(frozen=True, slots=True)
 class Joined:
-    """A value that a scanner joined with the elements after it, because a separator is missing:
-    `value` alone, and what the others say."""
+    """One way to split a value that ran into the following elements because a separator was
+    missing: the `value` itself, and the lot and expiry that followed it."""
 
     value: str
     lot: str
@@ -83,18 +81,20 @@ class Joined:
 
 
 def read_barcode(text: str, this_year: int) -> ElementString:
-    """The elements of `text`, as read in `this_year`.
+    """Parses the barcode `text`, interpreting its dates relative to `this_year`.
 
-    Raises `InvalidMessage` (`barcode.*`, `identifier.*`) whose field names the application
-    identifier and the offset in characters from the beginning of `text`.
+    Raises `InvalidMessage` (`barcode.*`, `identifier.*`), whose field gives the application
+    identifier and its character offset in `text`.
     """
     if len(text) > ELEMENT_STRING_CHARS_MAX:
-        raise InvalidMessage("barcode.too_long", "", f"at most {ELEMENT_STRING_CHARS_MAX}")
+        raise InvalidMessage(
+            "barcode.too_long", "", f"more than {ELEMENT_STRING_CHARS_MAX} characters"
+        )
     found = _bracketed(text) if text.startswith("(") else _raw(text)
     values = {ai: value for ai, value, _ in reversed(found)}
     key = next((key for key in _KEYS if key[0] in values), None)
     if key is None:
-        raise InvalidMessage("barcode.no_key", "", "no key that identifies an item")
+        raise InvalidMessage("barcode.no_key", "", "the barcode does not identify an item")
     for ai, value, offset in found:
         if ai in {*key, *_BESIDE}:
             _check(ai, value, values[ai], f"({ai}) at {offset}")
@@ -106,19 +106,23 @@ def read_barcode(text: str, this_year: int) -> ElementString:
 
 def _check(ai: str, value: str, first: str, where: str) -> None:
     if value != first:
-        raise InvalidMessage("barcode.contradiction", where, "another value for this AI")
+        raise InvalidMessage(
+            "barcode.contradiction", where, "this AI appears twice with different values"
+        )
     if ai in {"10", "21"} and len(value) > SERIAL_CHARS_MAX:
         raise InvalidMessage(
             "barcode.no_separator",
             where,
-            f"over {SERIAL_CHARS_MAX} characters: the separator (FNC1) after it is missing; check "
-            "the scanner's settings",
+            (
+                f"more than {SERIAL_CHARS_MAX} characters, so the separator (FNC1) after it is "
+                "missing; check the scanner's settings"
+            ),
         )
 
 
 def joined(value: str, this_year: int) -> Iterator[Joined]:
-    """The ways in which `value`, of a lot or a serial number, may go on with a lot or an expiry
-    date, as read in `this_year`. Whether one is true, only another source can tell."""
+    """Yields each way that a lot or serial number could have run into a following lot or expiry
+    date. The caller needs another source to tell which one, if any, is right."""
     for end in range(1, len(value)):
         try:
             found = _raw(value[end:])
@@ -131,9 +135,9 @@ def joined(value: str, this_year: int) -> Iterator[Joined]:
 
 
 def read_date(digits: str, this_year: int, where: str = "") -> date:
-    """The day that YYMMDD means in `this_year`; day 00 is the last of the month.
+    """Parses a YYMMDD date, where day 00 means the last day of the month.
 
-    The century is the one that puts the year between 49 years ago and 50 years ahead (7.12).
+    The century puts the year between 49 years before and 50 years after `this_year` (7.12).
     """
     if re.fullmatch("[0-9]{6}", digits):
         year = int(digits[:2]) + this_year // 100 * 100
@@ -148,7 +152,7 @@ def read_date(digits: str, this_year: int, where: str = "") -> date:
 
 
 def _expiry(found: _Elements, this_year: int) -> date | None:
-    """The expiry date (AI 17), or the day of an expiry to the minute (AI 7003)."""
+    """Returns the expiry date (AI 17) or the date of the expiry time (AI 7003)."""
     days = {
         ai: (read_date if ai == "17" else _read_minute)(value, this_year, f"({ai}) at {offset}")
         for ai, value, offset in found
@@ -158,7 +162,7 @@ def _expiry(found: _Elements, this_year: int) -> date | None:
 
 
 def _read_minute(digits: str, this_year: int, where: str) -> date:
-    """The day of YYMMDDhhmm."""
+    """Returns the date of a YYMMDDhhmm timestamp."""
     if not re.fullmatch("[0-9]{4}(?!00)[0-9]{2}([01][0-9]|2[0-3])[0-5][0-9]", digits):
         raise InvalidMessage("barcode.date", where, "not a valid time")
     return read_date(digits[:6], this_year, where)
@@ -168,7 +172,7 @@ def _raw(text: str) -> _Elements:
     at = 0
     if text.startswith("]"):
         if text[:3] not in _SYMBOLOGIES:
-            raise InvalidMessage("barcode.symbology", "at 0", "not a symbology for element strings")
+            raise InvalidMessage("barcode.symbology", "at 0", "not a GS1 symbology identifier")
         at = 3
     at += text.startswith(SEPARATOR, at)
     found: _Elements = []
@@ -180,7 +184,7 @@ def _raw(text: str) -> _Elements:
         end = len(text) if end < 0 else end
         start = at + len(ai)
         if not ai.separator_required:
-            # Then the format has one length, as N2+N6.
+            # An AI that needs no separator has a fixed-length format, such as N2+N6.
             end = min(end, start + int(ai.format.rpartition("N")[2]))
         found.append((ai.ai, text[start:end], at))
         at = end + text.startswith(SEPARATOR, end)
@@ -188,7 +192,8 @@ def _raw(text: str) -> _Elements:
 
 
 def _bracketed(text: str) -> _Elements:
-    """Values may contain brackets: only a known AI in brackets ends a value."""
+    """Parses the human-readable form. Values may contain parentheses, so only known AIs split
+    it."""
     marks = [mark for mark in _BRACKETED.finditer(text) if str(_known(mark[1])) == mark[0]]
     if not marks or marks[0].start():
         raise InvalidMessage("barcode.unknown_ai", "at 0", "unknown application identifier")
@@ -201,7 +206,7 @@ def _bracketed(text: str) -> _Elements:
 
 @lru_cache(maxsize=1_024)
 def _known(digits: str) -> GS1ApplicationIdentifier | None:
-    """The application identifier with which `digits` begin."""
+    """Returns the application identifier that `digits` starts with, or None."""
     try:
         return GS1ApplicationIdentifier.extract(digits)
     except ParseError:
@@ -212,7 +217,7 @@ def _item(key: tuple[str, ...], values: dict[str, str], found: _Elements) -> Ide
     places = {ai: f"({ai}) at {offset}" for ai, _, offset in reversed(found)}
     given = [ai for ai in key if ai in values]
     elements = [(ai, values[ai]) for ai in given]
-    # One more element each time, so that a refusal names the one at fault.
+    # Add one element at a time, so that an error points to the invalid one.
     for count, ai in enumerate(given[:-1], start=1):
         from_elements(elements[:count], places[ai])
     return from_elements(elements, places[given[-1]])

@@ -1,12 +1,12 @@
-"""GS1 Digital Link URIs: `https://id.gs1.org/01/09521141012345/21/2017`, of any domain.
+"""Parses GS1 Digital Link URIs on any domain, such as `https://id.gs1.org/01/09521141012345/21/7`.
 
-Source: GS1 Digital Link Standard, URI Syntax 4 (structure, custom domains with a path before the
-key, query strings that identify nothing), and its compression chapter, which we refuse.
+Follows the GS1 Digital Link Standard, URI Syntax 4, including path prefixes on custom domains and
+ignored query strings. Compressed links are not supported.
 
-A private URI may look like a link. On id.gs1.org all is a link; elsewhere a path is one where a
-key and a value of at least six digits (the shortest company prefix) are followed by pairs only.
-There a fault in a key that the supply chain's rules are about (trade items, logistic units,
-places, parties) is refused, and another key that is none remains the private URI that it is.
+A private URI can resemble a link. Every URI on id.gs1.org is a link. Elsewhere, a link has a key
+with a value of at least six digits (the shortest company prefix), followed only by pairs. If such a
+link is invalid, it is an error for the keys that the ledger uses (trade items, logistic units,
+locations and parties) and is treated as a private URI for all others.
 """
 
 import re
@@ -27,15 +27,14 @@ _ALWAYS_A_KEY: Final = frozenset({"00", "01", "414", "417", "8006"})
 
 
 def as_digital_link(identifier: Identifier) -> str:
-    """The canonical link, on id.gs1.org; a private URI is returned unchanged."""
+    """Returns the canonical Digital Link on id.gs1.org. A private URI is returned unchanged."""
     return identifier.text if identifier.kind is Kind.URI else DOMAIN + identifier.text
 
 
 def parse_link(text: str, where: str = "") -> Identifier | None:
-    """The identifier in an http(s) URI; None if it is a private URI.
+    """Returns the GS1 identifier in an HTTP(S) URI, or None if it is a private URI.
 
-    Raises `InvalidMessage` (`identifier.*`) at `where` for an invalid link, including a compressed
-    one.
+    Raises `InvalidMessage` (`identifier.*`) at `where` for an invalid or compressed link.
     """
     host, path = _split(text, where)
     segments = path.split("/")[1:]
@@ -53,25 +52,25 @@ def parse_link(text: str, where: str = "") -> Identifier | None:
 
 
 def parse_path(path: str, where: str = "") -> Identifier:
-    """The identifier in `AI/value/AI/value…`, which is how canonical texts look."""
+    """Parses a path of the form `AI/value/AI/value…`, which is also the canonical text."""
     segments = path.split("/")
     if len(segments) % 2:
         if segments[0] in KEYS and _COMPRESSED.match(segments[-1]):
             raise _compressed(where)
-        raise InvalidMessage("identifier.shape", where, "pairs of AI and value")
+        raise InvalidMessage("identifier.shape", where, "expected pairs of AI and value")
     values = [_decode(segment, where) for segment in segments[1::2]]
     return from_elements(list(zip(segments[::2], values, strict=True)), where)
 
 
 def _split(text: str, where: str) -> tuple[str, str]:
-    """Host and path of an http(s) URI."""
+    """Returns the host and path of an HTTP(S) URI."""
     try:
         parts = urlsplit(text)
         if parts.hostname and "@" not in parts.netloc:
             return parts.hostname, parts.path
     except ValueError:
         pass
-    raise InvalidMessage("identifier.not_a_uri", where, "an http URI names a host, and no user")
+    raise InvalidMessage("identifier.not_a_uri", where, "an HTTP URI needs a host and no user name")
 
 
 def _on_gs1(segments: list[str], where: str) -> Identifier:
@@ -89,7 +88,7 @@ def _start(segments: list[str]) -> int | None:
 
 def _decode(segment: str, where: str) -> str:
     if _BAD_ESCAPE.search(segment):
-        raise InvalidMessage("identifier.character", where, "a percent sign that begins no escape")
+        raise InvalidMessage("identifier.character", where, "invalid percent-encoding")
     return unquote(segment, errors="replace")
 
 

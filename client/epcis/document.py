@@ -1,12 +1,10 @@
-"""Parses EPCIS documents in JSON-LD into events, or reports every fault with its position.
+"""Parses EPCIS JSON-LD documents into events, reporting every error with its position.
 
-An EPCISDocument with `epcisBody.eventList` or `epcisBody.event`, an EPCISQueryDocument (the
-response of a repository can be captured by another one), or a single event (with its own context).
-Numbers keep their text, so an event can be written as it was read. Source: EPCIS 2.0 sections 9.2
-and 10 (JSON and JSON-LD binding) and its JSON schema.
+Accepts an EPCISDocument with `epcisBody.eventList` or `epcisBody.event`, an EPCISQueryDocument (so
+that another repository's response can be captured), or a single event with its own context. Numbers
+keep their original text. See EPCIS 2.0 sections 9.2 and 10 and its JSON schema.
 
-No context is fetched: GS1's is known by its address, and extensions have to be declared in the
-document.
+Contexts are never fetched. GS1's is recognized by its URL, and extensions must be declared inline.
 """
 
 import re
@@ -27,7 +25,7 @@ from client.fhir_json import Value
 DOCUMENT_BYTES_MAX: Final = 8 << 20
 EVENTS_MAX: Final = 1_000
 CONTEXTS_MAX: Final = 32
-"""Contexts that apply at one place; a single event includes all of its own."""
+"""Maximum number of JSON-LD contexts in effect at any point in a document."""
 PREFIXES_MAX: Final = 256
 
 _GS1_CONTEXT: Final = re.compile(
@@ -53,8 +51,7 @@ _RESULTS: Final = (
     ("queryResults", ("resultsBody", "queryName", "subscriptionID")),
     ("resultsBody", ("eventList", "vocabularyList")),
 )
-"""The path to the events in a query document: objects with their fields, the mandatory one
-first."""
+"""The nested objects that lead to a query document's events, each with its required field first."""
 _GS1_PREFIXES: Final[Mapping[str, str]] = MappingProxyType(
     {
         "epcis": "https://ref.gs1.org/epcis/",
@@ -67,8 +64,7 @@ _GS1_PREFIXES: Final[Mapping[str, str]] = MappingProxyType(
         "dcterms": "http://purl.org/dc/terms/",
     }
 )
-"""The prefixes that GS1's context declares. Later contexts override earlier ones, including this
-one."""
+"""The prefixes declared by GS1's context. Later contexts override earlier ones, including this."""
 
 _SPELLINGS: Final[Mapping[str, frozenset[str]]] = MappingProxyType(
     {
@@ -78,14 +74,14 @@ _SPELLINGS: Final[Mapping[str, frozenset[str]]] = MappingProxyType(
         "gs1": frozenset(MEASUREMENT_TYPES.web),
     }
 )
-"""The addresses with which a document may declare the standard prefixes again."""
+"""The IRIs that a document may use when it redeclares a standard prefix."""
 
 _STANDARD_TERMS: Final = frozenset[str]().union(_DOCUMENT_FIELDS, *FIELDS.values()) - {"@context"}
 
 
 @dataclass(frozen=True, slots=True)
 class Document:
-    """The events of a document, in their order. `created_ms` is 0 for a single event."""
+    """A parsed EPCIS document with its events in order. `created_ms` is 0 for a single event."""
 
     events: tuple[Event, ...]
     created_ms: int
@@ -93,7 +89,7 @@ class Document:
 
 @dataclass(frozen=True, slots=True)
 class _Context:
-    """The contexts that apply at one place, outermost first."""
+    """The JSON-LD contexts in effect at one point in a document, outermost first."""
 
     listed: tuple[Value, ...]
     prefixes: Mapping[str, str]
@@ -104,11 +100,11 @@ _NO_CONTEXT: Final = _Context((), MappingProxyType({}), has_gs1=False)
 
 
 def parse_document(raw: bytes) -> Document:
-    """The document in `raw`; raises `InvalidDocument` with every fault."""
+    """Parses an EPCIS document or single event. Raises `InvalidDocument` with all errors found."""
     found = _parse_json(raw)
     faults = Faults()
     if not isinstance(found, dict):
-        faults.add("epcis.type", "", "an EPCIS document or an event")
+        faults.add("epcis.type", "", "expected an EPCIS document or event")
         document = Document((), 0)
     elif found.get("type") in [kind.value for kind in EventType]:
         context = _read_context(faults, found, "", _NO_CONTEXT)
@@ -123,7 +119,7 @@ def parse_document(raw: bytes) -> Document:
 
 def _parse_json(raw: bytes) -> Value:
     if len(raw) > DOCUMENT_BYTES_MAX:
-        cause = f"at most {DOCUMENT_BYTES_MAX} bytes"
+        cause = f"the document is larger than {DOCUMENT_BYTES_MAX} bytes"
         raise InvalidDocument((Fault("json.too_large", "", cause),))
     try:
         return fhir_json.parse(raw)
@@ -142,7 +138,7 @@ def _document(faults: Faults, found: dict[str, Value]) -> Document:
     if not answers:
         reader.require(found, "", "schemaVersion", "creationDate")
     if found.get("type", _DOCUMENT) not in {_DOCUMENT, _QUERY_DOCUMENT}:
-        cause = f"an {_DOCUMENT}, an {_QUERY_DOCUMENT}, or an event on its own"
+        cause = f"expected {_DOCUMENT}, {_QUERY_DOCUMENT} or an event type"
         faults.add("epcis.document_type", "/type", cause)
     _check_version(faults, found)
     for name in ("instanceIdentifier", "sender", "receiver"):
@@ -161,17 +157,17 @@ def _document(faults: Faults, found: dict[str, Value]) -> Document:
 def _check_version(faults: Faults, found: dict[str, Value]) -> None:
     version = found.get("schemaVersion", "2.0")
     if not isinstance(version, str) or not _SCHEMA_VERSION.match(version):
-        faults.add("epcis.schema_version", "/schemaVersion", "version 2.0 or 2.1, as a string")
+        faults.add("epcis.schema_version", "/schemaVersion", "expected the string 2.0 or 2.1")
 
 
 def _listed(reader: FieldReader, found: dict[str, Value]) -> list[tuple[Value, str]]:
-    """The events in the body, each with its pointer."""
+    """Returns the events in the body of an EPCISDocument, each with its JSON pointer."""
     if "epcisBody" not in found:
         return []
     body = reader.object(found["epcisBody"], "/epcisBody")
     reader.known_fields(body, "/epcisBody", ("eventList", "event"), extensible=True)
     if "eventList" in body and "event" in body:
-        reader.faults.add("epcis.contradiction", "/epcisBody", "an eventList or an event, not both")
+        reader.faults.add("epcis.contradiction", "/epcisBody", "use eventList or event, not both")
     if "event" in body:
         return [(body["event"], "/epcisBody/event")]
     reader.require(body, "/epcisBody", "eventList")
@@ -179,7 +175,7 @@ def _listed(reader: FieldReader, found: dict[str, Value]) -> list[tuple[Value, s
 
 
 def _found(reader: FieldReader, found: dict[str, Value]) -> list[tuple[Value, str]]:
-    """The events in a query document, each with its pointer (EPCIS 2.0 section 10)."""
+    """Returns the events in an EPCISQueryDocument with their JSON pointers (section 10)."""
     part, at = found, ""
     for name, fields in _RESULTS:
         if name not in part:
@@ -194,7 +190,7 @@ def _events(faults: Faults, listed: list[tuple[Value, str]], outer: _Context) ->
     events = list[Event | None]()
     for value, at in listed:
         if not isinstance(value, dict):
-            faults.add("epcis.type", at, "an event")
+            faults.add("epcis.type", at, "expected an event")
             continue
         context = _read_context(faults, value, at, outer)
         events.append(read_event(faults, value, at, context.prefixes, context.listed))
@@ -203,7 +199,7 @@ def _events(faults: Faults, listed: list[tuple[Value, str]], outer: _Context) ->
 
 def _demand_gs1(faults: Faults, context: _Context) -> None:
     if not context.has_gs1:
-        faults.add("epcis.context", "/@context", "the EPCIS context of GS1 is mandatory")
+        faults.add("epcis.context", "/@context", "the GS1 EPCIS context is required")
 
 
 def _read_context(faults: Faults, found: dict[str, Value], at: str, outer: _Context) -> _Context:
@@ -212,7 +208,7 @@ def _read_context(faults: Faults, found: dict[str, Value], at: str, outer: _Cont
     given = found["@context"]
     listed = given if isinstance(given, list) else [given]
     if len(outer.listed) + len(listed) > CONTEXTS_MAX:
-        faults.add("epcis.too_many", f"{at}/@context", f"at most {CONTEXTS_MAX} contexts")
+        faults.add("epcis.too_many", f"{at}/@context", f"more than {CONTEXTS_MAX} contexts")
         return outer
     prefixes, has_gs1 = dict(outer.prefixes), outer.has_gs1
     for index, context in enumerate(listed):
@@ -225,9 +221,9 @@ def _read_context(faults: Faults, found: dict[str, Value], at: str, outer: _Cont
             case dict():
                 _declare(faults, context, place, prefixes)
             case _:
-                faults.add("epcis.context", place, "the address of a context, or an object")
+                faults.add("epcis.context", place, "expected a context URL or an object")
     if len(prefixes) > PREFIXES_MAX:
-        faults.add("epcis.too_many", f"{at}/@context", f"at most {PREFIXES_MAX} prefixes")
+        faults.add("epcis.too_many", f"{at}/@context", f"more than {PREFIXES_MAX} prefixes")
     return _Context((*outer.listed, *listed), MappingProxyType(prefixes), has_gs1)
 
 
@@ -238,12 +234,12 @@ def _declare(faults: Faults, context: dict[str, Value], at: str, prefixes: dict[
         here = below(at, name)
         address = value.get("@id") if isinstance(value, dict) else value
         if address is None and ":" in name:
-            # Then the name itself is an IRI, in full or compact (JSON-LD 1.1, 9.3).
+            # The name is itself a full or compact IRI (JSON-LD 1.1, section 9.3).
             continue
         if not isinstance(address, str) or not address:
-            faults.add("epcis.context", here, "a term stands for an IRI")
+            faults.add("epcis.context", here, "a term must map to an IRI")
             continue
         if name in _STANDARD_TERMS or address not in _SPELLINGS.get(name, (address,)):
-            faults.add("epcis.context", here, "the standard gives this term its meaning")
+            faults.add("epcis.context", here, "a standard term cannot be redefined")
             continue
         prefixes[name] = address

@@ -1,12 +1,12 @@
-"""The event hash id: the same for the same event, however it was spelled (CBV 2.0 section 8.9).
+"""Computes event hash IDs, which do not depend on how an event is written (CBV 2.0 section 8.9).
 
-A pre-hash string is made of what the event says, in a fixed order of fields, without separators:
-identifiers as canonical GS1 Digital Links, standard words as web URIs, times in UTC to the
-millisecond, numbers without trailing zeros, lists and extensions sorted. Its SHA-256 in a `ni` URI
-(RFC 6920) is the id. What an event says of itself (its id, when it was recorded, that it was wrong)
-is left out, so an event and the declaration that it was wrong have one hash.
+The pre-hash string concatenates the event's fields in a fixed order and canonical form: identifiers
+as GS1 Digital Links, standard terms as web URIs, times in UTC with milliseconds, numbers without
+trailing zeros, and lists and extensions sorted. The ID is its SHA-256 hash as an `ni` URI (RFC
+6920). The event ID, record time and error declaration are excluded, so an event and its error
+declaration have the same hash.
 
-Strings inside extensions are literals: they keep zeros and signs, and compact IRIs in them stay.
+Strings in extensions are literals: zeros, signs and compact IRIs are left as they are.
 """
 
 import hashlib
@@ -118,18 +118,18 @@ _Writer = Callable[[Value], str]
 
 
 def event_hash_id(event: Event) -> str:
-    """`ni:///sha-256;…?ver=CBV2.0`."""
+    """Returns the event's hash ID in the form `ni:///sha-256;…?ver=CBV2.0`."""
     digest = hashlib.sha256(pre_hash_string(event).encode()).hexdigest()
     return f"ni:///sha-256;{digest}?ver={VERSION}"
 
 
 def pre_hash_string(event: Event) -> str:
-    """The string that is hashed, for comparing implementations."""
+    """Returns the pre-hash string of `event`, which is useful for comparing implementations."""
     return _PreHash(event.prefixes).event(event)
 
 
 class _PreHash:
-    """Writes the parts of one event, whose contexts declare `prefixes`."""
+    """Builds the pre-hash string of one event, whose contexts declare `prefixes`."""
 
     def __init__(self, prefixes: Mapping[str, str]) -> None:
         self._prefixes = prefixes
@@ -193,7 +193,7 @@ class _PreHash:
         return vocabulary.web_uri(word) if word in vocabulary.words else self._expand(word)
 
     def _expand(self, text: str) -> str:
-        """A compact IRI in full (JSON-LD 1.1 section 4.1.5)."""
+        """Expands a compact IRI (JSON-LD 1.1 section 4.1.5)."""
         prefix, colon, rest = text.partition(":")
         if colon and prefix in self._prefixes and not rest.startswith("//"):
             return self._prefixes[prefix] + rest
@@ -212,7 +212,7 @@ class _PreHash:
         )
 
     def _typed(self, value: Value, key: str, vocabulary: Vocabulary) -> str:
-        """The type comes after what it qualifies."""
+        """Serializes a business transaction, source or destination, followed by its type."""
         found = _object(value)
         written = f"{key}={self._identifier(found[key])}"
         return written + (
@@ -256,7 +256,7 @@ class _PreHash:
         return "".join(sorted(written))
 
     def _extension(self, name: str, value: Value) -> list[str]:
-        """A list is written as repeated elements, as in XML."""
+        """Serializes an extension field. Lists become repeated elements, as in XML."""
         match value:
             case dict():
                 return [name + self._extensions(value, ())]
@@ -304,7 +304,7 @@ def _utc(text: str) -> str:
 
 
 def _link(text: str) -> str:
-    """The canonical link of a GS1 key; `text` unchanged if it is not one."""
+    """Returns the canonical Digital Link for a GS1 key, or `text` unchanged if it is not one."""
     if text.startswith(_INCHIKEY):
         return "https://identifiers.org/inchikey:" + text.removeprefix(_INCHIKEY)
     if not text.startswith(("urn:epc:", "http:", "https:")):

@@ -1,7 +1,7 @@
-"""An EPCIS event as a value: the original JSON, and typed access to its main fields.
+"""The parsed form of an EPCIS event: its original JSON and typed access to its main fields.
 
-Only `client.epcis.validation` creates events, so every event complies with the standard. Field
-names follow EPCIS 2.0 section 7.4, in Python's spelling.
+Only `client.epcis.validation` creates events, so every event conforms to the standard. Field names
+follow EPCIS 2.0 section 7.4, in snake case.
 """
 
 from collections.abc import Mapping
@@ -15,7 +15,7 @@ from client.fhir_json import Value
 
 
 class EventType(StrEnum):
-    """The five kinds of events."""
+    """The five EPCIS event types."""
 
     OBJECT = "ObjectEvent"
     AGGREGATION = "AggregationEvent"
@@ -25,7 +25,7 @@ class EventType(StrEnum):
 
 
 class Action(StrEnum):
-    """How an event relates to the life of what it names (section 7.3.2)."""
+    """How an event relates to the life cycle of the entities that it names (section 7.3.2)."""
 
     ADD = "ADD"
     OBSERVE = "OBSERVE"
@@ -34,7 +34,7 @@ class Action(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Quantity:
-    """An amount of a class. `quantity` is None if it is not known; `uom` is "" for a count."""
+    """A quantity of an EPC class. `quantity` is None if unknown, and `uom` is empty for a count."""
 
     epc_class: Identifier
     quantity: Decimal | None
@@ -43,7 +43,7 @@ class Quantity:
 
 @dataclass(frozen=True, slots=True)
 class Typed:
-    """A business transaction, a source or a destination. `type` is "" if none was given."""
+    """A business transaction, source or destination. `type` is empty if none was given."""
 
     type: str
     id: Identifier
@@ -51,10 +51,10 @@ class Typed:
 
 @dataclass(frozen=True, slots=True)
 class SensorReport:
-    """One report with what its element's metadata says of all: device and time.
+    """A sensor report, with the device and time inherited from its element's metadata.
 
-    `from_ms` and `until_ms` are milliseconds of the UNIX epoch, equal for a single moment and None
-    where no time was given. Values are exact, in `uom` (UN/CEFACT Recommendation 20).
+    `from_ms` and `until_ms` are Unix milliseconds, equal for an instant and None if no time was
+    given. Values are exact and in the unit `uom` (UN/CEFACT Recommendation 20).
     """
 
     type: str
@@ -81,12 +81,11 @@ class ErrorDeclaration:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Event:
-    """`raw` is the event as it was sent; everything else is derived from it.
+    """A validated EPCIS event. `raw` is the JSON as sent, and all other fields derive from it.
 
-    Words of the CBV have no prefix (`shipping`), user-defined words are URIs. Times are
-    milliseconds of the UNIX epoch, rounded at the fourth digit after the second.
-    `zone_offset_minutes` is the local time zone of the event. `prefixes` are those that the
-    contexts declare, `context` the contexts themselves, which make the event self-contained.
+    CBV terms have no prefix (`shipping`), and user-defined terms are URIs. Times are rounded to
+    Unix milliseconds, and `zone_offset_minutes` is the event's local UTC offset. `context` has the
+    JSON-LD contexts that make the event self-contained, and `prefixes` the prefixes they declare.
     """
 
     type: EventType

@@ -1,10 +1,10 @@
-"""The facts for the ledger's rules: converts an EPCIS event to `supply.capture`.
+"""Converts an EPCIS event to the `supply.capture` action with the facts that the ledger checks.
 
-Pure, so whoever can open the event's document can compute the facts again and compare them with the
-chain. The caller looks up the parties that `parties_named` returns.
+The conversion is pure, so anyone who can decrypt the event can recompute the facts and compare them
+with the chain. The caller looks up the parties that `parties_named` returns.
 
-Items have their canonical texts. Serial numbers of products with a key are hidden: they are
-replaced by a keyed tag, which reveals nothing without the key (`hidden_serial`).
+Items appear in canonical form. For products with a key, each serial number is replaced by a keyed
+tag that reveals nothing without the key (`hidden_serial`).
 """
 
 from base64 import urlsafe_b64encode
@@ -53,11 +53,11 @@ _DAY_MS: Final = 86_400_000
 _EPOCH_DAY: Final = date(1970, 1, 1).toordinal()
 _MILLI_CELSIUS: Final = range(-273_150, 10_000_001)
 _PIECES: Final = frozenset({"C62", "EA", "H87"})
-"""Units of Recommendation 20 that count pieces, like a missing unit."""
+"""Recommendation 20 units that count pieces, which is the same as having no unit."""
 
 _OWN_STEPS: Final = frozenset({"administering"})
 _OWN_DISPOSITIONS: Final = frozenset({"exported"})
-"""Words that CBV lacks and the ledger has rules for: the last part of a user's URI."""
+"""Non-CBV terms that the ledger has rules for, matched against the end of a user-defined URI."""
 
 _KINDS: Final[Mapping[EventType, EventKind]] = MappingProxyType(
     {
@@ -69,7 +69,7 @@ _KINDS: Final[Mapping[EventType, EventKind]] = MappingProxyType(
     }
 )
 _RECEIVERS: Final = ("possessing_party", "owning_party", "location")
-"""The types of destination that name the receiver, in order of preference."""
+"""The destination types that identify the receiver of a shipment, in order of preference."""
 
 
 def capture_of(
@@ -82,13 +82,13 @@ def capture_of(
     tag: bytes | None = None,
     hidden: Mapping[str, bytes] = NO_KEYS,
 ) -> SupplyCapture:
-    """The action that captures `event`, with the key `named` and the sealed document `content`.
+    """Returns the action that captures `event` under the ledger key `named`.
 
-    `parties` are members by Global Location Number, `hidden` the keys of products by GTIN, `tag` is
-    for a dispense. Raises `InvalidMessage` (`facts.*`), its field that of the action, for what the
-    ledger cannot express in a binding event: names and amounts beyond its limits, a class without
-    its quantity, an expiry without a lot, two receivers, a temperature without a unit. Any other
-    event moves nothing, and goes without such parts.
+    `content` is the encrypted document, `parties` maps Global Location Numbers to members, `hidden`
+    maps GTINs to product keys, and `tag` is the patient tag of a dispensing. For a binding event,
+    raises `InvalidMessage` (`facts.*`) at the action's field if the ledger cannot represent
+    something, such as an oversized name or amount, a class without a quantity, an expiry without a
+    lot, two receivers, or a temperature without a unit. Other events just omit those parts.
     """
     names, quantities = _things(event)
     devices = tuple(each for each in names if _is_device(event, each))
@@ -132,14 +132,14 @@ def _digest(text: str) -> bytes | None:
 
 
 def parties_named(event: Event) -> tuple[str, ...]:
-    """The distinct Global Location Numbers in `event`."""
+    """Returns the distinct Global Location Numbers in `event`."""
     named = [each.id for each in (*event.destinations, *event.sources)]
     named += [each for each in (event.biz_location, event.read_point) if each]
     return tuple(dict.fromkeys(each.gln for each in named if each.gln))
 
 
 def products_named(event: Event) -> tuple[str, ...]:
-    """The distinct GTINs in `event`, in order."""
+    """Returns the distinct GTINs in `event`, sorted."""
     names, quantities = _things(event)
     parents = [event.parent] if event.parent else []
     named = [*names, *event.outputs, *parents]
@@ -148,38 +148,36 @@ def products_named(event: Event) -> tuple[str, ...]:
 
 
 def serials_named(event: Event) -> tuple[str, ...]:
-    """The GTINs of the items that `event` names by serial number, in order."""
+    """Returns the sorted GTINs of the items that `event` identifies by serial number."""
     parents = [event.parent] if event.parent else []
     named = [*_things(event).names, *event.outputs, *parents]
     return tuple(sorted({each.gtin for each in named if each.gtin and each.serial}))
 
 
 def step_of(biz_step: str) -> str:
-    """The ledger's name for a normalised `biz_step`; `other` if it has none."""
+    """Returns the ledger's name for a normalized business step, or `other` if it has none."""
     return _own_word(biz_step, BIZ_STEPS.words, _OWN_STEPS) or "other"
 
 
 def hidden_serial(key: bytes, gtin: str, serial: str) -> str:
-    """The replacement for `serial`: `~` and 22 characters, which only `key` can produce."""
+    """Returns the tag that replaces `serial` on the chain: `~` and 22 characters of an HMAC."""
     tag = digest(key, f"{gtin}/{serial}".encode(), "sha256")[:_TAG_BYTES]
     return "~" + urlsafe_b64encode(tag).decode().rstrip("=")
 
 
 def hidden_name(identifier: Identifier, key: bytes, field: str) -> str:
-    """The ledger's name for a pack whose serial number is hidden with `key`.
+    """Returns the on-chain name of a pack whose serial number is hidden with `key`.
 
-    Raises `InvalidMessage` for other serial numbers of trade items (AI 235, 8006), for which there
-    are no tags.
+    Raises `InvalidMessage` for serialized trade items that have no tag form (AI 235 and 8006).
     """
     if identifier.kind is not Kind.SGTIN:
-        raise InvalidMessage("facts.not_hidden", field, "a serial number that cannot be hidden")
+        raise InvalidMessage("facts.not_hidden", field, "this serial number type cannot be hidden")
     serial = hidden_serial(key, identifier.gtin, identifier.serial)
     return f"01/{identifier.gtin}/21/{serial}"
 
 
 def day_after_ms(day: date) -> int:
-    """The first moment after `day`, in UTC milliseconds, from which on an item with this expiry
-    date is expired."""
+    """Returns the Unix milliseconds at which an item with the expiry date `day` expires (UTC)."""
     return (day.toordinal() - _EPOCH_DAY + 1) * _DAY_MS
 
 
@@ -189,7 +187,7 @@ class _Things(NamedTuple):
 
 
 def _things(event: Event) -> _Things:
-    """The items of an event, single ones and quantities."""
+    """Returns the main individual items and quantities of an event, depending on its type."""
     match event.type:
         case EventType.OBJECT | EventType.TRANSACTION:
             return _Things(event.epcs, event.quantities)
@@ -200,8 +198,7 @@ def _things(event: Event) -> _Things:
 
 
 def _is_device(event: Event, identifier: Identifier) -> bool:
-    """An individual asset (GIAI) in an association is a measuring device; a returnable one contains
-    items."""
+    """Returns whether `identifier` is a sensor, which is a GIAI in an association event."""
     return event.type is EventType.ASSOCIATION and identifier.kind is Kind.GIAI
 
 
@@ -215,21 +212,21 @@ def _device(identifier: Identifier, field: str) -> bytes:
 
 
 def declaration_key(event: Event, named: bytes) -> bytes | None:
-    """The key of a declaration that the event `named` was wrong. It has the same eventID, so its
-    key also depends on its content. None for an event that is no declaration."""
+    """Returns the ledger key of an error declaration, or None for a normal event. A declaration
+    shares its eventID with the original event `named`, so the key also covers its content."""
     if event.error_declaration is None:
         return None
     return sha256(named + canonical(event.raw["errorDeclaration"])).digest()
 
 
 def _own_word(text: str, words: Collection[str], own: Collection[str]) -> str:
-    """A word of the standard or of the ledger; "" for any other."""
+    """Returns the CBV or ledger term that `text` denotes, or an empty string."""
     last = text.replace("#", "/").replace(":", "/").rpartition("/")[2]
     return text if text in words else last if last in own and last != text else ""
 
 
 def _conditions(event: Event) -> tuple[str, ...]:
-    """The words of the standard about the goods, beside the disposition of the event."""
+    """Returns the persistent dispositions and sensor alerts that `event` reports."""
     found = {each for each in event.persistent_set if each in DISPOSITIONS.words}
     found |= {f"{ENDS}{each}" for each in event.persistent_unset if each in DISPOSITIONS.words}
     found |= {each.exception for each in event.sensor_reports} & SENSOR_ALERTS.words
@@ -245,7 +242,7 @@ def _moment(milliseconds: int, field: str) -> int:
 def _printable(text: str, chars_max: int, field: str) -> str:
     if not 1 <= len(text) <= chars_max or not all("!" <= each <= "~" for each in text):
         raise InvalidMessage(
-            "facts.name", field, f"at most {chars_max} printable characters of ASCII"
+            "facts.name", field, f"a name must be 1 to {chars_max} printable ASCII characters"
         )
     return text
 
@@ -253,7 +250,9 @@ def _printable(text: str, chars_max: int, field: str) -> str:
 def _limit(listed: Sequence[object], most: int, field: str, what: str = "") -> None:
     if len(listed) > most:
         named = what or field.replace("_", " ")
-        raise InvalidMessage("facts.too_many", field, f"at most {most:,} {named} in one event")
+        raise InvalidMessage(
+            "facts.too_many", field, f"at most {most:,} {named} are allowed in one event"
+        )
 
 
 def _name(identifier: Identifier, hidden: Mapping[str, bytes], field: str) -> str:
@@ -270,8 +269,8 @@ def _parent(event: Event, hidden: Mapping[str, bytes]) -> str | None:
 def _groups(
     identifiers: Sequence[Identifier], hidden: Mapping[str, bytes], field: str
 ) -> tuple[ItemGroup, ...]:
-    """Splits GS1 keys at the last slash, because slashes in values are escaped."""
-    _limit(identifiers, NAMES_MAX, field, "single items")
+    """Groups items by the prefix before their last slash. Slashes inside values are escaped."""
+    _limit(identifiers, NAMES_MAX, field, "individual items")
     found = dict[str, set[str]]()
     for identifier in identifiers:
         name = _name(identifier, hidden, field)
@@ -284,8 +283,8 @@ def _groups(
 def _amounts(
     quantities: Sequence[Quantity], field: str, *, binding: bool
 ) -> tuple[ClassQuantity, ...]:
-    """One amount for each class: repeated classes are added up. An event that moves nothing may
-    have classes without a usable quantity: they are there once, for recalls to find."""
+    """Returns the total amount of each class. In a non-binding event, a class without a usable
+    quantity counts as 1, so that recalls can still find it."""
     found = dict[str, Amount]()
     for quantity in quantities:
         try:
@@ -305,37 +304,39 @@ def _amounts(
 def _sum(before: Amount | None, quantity: Quantity, field: str) -> Amount:
     unit = "" if quantity.uom in _PIECES else quantity.uom
     if before is not None and before.unit != unit:
-        raise InvalidMessage("facts.units", field, "one class in two units")
+        raise InvalidMessage("facts.units", field, "a class appears with two different units")
     count = _millionths(quantity.quantity, unit, field)
     amount = amount_of(count + (0 if before is None else millionths(before)), unit)
     if amount is None or amount.mantissa > _MANTISSA_MAX:
-        raise InvalidMessage("facts.amount", field, "more digits than the ledger counts")
+        raise InvalidMessage("facts.amount", field, "the quantity has too many digits")
     return amount
 
 
 def _millionths(quantity: Decimal | None, unit: str, field: str) -> int:
     if quantity is None:
-        raise InvalidMessage("facts.amount", field, "a class without a quantity")
+        raise InvalidMessage("facts.amount", field, "a class has no quantity")
     parts = quantity.as_tuple()
     mantissa = int("".join(map(str, parts.digits)))
     amount = rounded(mantissa, int(parts.exponent), unit)
     if amount is None:
-        raise InvalidMessage("facts.amount", field, "less than a millionth of its unit")
+        raise InvalidMessage(
+            "facts.amount", field, "the quantity is less than a millionth of its unit"
+        )
     return millionths(amount)
 
 
 def _lot(event: Event) -> LotFacts | None:
-    """The lot of new items, from their master data, else from their identifiers."""
+    """Returns the lot of newly created items, from their master data or their identifiers."""
     comes_to_be = event.action is Action.ADD and event.type is EventType.OBJECT
     if not comes_to_be and event.type is not EventType.TRANSFORMATION:
         return None
     things = event.outputs if event.type is EventType.TRANSFORMATION else event.epcs
     lots = {each.lot for each in things if each.lot} | {event.lot_number} - {""}
     if len(lots) > 1:
-        raise InvalidMessage("facts.lot", "lot", "one lot in one event")
+        raise InvalidMessage("facts.lot", "lot", "an event can create only one lot")
     if not lots:
         if event.item_expiration is not None:
-            raise InvalidMessage("facts.lot", "lot", "an expiry without its lot")
+            raise InvalidMessage("facts.lot", "lot", "an expiry date requires a lot")
         return None
     lot = _printable(quote(lots.pop(), safe=""), _LOT_CHARS_MAX, "lot.lot")
     if event.item_expiration is None:
@@ -344,20 +345,22 @@ def _lot(event: Event) -> LotFacts | None:
 
 
 def _receiver(event: Event, parties: Mapping[str, str]) -> str | None:
-    """The member that receives a shipment; None if the ledger does not know the receiver."""
+    """Returns the member that receives a shipment, or None if the ledger does not know it."""
     if event.biz_step != "shipping":
         return None
     for kind in _RECEIVERS:
         named = {each.id.gln for each in event.destinations if each.type == kind}
         if len(named) > 1:
-            raise InvalidMessage("facts.receiver", "receiver", "one receiver of one shipment")
+            raise InvalidMessage(
+                "facts.receiver", "receiver", "a shipment can have only one receiver"
+            )
         if named:
             return parties.get(named.pop())
     return None
 
 
 def _readings(event: Event) -> tuple[Reading, ...]:
-    """The measured temperatures, ordered by time; those without a device as one reading."""
+    """Returns the temperature readings in time order, merging those that have no device."""
     found: list[Reading] = []
     read_off: list[Reading] = []
     for report in event.sensor_reports:
@@ -410,8 +413,8 @@ def _first(milliseconds: int | None, otherwise: int) -> int:
 
 
 def _milli_celsius(value: Decimal, uom: str) -> Fraction:
-    """Exact; callers round outwards, so that a temperature outside of a limit never appears to be
-    within it."""
+    """Converts a temperature exactly. Callers round outward, so that an excursion is never
+    hidden."""
     degrees = Fraction(value)
     match uom:
         case "CEL":
@@ -421,10 +424,12 @@ def _milli_celsius(value: Decimal, uom: str) -> Fraction:
         case "FAH":
             return (degrees - 32) * 5_000 / 9
         case _:
-            raise InvalidMessage("facts.unit", "readings", "a temperature in CEL, FAH or KEL")
+            raise InvalidMessage(
+                "facts.unit", "readings", "the temperature unit must be CEL, FAH or KEL"
+            )
 
 
 def _within(milli_celsius: int) -> int:
     if milli_celsius not in _MILLI_CELSIUS:
-        raise InvalidMessage("facts.temperature", "readings", "an impossible temperature")
+        raise InvalidMessage("facts.temperature", "readings", "the temperature is out of range")
     return milli_celsius

@@ -1,7 +1,6 @@
-"""The faults of an EPCIS document, each with its position.
+"""Validation errors in an EPCIS document, each with its JSON pointer (RFC 6901).
 
-Pointers are JSON pointers (RFC 6901). Neither pointers nor causes repeat values that were sent;
-names of fields only if they look like names.
+Errors never echo submitted values, and echo field names only if they look like plain names.
 """
 
 import re
@@ -18,7 +17,7 @@ _INDEX: Final = re.compile(r"\[([0-9]+)\]")
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """`code` is stable, `pointer` says where ("" for the whole), `cause` is a sentence."""
+    """A validation error with a stable `code`, a JSON `pointer` ("" for the root) and a message."""
 
     code: str
     pointer: str
@@ -26,7 +25,8 @@ class Fault:
 
 
 class InvalidDocument(InvalidMessage):
-    """A document with up to `FAULTS_MAX` faults; code, field and cause are those of the first."""
+    """An invalid document with up to `FAULTS_MAX` errors. The inherited fields describe the
+    first."""
 
     def __init__(self, faults: tuple[Fault, ...]) -> None:
         super().__init__(faults[0].code, faults[0].pointer, faults[0].cause)
@@ -34,32 +34,30 @@ class InvalidDocument(InvalidMessage):
 
 
 class Faults:
-    """Collects faults while a document is parsed; ignores those after `FAULTS_MAX`."""
+    """Collects the first `FAULTS_MAX` validation errors while a document is parsed."""
 
     def __init__(self) -> None:
         self._found: list[Fault] = []
 
     def add(self, code: str, pointer: str, cause: str) -> None:
-        """Adds a fault."""
         if len(self._found) < FAULTS_MAX:
             self._found.append(Fault(code, pointer, cause))
 
     def take(self, refusal: InvalidMessage) -> None:
-        """Adds an `InvalidMessage`; its field is the pointer."""
+        """Adds an `InvalidMessage` as a validation error, using its field as the pointer."""
         self.add(refusal.code, refusal.field, refusal.cause)
 
     def raise_if_any(self) -> None:
-        """Raises `InvalidDocument` if there are faults."""
         if self._found:
             raise InvalidDocument(tuple(self._found))
 
 
 def below(pointer: str, name: str) -> str:
-    """The pointer to member `name` of the object at `pointer`; unusual names are not repeated."""
+    """Returns the JSON pointer to the member `name`, replacing an unusual name with `?`."""
     return f"{pointer}/{name if _PLAIN_NAME.match(name) else '?'}"
 
 
 def as_pointer(field: str) -> str:
-    """The pointer for a field as `client.fhir_json` writes it (`a.b[0]`)."""
+    """Converts a `client.fhir_json` field path such as `a.b[0]` to a JSON pointer."""
     path = _INDEX.sub(r".\1", field)
     return "/" + path.strip(".").replace(".", "/") if path else ""

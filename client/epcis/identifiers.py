@@ -1,8 +1,7 @@
-"""Parses identifiers in any form: EPC URN, GS1 Digital Link, canonical text.
+"""Parses identifiers given as an EPC URN, a GS1 Digital Link or canonical text.
 
-For items, classes, places, parties and documents. Identifiers that CBV 2.0 section 8 permits
-besides GS1 keys (UUIDs, private http URIs and URNs, `geo:`) are their own canonical text.
-`Identifier.text` is the canonical form; `as_digital_link` and `as_urn` convert it back.
+The non-GS1 identifiers allowed by CBV 2.0 section 8 (UUIDs, private URIs and URNs, `geo:`) are
+their own canonical text. `as_digital_link` and `as_urn` convert an identifier back.
 """
 
 import re
@@ -22,17 +21,17 @@ _PATH: Final = re.compile(r"[0-9]{2,4}/")
 
 
 def parse_identifier(text: str, where: str = "") -> Identifier:
-    """The identifier in `text`.
+    """Parses an identifier of an item, class, location, party or document.
 
-    Raises `InvalidMessage` (`identifier.*`) at `where` for what is not a URI, an unknown EPC
-    scheme, a compressed link, and a key with a wrong length, check digit or character.
+    Raises `InvalidMessage` (`identifier.*`) at `where` for a non-URI, an unknown EPC scheme, a
+    compressed link, or a key with an invalid length, check digit or character.
     """
     if len(text) > URI_CHARS_MAX:
-        raise InvalidMessage("identifier.too_long", where, f"at most {URI_CHARS_MAX} characters")
+        raise InvalidMessage("identifier.too_long", where, f"more than {URI_CHARS_MAX} characters")
     if _PATH.match(text):
         return parse_path(text, where)
     if not is_uri(text):
-        raise InvalidMessage("identifier.not_a_uri", where, "a URI")
+        raise InvalidMessage("identifier.not_a_uri", where, "expected a URI")
     scheme = text[: len(PREFIX)].lower()
     if scheme == PREFIX:
         return parse_urn(text, where)
@@ -42,5 +41,5 @@ def parse_identifier(text: str, where: str = "") -> Identifier:
 
 
 def is_uri(text: str) -> bool:
-    """True if `text` has the form of an absolute URI (RFC 3986 3, not resolved)."""
+    """Returns whether `text` has the syntax of an absolute URI (RFC 3986 section 3)."""
     return _URI.match(text) is not None

@@ -1,7 +1,7 @@
-"""Decides whether two documents are the same event, however they are written.
+"""Decides whether two documents describe the same event, regardless of how they are written.
 
-An event that is sent twice is captured once; a different event with the same id is refused. Pure;
-must not know the chain.
+This makes captures idempotent: a resent event is captured once, and a different event with the same
+ID is rejected.
 """
 
 from typing import NamedTuple
@@ -13,8 +13,8 @@ from client.fhir_json import canonical
 
 
 class EventIdentity(NamedTuple):
-    """Equal for two documents of the same event: what CBV's hash covers, and the remaining fields
-    except those that the server sets. `declaration` is empty unless it is an error declaration."""
+    """The content that identifies an event: its CBV hash ID and the fields that the hash omits,
+    except those set by the server. `declaration` is empty unless it is an error declaration."""
 
     event: str
     declaration: bytes
@@ -22,7 +22,7 @@ class EventIdentity(NamedTuple):
 
 
 def event_identity(document: bytes) -> EventIdentity:
-    """The identity of a document; one that is not an event is only equal to itself."""
+    """Returns the identity of an event document. An invalid document equals only itself."""
     try:
         (event,) = parse_document(document).events
     except (InvalidMessage, ValueError):
@@ -36,5 +36,5 @@ def event_identity(document: bytes) -> EventIdentity:
 
 
 def is_same(one: bytes, other: bytes) -> bool:
-    """True if two documents are the same event, however they are written."""
+    """Returns whether two documents describe the same event."""
     return one == other or event_identity(one) == event_identity(other)

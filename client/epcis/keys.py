@@ -1,12 +1,10 @@
-"""GS1 identification keys: what may stand in one, and the one spelling of it that Medlock uses.
+"""Validates GS1 identification keys and converts them to Medlock's canonical text.
 
-The canonical text of a key is its GS1 Digital Link path without a domain, at the finest level that
-is given: `01/09521141012345/21/2017`. It needs no company prefix length, so what a scanner, an EPC
-URN and a link say of one thing is one text. Sources: GS1 General Specifications 3 and 7.9 (keys,
-check digits), 7.11 (character sets), GS1 Digital Link URI Syntax 4.3 to 4.11 (paths).
-
-Knows neither URNs nor links nor barcodes; those take themselves apart and come here with
-(application identifier, value) pairs, unescaped.
+The canonical text is the GS1 Digital Link path at the most specific level given, such as
+`01/09521141012345/21/2017`. It does not depend on the company prefix length, so a barcode, an EPC
+URN and a link for the same item all produce the same text. Their parsers pass unescaped
+(application identifier, value) pairs to this module. See GS1 General Specifications 3, 7.9 (check
+digits) and 7.11 (character sets), and GS1 Digital Link URI Syntax 4.3 to 4.11 (paths).
 """
 
 import re
@@ -20,7 +18,7 @@ from urllib.parse import quote
 from chain.errors import InvalidMessage
 
 SERIAL_CHARS_MAX: Final = 20
-"""Of a serial number, a lot and a location extension alike (AI 21, 10, 254)."""
+"""Maximum length of a serial number, lot or location extension (AI 21, 10 and 254)."""
 
 COMPANY_PREFIX_DIGITS: Final = range(6, 13)
 
@@ -30,11 +28,11 @@ _SET_39: Final = re.compile(r"[#\-/0-9A-Z]+\Z")
 _GTIN_DIGITS: Final = (8, 12, 13, 14)
 
 Elements = Sequence[tuple[str, str]]
-"""(application identifier, value) pairs, the key first."""
+"""A list of (application identifier, value) pairs that starts with the GS1 key."""
 
 
 class Kind(StrEnum):
-    """What an identifier denotes. `URI` is everything that is not a GS1 key."""
+    """The type of an identifier. `URI` covers everything that is not a GS1 key."""
 
     SGTIN = "sgtin"
     LGTIN = "lgtin"
@@ -62,11 +60,10 @@ _SERIALISED: Final = (Kind.UPUI, Kind.ITIP, Kind.GRAI, Kind.GDTI, Kind.GCN, Kind
 
 @dataclass(frozen=True, slots=True)
 class Identifier:
-    """Two are equal if kind and `text` are.
+    """A parsed identifier. Equality depends only on `kind` and the canonical `text`.
 
-    `key` is the GS1 key itself (14 digits of a GTIN, 13 of a GLN), `serial` whatever follows it
-    (serial number, extension), `lot` the batch, even if there is a serial number.
-    `company_prefix_length` is in digits and 0 if it is not known: only a URN contains it.
+    `key` is the GS1 key (such as a 14-digit GTIN), `serial` the serial number or extension after
+    it, and `lot` the batch. `company_prefix_length` is 0 unless it was parsed from a URN.
     """
 
     kind: Kind
@@ -78,19 +75,19 @@ class Identifier:
 
     @property
     def gtin(self) -> str:
-        """14 digits, or "" if it is not a trade item."""
+        """The 14-digit GTIN, or an empty string if this is not a trade item."""
         if self.kind is Kind.ITIP:
             return self.key[:14]
         return self.key if self.kind in _GTIN_KINDS else ""
 
     @property
     def gln(self) -> str:
-        """13 digits, or "" if it is neither a place nor a party."""
+        """The 13-digit GLN, or an empty string if this is neither a location nor a party."""
         return self.key if self.kind in (Kind.SGLN, Kind.PGLN) else ""
 
     @property
     def is_class(self) -> bool:
-        """True if it denotes a class of items (a product, a lot) and not a single one."""
+        """Whether this identifies a class of items (a product or lot) instead of a single item."""
         if self.kind in (Kind.GTIN, Kind.LGTIN):
             return True
         return self.kind in _SERIALISED and not self.serial
@@ -98,7 +95,8 @@ class Identifier:
 
 @dataclass(frozen=True, slots=True)
 class _Rule:
-    """`digits` with a check digit at the end, then up to `tail_max` characters of `tail`."""
+    """The format of a GS1 key: `digits` including a check digit, then up to `tail_max` of
+    `tail`."""
 
     kind: Kind
     digits: int
@@ -125,7 +123,7 @@ KEYS: Final = MappingProxyType(
         "8018": _Rule(Kind.GSRN, 18, qualifiers=("8019",)),
     }
 )
-"""By application identifier: what can open a path (Digital Link URI Syntax, table of keys)."""
+"""The primary keys of Digital Link URI Syntax, by application identifier."""
 
 _QUALIFIERS: Final = MappingProxyType(
     {
@@ -139,15 +137,14 @@ _QUALIFIERS: Final = MappingProxyType(
         "8019": (10, _DIGITS),
     }
 )
-"""By application identifier: the maximum length, and the allowed characters."""
+"""The maximum length and character set of each key qualifier, by application identifier."""
 
 _FINEST: Final = ("235", "21", "254", "8011", "10")
-"""Qualifiers that identify something more specific, the most specific first; others only
-describe."""
+"""Qualifiers that narrow an identifier, most specific first. All others are only descriptive."""
 
 
 def check_digit(digits: str) -> str:
-    """The digit that follows `digits` in any GS1 key (General Specifications 7.9.1)."""
+    """Returns the GS1 check digit for `digits` (General Specifications 7.9.1)."""
     weighted = sum(
         int(digit) * (1 if place % 2 else 3) for place, digit in enumerate(reversed(digits))
     )
@@ -157,10 +154,10 @@ def check_digit(digits: str) -> str:
 def from_elements(
     elements: Elements, where: str = "", company_prefix_length: int = 0
 ) -> Identifier:
-    """The identifier that `elements` name, the key first.
+    """Builds an identifier from a GS1 key and its qualifiers.
 
-    Raises `InvalidMessage` (`identifier.*`) at `where` for an unknown key, a wrong length or check
-    digit, characters outside the set, and qualifiers that this key does not take.
+    Raises `InvalidMessage` (`identifier.*`) at `where` for an unknown key, an invalid length, check
+    digit or character, or a qualifier that the key does not allow.
     """
     ai, value = elements[0]
     rule = KEYS.get(ai)
@@ -185,11 +182,11 @@ def from_elements(
 
 
 def check_characters(value: str, chars_max: int, allowed: re.Pattern[str], where: str) -> None:
-    """`InvalidMessage` where `value` is empty, longer than `chars_max` or has other characters."""
+    """Raises `InvalidMessage` if `value` is empty, too long or has a disallowed character."""
     if not 1 <= len(value) <= chars_max:
-        raise InvalidMessage("identifier.length", where, f"between 1 and {chars_max} characters")
+        raise InvalidMessage("identifier.length", where, f"expected 1 to {chars_max} characters")
     if not allowed.match(value):
-        raise InvalidMessage("identifier.character", where, "a character outside the GS1 set")
+        raise InvalidMessage("identifier.character", where, "invalid character for a GS1 key")
 
 
 def _kind(ai: str, kind: Kind, finest: str) -> Kind:
@@ -199,36 +196,38 @@ def _kind(ai: str, kind: Kind, finest: str) -> Kind:
 
 
 def _split(ai: str, rule: _Rule, value: str, where: str) -> tuple[str, str]:
-    """The digits, checked and padded, and what follows them."""
+    """Validates a key and returns its zero-padded digits and the text that follows them."""
     if ai == "01" and len(value) in _GTIN_DIGITS:
         value = value.zfill(14)
     if len(value) < rule.digits:
-        raise InvalidMessage("identifier.length", where, f"a key of {rule.digits} digits")
+        raise InvalidMessage("identifier.length", where, f"expected a key of {rule.digits} digits")
     key, tail = value[: rule.digits], value[rule.digits :]
     if key and not _DIGITS.match(key):
-        raise InvalidMessage("identifier.character", where, "digits only")
+        raise InvalidMessage("identifier.character", where, "expected only digits")
     if tail and not rule.tail_max:
-        raise InvalidMessage("identifier.length", where, f"a key of {rule.digits} digits")
+        raise InvalidMessage("identifier.length", where, f"expected a key of {rule.digits} digits")
     if tail or not key:
         check_characters(tail, rule.tail_max, rule.tail, where)
     checked = key[:14] if ai == "8006" else key
     if checked and check_digit(checked[:-1]) != checked[-1]:
         raise InvalidMessage("identifier.check_digit", where, "wrong check digit")
     if ai == "8003" and key[0] != "0":
-        raise InvalidMessage("identifier.shape", where, "a GRAI of AI 8003 opens with a zero")
+        raise InvalidMessage("identifier.shape", where, "a GRAI in AI 8003 must start with 0")
     if ai == "8006" and not 1 <= int(key[14:16]) <= int(key[16:]):
-        raise InvalidMessage("identifier.shape", where, "a piece number within the total")
+        raise InvalidMessage(
+            "identifier.shape", where, "the piece number must be from 1 to the total"
+        )
     return key, tail
 
 
 def _qualifiers(rule: _Rule, elements: Elements, where: str) -> dict[str, str]:
     given = dict(elements)
     if len(given) != len(elements):
-        raise InvalidMessage("identifier.shape", where, "a repeated qualifier")
+        raise InvalidMessage("identifier.shape", where, "a qualifier is repeated")
     for ai, value in elements:
         if ai not in rule.qualifiers:
             raise InvalidMessage(
-                "identifier.shape", where, "a qualifier that this key does not have"
+                "identifier.shape", where, "a qualifier is not allowed for this key"
             )
         check_characters(value, *_QUALIFIERS[ai], where)
     if "235" in given and len(given) > 1:

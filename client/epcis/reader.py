@@ -1,7 +1,7 @@
-"""Reads single values: each method returns a typed value, or adds a fault and returns an empty one.
+"""Reads typed values from EPCIS JSON.
 
-So parsing a document once finds all its faults. Sources: EPCIS 2.0 section 7.3 (types of values),
-its JSON schema (formats), JSON-LD 1.1 section 4.1 (contexts and compact IRIs).
+An invalid value is recorded as an error and read as empty, so that one pass finds all errors. See
+EPCIS 2.0 section 7.3 (value types), its JSON schema, and JSON-LD 1.1 section 4.1.
 """
 
 import re
@@ -18,7 +18,7 @@ from client.epcis.vocabulary import Vocabulary
 from client.fhir_json import Number, Value
 
 DECIMAL_DIGITS_MAX: Final = 32
-"""Before and after the point each, including the exponent."""
+"""Maximum number of digits on each side of the decimal point, after applying the exponent."""
 
 _TIME: Final = re.compile(
     r"([0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9]{2}:[0-9]{2}:[0-9]{2})(?:\.([0-9]{1,12}))?"
@@ -42,47 +42,48 @@ class FieldReader:
         self.prefixes = prefixes
 
     def text(self, value: Value, at: str) -> str:
-        """A string that is not blank."""
+        """Reads a string that must not be blank."""
         if not isinstance(value, str):
-            self.faults.add("epcis.type", at, "a string")
+            self.faults.add("epcis.type", at, "expected a string")
             return ""
         if not value.strip():
-            self.faults.add("epcis.empty", at, "a string that is not empty")
+            self.faults.add("epcis.empty", at, "expected a non-empty string")
         return value
 
     def uri(self, value: Value, at: str) -> str:
-        """A URI or a compact IRI."""
+        """Reads a URI or compact IRI."""
         text = self.text(value, at)
         if text.strip() and (len(text) > URI_CHARS_MAX or not is_uri(text)):
-            self.faults.add("identifier.not_a_uri", at, "a URI")
+            self.faults.add("identifier.not_a_uri", at, "expected a URI")
         return text
 
     def identifier(self, value: Value, at: str) -> Identifier | None:
-        """A URI that `parse_identifier` accepts; in EPCIS, the canonical text alone is not
-        valid."""
+        """Reads an identifier in URI form. EPCIS does not allow Medlock's canonical text."""
         text = self.text(value, at)
         if not text.strip():
             return None
         if not is_uri(text):
-            self.faults.add("identifier.not_a_uri", at, "a URI")
+            self.faults.add("identifier.not_a_uri", at, "expected a URI")
             return None
         return self._attempt(lambda: parse_identifier(text, at))
 
     def word(self, vocabulary: Vocabulary, value: Value, at: str) -> str:
-        """A word of `vocabulary` without a prefix, or the URI of a user-defined one."""
+        """Reads a term of `vocabulary` and returns it without a prefix, or as a URI if custom."""
         text = self.text(value, at)
         return (self._attempt(lambda: vocabulary.normalize(text, at)) or "") if text.strip() else ""
 
     def time(self, value: Value, at: str) -> int:
-        """Milliseconds of the UNIX epoch."""
+        """Reads a timestamp and returns it in Unix milliseconds."""
         text = self.text(value, at)
         milliseconds = epoch_ms(text)
         if milliseconds is None and text.strip():
-            self.faults.add("epcis.time", at, "a date and a time with its zone, as ISO 8601 writes")
+            self.faults.add(
+                "epcis.time", at, "expected an ISO 8601 date and time with a UTC offset"
+            )
         return milliseconds or 0
 
     def day(self, value: Value, at: str) -> date | None:
-        """A date, YYYY-MM-DD."""
+        """Reads a date in the format YYYY-MM-DD."""
         text = self.text(value, at)
         if _DATE.match(text):
             try:
@@ -90,75 +91,77 @@ class FieldReader:
             except ValueError:
                 pass
         if text.strip():
-            self.faults.add("epcis.date", at, "a day of the calendar, YYYY-MM-DD")
+            self.faults.add("epcis.date", at, "expected a date in the format YYYY-MM-DD")
         return None
 
     def zone(self, value: Value, at: str) -> int:
-        """Minutes east of UTC (section 7.4.1: hours and minutes, at most 14:00)."""
+        """Reads a UTC offset of at most 14:00 and returns it in minutes (section 7.4.1)."""
         match = _ZONE.match(value) if isinstance(value, str) else None
         minutes = 60 * int(match[2]) + int(match[3]) if match else -1
         if match is None or minutes > 14 * 60:
-            self.faults.add("epcis.zone_offset", at, "an offset such as +02:00, at most 14:00")
+            self.faults.add(
+                "epcis.zone_offset", at, "expected an offset such as +02:00, up to 14:00"
+            )
             return 0
         return -minutes if match[1] == "-" else minutes
 
     def uom(self, value: Value, at: str) -> str:
-        """A unit of UN/CEFACT Recommendation 20, by its shape."""
+        """Reads a UN/CEFACT Recommendation 20 unit code, checking only its format."""
         text = self.text(value, at)
         if text.strip() and not _UOM.match(text):
-            self.faults.add("epcis.uom", at, "two or three capitals or digits of Recommendation 20")
+            self.faults.add("epcis.uom", at, "expected a UN/CEFACT Recommendation 20 unit code")
         return text
 
     def decimal(self, value: Value, at: str) -> Decimal | None:
-        """A number, exactly as it was written."""
+        """Reads a number without losing precision."""
         if not isinstance(value, Number):
-            self.faults.add("epcis.type", at, "a number")
+            self.faults.add("epcis.type", at, "expected a number")
             return None
         number = _exact(value.text)
         if number is None:
             self.faults.add(
-                "epcis.number", at, f"at most {DECIMAL_DIGITS_MAX} digits on a side of the point"
+                "epcis.number", at, f"more than {DECIMAL_DIGITS_MAX} integer or decimal digits"
             )
         return number
 
     def object(self, value: Value, at: str) -> _Object:
-        """A JSON object; an empty one if the value is something else."""
+        """Reads a JSON object."""
         if not isinstance(value, dict):
-            self.faults.add("epcis.type", at, "an object")
+            self.faults.add("epcis.type", at, "expected an object")
             return {}
         return value
 
     def items(self, value: Value, at: str, items_max: int) -> Iterator[tuple[Value, str]]:
-        """The items of a list, each with its pointer."""
+        """Yields the items of a list, each with its JSON pointer."""
         if not isinstance(value, list):
-            self.faults.add("epcis.type", at, "a list")
+            self.faults.add("epcis.type", at, "expected a list")
             return
         if len(value) > items_max:
-            self.faults.add("epcis.too_many", at, f"at most {items_max}")
+            self.faults.add("epcis.too_many", at, f"more than {items_max} entries")
             return
         for index, item in enumerate(value):
             yield item, f"{at}/{index}"
 
     def require(self, found: _Object, at: str, *names: str) -> None:
-        """Adds a fault for each of `names` that is missing."""
+        """Records an error for each of `names` that is missing from `found`."""
         for name in names:
             if name not in found:
-                self.faults.add("epcis.missing_field", f"{at}/{name}", "this field is mandatory")
+                self.faults.add("epcis.missing_field", f"{at}/{name}", "this field is required")
 
     def known_fields(
         self, found: _Object, at: str, known: Collection[str], *, extensible: bool
     ) -> None:
-        """Adds a fault for each field that is neither `known` nor, if `extensible`, a declared
-        extension. What is inside of an extension is its own business."""
+        """Records an error for each field that is neither `known` nor, if `extensible`, a declared
+        extension. The contents of extensions are not checked."""
         for name in found:
             if name in known:
                 continue
             here = below(at, name)
             if not extensible or ":" not in name:
-                self.faults.add("epcis.unknown_field", here, "the standard has no such field here")
+                self.faults.add("epcis.unknown_field", here, "this field is not allowed here")
             elif name.split(":", 1)[0] not in (_IRI_SCHEMES | self.prefixes.keys()):
                 self.faults.add(
-                    "epcis.undeclared_prefix", here, "no @context here declares its prefix"
+                    "epcis.undeclared_prefix", here, "the prefix is not declared in @context"
                 )
 
     def _attempt(self, read: Callable[[], _T]) -> _T | None:
@@ -170,7 +173,7 @@ class FieldReader:
 
 
 def _exact(text: str) -> Decimal | None:
-    """The number; None if it has more digits than `DECIMAL_DIGITS_MAX` allows."""
+    """Parses a number. Returns None if it exceeds `DECIMAL_DIGITS_MAX`."""
     try:
         number = Decimal(text)
     except InvalidOperation:
@@ -182,9 +185,9 @@ def _exact(text: str) -> Decimal | None:
 
 
 def epoch_ms(text: str) -> int | None:
-    """Milliseconds of the UNIX epoch; None if `text` is not an xsd:dateTimeStamp.
+    """Parses an xsd:dateTimeStamp to Unix milliseconds, or returns None if it is invalid.
 
-    If there are more than three digits after the second, the fourth rounds (CBV 2.0 section 8.9).
+    The fourth fractional digit decides the rounding (CBV 2.0 section 8.9).
     """
     match = _TIME.match(text)
     if match is None:

@@ -1,4 +1,4 @@
-"""Sensor elements: what devices measured, and when (section 7.3.7)."""
+"""Parses the sensor elements of an EPCIS event (EPCIS 2.0 section 7.3.7)."""
 
 from decimal import Decimal
 from typing import Final
@@ -11,7 +11,7 @@ from client.fhir_json import Value
 
 SENSOR_ELEMENTS_MAX: Final = 256
 SENSOR_REPORTS_MAX: Final = 1_024
-"""Reports in one element."""
+"""Maximum number of reports in one sensor element."""
 
 _METADATA_URIS: Final = ("deviceMetadata", "rawData", "dataProcessingMethod", "bizRules")
 _REPORT_URIS: Final = (
@@ -50,7 +50,7 @@ _Moments = tuple[int | None, int | None]
 
 
 def read_sensor_elements(reader: FieldReader, value: Value, at: str) -> tuple[SensorReport, ...]:
-    """The reports of all elements, in their order."""
+    """Reads a `sensorElementList` and returns the reports of all its elements in order."""
     reports = list[SensorReport]()
     for item, here in reader.items(value, at, SENSOR_ELEMENTS_MAX):
         element = reader.object(item, here)
@@ -59,7 +59,7 @@ def read_sensor_elements(reader: FieldReader, value: Value, at: str) -> tuple[Se
         device, moments = _metadata(reader, element.get("sensorMetadata", {}), here)
         listed = element.get("sensorReport", [])
         if listed == [] and "sensorReport" in element:
-            reader.faults.add("epcis.empty", f"{here}/sensorReport", "at least one report")
+            reader.faults.add("epcis.empty", f"{here}/sensorReport", "expected at least one report")
         reports += (
             _report(reader, report, place, device, moments)
             for report, place in reader.items(listed, f"{here}/sensorReport", SENSOR_REPORTS_MAX)
@@ -81,7 +81,7 @@ def _metadata(
         for name in ("time", "startTime", "endTime")
     )
     if start is not None and end is not None and start > end:
-        reader.faults.add("epcis.time_order", f"{at}/endTime", "it ends before it starts")
+        reader.faults.add("epcis.time_order", f"{at}/endTime", "endTime is before startTime")
     return _device(reader, found, at), _span(moment, start, end)
 
 
@@ -101,7 +101,7 @@ def _report(
     found = reader.object(value, at)
     reader.known_fields(found, at, REPORT_FIELDS, extensible=True)
     if isinstance(value, dict) and "type" not in found and "exception" not in found:
-        reader.faults.add("epcis.missing_field", f"{at}/type", "a type or an exception")
+        reader.faults.add("epcis.missing_field", f"{at}/type", "expected a type or an exception")
     words = {
         name: reader.word(vocabulary, found[name], f"{at}/{name}") if name in found else ""
         for name, vocabulary in (
@@ -137,10 +137,10 @@ def _plain_values(reader: FieldReader, found: dict[str, Value], at: str) -> None
         if name in found:
             reader.uri(found[name], f"{at}/{name}")
     if "stringValue" in found and not isinstance(found["stringValue"], str):
-        reader.faults.add("epcis.type", f"{at}/stringValue", "a string")
+        reader.faults.add("epcis.type", f"{at}/stringValue", "expected a string")
     if not isinstance(found.get("booleanValue", True), bool):
-        reader.faults.add("epcis.type", f"{at}/booleanValue", "true or false")
+        reader.faults.add("epcis.type", f"{at}/booleanValue", "expected true or false")
     if "hexBinaryValue" in found:
         text = reader.text(found["hexBinaryValue"], f"{at}/hexBinaryValue")
         if not _HEXADECIMAL.issuperset(text):
-            reader.faults.add("epcis.type", f"{at}/hexBinaryValue", "hexadecimal digits")
+            reader.faults.add("epcis.type", f"{at}/hexBinaryValue", "expected hexadecimal digits")

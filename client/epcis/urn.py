@@ -1,9 +1,8 @@
-"""EPC URNs: `urn:epc:id:…`, `urn:epc:class:lgtin:…` and the class patterns `urn:epc:idpat:…:*`.
+"""Parses and formats EPC URNs: `urn:epc:id:…`, `urn:epc:class:lgtin:…` and `urn:epc:idpat:…:*`.
 
-A URN separates the company prefix from the rest of a key, which neither a barcode nor a link does.
-So an identifier keeps the length of the prefix if it came from a URN; otherwise the caller has to
-know the company prefixes of its partners: GS1's table is licensed, and not included. Source: EPC
-Tag Data Standard 6 (syntax, table of escapes) and 7 (keys and URNs).
+Unlike a barcode or link, a URN separates the company prefix from the rest of the key. An identifier
+parsed from a URN remembers the prefix length. For others, the caller must supply it, because GS1's
+prefix table is licensed and not included. See EPC Tag Data Standard 6 and 7.
 """
 
 import re
@@ -30,16 +29,16 @@ _LITERAL: Final = frozenset(
 _ESCAPED: Final = frozenset('"%&/<>?#')
 _ESCAPE: Final = re.compile(r"%([0-9A-Fa-f]{2})")
 _KEPT: Final = frozenset({"gid", "usdod", "adi", "bic", "imovn"})
-"""Schemes of the Tag Data Standard that are not GS1 keys: the URN is the canonical text."""
+"""Tag Data Standard schemes that are not GS1 keys, so the URN itself is the canonical text."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Layout:
-    """How a scheme writes a key.
+    """How a URN scheme maps to a GS1 key.
 
-    `digits` of prefix and reference together, 0 where the reference is free text; `moved`: the
-    first digit of the reference stands before the prefix in the key; `lead` opens the key; `tail`
-    is the qualifier of the last field, "+" where it continues the key, "" where there is none.
+    `digits` is the combined length of prefix and reference, or 0 if the reference is free text.
+    `moved` means that the reference's first digit precedes the prefix in the key, and `lead` is
+    prepended to the key. `tail` is the AI of the last field, "+" if it extends the key, or empty.
     """
 
     ai: str
@@ -74,24 +73,24 @@ _SCHEMES: Final = MappingProxyType({Kind.GCN: "sgcn", Kind.GTIN: "sgtin"})
 
 
 def parse_urn(text: str, where: str = "") -> Identifier:
-    """The identifier in an EPC URN; `InvalidMessage` (`identifier.*`) at `where` otherwise."""
+    """Parses an EPC URN. Raises `InvalidMessage` (`identifier.*`) at `where` if it is invalid."""
     kind, scheme, body = _take_apart(text, where)
     if kind == "id" and scheme in _KEPT:
         if not re.match(r"[!-~]+(\.[!-~]+)*\Z", body):
-            raise InvalidMessage("identifier.character", where, "characters of a URN")
+            raise InvalidMessage("identifier.character", where, "invalid character for a URN")
         return Identifier(Kind.URI, text)
     layout = _LAYOUTS.get(scheme)
     if layout is None or (kind == "class") != (scheme == "lgtin"):
-        raise InvalidMessage("identifier.unknown_scheme", where, "no scheme of the EPC standard")
+        raise InvalidMessage("identifier.unknown_scheme", where, "unknown EPC scheme")
     if kind == "idpat" and not layout.pattern:
-        raise InvalidMessage("identifier.unknown_scheme", where, "a pattern that is no EPC class")
+        raise InvalidMessage(
+            "identifier.unknown_scheme", where, "this scheme has no class patterns"
+        )
     fields = body.split(".", 1 + bool(layout.tail) + 2 * (scheme == "itip"))
     if len(fields) != 2 + bool(layout.tail) + 2 * (scheme == "itip"):
-        raise InvalidMessage("identifier.shape", where, "another number of fields")
+        raise InvalidMessage("identifier.shape", where, "wrong number of fields")
     if kind == "idpat" and fields.pop() != "*":
-        raise InvalidMessage(
-            "identifier.shape", where, "a class leaves open the serial number only"
-        )
+        raise InvalidMessage("identifier.shape", where, "only the serial number may be a wildcard")
     return _identifier(scheme, layout, fields, where)
 
 
@@ -100,11 +99,10 @@ def as_urn(
     company_prefix_length: int = 0,
     company_prefixes: Collection[str] = (),
 ) -> str:
-    """The EPC URN of `identifier`: of an instance, a lot, or the pattern that names a class.
+    """Returns the EPC URN of an item, lot or class.
 
-    The company prefix is `company_prefix_length` digits long; where that is 0, as long as the URN
-    said that the identifier came from; where it did not, the longest of `company_prefixes` that
-    fits. `InvalidMessage` (`identifier.company_prefix_unknown`) where none does.
+    The prefix length is `company_prefix_length`, or else that of the URN it was parsed from, or
+    else that of the longest match in `company_prefixes`. Raises `InvalidMessage` if it is unknown.
     """
     if identifier.kind is Kind.URI:
         return identifier.text
@@ -117,7 +115,7 @@ def as_urn(
     prefix = rest[:length]
     if length not in COMPANY_PREFIX_DIGITS or len(prefix) != length or not prefix.isdecimal():
         raise InvalidMessage(
-            "identifier.company_prefix_unknown", "", "the length of its company prefix is needed"
+            "identifier.company_prefix_unknown", "", "the company prefix length is unknown"
         )
     reference = (body[:1] if layout.moved else "") + rest[length:]
     if not layout.digits and not reference:
@@ -145,7 +143,7 @@ def _tail(identifier: Identifier, layout: _Layout) -> list[str]:
 
 
 def _body(identifier: Identifier, layout: _Layout) -> str:
-    """The key without its lead and its check digit."""
+    """Returns the key without its leading zero and its check digit."""
     if not layout.digits:
         return identifier.key
     key = identifier.key[:14] if identifier.kind is Kind.ITIP else identifier.key
@@ -155,14 +153,14 @@ def _body(identifier: Identifier, layout: _Layout) -> str:
 def _take_apart(text: str, where: str) -> tuple[str, str, str]:
     parts = text.removeprefix(PREFIX).split(":", 2)
     if not text.startswith(PREFIX) or len(parts) != 3 or parts[0] not in ("id", "class", "idpat"):
-        raise InvalidMessage("identifier.unknown_scheme", where, "no scheme of the EPC standard")
+        raise InvalidMessage("identifier.unknown_scheme", where, "unknown EPC scheme")
     return parts[0], parts[1], parts[2]
 
 
 def _identifier(scheme: str, layout: _Layout, fields: list[str], where: str) -> Identifier:
     prefix, reference = fields[0], _unescape(fields[1], where)
     if len(prefix) not in COMPANY_PREFIX_DIGITS or not _DIGITS.match(prefix):
-        raise InvalidMessage("identifier.shape", where, "a company prefix of 6 to 12 digits")
+        raise InvalidMessage("identifier.shape", where, "a company prefix has 6 to 12 digits")
     if layout.digits:
         key = layout.lead + _digits(layout, prefix, reference, where)
         key += check_digit(key)
@@ -177,7 +175,7 @@ def _identifier(scheme: str, layout: _Layout, fields: list[str], where: str) -> 
         tail = _unescape(fields[-1], where)
         if layout.tail == "+":
             if not tail:
-                raise InvalidMessage("identifier.length", where, "a serial number is missing")
+                raise InvalidMessage("identifier.length", where, "the serial number is missing")
             elements = [(layout.ai, key + tail)]
         elif (scheme, tail) != ("sgln", "0"):
             elements.append((layout.tail, tail))
@@ -187,7 +185,7 @@ def _identifier(scheme: str, layout: _Layout, fields: list[str], where: str) -> 
 def _digits(layout: _Layout, prefix: str, reference: str, where: str) -> str:
     if not _DIGITS.match(reference) or len(prefix) + len(reference) != layout.digits:
         raise InvalidMessage(
-            "identifier.length", where, f"prefix and reference have {layout.digits} digits together"
+            "identifier.length", where, f"prefix and reference must total {layout.digits} digits"
         )
     if layout.moved:
         return reference[0] + prefix + reference[1:]
@@ -201,7 +199,7 @@ def _unescape(text: str, where: str) -> str:
         character = chr(int(match[1], 16)) if match else text[at]
         if character not in (_ESCAPED if match else _LITERAL):
             raise InvalidMessage(
-                "identifier.character", where, "a character or an escape that URNs do not allow"
+                "identifier.character", where, "invalid character or escape for a URN"
             )
         pieces.append(character)
         at += 3 if match else 1

@@ -1,7 +1,6 @@
-"""Parses and validates one event by the rules of EPCIS 2.0 (section 7.4 and the JSON schema).
+"""Parses and validates one event according to EPCIS 2.0 section 7.4 and the JSON schema.
 
-Adds every fault with its pointer, and returns the event; an event with faults must not be used.
-Must not know the document around the event.
+Every error is recorded with its JSON pointer. An event that caused errors must not be used.
 """
 
 from collections.abc import Mapping
@@ -32,10 +31,10 @@ from client.epcis.vocabulary import (
 from client.fhir_json import Value
 
 EPCS_MAX: Final = 10_000
-"""Items in one list of an event; also quantities."""
+"""Maximum number of EPCs or quantities in one list of an event."""
 
 ENTRIES_MAX: Final = 256
-"""Entries in any other list of an event: transactions, sources, certificates, corrections."""
+"""Maximum length of an event's other lists, such as transactions, sources and certificates."""
 
 _COMMON: Final = (
     "@context",
@@ -79,7 +78,7 @@ FIELDS: Final[Mapping[EventType, frozenset[str]]] = MappingProxyType(
         EventType.ASSOCIATION: frozenset((*_COMMON, *_CHILDREN)),
     }
 )
-"""The fields of each type of event."""
+"""The fields that each event type allows."""
 
 _INSTANCE_KEYS: Final = frozenset({Kind.SGTIN, Kind.SSCC, Kind.GIAI, Kind.GSRN, Kind.GSRNP})
 _LOT_NUMBER: Final = ("cbvmda:lotNumber", "urn:epcglobal:cbv:mda:lotNumber", "lotNumber")
@@ -97,13 +96,13 @@ def read_event(
     prefixes: Mapping[str, str],
     context: tuple[Value, ...],
 ) -> Event | None:
-    """The event in `raw`, which is at the pointer `at`; None if its type is unknown."""
+    """Parses the event `raw`, located at the pointer `at`. Returns None if its type is unknown."""
     kinds = {kind.value: kind for kind in EventType}
     given = raw.get("type")
     kind = kinds.get(given) if isinstance(given, str) else None
     if kind is None:
         code = "epcis.event_type" if "type" in raw else "epcis.missing_field"
-        faults.add(code, f"{at}/type", "one of the five types of events")
+        faults.add(code, f"{at}/type", "expected one of the five EPCIS event types")
         return None
     fields = _Fields(FieldReader(faults, prefixes), raw, at)
     fields.reader.known_fields(raw, at, FIELDS[kind], extensible=True)
@@ -113,7 +112,7 @@ def read_event(
 
 
 class _Fields:
-    """Reads the members of one object by name, if they exist."""
+    """Reads the optional members of one JSON object by name."""
 
     def __init__(self, reader: FieldReader, found: dict[str, Value], at: str) -> None:
         self.reader = reader
@@ -137,8 +136,8 @@ class _Fields:
         return self.reader.identifier(self.found[name], self.place(name))
 
     def epcs(self, name: str) -> tuple[Identifier, ...]:
-        """Distinct single items (CBV 2.0 section 8.2). Scanners read some twice: an item counts
-        once, however it is written."""
+        """Reads a list of individual items (CBV 2.0 section 8.2). Duplicates in any notation are
+        dropped, because scanners sometimes read an item twice."""
         read = dict[Identifier, None]()
         listed = self.found.get(name, [])
         for value, here in self.reader.items(listed, self.place(name), EPCS_MAX):
@@ -147,7 +146,7 @@ class _Fields:
                 continue
             if identifier.is_class:
                 self.reader.faults.add(
-                    "epcis.not_an_instance", here, "a class does not identify a single item"
+                    "epcis.not_an_instance", here, "expected an individual item, not a class"
                 )
             read[identifier] = None
         return tuple(read)
@@ -161,8 +160,8 @@ class _Fields:
         return tuple(quantity for quantity in read if quantity)
 
     def typed(self, name: str, key: str, vocabulary: Vocabulary) -> tuple[Typed, ...]:
-        """Business transactions, whose type is optional; sources and destinations, whose type is
-        not."""
+        """Reads business transactions (type optional), or sources or destinations (type
+        required)."""
         read = list[Typed]()
         for value, here in self.reader.items(
             self.found.get(name, []), self.place(name), ENTRIES_MAX
@@ -186,7 +185,7 @@ class _Fields:
         )
 
     def spot(self, name: str) -> Identifier | None:
-        """A read point or a business location."""
+        """Reads a read point or business location."""
         if name not in self.found:
             return None
         found = self.reader.object(self.found[name], self.place(name))
@@ -254,7 +253,9 @@ def _action(fields: _Fields) -> Action | None:
     for action in Action:
         if action.value == given:
             return action
-    fields.reader.faults.add("epcis.action", fields.place("action"), "ADD, OBSERVE or DELETE")
+    fields.reader.faults.add(
+        "epcis.action", fields.place("action"), "expected ADD, OBSERVE or DELETE"
+    )
     return None
 
 
@@ -276,14 +277,18 @@ def _quantity(reader: FieldReader, value: Value, at: str) -> Quantity | None:
     if "quantity" in fields.found:
         number = reader.decimal(fields.found["quantity"], f"{at}/quantity")
         if number is not None and number <= 0:
-            reader.faults.add("epcis.number", f"{at}/quantity", "a quantity is greater than zero")
+            reader.faults.add(
+                "epcis.number", f"{at}/quantity", "a quantity must be greater than zero"
+            )
     uom = reader.uom(fields.found["uom"], f"{at}/uom") if "uom" in fields.found else ""
     if uom and "quantity" not in fields.found:
-        reader.faults.add("epcis.missing_field", f"{at}/quantity", "a unit needs a quantity")
+        reader.faults.add("epcis.missing_field", f"{at}/quantity", "a unit requires a quantity")
     if epc_class is None:
         return None
     if epc_class.kind in _INSTANCE_KEYS:
-        reader.faults.add("epcis.not_a_class", f"{at}/epcClass", "a single item has no quantity")
+        reader.faults.add(
+            "epcis.not_a_class", f"{at}/epcClass", "expected a class, not an individual item"
+        )
     return Quantity(epc_class, number, uom)
 
 
@@ -294,7 +299,7 @@ def _persistent_disposition(fields: _Fields) -> tuple[tuple[str, ...], tuple[str
     found = reader.object(fields.found["persistentDisposition"], at)
     reader.known_fields(found, at, ("set", "unset"), extensible=False)
     if isinstance(fields.found["persistentDisposition"], dict) and not found:
-        reader.faults.add("epcis.empty", at, "set or unset something")
+        reader.faults.add("epcis.empty", at, "expected set or unset")
     done, undone = (
         tuple(
             reader.word(DISPOSITIONS, value, here)
@@ -322,7 +327,7 @@ def _error_declaration(fields: _Fields) -> ErrorDeclaration | None:
 
 
 def _ilmd(fields: _Fields) -> tuple[str, date | None]:
-    """Lot and expiry from the master data of new items (CBV 2.0 section 9.2)."""
+    """Reads the lot and expiry date from the master data of new items (CBV 2.0 section 9.2)."""
     if "ilmd" not in fields.found:
         return "", None
     at, reader = fields.place("ilmd"), fields.reader
@@ -333,12 +338,12 @@ def _ilmd(fields: _Fields) -> tuple[str, date | None]:
     lots = [reader.text(found[name], f"{at}/{name}") for name in _LOT_NUMBER if name in found]
     days = [reader.day(found[name], f"{at}/{name}") for name in _EXPIRATION if name in found]
     if len(set(lots)) > 1 or len(set(days)) > 1:
-        reader.faults.add("epcis.contradiction", at, "one lot and one expiry")
+        reader.faults.add("epcis.contradiction", at, "conflicting lots or expiry dates")
     return (lots[0] if lots else ""), (days[0] if days else None)
 
 
 def _check_kind(faults: Faults, event: Event, at: str) -> None:
-    """The rules for several fields of each type of event (sections 7.4.2 to 7.4.6)."""
+    """Checks the cross-field rules of each event type (sections 7.4.2 to 7.4.6)."""
     match event.type:
         case EventType.OBJECT:
             _check_object(faults, event, at)
@@ -356,33 +361,35 @@ def _check_object(faults: Faults, event: Event, at: str) -> None:
         faults.add(
             "epcis.no_identifiers",
             f"{at}/epcList",
-            "things, quantities, or a read point with sensor data",
+            "expected items, quantities, or a read point with sensor data",
         )
 
 
 def _check_children(faults: Faults, event: Event, at: str) -> None:
     always = event.type is EventType.ASSOCIATION
     if "parentID" not in event.raw and (always or event.action is not Action.OBSERVE):
-        faults.add("epcis.missing_field", f"{at}/parentID", "a parent, except where only observed")
+        faults.add("epcis.missing_field", f"{at}/parentID", "a parent is required here")
     listed = event.raw.get("childEPCs") or event.raw.get("childQuantityList")
     if not listed and event.action is not Action.DELETE:
-        faults.add("epcis.no_identifiers", f"{at}/childEPCs", "children, except where all leave")
+        faults.add(
+            "epcis.no_identifiers", f"{at}/childEPCs", "children are required, except for DELETE"
+        )
     if event.parent is None:
         return
     if event.parent.is_class:
         faults.add(
-            "epcis.not_an_instance", f"{at}/parentID", "a class does not identify a single item"
+            "epcis.not_an_instance", f"{at}/parentID", "expected an individual item, not a class"
         )
     if event.parent in event.children:
-        faults.add("epcis.contradiction", f"{at}/childEPCs", "nothing contains itself")
+        faults.add("epcis.contradiction", f"{at}/childEPCs", "an item cannot contain itself")
 
 
 def _check_transaction(faults: Faults, event: Event, at: str) -> None:
     if event.raw.get("bizTransactionList") == []:
-        faults.add("epcis.empty", f"{at}/bizTransactionList", "at least one transaction")
+        faults.add("epcis.empty", f"{at}/bizTransactionList", "expected at least one transaction")
     listed = event.raw.get("epcList") or event.raw.get("quantityList")
     if not listed and event.action is not Action.DELETE:
-        faults.add("epcis.no_identifiers", f"{at}/epcList", "things, except where all leave")
+        faults.add("epcis.no_identifiers", f"{at}/epcList", "items are required, except for DELETE")
 
 
 def _check_transformation(faults: Faults, event: Event, at: str) -> None:
@@ -391,6 +398,8 @@ def _check_transformation(faults: Faults, event: Event, at: str) -> None:
     outputs = event.raw.get("outputEPCList") or event.raw.get("outputQuantityList")
     joined = "transformationID" in event.raw
     if not inputs and not (joined and outputs):
-        faults.add("epcis.no_identifiers", f"{at}/inputEPCList", "inputs, or a transformationID")
+        faults.add("epcis.no_identifiers", f"{at}/inputEPCList", "inputs are required here")
     elif not outputs and not joined:
-        faults.add("epcis.no_identifiers", f"{at}/outputEPCList", "outputs, or a transformationID")
+        faults.add(
+            "epcis.no_identifiers", f"{at}/outputEPCList", "expected outputs or a transformationID"
+        )

@@ -1,9 +1,8 @@
-"""The standard words of CBV 2.0, in any of their spellings, and the short one that Medlock uses.
+"""The standard vocabularies of CBV 2.0, and normalization of their terms to the short form.
 
 `shipping`, `urn:epcglobal:cbv:bizstep:shipping`, `https://ref.gs1.org/cbv/BizStep-shipping` and
-`cbv:BizStep-shipping` are one word. A URI outside of GS1's namespaces is a user-defined word and is
-not changed (CBV 2.0 section 7: user vocabularies); a word without a prefix that is in no list is
-refused.
+`cbv:BizStep-shipping` are the same term. A URI outside GS1's namespaces is a user-defined term and
+is left unchanged (CBV 2.0 section 7). An unknown term without a prefix is an error.
 """
 
 import re
@@ -16,7 +15,7 @@ from client.epcis.identifiers import URI_CHARS_MAX, is_uri
 CBV_WEB: Final = "https://ref.gs1.org/cbv/"
 GS1_WEB: Final = "https://ref.gs1.org/voc/"
 GS1_WEB_20: Final = "https://gs1.org/voc/"
-"""The GS1 Web Vocabulary as CBV 2.0 spelled it; `GS1_WEB` is the spelling since."""
+"""The GS1 Web Vocabulary URL used by CBV 2.0. `GS1_WEB` has replaced it since."""
 
 _CBV_URN: Final = "urn:epcglobal:cbv:"
 _BARE: Final = re.compile(r"[A-Za-z][A-Za-z_]{0,63}\Z")
@@ -24,7 +23,7 @@ _BARE: Final = re.compile(r"[A-Za-z][A-Za-z_]{0,63}\Z")
 
 @dataclass(frozen=True, slots=True)
 class Vocabulary:
-    """One list of words. `urn` and `web` are the prefixes of the longer spellings."""
+    """A list of standard terms. `urn`, `web` and `curie` are the prefixes of their longer forms."""
 
     name: str
     words: frozenset[str]
@@ -33,7 +32,7 @@ class Vocabulary:
     curie: str
 
     def normalize(self, text: str, where: str = "") -> str:
-        """The word without a prefix, or the URI of a user-defined one.
+        """Returns a standard term without its prefix, or a user-defined term's URI unchanged.
 
         Raises `InvalidMessage` (`vocabulary.unknown_word`, `identifier.not_a_uri`) at `where`.
         """
@@ -41,16 +40,15 @@ class Vocabulary:
         if word is not None:
             if word not in self.words:
                 raise InvalidMessage(
-                    "vocabulary.unknown_word", where, f"no {self.name} of the standard"
+                    "vocabulary.unknown_word", where, f"not a standard {self.name}"
                 )
             return word
         if not is_uri(text) or len(text) > URI_CHARS_MAX:
-            raise InvalidMessage("identifier.not_a_uri", where, f"a {self.name} or a URI")
+            raise InvalidMessage("identifier.not_a_uri", where, f"expected a {self.name} or a URI")
         return text
 
     def web_uri(self, word: str) -> str:
-        """The web URI of a normalised word, as CBV 2.0 spells it; a user-defined word is
-        unchanged."""
+        """Returns the CBV 2.0 web URI of a standard term, or a user-defined term unchanged."""
         return self.web[0] + word if word in self.words else word
 
     def _bare(self, text: str) -> str | None:
@@ -117,7 +115,7 @@ SOURCE_DESTINATION_TYPES: Final = _cbv(
 ERROR_REASONS: Final = _cbv("error reason", "er", "ER", "did_not_occur incorrect_data")
 
 COMPONENTS: Final = _cbv(
-    "component of a measurement",
+    "measurement component",
     "comp",
     "Comp",
     """x y z axial_distance azimuth height spherical_radius polar_angle elevation_angle easting
@@ -139,6 +137,6 @@ MEASUREMENT_TYPES: Final = _gs1(
     VolumeFraction VolumetricFlux Wavenumber
     EffectiveDose EffectiveDoseRate Molar_concentration""",
 )
-"""The last line has words from drafts of CBV 2.0 that are still in use."""
+"""The measurement types. The last line has terms from CBV 2.0 drafts that are still in use."""
 
 SENSOR_ALERTS: Final = _gs1("sensor alert", "ALARM_CONDITION ERROR_CONDITION")

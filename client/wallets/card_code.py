@@ -1,8 +1,7 @@
-"""The code on a patient's card: their pseudonym and a fingerprint of their encryption key.
+"""The code on a patient's card: the pseudonym and a fingerprint of the encryption key.
 
-It is short and in upper case, so that it fits a small QR code. Whoever scans it fetches the key
-from the ledger; the fingerprint shows whether the patient held that key when the card was made.
-It is no secret, and permits nothing.
+It is short and uppercase to fit a small QR code. A scanner fetches the key from the ledger and
+checks it against the fingerprint. The code is not secret and grants no access.
 """
 
 from hashlib import sha256
@@ -14,6 +13,6 @@ _FINGERPRINT_BYTES: Final = 16
 
 
 def card_code(patient: bytes, key: EncryptionKey) -> str:
-    """`MEDLOCK:PSEUDONYM:FINGERPRINT`, 73 characters."""
+    """Returns the 73-character card code `MEDLOCK:PSEUDONYM:FINGERPRINT`."""
     digest = sha256(b"medlock card" + patient + bytes((key.suite,)) + key.public).digest()
     return f"medlock:{patient.hex()}:{digest[:_FINGERPRINT_BYTES].hex()}".upper()

@@ -1,8 +1,8 @@
-"""Co-signing at a distance: two devices sign one transaction, and no private key leaves either.
+"""Remote co-signing, in which two devices sign one transaction without sharing a private key.
 
-The sender opens a co-signing at a node and shows its link. The other device posts its card; both
-people compare the card's fingerprint; the sender posts a draft; the other device checks it and
-posts its signature; the sender submits the transaction (ADR 0040). Neither side trusts the node.
+The sender opens a co-signing session on a node and shows its link. The other device posts its card,
+and both people compare the card's fingerprint. The sender posts a draft, the other device checks
+and signs it, and the sender submits the transaction (ADR 0040). Neither trusts the node.
 """
 
 import asyncio
@@ -33,31 +33,31 @@ CosignedAction: TypeAlias = PatientActivate | RecoveryOpen | ProxyAppoint
 
 
 class Invitation(Record, frozen=True):
-    """What is to be co-signed, and about which patient."""
+    """A request to open a co-signing session, with its purpose and patient."""
 
     purpose: Purpose
     patient: PrincipalId
 
 
 class Draft(Record, frozen=True):
-    """The part of a transaction that a co-signature covers, beside its sender."""
+    """The part of a transaction that a co-signature covers, in addition to its sender."""
 
     nonce: Nonce
     action: CosignedAction
 
 
 class Cosignature(Record, frozen=True):
-    """By the card's signing key, as in an approval of a transaction."""
+    """A transaction approval, signed with the signing key on the card."""
 
     signature: Signature
 
 
 class Cosigning(Record, frozen=True):
-    """Where a co-signing stands. Whoever knows `code` can take part; `link` opens the page for it.
+    """The state of a co-signing session. Anyone with `code` can join, and `link` opens the web app.
 
-    `organization` is the name of the patient's hospital. `enrolled`: the ledger knew the card when
-    it was posted. Once the transaction is committed, `effective_ms` is when the card's keys count.
-    `opened_ms` is the time of the last block before it was opened.
+    `organization` names the patient's hospital. `enrolled` is true if the ledger already knew the
+    card. `opened_ms` is the time of the last block before the session opened, and `effective_ms` is
+    when the card's keys take effect, once the transaction is committed.
     """
 
     code: PrincipalId
@@ -77,7 +77,7 @@ class Cosigning(Record, frozen=True):
 
 
 def fingerprint(card: GenesisPrincipal) -> str:
-    """Sixteen characters by which two people know that they mean the same keys."""
+    """Returns a 16-character fingerprint that two people compare to verify the card's keys."""
     key = card.encryption_key
     parts = (b"medlock keys", card.id, card.signing_key, bytes([key.suite % 256]), key.public)
     digest = sha256(b"".join(parts)).digest()[:FINGERPRINT_BYTES]
@@ -85,7 +85,7 @@ def fingerprint(card: GenesisPrincipal) -> str:
 
 
 def fits(cosigning: Cosigning, card: GenesisPrincipal, action: CosignedAction) -> bool:
-    """True if `action` does what `cosigning` was opened for, with the keys of `card`."""
+    """Returns whether `action` matches the purpose of `cosigning` and uses the keys on `card`."""
     if action.__struct_config__.tag != cosigning.purpose:
         return False
     keys = (card.signing_key, card.encryption_key)
@@ -97,38 +97,40 @@ def fits(cosigning: Cosigning, card: GenesisPrincipal, action: CosignedAction) -
 
 
 def signed_bytes(cosigning: Cosigning, draft: Draft) -> bytes:
-    """What the other device signs."""
+    """Returns the payload that the co-signing device signs."""
     actions = (ACTION.encode(draft.action),)
     return approval_payload(cosigning.genesis_hash, cosigning.sender, draft.nonce, actions)
 
 
 class CosigningApi:
-    """One co-signing at one node. Raises `ApiError`: 404 once it is cancelled or has expired."""
+    """A client for one co-signing session. Raises `ApiError` (404) once it is canceled or
+    expired."""
 
     def __init__(self, api: Client, code: bytes) -> None:
         self._api = api
         self._path = f"{PATH}/{code.hex()}"
 
     async def read(self) -> Cosigning:
-        """Where it stands."""
+        """Fetches the current state of the session."""
         return decode(Cosigning, await self._api.get_json(self._path))
 
     async def wait_for(self, part: Callable[[Cosigning], T | None]) -> T:
-        """`part` of it, as soon as there is one."""
+        """Polls the session until `part` returns a value other than None, and returns that
+        value."""
         while True:
             if (found := part(await self.read())) is not None:
                 return found
             await asyncio.sleep(POLL_S)
 
     async def post(self, step: Literal["card", "draft", "signature"], document: Record) -> None:
-        """Takes the next step."""
+        """Posts the card, draft or signature for the next step."""
         await self._api.post_json(f"{self._path}/{step}", to_document(document))
 
     async def cancel(self) -> None:
-        """Ends it for both sides."""
+        """Cancels the session for both devices."""
         await self._api.post_json(f"{self._path}/cancel")
 
 
 async def invite(api: Client, invitation: Invitation) -> Cosigning:
-    """Opens a co-signing, as its sender."""
+    """Opens a co-signing session with the caller as its sender."""
     return decode(Cosigning, await api.post_json(PATH, to_document(invitation)))

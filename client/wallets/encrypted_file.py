@@ -1,8 +1,7 @@
-"""Files that are encrypted with a passphrase: a header in plaintext and a ciphertext.
+"""Passphrase-encrypted files, consisting of a plaintext header and a ciphertext.
 
-XChaCha20-Poly1305 with the header as associated data, under a key from Argon2id (RFC 9106). Must
-not know the content, except for the name of its kind, which prevents one kind from being used as
-another.
+The cipher is XChaCha20-Poly1305 with a key derived by Argon2id (RFC 9106). The header is
+authenticated and names the file's kind, so one kind of file cannot be substituted for another.
 """
 
 from dataclasses import dataclass
@@ -32,7 +31,7 @@ Kind = Literal["medlock-wallet", "medlock-intent", "medlock-gateway"]
 
 @dataclass(frozen=True, slots=True)
 class KdfLimits:
-    """The cost of one guess: passes over, and bytes of, memory (RFC 9106 §3.1)."""
+    """The Argon2id cost of one passphrase guess: passes and memory size (RFC 9106 §3.1)."""
 
     operations: int
     memory_bytes: int
@@ -61,7 +60,8 @@ _FILE: Final = Codec[_File](_File, name="wallet_file", bytes_max=FILE_BYTES_MAX)
 
 
 def lock(kind: Kind, plain: bytes, passphrase: bytes, limits: KdfLimits, random: Random) -> bytes:
-    """The bytes of a file encrypted with `passphrase`; salt and nonce are new each time."""
+    """Encrypts `plain` with `passphrase`, using a new salt and nonce, and returns the file
+    bytes."""
     header = _Header(
         kind,
         "argon2id",
@@ -79,14 +79,16 @@ def lock(kind: Kind, plain: bytes, passphrase: bytes, limits: KdfLimits, random:
 
 
 def unlock(kind: Kind, raw: bytes, passphrase: bytes) -> bytes:
-    """The content of a file of this kind.
+    """Decrypts a file of the given kind.
 
-    Raises `WalletError`: `wallet.does_not_open` (a wrong passphrase and a changed file cannot be
-    told apart) or `wallet.malformed` (not such a file).
+    Raises `WalletError`: `wallet.malformed` for another kind of file, or `wallet.does_not_open` for
+    a wrong passphrase or a modified file, which cannot be distinguished.
     """
     file, header = _opened(raw)
     if header.magic != kind:
-        raise WalletError("wallet.malformed", f"no {kind} file", "name a wallet file", "magic")
+        raise WalletError(
+            "wallet.malformed", f"not a {kind} file", "specify a wallet file", "magic"
+        )
     key = _derive(passphrase, header)
     try:
         return bindings.crypto_aead_xchacha20poly1305_ietf_decrypt(
@@ -95,13 +97,13 @@ def unlock(kind: Kind, raw: bytes, passphrase: bytes) -> bytes:
     except (CryptoError, ValueError):
         raise WalletError(
             "wallet.does_not_open",
-            "the passphrase is wrong, or the file was changed",
-            "check the passphrase; else restore the file from a copy",
+            "the passphrase is wrong, or the file is corrupt",
+            "check the passphrase, or restore the file from a backup",
         ) from None
 
 
 def limits_of(raw: bytes) -> KdfLimits:
-    """The limits with which a file was encrypted; errors as `unlock`."""
+    """Returns the key derivation limits in a file's header. Raises `WalletError` if malformed."""
     _, header = _opened(raw)
     return KdfLimits(header.operations, header.memory_bytes)
 
@@ -112,7 +114,7 @@ def _opened(raw: bytes) -> tuple[_File, _Header]:
         return file, _HEADER.decode(file.header)
     except InvalidMessage as error:
         raise WalletError(
-            "wallet.malformed", error.cause, "name a wallet file", error.field
+            "wallet.malformed", error.cause, "specify a wallet file", error.field
         ) from None
 
 
@@ -124,6 +126,6 @@ def _derive(passphrase: bytes, header: _Header) -> bytes:
     except (SodiumRuntimeError, MemoryError):
         raise WalletError(
             "wallet.no_memory",
-            f"opening it takes {header.memory_bytes >> 20} MiB of memory",
-            "free some memory",
+            f"decrypting the file requires {header.memory_bytes >> 20} MiB of memory",
+            "free some memory and try again",
         ) from None

@@ -1,13 +1,12 @@
-"""Replaces the keys of a wallet so that no interruption loses one.
+"""Replaces the keys in a wallet so that no interruption can lose a key.
 
-1. `with_pending_keys` or `with_pending_organization_key` adds new keys behind those in use, and the
-   caller writes the wallet to disk.
-2. A transaction names the public keys.
-3. `activate_pending_keys` and `activate_organization_key` put the keys first that the ledger names.
+1. `with_pending_keys` or `with_pending_organization_key` appends new keys, and the caller saves
+   the wallet.
+2. A transaction registers the public keys.
+3. `activate_pending_keys` or `activate_organization_key` moves the registered keys to the front.
 
-Whatever becomes of the transaction, and whenever, the wallet has the keys that count. A second
-attempt makes keys of its own: those of the first may have been copied in the meantime. Old
-encryption keys stay, to open what was sealed to them.
+Whether or not the transaction ever commits, the wallet has the valid keys. Each attempt generates
+new keys, because earlier ones may have been copied. Old encryption keys are kept for decryption.
 """
 
 from msgspec.structs import replace
@@ -21,7 +20,7 @@ from ledger.schema.identity import PrincipalEntry
 
 
 def with_pending_keys(wallet: Wallet, random: Random) -> Wallet:
-    """`wallet` with a new signing key and a new encryption key, neither of them in use."""
+    """Returns `wallet` with a new signing key and encryption key that are not in use yet."""
     return replace(
         wallet,
         encryption_keys=_one_more(wallet.encryption_keys, random),
@@ -30,7 +29,7 @@ def with_pending_keys(wallet: Wallet, random: Random) -> Wallet:
 
 
 def pending_card(wallet: Wallet) -> GenesisPrincipal:
-    """The public keys of what `with_pending_keys` has just added."""
+    """Returns the public keys that `with_pending_keys` added last."""
     signing_key = SigningKey(wallet.pending_signing_seeds[-1])
     encryption_key = wallet.encryption_keys[-1]
     return GenesisPrincipal(
@@ -39,12 +38,12 @@ def pending_card(wallet: Wallet) -> GenesisPrincipal:
 
 
 def with_pending_organization_key(wallet: Wallet, random: Random) -> Wallet:
-    """`wallet` with a new key for its organization, as the last of `organization_keys`."""
+    """Returns `wallet` with a new organization key at the end of `organization_keys`."""
     return replace(wallet, organization_keys=_one_more(wallet.organization_keys, random))
 
 
 def activate_pending_keys(wallet: Wallet, entry: PrincipalEntry) -> Wallet:
-    """`wallet` with those keys in use that its principal's `entry` names, if they were pending."""
+    """Returns `wallet` switched to the pending keys, if any, that the ledger `entry` lists."""
     for seed in wallet.pending_signing_seeds:
         if SigningKey(seed).public == entry.signing_keys[-1].public_key:
             return replace(
@@ -59,7 +58,7 @@ def activate_pending_keys(wallet: Wallet, entry: PrincipalEntry) -> Wallet:
 
 
 def activate_organization_key(wallet: Wallet, current: EncryptionKey) -> Wallet:
-    """`wallet` with the organization's `current` key in use, if it has that key."""
+    """Returns `wallet` with the organization key `current` in use, if it has that key."""
     return replace(wallet, organization_keys=_first(current, wallet.organization_keys))
 
 
@@ -67,8 +66,8 @@ def _one_more(keys: tuple[PrivateKey, ...], random: Random) -> tuple[PrivateKey,
     if len(keys) >= PRIVATE_KEYS_MAX:
         raise WalletError(
             "wallet.full",
-            f"the wallet has {PRIVATE_KEYS_MAX} such encryption keys and no room for another",
-            "keep this wallet for what was sealed to it, and continue with a new one",
+            f"the wallet already has the maximum of {PRIVATE_KEYS_MAX} encryption keys",
+            "keep this wallet to decrypt existing data, and create a new one",
         )
     return (*keys, new_private_key(Suite.ML_KEM_768_X25519, random))
 

@@ -1,7 +1,7 @@
-"""Reads passphrases from a file descriptor, a file or a prompt, but never from an argument.
+"""Reads passphrases from a file descriptor, a file or a prompt.
 
-Arguments and environment variables are visible to other processes and are kept in histories; the
-environment only contains the name of a file.
+A passphrase is never taken from an argument or environment variable, because those are visible to
+other processes and end up in shell histories.
 """
 
 import getpass
@@ -17,7 +17,7 @@ from client.errors import WalletError
 FILE_VARIABLE: Final = "MEDLOCK_PASSPHRASE_FILE"
 PASSPHRASE_BYTES_MAX: Final = 1_024
 
-_FIX: Final = f"type it at the prompt, name a file in {FILE_VARIABLE}, or pass a file descriptor"
+_FIX: Final = f"enter it at the prompt, set {FILE_VARIABLE} to a file, or pass a file descriptor"
 
 
 def read_passphrase(
@@ -28,11 +28,10 @@ def read_passphrase(
     confirm: bool = False,
     ask: Callable[[str], str] | None = None,
 ) -> bytes:
-    """The passphrase, without a newline at the end.
+    """Returns the passphrase without its trailing newline, and disables core dumps.
 
-    `descriptor` comes first, then the file that `MEDLOCK_PASSPHRASE_FILE` names, then a prompt with
-    `ask` (the terminal's, if there is one), twice if `confirm`. Raises `WalletError`
-    (`passphrase.*`). From then on this process leaves no core dump.
+    Uses `descriptor` if given, then the file in `MEDLOCK_PASSPHRASE_FILE`, then a prompt through
+    `ask` or the terminal, repeated if `confirm`. Raises `WalletError` (`passphrase.*`).
     """
     forbid_core_dumps()
     if descriptor is not None:
@@ -41,16 +40,16 @@ def read_passphrase(
         return _checked(_from_file(Path(path)))
     if ask is None:
         if not sys.stdin.isatty():
-            raise WalletError("passphrase.none", "there is no terminal for a prompt", _FIX)
+            raise WalletError("passphrase.none", "no terminal for a passphrase prompt", _FIX)
         ask = getpass.getpass
     first = _checked(ask(f"{prompt}: ").encode())
     if confirm and _checked(ask(f"{prompt} (again): ").encode()) != first:
-        raise WalletError("passphrase.differs", "the two passphrases differ", "try again")
+        raise WalletError("passphrase.differs", "the passphrases do not match", "try again")
     return first
 
 
 def forbid_core_dumps() -> None:
-    """Keeps secrets out of core files, for the rest of this process."""
+    """Disables core dumps for this process, because they would contain secrets."""
     _, hard = resource.getrlimit(resource.RLIMIT_CORE)
     resource.setrlimit(resource.RLIMIT_CORE, (0, hard))
 
@@ -61,7 +60,9 @@ def _from_descriptor(descriptor: int) -> bytes:
             return file.read(PASSPHRASE_BYTES_MAX + 3)
     except OSError as error:
         raise WalletError(
-            "passphrase.unreadable", f"the file descriptor: {error.strerror}", _FIX
+            "passphrase.unreadable",
+            f"cannot read the passphrase descriptor: {error.strerror}",
+            _FIX,
         ) from None
 
 
@@ -71,16 +72,18 @@ def _from_file(path: Path) -> bytes:
             return file.read(PASSPHRASE_BYTES_MAX + 3)
     except OSError as error:
         raise WalletError(
-            "passphrase.unreadable", f"the file in {FILE_VARIABLE}: {error.strerror}", _FIX
+            "passphrase.unreadable", f"cannot read {FILE_VARIABLE}: {error.strerror}", _FIX
         ) from None
 
 
 def _checked(raw: bytes) -> bytes:
     passphrase = raw.removesuffix(b"\n").removesuffix(b"\r")
     if not passphrase:
-        raise WalletError("passphrase.empty", "it is empty", _FIX)
+        raise WalletError("passphrase.empty", "the passphrase is empty", _FIX)
     if len(passphrase) > PASSPHRASE_BYTES_MAX:
         raise WalletError(
-            "passphrase.too_long", f"at most {PASSPHRASE_BYTES_MAX} bytes", "choose a shorter one"
+            "passphrase.too_long",
+            f"the passphrase is longer than {PASSPHRASE_BYTES_MAX} bytes",
+            "choose a shorter one",
         )
     return passphrase

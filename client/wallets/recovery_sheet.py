@@ -1,7 +1,8 @@
-"""The code on a recovery sheet: the keys of a patient or proxy, to be printed and typed in again.
+"""The printable recovery code that contains the keys of a patient or proxy.
 
-Base32 of: kind (0 patient, 1 proxy), id, signing seed, suite and seed of each encryption key (the
-newest first), and three bytes of SHA-256 of all that. `web/static/lib/sheet.js` is the same.
+It is the Base32 encoding of the kind (0 patient, 1 proxy), ID, signing seed, the suite and seed of
+each encryption key (newest first), and a three-byte SHA-256 checksum. `web/static/lib/sheet.js`
+implements the same format.
 """
 
 import base64
@@ -23,7 +24,7 @@ _LOOK_ALIKE: Final = str.maketrans("018", "OIB")
 
 
 def sheet_code(wallet: Wallet) -> str:
-    """The code for the newest keys of a patient's or proxy's wallet, in groups of four."""
+    """Returns the recovery code for a wallet's newest keys, in groups of four characters."""
     key = wallet.encryption_keys[0]
     kind = bytes([PROXY_KINDS.index(wallet.kind)])
     raw = kind + wallet.principal + wallet.signing_seed + bytes([key.suite]) + key.secret
@@ -31,15 +32,16 @@ def sheet_code(wallet: Wallet) -> str:
 
 
 def wallet_from_sheet(code: str) -> Wallet:
-    """The wallet in a code, however it is spaced. Raises `WalletError` for a mistyped one."""
+    """Restores a wallet from a recovery code, ignoring spacing. Raises `WalletError` if
+    mistyped."""
     text = re.sub(r"[\s-]", "", code).upper().translate(_LOOK_ALIKE)
     try:
         return _wallet(base64.b32decode(text + "=" * (-len(text) % 8)))
     except (ValueError, InvalidMessage):
         raise WalletError(
             "sheet.mistyped",
-            "this is not the code of a recovery sheet",
-            "compare it with the sheet, group by group",
+            "this is not a valid recovery code",
+            "compare each group of characters with your recovery sheet",
         ) from None
 
 

@@ -1,10 +1,8 @@
-"""A wallet: the keys of one principal, in a file that is encrypted with a passphrase.
+"""Wallets, which store the keys of one principal in a passphrase-encrypted file.
 
-Also contains category keys, which only this principal's organization may know. In memory a wallet
-is a value; a change creates another value, which replaces the file atomically. Its representation
-is empty; `show_document` and `card` contain what may be shown.
-
-`client.wallets.encrypted_file` encrypts the file.
+A wallet can also contain its organization's secret category keys. Wallets are immutable: a change
+creates a new value, which replaces the file atomically. The `repr` hides all fields, so use
+`show_document` or `card` for the public parts.
 """
 
 from collections.abc import Callable
@@ -44,10 +42,10 @@ _Seed = Annotated[bytes, Meta(min_length=32, max_length=32)]
 
 
 class Wallet(Redacted, frozen=True):
-    """`organization` is None for a patient's own wallet. The keys in use come first.
+    """The private keys of one principal. In each list of keys, the active one comes first.
 
-    `organization_keys` open what is sealed to the organization; a gateway's wallet has them.
-    `pending_signing_seeds` wait for the ledger to accept them (`client.wallets.key_replacement`).
+    `organization` is None for a patient. Only a gateway's wallet has `organization_keys`.
+    `pending_signing_seeds` are not yet registered on the ledger (`client.wallets.key_replacement`).
     """
 
     organization: MemberId | None
@@ -68,13 +66,13 @@ class Wallet(Redacted, frozen=True):
 
     @property
     def author(self) -> bytes:
-        """The id under which it writes records: its organization's, or a patient's own."""
+        """The author ID for this wallet's records: the organization's owner ID or the patient's."""
         if self.organization is None:
             return self.principal
         return organization_owner(self.organization)
 
     def keyring(self) -> tuple[tuple[bytes, PrivateKey], ...]:
-        """Recipient ids with the keys that open what is sealed to them."""
+        """Returns all decryption keys as (recipient ID, key) pairs."""
         own = tuple((self.principal, key) for key in self.encryption_keys)
         if self.organization is None:
             return own
@@ -82,14 +80,12 @@ class Wallet(Redacted, frozen=True):
         return own + tuple((owner, key) for key in self.organization_keys)
 
     def category_key(self, name: CategoryName) -> CategoryKey | None:
-        """The category key of that name, if the wallet has it."""
         return next((key for key in self.category_keys if key.name == name), None)
 
     def current_key(self, owner: bytes, category: bytes | None = None) -> CategoryKey | None:
-        """The newest key under which this author writes for `owner`.
+        """Returns the newest key that this author writes under for `owner`, or None.
 
-        In `category`; if that is None, in the one whose key was added first (the general category),
-        except those of events.
+        `category` defaults to the general category, which is the first non-event category added.
         """
         ours = [
             key
@@ -105,14 +101,14 @@ class Wallet(Redacted, frozen=True):
         return max(same, key=lambda key: key.name.epoch, default=None)
 
     def with_category_key(self, key: CategoryKey) -> "Wallet":
-        """This wallet with `key` added."""
+        """Returns a copy of this wallet that includes `key`."""
         if self.category_key(key.name) == key:
             return self
         others = tuple(each for each in self.category_keys if each.name != key.name)
         return msgspec.structs.replace(self, category_keys=(*others, key))
 
     def without_patient(self, patient: bytes, category: bytes | None = None) -> "Wallet":
-        """This wallet without the keys of the pseudonym, or of one category of theirs (erasure)."""
+        """Returns a copy without the category keys of an erased patient or patient category."""
         kept = tuple(
             key
             for key in self.category_keys
@@ -132,7 +128,7 @@ def new_wallet(
     suite: Suite = Suite.ML_KEM_768_X25519,
     organization_keys: tuple[PrivateKey, ...] = (),
 ) -> Wallet:
-    """A new principal with fresh keys and a random pseudonym."""
+    """Creates a wallet with new keys and a random pseudonym."""
     return Wallet(
         organization,
         random(16),
@@ -144,7 +140,7 @@ def new_wallet(
 
 
 def card(wallet: Wallet) -> GenesisPrincipal:
-    """The public part of a wallet: its pseudonym and public keys."""
+    """Returns the public part of a wallet: its pseudonym and public keys."""
     return GenesisPrincipal(
         wallet.principal,
         wallet.kind,
@@ -154,12 +150,12 @@ def card(wallet: Wallet) -> GenesisPrincipal:
 
 
 def recipient(wallet: Wallet) -> Recipient:
-    """The wallet's principal as a recipient of sealed keys."""
+    """Returns the wallet's principal as a recipient for sealed keys."""
     return Recipient(wallet.principal, wallet.encryption_keys[0].public)
 
 
 def show_document(wallet: Wallet) -> dict[str, Any]:
-    """The output of `wallet show`: no secret, no identifier of a patient."""
+    """Returns the output of `medlock wallet show`, which has no secrets or patient identities."""
     return {
         "organization": wallet.organization,
         "card": to_document(card(wallet)),
@@ -179,15 +175,15 @@ def show_document(wallet: Wallet) -> dict[str, Any]:
 
 
 def encrypt_wallet(wallet: Wallet, passphrase: bytes, limits: KdfLimits, random: Random) -> bytes:
-    """The bytes of a wallet file."""
+    """Returns the contents of an encrypted wallet file."""
     return lock(_KIND, WALLET.encode(wallet), passphrase, limits, random)
 
 
 def decrypt_wallet(raw: bytes, passphrase: bytes) -> Wallet:
-    """The wallet in a file's bytes.
+    """Decrypts the contents of a wallet file.
 
-    Raises `WalletError`: `wallet.does_not_open` (a wrong passphrase and a changed file cannot be
-    told apart) or `wallet.malformed` (not a wallet file).
+    Raises `WalletError`: `wallet.malformed` if it is not a wallet, or `wallet.does_not_open` for a
+    wrong passphrase or a modified file, which cannot be distinguished.
     """
     return _decode(unlock(_KIND, raw, passphrase))
 
@@ -199,27 +195,30 @@ def save_wallet(
     random: Random,
     limits: KdfLimits = MODERATE,
 ) -> None:
-    """Writes a new wallet file (0600, atomically); refuses to replace an existing one."""
+    """Atomically creates a wallet file with mode 0600. Raises `WalletError` if it already
+    exists."""
     with locked(path):
         if path.exists():
             raise WalletError(
-                "wallet.exists", "the file exists already", "choose another name", str(path)
+                "wallet.exists",
+                "the file already exists",
+                "choose a different file name",
+                str(path),
             )
         write_atomically(path, encrypt_wallet(wallet, passphrase, limits, random))
 
 
 def load_wallet(path: Path, passphrase: bytes) -> Wallet:
-    """The wallet in the file `path`; raises `WalletError` if there is none or it cannot be
-    opened."""
+    """Reads and decrypts the wallet at `path`. Raises `WalletError` if that fails."""
     return decrypt_wallet(_read(path), passphrase)
 
 
 def update_wallet(
     path: Path, passphrase: bytes, random: Random, change: Callable[[Wallet], Wallet]
 ) -> Wallet:
-    """Replaces the wallet by `change(wallet)`, locked against other processes; returns the result.
+    """Replaces the wallet file with `change(wallet)` under a file lock, and returns the result.
 
-    Uses new salt and nonce, and the same limits.
+    The file keeps its key derivation limits but gets a new salt and nonce.
     """
     with locked(path):
         raw = _read(path)
@@ -235,7 +234,7 @@ def _read(path: Path) -> bytes:
         return read_bounded(path, FILE_BYTES_MAX)
     except OSError as error:
         raise WalletError(
-            "wallet.unreadable", f"{error.strerror}", "name a wallet file", str(path)
+            "wallet.unreadable", f"{error.strerror}", "specify a wallet file", str(path)
         ) from None
 
 
@@ -247,5 +246,8 @@ def _decode(plain: bytes) -> Wallet:
         return wallet  # noqa: TRY300 - the checks belong to it
     except InvalidMessage as error:
         raise WalletError(
-            "wallet.malformed", error.cause, "use the release that wrote it", error.field
+            "wallet.malformed",
+            error.cause,
+            "use the Medlock version that created the wallet",
+            error.field,
         ) from None

@@ -1,1 +1,1 @@
-"""EPCIS 2.0 over HTTP."""
+"""The EPCIS 2.0 REST interface."""

@@ -1,4 +1,4 @@
-"""Capture over HTTP: documents as jobs, single events at once (EPCIS 2.0 §12.6)."""
+"""Capture routes: asynchronous jobs for documents, and synchronous single events (§12.6)."""
 
 import struct
 from typing import Final
@@ -24,11 +24,11 @@ LIMIT_HEADERS: Final = {
 }
 
 _NAME: Final = struct.Struct(">QQ")
-"""The id of a job as the numbers in a page token."""
+"""Packs a job ID into two integers for a pagination token."""
 
 
 async def capture(context: RequestContext) -> web.Response:
-    """`POST /capture`: creates a job, which continues after the response."""
+    """Handles `POST /capture` by creating a job that continues after the response."""
     behaviour, options = context.behaviour(), context.capture_options()
     raw = await _body(context)
     try:
@@ -43,7 +43,7 @@ async def capture(context: RequestContext) -> web.Response:
 
 
 async def jobs(context: RequestContext) -> web.Response:
-    """`GET /capture`: the caller's own jobs, the newest first."""
+    """Handles `GET /capture` by listing the caller's own jobs, newest first."""
     page = per_page(context)
     store, after = context.gateway.supply.jobs, _after(context)
     rest = await context.in_thread(lambda: store.page(context.caller, after, page + 1))
@@ -56,7 +56,6 @@ async def jobs(context: RequestContext) -> web.Response:
 
 
 async def job(context: RequestContext) -> web.Response:
-    """`GET /capture/{captureID}`."""
     text: str = context.call.arguments["captureID"]
     try:
         name = bytes.fromhex(text)
@@ -73,8 +72,7 @@ async def job(context: RequestContext) -> web.Response:
 
 
 async def capture_event(context: RequestContext) -> web.Response:
-    """`POST /events`: captures one event; responds when it is on the chain, with the event as it
-    was sent."""
+    """Handles `POST /events` by capturing one event and returning it once it is committed."""
     options = context.capture_options()
     raw = await _body(context)
     captured = await context.gateway.supply.captures.capture(raw, options)
@@ -89,7 +87,7 @@ async def _body(context: RequestContext) -> bytes:
     except Problem as refusal:
         if refusal.status == 413:
             refusal.headers.update(LIMIT_HEADERS)
-            refusal.fix = "send fewer events at once"
+            refusal.fix = "send fewer events per request"
         raise
 
 

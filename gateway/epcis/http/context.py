@@ -1,7 +1,7 @@
-"""One EPCIS request: its headers, the gateway, and how responses are built.
+"""The context of an EPCIS request: header negotiation, the gateway, and response building.
 
-EPCIS 2.0 §12.2 to §12.5: versions, extensions and formats are negotiated with `GS1-…` headers; JSON
-only, as `application/json` or `application/ld+json`.
+Versions, extensions and formats are negotiated with `GS1-…` headers (EPCIS 2.0 §12.2 to §12.5).
+Only `application/json` and `application/ld+json` are supported.
 """
 
 import operator
@@ -44,9 +44,9 @@ VERSION_HEADERS: Final = {
     "GS1-CBV-Version": VERSION,
     "GS1-Extensions": f"{MEDLOCK_PREFIX}={MEDLOCK_NAMESPACE}",
 }
-"""In every response that has a body."""
+"""Headers included in every response that has a body."""
 EPC_FORMAT_DEFAULT: Final[EpcFormat] = "Always_GS1_Digital_Link"
-"""The default if a client sends no `GS1-EPC-Format` (the standard's OpenAPI document)."""
+"""The EPC format used without a `GS1-EPC-Format` header, per the standard's OpenAPI document."""
 PATIENT_HEADER: Final = "Medlock-Patient"
 PATIENT_CHARACTERS_MAX: Final = 256
 VISIBILITY_HEADER: Final = "Medlock-Visibility"
@@ -64,7 +64,7 @@ _VERSION: Final = re.compile(r"(\d{1,4})(?:\.(\d{1,4}))?(?:\.\d{1,4})?\Z")
 
 @dataclass(frozen=True, slots=True)
 class RequestContext:
-    """A request whose headers have been checked."""
+    """An EPCIS request whose headers have been validated."""
 
     call: Call
     gateway: Gateway
@@ -73,46 +73,42 @@ class RequestContext:
 
     @property
     def request(self) -> web.Request:
-        """The HTTP request."""
         return self.call.request
 
     @property
     def base(self) -> str:
-        """The base of the URLs in responses; only host names that are this node's own."""
+        """The base URL for links in responses. It uses only this node's configured host names."""
         return f"{self.call.api.base_url(self.call.request)}{BASE}"
 
     @property
     def caller(self) -> bytes:
-        """The principal of the token."""
+        """The ID of the authenticated principal."""
         return self.call.authenticated.principal
 
     @property
     def query_context(self) -> QueryContext:
-        """See `epcis.query`."""
         return QueryContext(datetime.fromtimestamp(self.now_ms / 1_000, UTC).year, self.prefixes)
 
     @property
     def declared_prefixes(self) -> names.Prefixes:
-        """The prefixes that the client declares, without the standard's."""
+        """The namespace prefixes that the client declared, excluding the standard ones."""
         standard = names.STANDARD_PREFIXES
         return {name: at for name, at in self.prefixes.items() if standard.get(name) != at}
 
     @property
     def now_ms(self) -> int:
-        """UTC milliseconds."""
         return self.gateway.submitter.clock.wall_ms()
 
     @property
     def query(self) -> list[tuple[str, str]]:
-        """The parameters of the URL, in their order."""
+        """The URL's query parameters, in order."""
         return list(self.request.query.items())
 
     async def in_thread(self, work: Callable[[], T]) -> T:
-        """Runs `work` outside of the event loop."""
         return await self.call.backend.in_thread(work)
 
     async def document(self) -> dict[str, Value]:
-        """The body: a small JSON object."""
+        """Reads the request body, which must be a small JSON object."""
         raw = await read_bounded(self.request, JSON_TYPES, QUERY_BYTES_MAX)
         value = await self.in_thread(lambda: parse(raw))
         if not isinstance(value, dict):
@@ -120,20 +116,20 @@ class RequestContext:
                 400,
                 "ValidationException",
                 "epcis.not_an_object",
-                "a JSON object expected",
+                "expected a JSON object",
                 field="body",
             )
         return value
 
     def behaviour(self) -> Behaviour:
-        """What to do if an event cannot be captured."""
+        """Returns the requested way to handle an event that cannot be captured."""
         asked = self.request.headers.get("GS1-Capture-Error-Behaviour", "rollback").strip()
         if asked not in get_args(Behaviour):
             raise _wrong_header("GS1-Capture-Error-Behaviour", "rollback or proceed")
         return cast("Behaviour", asked)
 
     def capture_options(self) -> CaptureOptions:
-        """How the events in the body are to be captured."""
+        """Returns the visibility and patient that the request headers set for captured events."""
         return CaptureOptions(self._visibility(), self._patient())
 
     def _visibility(self) -> Visibility:
@@ -143,7 +139,7 @@ class RequestContext:
         return cast("Visibility", asked)
 
     def _patient(self) -> str | None:
-        """The site's own name for the patient to whom something is dispensed."""
+        """Returns the site's local identifier of the patient in a dispensing event, if given."""
         name = self.request.headers.get(PATIENT_HEADER)
         if name is not None and not 0 < len(name) <= PATIENT_CHARACTERS_MAX:
             raise _wrong_header(PATIENT_HEADER, f"1 to {PATIENT_CHARACTERS_MAX} characters")
@@ -153,7 +149,7 @@ class RequestContext:
 def served(
     work: Callable[[RequestContext], Awaitable[web.StreamResponse]],
 ) -> Callable[[Call], Awaitable[web.StreamResponse]]:
-    """Turns `work` into a route that checks formats and versions first."""
+    """Wraps an EPCIS handler as a route that first negotiates formats and versions."""
 
     async def respond(call: Call) -> web.StreamResponse:
         request = call.request
@@ -162,7 +158,7 @@ def served(
                 406,
                 "NotAcceptableException",
                 "http.not_acceptable",
-                "JSON only",
+                "only JSON responses are available",
                 field="header.accept",
                 fix=f"accept {' or '.join(JSON_TYPES)}",
             )
@@ -183,7 +179,7 @@ def answer(
     status: int = 200,
     headers: Mapping[str, str] | None = None,
 ) -> web.Response:
-    """A response with `document` as its body, in the media type that the client prefers."""
+    """Returns a response with `document` as its body, in the client's preferred media type."""
     return web.Response(
         status=status,
         body=canonical(document),
@@ -201,7 +197,7 @@ def _media_type(request: web.Request) -> str:
 
 
 def _check_versions(request: web.Request) -> None:
-    """Raises unless the client accepts version 2.0."""
+    """Raises `EpcisProblem` (406) unless the client accepts version 2.0."""
     for standard in ("EPCIS", "CBV"):
         for suffix, fits in _FITS.items():
             header = f"GS1-{standard}-{suffix}"
@@ -220,7 +216,7 @@ def _check_versions(request: web.Request) -> None:
 def _version(header: str, text: str) -> tuple[int, int]:
     found = _VERSION.match(text.strip())
     if found is None:
-        raise _wrong_header(header, "a version, as 2.0")
+        raise _wrong_header(header, "a version such as 2.0")
     return int(found[1]), int(found[2] or 0)
 
 
@@ -234,7 +230,7 @@ def _epc_format(request: web.Request) -> EpcFormat:
 
 
 def _extensions(request: web.Request) -> dict[str, str]:
-    """The prefixes that the client declares (`GS1-Extensions: example=https://example.com/`)."""
+    """Parses the prefixes in a header such as `GS1-Extensions: example=https://example.com/`."""
     declared = dict(names.STANDARD_PREFIXES)
     items = [
         each.strip()
@@ -245,7 +241,7 @@ def _extensions(request: web.Request) -> dict[str, str]:
     for each in items:
         found = _EXTENSION.match(each)
         if found is None or len(items) > EXTENSIONS_MAX:
-            raise _wrong_header("GS1-Extensions", "PREFIX=NAMESPACE, separated by commas")
+            raise _wrong_header("GS1-Extensions", "comma-separated PREFIX=NAMESPACE pairs")
         declared[found[1]] = found[2]
     return declared
 
@@ -255,6 +251,6 @@ def _wrong_header(header: str, expected: str) -> EpcisProblem:
         400,
         "ValidationException",
         "epcis.wrong_header",
-        f"expected: {expected}",
+        f"expected {expected}",
         field=f"header.{header.lower()}",
     )

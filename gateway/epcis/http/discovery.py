@@ -1,4 +1,4 @@
-"""OPTIONS: the versions, extensions and formats that a resource supports (EPCIS 2.0 §12.2)."""
+"""OPTIONS responses with the versions, extensions and formats that a resource supports (§12.2)."""
 
 from collections.abc import Sequence
 from typing import Final
@@ -18,12 +18,12 @@ _SUPPORTED: Final = {
     "GS1-EPC-Format": "No_Preference",
     "GS1-CBV-XML-Format": "Never_Translates",
 }
-"""For a server that supports every format of an EPC, the standard's value is `No_Preference`."""
+"""Discovery headers. `No_Preference` is the standard's value for supporting all EPC formats."""
 _CAPTURE: Final = {**LIMIT_HEADERS, "GS1-Capture-Error-Behaviour": "all"}
 
 
 def options(path: str, methods: Sequence[str]) -> Work:
-    """`OPTIONS` of the resource at `path`."""
+    """Returns the `OPTIONS` handler for the resource at `path`."""
     headers = {"Allow": ", ".join(methods), **_SUPPORTED}
     if path in {"", "/", "/capture"}:
         headers |= _CAPTURE

@@ -1,6 +1,6 @@
-"""Errors below /epcis as problem documents with the exceptions of the standard.
+"""Converts errors below /epcis to problem responses with standard exception types (§12.8).
 
-EPCIS 2.0 §12.8. No message repeats what was sent.
+Messages never echo the request.
 """
 
 from typing import Final
@@ -34,7 +34,7 @@ _OF_STATUS: Final[dict[int, EpcisException]] = {
 
 
 def respond(error: Exception) -> web.Response:
-    """The response for `error`."""
+    """Returns the EPCIS problem response for `error`."""
     refusal = of(error)
     return web.Response(
         status=refusal.status,
@@ -44,7 +44,7 @@ def respond(error: Exception) -> web.Response:
 
 
 def of(error: Exception) -> EpcisProblem:
-    """The problem document that tells an EPCIS client about `error`."""
+    """Converts any exception to the problem that is reported to an EPCIS client."""
     match error:
         case EpcisProblem():
             return error
@@ -55,12 +55,12 @@ def of(error: Exception) -> EpcisProblem:
                 status,
                 exception,
                 error.code,
-                explained.rule if explained else "the ledger's rules refuse this",
+                explained.rule if explained else "rejected by the ledger's rules",
                 field=error.field,
                 fix=explained.fix if explained else "",
             )
         case TooCostly():
-            return too_complex(f"searching the index took more than {QUERY_S_MAX:g} s")
+            return too_complex(f"the index search took more than {QUERY_S_MAX:g} s")
         case NoQuorum():
             return _unavailable(error.code, error.cause, RETRY_S)
         case Busy():
@@ -81,7 +81,7 @@ def _unavailable(code: str, cause: str, retry_s: int) -> EpcisProblem:
 
 
 def _of_problem(found: Problem) -> EpcisProblem:
-    """A refusal of the HTTP layer, which is the same for every route."""
+    """Converts a generic API problem to an EPCIS problem."""
     return EpcisProblem(
         found.status,
         _OF_STATUS.get(found.status, "ImplementationException"),
@@ -95,7 +95,7 @@ def _of_problem(found: Problem) -> EpcisProblem:
 
 
 def _value(plain: object) -> Value:
-    """Converts our own documents to JSON values."""
+    """Converts plain Python data to `client.fhir_json` values."""
     match plain:
         case dict():
             return {str(name): _value(each) for name, each in plain.items()}

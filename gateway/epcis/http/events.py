@@ -1,5 +1,4 @@
-"""Events over HTTP: searches, events below the top-level lists, and single events (EPCIS 2.0
-§12.4)."""
+"""Routes that query events, in general, by a top-level resource, or by ID (EPCIS 2.0 §12.4)."""
 
 from dataclasses import replace
 
@@ -18,13 +17,12 @@ from gateway.epcis.service.events import SCANNED_EVENTS_MAX
 
 
 async def search(context: RequestContext) -> web.Response:
-    """`GET /events`."""
     query = await context.in_thread(lambda: from_url(context.query, context.query_context))
     return await found(context, query)
 
 
 def below(top: TopLevel) -> Work:
-    """`GET /bizSteps/{bizStep}/events` and the other top-level lists."""
+    """Returns the handler for a path such as `GET /bizSteps/{bizStep}/events`."""
 
     async def respond(context: RequestContext) -> web.Response:
         query = await context.in_thread(lambda: from_url(context.query, context.query_context))
@@ -32,7 +30,7 @@ def below(top: TopLevel) -> Work:
             isinstance(each, OneOf) and each.facets == top.facets for each in query.criteria
         ):
             raise parameter_problem(
-                "epcis.event_type_twice", "the path names the type of event already", "query"
+                "epcis.event_type_twice", "the event type is already given in the path", "query"
             )
         return await found(context, query.narrowed(await known(context, top)))
 
@@ -40,7 +38,7 @@ def below(top: TopLevel) -> Work:
 
 
 async def one(context: RequestContext) -> web.Response:
-    """`GET /events/{eventID}`: the event, and declarations that it was wrong."""
+    """Handles `GET /events/{eventID}` by returning the event and its error declarations."""
     check_nothing_asked(context)
     name = thing(context.call.arguments["eventID"])
     query = Query((OneOf(("eventID",), frozenset({name})),))
@@ -53,7 +51,7 @@ async def one(context: RequestContext) -> web.Response:
 
 
 def paged(query: Query, context: RequestContext) -> Query:
-    """A named query with the page that the URL asks for."""
+    """Returns a named query with the pagination parameters from the request URL."""
     token = dict(context.query).get("nextPageToken")
     return replace(query, per_page=per_page(context), token=token)
 
@@ -61,7 +59,7 @@ def paged(query: Query, context: RequestContext) -> Query:
 async def found(
     context: RequestContext, query: Query, name: str = SIMPLE_EVENT_QUERY
 ) -> web.Response:
-    """A page of the results of `query`, called `name`."""
+    """Responds with one page of the results of `query`, reported under the query name `name`."""
     events = context.gateway.supply.events
     if query.refuse_above is not None and query.token is None:
         await events.check_count(context.caller, query, query.refuse_above)
@@ -78,7 +76,7 @@ async def found(
 
 
 async def _ordered(context: RequestContext, query: Query, name: str) -> web.Response:
-    """In the order of a user-defined field: every page needs all results."""
+    """Responds with a page sorted by a user-defined field, which requires loading all results."""
     skipped = 0
     if query.token is not None:
         (skipped,) = tokens.read(context, query.token, 1)
@@ -97,7 +95,8 @@ def _page(
 
 
 class _Place:
-    """Where a page begins, among events up to `bound`, and how many events are `left` to return."""
+    """A pagination cursor: the start `position`, highest event number `bound`, and results
+    `left`."""
 
     def __init__(self, bound: int, position: Position | None, left: int | None) -> None:
         self.bound = bound

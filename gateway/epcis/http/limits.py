@@ -3,9 +3,9 @@
 from typing import Final
 
 DOCUMENT_BYTES_MAX: Final = 4 << 20
-"""A document to capture, as JSON."""
+"""Maximum size of a JSON document to capture."""
 QUERY_BYTES_MAX: Final = 1 << 16
-"""A named query or a subscription, as JSON."""
+"""Maximum size of a named query or subscription request."""
 PAGE_MAX: Final = 1_000
-"""Items on one page of a list."""
+"""Maximum number of items per page of a list."""
 PAGE_DEFAULT: Final = 30

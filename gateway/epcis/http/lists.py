@@ -1,4 +1,4 @@
-"""The top-level lists, and the resources below their members (EPCIS 2.0 §12.3)."""
+"""Routes for the top-level resources, such as `/bizSteps`, and their members (EPCIS 2.0 §12.3)."""
 
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
@@ -34,8 +34,8 @@ RESOURCES: Final = (
 
 @dataclass(frozen=True, slots=True)
 class TopLevel:
-    """A list: `path` and `parameter` as the standard spells them, `facets` in which its members are
-    found; `standard` are the members that exist before any event names them."""
+    """A top-level resource. `path` and `parameter` are its names in the standard, `facets` are the
+    index facets with its members, and `standard` members exist even if no event uses them."""
 
     path: str
     parameter: str
@@ -44,7 +44,7 @@ class TopLevel:
 
     @property
     def has_things(self) -> bool:
-        """True if its members are items or places, not words."""
+        """Whether the members are identifiers of items or locations instead of vocabulary terms."""
         return self.parameter in {"epc", "bizLocation", "readPoint"}
 
 
@@ -61,12 +61,12 @@ TOP_LEVEL: Final = (
 
 
 async def discovery(context: RequestContext) -> web.Response:
-    """`GET /`: the resources of the interface."""
+    """Handles `GET /` by listing the top-level resources."""
     return answer(context, collection(RESOURCES))
 
 
 def listing(top: TopLevel) -> Work:
-    """`GET /bizSteps` and the other top-level lists."""
+    """Returns the handler that lists a top-level resource such as `GET /bizSteps`."""
 
     async def respond(context: RequestContext) -> web.Response:
         page, after = per_page(context), 0
@@ -84,7 +84,7 @@ def listing(top: TopLevel) -> Work:
 def _listed(
     context: RequestContext, found: Sequence[str], following: tokens.Numbers | None
 ) -> web.Response:
-    """A page of a list, in the format and with the prefixes that the client asks for."""
+    """Responds with a page of a list, using the client's EPC format and prefixes."""
     shown, used = list[str](), dict[str, str]()
     for each in found:
         text, prefix = names.shortened(spelled(each, context.epc_format), context.declared_prefixes)
@@ -96,7 +96,7 @@ def _listed(
 
 
 async def epcs(context: RequestContext) -> web.Response:
-    """`GET /epcs`: every item in any event, once."""
+    """Handles `GET /epcs` by listing each item that occurs in any event."""
     page, after = per_page(context), (0, 0)
     if (text := dict(context.query).get("nextPageToken")) is not None:
         number, skipped = tokens.read(context, text, 2)
@@ -106,7 +106,7 @@ async def epcs(context: RequestContext) -> web.Response:
 
 
 def member(top: TopLevel) -> Work:
-    """`GET /bizSteps/{bizStep}`: the resources below a member, always on one page."""
+    """Returns the handler that lists the subresources of a path such as `/bizSteps/{bizStep}`."""
 
     async def respond(context: RequestContext) -> web.Response:
         per_page(context)
@@ -119,8 +119,7 @@ def member(top: TopLevel) -> Work:
 
 
 async def known(context: RequestContext, top: TopLevel) -> OneOf:
-    """The criterion for events with this member of `top`; 404 if it is neither a standard one nor
-    in any event."""
+    """Returns the criterion for the path's member of `top`. Raises a 404 if it is unknown."""
     name = canonical_name(context, top)
     index = context.gateway.supply.index
     if name not in top.standard and not await context.in_thread(
@@ -131,7 +130,7 @@ async def known(context: RequestContext, top: TopLevel) -> OneOf:
 
 
 def canonical_name(context: RequestContext, top: TopLevel) -> str:
-    """The member in the path, by its name in the index."""
+    """Returns the canonical name under which the member in the path is indexed."""
     text: str = context.call.arguments[top.parameter]
     expanded = names.expanded(text, context.prefixes)
     if top.has_things:
@@ -142,23 +141,24 @@ def canonical_name(context: RequestContext, top: TopLevel) -> str:
         if found.is_class and top.parameter == "epc":
             raise parameter_problem(
                 "epcis.wrong_value",
-                "expected: a single item",
+                "expected an individual item",
                 "path.epc",
-                "ask for a lot or a product with /events?MATCH_epcClass=",
+                "use /events?MATCH_epcClass= to query a lot or product",
             )
         return found.text
     return names.word(VOCABULARIES.get(top.facets[0]), text, context.prefixes)
 
 
 def per_page(context: RequestContext) -> int:
-    """The requested page size; `EpcisProblem` (400) for any parameter that is not about paging."""
+    """Returns the requested page size. Raises `EpcisProblem` (400) for non-pagination
+    parameters."""
     seen: set[str] = set()
     page = PAGE_DEFAULT
     for index, (name, text) in enumerate(context.query):
         if name not in {"perPage", "nextPageToken"}:
             raise parameter_problem(
                 "epcis.unknown_parameter",
-                "this resource does not take the parameter",
+                "this resource does not accept this parameter",
                 f"query[{index}]",
             )
         if name in seen:
@@ -169,15 +169,15 @@ def per_page(context: RequestContext) -> int:
         if name == "perPage":
             if not (text.isascii() and text.isdigit()) or len(text) > 9 or int(text) < 1:
                 raise parameter_problem(
-                    "epcis.wrong_value", "expected: a whole number from 1 on", f"query[{index}]"
+                    "epcis.wrong_value", "expected a positive integer", f"query[{index}]"
                 )
             page = min(int(text), PAGE_MAX)
     return page
 
 
 def check_nothing_asked(context: RequestContext) -> None:
-    """`EpcisProblem` (400) if there is any parameter."""
+    """Raises `EpcisProblem` (400) if the URL has any query parameters."""
     if context.query:
         raise parameter_problem(
-            "epcis.unknown_parameter", "this resource does not take the parameter", "query[0]"
+            "epcis.unknown_parameter", "this resource does not accept parameters", "query[0]"
         )

@@ -1,4 +1,4 @@
-"""Named queries, their results and subscriptions over HTTP (EPCIS 2.0 §12.7)."""
+"""Routes for named queries, their results and their subscriptions (EPCIS 2.0 §12.7)."""
 
 from collections.abc import Sequence
 
@@ -14,12 +14,10 @@ from node.api.auth.access import Scope
 
 
 async def listed(context: RequestContext) -> web.Response:
-    """`GET /queries`."""
     return _page(context, [each.shown() for each in context.gateway.supply.queries.all()])
 
 
 async def create(context: RequestContext) -> web.Response:
-    """`POST /queries`."""
     document = await context.document()
     query = await context.gateway.supply.queries.create(context.caller, document)
     location = f"{context.base}/queries/{query.name}"
@@ -27,14 +25,13 @@ async def create(context: RequestContext) -> web.Response:
 
 
 async def one(context: RequestContext) -> web.Response:
-    """`GET /queries/{queryName}`."""
     check_nothing_asked(context)
     query = context.gateway.supply.queries.get(_name(context))
     return answer(context, query.shown())
 
 
 async def delete(context: RequestContext) -> web.Response:
-    """`DELETE /queries/{queryName}`: for the caller who created it, and the node's operators."""
+    """Deletes a named query. Only its creator and node operators may do so."""
     query = context.gateway.supply.queries.get(_name(context))
     _check_owner(context, query.caller)
     await context.gateway.supply.subscriptions.delete_query(query.name)
@@ -42,8 +39,7 @@ async def delete(context: RequestContext) -> web.Response:
 
 
 async def found(context: RequestContext) -> web.StreamResponse:
-    """`GET /queries/{queryName}/events`: a page, or, over a WebSocket, new events as they
-    arrive."""
+    """Returns a page of a named query's results, or streams new results over a WebSocket."""
     name = _name(context)
     if context.request.headers.get("Upgrade", "").lower() == "websocket":
         return await sockets.subscribe(context, name)
@@ -53,7 +49,6 @@ async def found(context: RequestContext) -> web.StreamResponse:
 
 
 async def subscribe(context: RequestContext) -> web.Response:
-    """`POST /queries/{queryName}/subscriptions`."""
     document = await context.document()
     subscriptions = context.gateway.supply.subscriptions
     subscription = await subscriptions.create(
@@ -64,21 +59,18 @@ async def subscribe(context: RequestContext) -> web.Response:
 
 
 async def subscriptions(context: RequestContext) -> web.Response:
-    """`GET /queries/{queryName}/subscriptions`."""
     query = context.gateway.supply.queries.get(_name(context))
     kept = context.gateway.supply.subscriptions
     return _page(context, [kept.shown(each) for each in kept.of_query(query.name)])
 
 
 async def subscription(context: RequestContext) -> web.Response:
-    """`GET /queries/{queryName}/subscriptions/{subscriptionID}`."""
     check_nothing_asked(context)
     kept = context.gateway.supply.subscriptions
     return answer(context, kept.shown(_subscription(context)))
 
 
 async def unsubscribe(context: RequestContext) -> web.Response:
-    """`DELETE /queries/{queryName}/subscriptions/{subscriptionID}`."""
     wanted = _subscription(context)
     _check_owner(context, wanted.caller)
     await context.gateway.supply.subscriptions.delete(wanted)
@@ -107,7 +99,7 @@ def _check_owner(context: RequestContext, owner: bytes) -> None:
             403,
             "SecurityException",
             "epcis.not_yours",
-            "it belongs to another caller; only they or an operator of the node may delete it",
+            "only the caller who created it or a node operator can delete it",
             field="path",
         )
 

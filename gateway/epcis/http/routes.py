@@ -1,4 +1,4 @@
-"""The EPCIS routes (EPCIS 2.0 §12 and its OpenAPI document)."""
+"""The EPCIS route table (EPCIS 2.0 §12 and its OpenAPI document)."""
 
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final
@@ -16,7 +16,7 @@ from node.api.server.routing import Media, ResponseSpec, Route
 
 Work = Callable[[RequestContext], Awaitable[web.StreamResponse]]
 REFUSALS: Final = (400, 404, 405, 406, 409, 413, 414, 422, 503)
-"""The body is always a problem document."""
+"""The error statuses of EPCIS routes. Their body is always a problem document."""
 _CAPTURE: Final = scoped(Scope.EPCIS_CAPTURE)
 _QUERY: Final = scoped(Scope.EPCIS_QUERY)
 _EITHER: Final = scoped(Scope.EPCIS_CAPTURE, Scope.EPCIS_QUERY)
@@ -40,14 +40,14 @@ def _answers(
     return (ResponseSpec(status, description, tuple(Media(each, shape) for each in JSON_TYPES)),)
 
 
-_FOUND: Final = _answers(200, "as asked")
-_LIST: Final = _answers(200, "as asked", _ARRAY)
-_NAMES: Final = _answers(200, "as asked", _COLLECTION)
+_FOUND: Final = _answers(200, "the requested resource")
+_LIST: Final = _answers(200, "a page of results", _ARRAY)
+_NAMES: Final = _answers(200, "a collection of names", _COLLECTION)
 _GONE: Final = (ResponseSpec(204, "removed"),)
 
 
 def _parameters(path: str) -> tuple[Parameter, ...]:
-    """The parts of a path, which the route itself checks: names of items, percent-encoded."""
+    """Declares the path parameters of a route, which the handlers validate themselves."""
     placed = [part[1:-1] for part in path.split("/") if part.startswith("{")]
     return tuple(
         Parameter(name, "path", lambda text: text, {"type": "string"}, _SAID[name])
@@ -56,17 +56,17 @@ def _parameters(path: str) -> tuple[Parameter, ...]:
 
 
 _SAID: Final = {
-    "captureID": "a capture job",
-    "eventID": "an event's id, percent-encoded",
-    "eventType": "a type of event",
-    "epc": "an item: URN, Digital Link, canonical name or element string, percent-encoded",
-    "bizStep": "a business step: bare, or its URI, percent-encoded",
-    "bizLocation": "a place, percent-encoded",
-    "readPoint": "a place, percent-encoded",
-    "disposition": "a disposition: bare, or its URI, percent-encoded",
-    "queryName": "a named query",
-    "subscriptionID": "a subscription",
-    "token": "a nextPageToken",
+    "captureID": "the capture job ID",
+    "eventID": "the event ID, percent-encoded",
+    "eventType": "an event type",
+    "epc": "an item as a URN, Digital Link, canonical name or element string, percent-encoded",
+    "bizStep": "a business step as a bare term or a percent-encoded URI",
+    "bizLocation": "a business location, percent-encoded",
+    "readPoint": "a read point, percent-encoded",
+    "disposition": "a disposition as a bare term or a percent-encoded URI",
+    "queryName": "the name of the query",
+    "subscriptionID": "the subscription ID",
+    "token": "a nextPageToken value",
 }
 
 
@@ -74,7 +74,7 @@ def _unless_suspended(work: Work) -> Work:
     async def checked(context: RequestContext) -> web.StreamResponse:
         if await context.gateway.supply.events.is_suspended():
             code = "organization.suspended"
-            cause = "the other members have suspended this organization"
+            cause = "this organization has been suspended by the consortium"
             raise EpcisProblem(403, "SecurityException", code, cause, fix=REJECTIONS[code].fix)
         return await work(context)
 
@@ -107,20 +107,18 @@ def _route(  # noqa: PLR0913, PLR0917 - one line of a table
 
 
 def _below(top: TopLevel) -> list[Route]:
-    """The three resources of a list."""
+    """Returns the routes for a top-level resource, its members, and each member's events."""
     one = f"/{top.path}/{{{top.parameter}}}"
     kind = top.parameter[0].upper() + top.parameter[1:]
     work = lists.epcs if top.parameter == "epc" else lists.listing(top)
     return [
-        _route("GET", f"/{top.path}", f"list{kind}s", f"All of {top.path}", work, _QUERY, _NAMES),
-        _route(
-            "GET", one, f"get{kind}", "What there is below it", lists.member(top), _QUERY, _NAMES
-        ),
+        _route("GET", f"/{top.path}", f"list{kind}s", f"List {top.path}", work, _QUERY, _NAMES),
+        _route("GET", one, f"get{kind}", "List subresources", lists.member(top), _QUERY, _NAMES),
         _route(
             "GET",
             f"{one}/events",
             f"list{kind}Events",
-            "Events with it, filtered as GET /events",
+            f"Query events by {top.parameter}",
             events.below(top),
             _QUERY,
         ),
@@ -128,12 +126,12 @@ def _below(top: TopLevel) -> list[Route]:
 
 
 _ASKED: Final = (
-    _route("GET", "", "getEpcisRoot", "The resources of EPCIS", lists.discovery, _EITHER, _NAMES),
+    _route("GET", "", "getEpcisRoot", "List EPCIS resources", lists.discovery, _EITHER, _NAMES),
     _route(
         "GET",
         "/",
         "getEpcisRootSlash",
-        "The same, where a client spells the base with a slash",
+        "List EPCIS resources (with a trailing slash)",
         lists.discovery,
         _EITHER,
         _NAMES,
@@ -142,18 +140,20 @@ _ASKED: Final = (
         "POST",
         "/capture",
         "captureEvents",
-        "Capture a document as a job; with rollback all of it or nothing; the header"
-        " Medlock-Visibility (consortium or parties) says who can open it",
+        (
+            "Capture a document as a job (atomic with rollback; Medlock-Visibility sets who can "
+            "read it: consortium or parties)"
+        ),
         captures.capture,
         _CAPTURE,
-        _answers(202, "a job"),
+        _answers(202, "the capture job"),
         _BODY,
     ),
     _route(
         "GET",
         "/capture",
         "listCaptureJobs",
-        "The caller's capture jobs",
+        "List the caller's capture jobs",
         captures.jobs,
         _CAPTURE,
         _LIST,
@@ -162,7 +162,7 @@ _ASKED: Final = (
         "GET",
         "/capture/{captureID}",
         "getCaptureJob",
-        "Where a capture job stands",
+        "Get the status of a capture job",
         captures.job,
         _CAPTURE,
     ),
@@ -170,7 +170,7 @@ _ASKED: Final = (
         "GET",
         "/events",
         "queryEvents",
-        "Events, by the parameters of SimpleEventQuery",
+        "Query events with SimpleEventQuery parameters",
         events.search,
         _QUERY,
     ),
@@ -178,8 +178,7 @@ _ASKED: Final = (
         "POST",
         "/events",
         "captureEvent",
-        "Capture one event; the answer comes once it stands on the chain, and is the event;"
-        " Medlock-Visibility as for POST /capture",
+        "Capture one event and return it once committed (accepts Medlock-Visibility)",
         captures.capture_event,
         _CAPTURE,
         _answers(201, "captured"),
@@ -189,28 +188,28 @@ _ASKED: Final = (
         "GET",
         "/events/{eventID}",
         "getEvent",
-        "An event, with declarations that it was wrong",
+        "Get an event and its error declarations",
         events.one,
         _QUERY,
     ),
     *(route for top in TOP_LEVEL for route in _below(top)),
-    _route("GET", "/queries", "listQueries", "Named queries", queries.listed, _QUERY, _LIST),
+    _route("GET", "/queries", "listQueries", "List named queries", queries.listed, _QUERY, _LIST),
     _route(
         "POST",
         "/queries",
         "createQuery",
-        "Name a query",
+        "Create a named query",
         queries.create,
         _QUERY,
         _answers(201, "created"),
         _BODY,
     ),
-    _route("GET", "/queries/{queryName}", "getQuery", "What it asks", queries.one, _QUERY),
+    _route("GET", "/queries/{queryName}", "getQuery", "Get a named query", queries.one, _QUERY),
     _route(
         "DELETE",
         "/queries/{queryName}",
         "deleteQuery",
-        "Delete it, and every subscription to it",
+        "Delete a named query and its subscriptions",
         queries.delete,
         _QUERY,
         _GONE,
@@ -219,7 +218,7 @@ _ASKED: Final = (
         "GET",
         "/queries/{queryName}/events",
         "listQueryEvents",
-        "What it finds; over a WebSocket, what it finds from now on",
+        "Run a named query, or stream its new results over a WebSocket",
         queries.found,
         _QUERY,
     ),
@@ -227,7 +226,7 @@ _ASKED: Final = (
         "GET",
         "/queries/{queryName}/subscriptions",
         "listSubscriptions",
-        "The webhooks that are told what it finds",
+        "List the subscriptions to a named query",
         queries.subscriptions,
         _QUERY,
         _LIST,
@@ -236,7 +235,7 @@ _ASKED: Final = (
         "POST",
         "/queries/{queryName}/subscriptions",
         "subscribe",
-        "Have a webhook told what it finds, at once or by a schedule",
+        "Subscribe a webhook to a named query, as a stream or on a schedule",
         queries.subscribe,
         _QUERY,
         _answers(201, "created"),
@@ -246,7 +245,7 @@ _ASKED: Final = (
         "GET",
         "/queries/{queryName}/subscriptions/{subscriptionID}",
         "getSubscription",
-        "A subscription, and what is the matter with it",
+        "Get a subscription and its delivery status",
         queries.subscription,
         _QUERY,
     ),
@@ -254,7 +253,7 @@ _ASKED: Final = (
         "DELETE",
         "/queries/{queryName}/subscriptions/{subscriptionID}",
         "unsubscribe",
-        "End a subscription",
+        "Delete a subscription",
         queries.unsubscribe,
         _QUERY,
         _GONE,
@@ -263,7 +262,7 @@ _ASKED: Final = (
         "DELETE",
         "/nextPageToken/{token}",
         "releasePageToken",
-        "Let go what is kept for a page that is not wanted any more, which is nothing",
+        "Release a pagination token (a no-op, because tokens are stateless)",
         tokens.release,
         _EITHER,
         _GONE,
@@ -272,7 +271,7 @@ _ASKED: Final = (
 
 
 def _options(routes: Sequence[Route]) -> list[Route]:
-    """OPTIONS on every resource: its methods, and what it supports (§12.2)."""
+    """Returns an OPTIONS route for every resource in `routes` (§12.2)."""
     methods: dict[str, list[str]] = {}
     for route in routes:
         methods.setdefault(route.path.removeprefix(BASE), []).append(route.method)
@@ -281,10 +280,10 @@ def _options(routes: Sequence[Route]) -> list[Route]:
             "OPTIONS",
             path,
             f"discover{index}",
-            f"What is spoken at {BASE}{path}",
+            f"Get the supported methods, versions and formats of {BASE}{path}",
             discovery.options(path, ("OPTIONS", *sorted(found))),
             _EITHER,
-            (ResponseSpec(204, "in headers"),),
+            (ResponseSpec(204, "the capabilities are in the response headers"),),
         )
         for index, (path, found) in enumerate(methods.items())
     ]

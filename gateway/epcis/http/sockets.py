@@ -1,9 +1,7 @@
-"""A subscription over a WebSocket: new results of a named query, as long as the client is
-connected.
+"""WebSocket subscriptions, which stream a named query's new results while the client is connected.
 
-EPCIS 2.0 §12.7.4: `stream=true`, or the fields of a schedule, as parameters of the URL. Every
-message is an EPCISQueryDocument. Nothing is stored: a client that reconnects sends an
-`initialRecordTime`.
+The URL has either `stream=true` or schedule fields (EPCIS 2.0 §12.7.4), and every message is an
+EPCISQueryDocument. Nothing is stored, so a client resumes by sending `initialRecordTime`.
 """
 
 import asyncio
@@ -23,12 +21,13 @@ from node.api.server.limits import CHUNK_S_MAX, EVENT_BEAT_S, EVENT_STREAMS_CALL
 from node.api.server.problems import Problem
 
 MESSAGE_BYTES_MAX: Final = 1 << 12
-"""Messages from clients are ignored."""
+"""Size limit for messages from clients, which are ignored."""
 
 
 @dataclass(frozen=True, slots=True)
 class Controls:
-    """When to send which events; `initial_ms` is None for events from now on."""
+    """The controls of a WebSocket subscription. If `initial_ms` is None, only new events are
+    sent."""
 
     schedule: Schedule | None
     report_if_empty: bool
@@ -39,24 +38,23 @@ _NAMES: Final = frozenset({*FIELDS, "stream", "reportIfEmpty", "initialRecordTim
 
 
 def check_none_asked(pairs: list[tuple[str, str]]) -> None:
-    """Raises `EpcisProblem` if a request that is not a WebSocket handshake has parameters of a
-    subscription."""
+    """Raises `EpcisProblem` if a plain HTTP request has WebSocket subscription parameters."""
     for name, _ in pairs:
         if name in _NAMES:
-            raise refused("a WebSocket handshake with this parameter", f"query.{name}")
+            raise refused("a WebSocket handshake for this parameter", f"query.{name}")
 
 
 def controls_of(pairs: list[tuple[str, str]]) -> Controls:
-    """Parses the parameters. Raises `EpcisProblem`."""
+    """Parses subscription controls from URL parameters. Raises `EpcisProblem`."""
     asked = dict(pairs)
     if len(asked) != len(pairs):
-        raise refused("each parameter once", "query")
+        raise refused("each parameter at most once", "query")
     fields = {name: text for name, text in asked.items() if name in FIELDS}
     for index, (name, _) in enumerate(pairs):
         if name not in _NAMES:
-            raise refused("the controls of a subscription only", f"query[{index}]")
+            raise refused("only subscription controls", f"query[{index}]")
     if bool(fields) == ("stream" in asked):
-        raise refused("the fields of a schedule, or stream=true", "query")
+        raise refused("either schedule fields or stream=true", "query")
     if asked.get("stream", "true") != "true":
         raise refused("true", "query.stream")
     if asked.get("reportIfEmpty", "true") not in {"true", "false"}:
@@ -64,14 +62,13 @@ def controls_of(pairs: list[tuple[str, str]]) -> Controls:
     initial = asked.get("initialRecordTime")
     initial_ms = None if initial is None else time_ms(initial.replace(" ", "+"))
     if initial is not None and initial_ms is None:
-        raise refused("a time with its zone", "query.initialRecordTime")
+        raise refused("a time with a UTC offset", "query.initialRecordTime")
     schedule = schedule_of(fields, "query") if fields else None
     return Controls(schedule, asked.get("reportIfEmpty") == "true", initial_ms)
 
 
 async def subscribe(context: RequestContext, name: str) -> web.StreamResponse:
-    """Runs until the client disconnects, the query is deleted, the token expires or the node
-    stops."""
+    """Streams results until a disconnect, query deletion, token expiry or node shutdown."""
     controls = controls_of(context.query)
     query = await context.in_thread(lambda: context.gateway.supply.queries.parsed(name))
     api = context.call.api
@@ -91,7 +88,7 @@ async def subscribe(context: RequestContext, name: str) -> web.StreamResponse:
             for each in done:
                 each.result()
         except (Problem, ConnectionError, TimeoutError):
-            # The caller is not allowed any more, or is gone: closing the socket tells them.
+            # The caller lost access or disconnected. Closing the socket is the only response.
             pass
         finally:
             for each in jobs:
@@ -133,8 +130,7 @@ async def _send_new(
     sent: int,
     controls: Controls,
 ) -> int:
-    """Sends everything after the event `sent`; returns the number of the last event that was
-    searched."""
+    """Sends all results after event number `sent` and returns the last event number searched."""
     supply = context.gateway.supply
     bound, empty = supply.indexer.progress.settled, True
     while True:
@@ -153,14 +149,13 @@ async def _send_new(
 
 
 async def _listen(socket: web.WebSocketResponse) -> None:
-    """Runs until the client disconnects."""
+    """Discards incoming messages until the client disconnects."""
     async for _ in socket:
         continue
 
 
 async def _watch(context: RequestContext, name: str) -> None:
-    """Runs until the query is deleted; raises `Problem` if the caller is not allowed to subscribe
-    any more."""
+    """Returns when the query is deleted. Raises `Problem` if the caller loses access."""
     queries = context.gateway.supply.queries
     wanted = queries.find(name)
     while queries.find(name) is wanted:

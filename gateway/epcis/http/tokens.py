@@ -1,6 +1,6 @@
-"""`nextPageToken`: contains the position of the next page, so that the server keeps no state.
+"""Stateless `nextPageToken` values that encode the position of the next page.
 
-Bound to the caller and the query: it is not valid for another list.
+Each token is bound to its caller and query, so it is invalid for any other list.
 """
 
 from typing import Final
@@ -17,14 +17,13 @@ _DOMAIN: Final = b"medlock epcis page"
 
 
 def make(context: RequestContext, numbers: Numbers) -> str:
-    """A token for the position `numbers` in the requested list."""
+    """Returns a pagination token for the position `numbers` in the requested list."""
     body = msgspec.msgpack.encode(numbers)
     return seal_page(body, context.gateway.supply.token_key, *_about(context))
 
 
 def read(context: RequestContext, text: str, count: int) -> Numbers:
-    """The `count` numbers in a token. Raises `EpcisProblem` (400) if it was not issued for this
-    list."""
+    """Returns the `count` numbers in a token. Raises `EpcisProblem` (400) if it is invalid here."""
     body = open_page(text, context.gateway.supply.token_key, *_about(context))
     numbers = () if body is None else msgspec.msgpack.decode(body, type=Numbers)
     if len(numbers) != count:
@@ -33,13 +32,13 @@ def read(context: RequestContext, text: str, count: int) -> Numbers:
 
 
 async def release(context: RequestContext) -> web.Response:
-    """`DELETE /nextPageToken/{token}`: the server keeps no state that could be released."""
+    """Handles `DELETE /nextPageToken/{token}`, a no-op because tokens are stateless."""
     del context
     return web.Response(status=204)
 
 
 def next_link(context: RequestContext, numbers: Numbers | None) -> dict[str, str]:
-    """The `Link` header to the next page; nothing on the last one (EPCIS 2.0 §12.5)."""
+    """Returns the `Link` header for the next page, or no header on the last one (§12.5)."""
     if numbers is None:
         return {}
     url = context.request.rel_url.update_query(nextPageToken=make(context, numbers))
@@ -58,5 +57,5 @@ def _refused() -> EpcisProblem:
         "epcis.wrong_token",
         "the token was not issued for this list",
         "query.nextPageToken",
-        "start with the first page",
+        "start again from the first page",
     )

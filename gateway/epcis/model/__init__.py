@@ -1,1 +1,1 @@
-"""EPCIS 2.0 as values: query language, index, documents, schedules. No I/O."""
+"""The EPCIS 2.0 query language, index facets, response documents and schedules, without I/O."""

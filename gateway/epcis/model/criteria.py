@@ -1,5 +1,4 @@
-"""The conditions of a query: how an event meets one, and by which terms the index finds
-candidates."""
+"""Query criteria, each with an exact test and the index terms that find its candidate events."""
 
 import operator
 import re
@@ -12,7 +11,7 @@ from typing import Final, Literal, Protocol
 from gateway.epcis.model.facets import PRODUCT, Facets, number_text
 
 Term = tuple[str, str]
-"""A facet and one of its values; with an empty value, that the facet exists."""
+"""An index term: a facet and one of its values, or an empty value if the facet merely exists."""
 Comparison = Literal["GT", "GE", "LT", "LE", "EQ"]
 _COMPARE: Final[Mapping[str, Callable[[Decimal | int, Decimal | int], bool]]] = MappingProxyType(
     {
@@ -26,43 +25,39 @@ _COMPARE: Final[Mapping[str, Callable[[Decimal | int, Decimal | int], bool]]] = 
 
 
 class Criterion(Protocol):
-    """`terms`: an event that meets the criterion has one of these in the index; None if the index
-    cannot help."""
+    """One condition of an EPCIS query."""
 
     def met(self, facets: Facets) -> bool:
-        """True if an event with these facets meets it."""
+        """Returns whether an event with these facets satisfies the criterion."""
         ...
 
     @property
     def terms(self) -> frozenset[Term] | None:
-        """See the class."""
+        """Index terms of which every matching event has one, or None if the index cannot help."""
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class OneOf:
-    """One of the facets has one of the values."""
+    """Matches if any of the facets has any of the values."""
 
     facets: tuple[str, ...]
     values: frozenset[str]
 
     def met(self, facets: Facets) -> bool:
-        """True if one of them does."""
         return any(
             not self.values.isdisjoint(facets.texts.get(each, frozenset())) for each in self.facets
         )
 
     @property
     def terms(self) -> frozenset[Term] | None:
-        """One for every value."""
         return frozenset((facet, value) for facet in self.facets for value in self.values)
 
 
 @dataclass(frozen=True, slots=True)
 class Pattern:
-    """A pattern for items: a product with any serial number, or any item of a company
-    (`urn:epc:idpat:`). `expression` matches canonical names; `product` is their common prefix if
-    that is a whole key."""
+    """An EPC pattern (`urn:epc:idpat:`) for all items of a product or company. `expression` matches
+    canonical names, and `product` is their common prefix if that is a complete key."""
 
     expression: re.Pattern[str]
     product: str | None
@@ -70,15 +65,13 @@ class Pattern:
 
 @dataclass(frozen=True, slots=True)
 class Matching:
-    """One of the facets, which contain items, has one of the values or matches one of the
-    patterns."""
+    """Matches if any item in the facets equals one of the values or matches one of the patterns."""
 
     facets: tuple[str, ...]
     values: frozenset[str]
     patterns: tuple[Pattern, ...]
 
     def met(self, facets: Facets) -> bool:
-        """True if one of them does."""
         found = [name for each in self.facets for name in facets.texts.get(each, ())]
         return any(
             name in self.values or any(each.expression.match(name) for each in self.patterns)
@@ -87,8 +80,7 @@ class Matching:
 
     @property
     def terms(self) -> frozenset[Term] | None:
-        """One for every value, and for every pattern its product, or else that there is any
-        item."""
+        """A term per value and per pattern's product. Company patterns only require the facet."""
         wanted = [(facet, value) for facet in self.facets for value in self.values]
         for facet in self.facets:
             for pattern in self.patterns:
@@ -99,13 +91,12 @@ class Matching:
 
 @dataclass(frozen=True, slots=True)
 class Within:
-    """A place is one of the values, or a part of one (`WD_readPoint`)."""
+    """Matches a location that equals one of the values or is a sublocation (`WD_readPoint`)."""
 
     facet: str
     values: frozenset[str]
 
     def met(self, facets: Facets) -> bool:
-        """True if it is."""
         return any(
             place == each or place.startswith(f"{each}/254/")
             for place in facets.texts.get(self.facet, ())
@@ -114,31 +105,29 @@ class Within:
 
     @property
     def terms(self) -> frozenset[Term] | None:
-        """Those of the places themselves, and of what is within one."""
+        """The terms for the locations themselves and for their sublocations."""
         facets = (self.facet, PRODUCT + self.facet)
         return frozenset((facet, each) for facet in facets for each in self.values)
 
 
 @dataclass(frozen=True, slots=True)
 class Exists:
-    """The facet exists, with any value."""
+    """Matches if the facet exists with any value."""
 
     facet: str
 
     def met(self, facets: Facets) -> bool:
-        """True if it exists."""
         return self.facet in facets.there
 
     @property
     def terms(self) -> frozenset[Term] | None:
-        """The one for its existence."""
         return frozenset({(self.facet, "")})
 
 
 @dataclass(frozen=True, slots=True)
 class Compared:
-    """Some value of the facet compares with one of the bounds: numbers, or times where `timed`
-    (UTC milliseconds)."""
+    """Matches if any value of the facet compares true with any of the bounds. The values are
+    numbers, or Unix milliseconds if `timed` is true."""
 
     facet: str
     comparison: Comparison
@@ -146,7 +135,6 @@ class Compared:
     timed: bool
 
     def met(self, facets: Facets) -> bool:
-        """True if one does."""
         values: list[Decimal] | list[int] = (
             facets.times.get(self.facet, []) if self.timed else facets.numbers.get(self.facet, [])
         )
@@ -155,7 +143,7 @@ class Compared:
 
     @property
     def terms(self) -> frozenset[Term] | None:
-        """Those of the bounds if it has to equal one, else the one for its existence."""
+        """The bounds for numeric equality. Any other comparison only requires the facet."""
         if self.comparison == "EQ" and not self.timed:
             return frozenset((self.facet, number_text(Decimal(bound))) for bound in self.bounds)
         return frozenset({(self.facet, "")})
@@ -163,17 +151,15 @@ class Compared:
 
 @dataclass(frozen=True, slots=True)
 class EitherOf:
-    """One of several criteria: the value of a field as text, or as a number."""
+    """Matches if any of several criteria does, such as equality as text or as a number."""
 
     among: tuple[Criterion, ...]
 
     def met(self, facets: Facets) -> bool:
-        """True if one of them is met."""
         return any(each.met(facets) for each in self.among)
 
     @property
     def terms(self) -> frozenset[Term] | None:
-        """Those of all of them."""
         wanted = [each.terms for each in self.among]
         found: frozenset[Term] = frozenset()
         for each in wanted:

@@ -1,7 +1,7 @@
-"""EPCIS documents for responses: events as they were captured, in an EPCISQueryDocument.
+"""Builds EPCIS response documents (EPCIS 2.0 §10 and §12.4).
 
-EPCIS 2.0 §12.4 and the JSON binding §10. An event is returned as it was sent, with `recordTime` and
-`eventID`; whatever else is known about it is outside of the event.
+Each event is returned as it was captured, plus `recordTime` and `eventID`. Any other information
+about it is placed outside the event.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -16,11 +16,11 @@ from client.fhir_json import Value
 CONTEXT: Final = "https://ref.gs1.org/standards/epcis/epcis-context.jsonld"
 SCHEMA_VERSION: Final = "2.0"
 SIMPLE_EVENT_QUERY: Final = "SimpleEventQuery"
-"""What a query is called to which nobody gave a name."""
+"""The query name reported for ad hoc queries."""
 MEDLOCK_PREFIX: Final = "medlock"
 MEDLOCK_NAMESPACE: Final = "urn:medlock:epcis:"
 DIFFERS: Final = f"{MEDLOCK_PREFIX}:differsFromLedger"
-"""Of a query's results: events whose document says something else than the ledger."""
+"""The extension field that lists the result events whose documents contradict the ledger."""
 
 Document = dict[str, Value]
 EpcFormat = Literal[
@@ -46,7 +46,7 @@ _TYPED: Final = {
 
 @dataclass(frozen=True, slots=True)
 class Shown:
-    """An event for a response. `differs`: its document contradicts the ledger."""
+    """An event in a response. `differs` is true if its document contradicts the ledger."""
 
     event: Mapping[str, Value]
     recorded_ms: int
@@ -54,13 +54,12 @@ class Shown:
 
     @property
     def id(self) -> str:
-        """Its eventID."""
         found = self.event.get("eventID")
         return found if isinstance(found, str) else ""
 
 
 def instant(at_ms: int) -> str:
-    """RFC 3339, with milliseconds, in UTC."""
+    """Formats Unix milliseconds as an RFC 3339 timestamp in UTC."""
     at = datetime.fromtimestamp(at_ms / 1_000, UTC)
     return f"{at:%Y-%m-%dT%H:%M:%S}.{at_ms % 1_000:03}Z"
 
@@ -73,7 +72,7 @@ def query_document(
     query: str = SIMPLE_EVENT_QUERY,
     subscription: str | None = None,
 ) -> Document:
-    """The answer to a query, called `query`, at `at_ms` (UTC milliseconds)."""
+    """Returns the EPCISQueryDocument with the results of the query `query`, created at `at_ms`."""
     contexts = _Contexts()
     events: list[Value] = [contexts.taken(each, epc_format) for each in shown]
     results: Document = {"queryName": query}
@@ -95,18 +94,18 @@ def query_document(
 
 
 def single_event(shown: Shown) -> Document:
-    """A single event, with the context that it was sent with."""
+    """Returns one event as a standalone document with its original context."""
     return {**shown.event, "recordTime": instant(shown.recorded_ms)}
 
 
 def collection(values: Sequence[str], prefixes: Mapping[str, str] | None = None) -> Document:
-    """A list of the top level; `prefixes` are those that its members use."""
+    """Returns a JSON-LD collection of `values`, declaring the `prefixes` that they use."""
     terms: list[Value] = [{name: value} for name, value in (prefixes or {}).items()]
     return {"@context": [CONTEXT, *terms], "type": "Collection", "member": list[Value](values)}
 
 
 class _Contexts:
-    """Merges the `@context`s of several events, as far as they agree."""
+    """Merges the `@context` of several events, as long as they do not conflict."""
 
     def __init__(self) -> None:
         self._addresses: dict[str, None] = {CONTEXT: None}
@@ -116,8 +115,7 @@ class _Contexts:
         self._terms[prefix] = stands_for
 
     def taken(self, shown: Shown, epc_format: EpcFormat) -> Document:
-        """The event for the response: with its own context if that gives another meaning to a term
-        of an earlier one."""
+        """Returns the event for a response. It keeps its own context only if that conflicts."""
         event: Document = {name: value for name, value in shown.event.items() if name != "@context"}
         event["recordTime"] = instant(shown.recorded_ms)
         own = shown.event.get("@context")
@@ -135,7 +133,7 @@ class _Contexts:
         return translated(event, epc_format)
 
     def merged(self) -> list[Value]:
-        """The context of the document."""
+        """Returns the merged context for the whole document."""
         terms: list[Value] = [{name: value} for name, value in self._terms.items()]
         return [*self._addresses, *terms]
 
@@ -145,9 +143,8 @@ def _is_standard(address: str) -> bool:
 
 
 def translated(event: Document, epc_format: EpcFormat) -> Document:
-    """`event` with its GS1 keys in the requested format. A key that is a Digital Link already is
-    not changed; a key whose company prefix is not known cannot be written as a URN, and is not
-    changed either."""
+    """Returns `event` with its GS1 keys in the requested format. Existing Digital Links are kept,
+    as are keys that cannot become URNs because their company prefix is unknown."""
     match epc_format:
         case "Always_GS1_Digital_Link":
             return _respelled(event, _link)
@@ -158,7 +155,7 @@ def translated(event: Document, epc_format: EpcFormat) -> Document:
 
 
 def spelled(text: str, epc_format: EpcFormat) -> str:
-    """One identifier in the requested format."""
+    """Returns one identifier in the requested EPC format."""
     match epc_format:
         case "Always_GS1_Digital_Link":
             return _link(text)

@@ -1,9 +1,7 @@
-"""Facets: the values of an event that a query can ask for, extracted for the index and for the
-final check.
+"""Extracts facets, the queryable values of an event, for indexing and for exact matching.
 
-Facets are named like the parameters of SimpleEventQuery without their operator (EPCIS 2.0
-§8.2.7.1): `EQ_bizStep` asks for the facet `bizStep`. User-defined fields are facets too, named by
-scope, depth and field.
+A facet is named after its SimpleEventQuery parameter (EPCIS 2.0 §8.2.7.1), so `EQ_bizStep` queries
+the facet `bizStep`. Facets of user-defined fields are named by scope, depth and field.
 """
 
 import re
@@ -32,14 +30,14 @@ Scope = Literal[
     "readPoint",
     "bizLocation",
 ]
-"""Where in an event a field of somebody's own stands; "" is its top level."""
+"""The part of an event that contains a user-defined field. The empty string is the top level."""
 
 ANY_EPC: Final = ("epc", "parentID", "inputEPC", "outputEPC")
 ANY_EPC_CLASS: Final = ("epcClass", "inputEPCClass", "outputEPCClass")
 PRODUCT: Final = "product of "
-"""Before the name of a facet of things: the classes of what is in it, to find patterns by."""
+"""Prefix of the facet with the classes of another facet's items, used to look up patterns."""
 AMOUNTS: Final = ("value", "minValue", "maxValue", "meanValue", "sDev", "percValue")
-"""Of a sensor report, in its unit."""
+"""The sensor report fields that are measured in the report's unit."""
 DEPTH_MAX: Final = 32
 _NUMBER: Final = re.compile(r"[+-]?(\d+(\.\d*)?|\.\d+)([eE][+-]?\d{1,3})?\Z")
 _TIME: Final = re.compile(r"\d{4}-\d{2}-\d{2}T\d{2}:\d{2}(:\d{2}(\.\d+)?)?(Z|[+-]\d{2}:?\d{2})\Z")
@@ -81,14 +79,14 @@ VOCABULARIES: Final[Mapping[str, Vocabulary]] = {
     "exception": vocabulary.SENSOR_ALERTS,
     "component": vocabulary.COMPONENTS,
 }
-"""Of which list the words of a facet are; event types and actions are in none."""
+"""The vocabulary of each facet's terms. Event types and actions have none."""
 _SENSOR_TIMES: Final = ("time", "startTime", "endTime")
 
 
 @dataclass(slots=True)
 class Facets:
-    """`texts` are compared for equality, `numbers` and `times` (UTC milliseconds) by size, `there`
-    names the fields that exist."""
+    """The queryable values of an event. `texts` support equality, `numbers` and `times` (Unix
+    milliseconds) support ordering, and `there` lists the fields that exist."""
 
     texts: dict[str, set[str]] = dataclass_field(default_factory=lambda: defaultdict(set))
     numbers: dict[str, list[Decimal]] = dataclass_field(default_factory=lambda: defaultdict(list))
@@ -96,7 +94,7 @@ class Facets:
     there: set[str] = dataclass_field(default_factory=set)
 
     def pairs(self) -> Iterator[tuple[str, str]]:
-        """Everything that the index needs, as facet and value; no value for a field that exists."""
+        """Yields the (facet, value) terms to index. An empty value means that the field exists."""
         for facet, values in self.texts.items():
             for value in values:
                 yield facet, value
@@ -107,19 +105,19 @@ class Facets:
 
 
 def extension(scope: Scope, inner: bool, name: str) -> str:  # noqa: FBT001 - part of the name
-    """The facet of a user-defined field, by its name as `names.field` returns it."""
+    """Returns the facet name for a user-defined field whose `name` comes from `names.field`."""
     return f"{scope}/{'inner' if inner else 'top'}/{name}"
 
 
 def facets_of(event: Event) -> Facets:
-    """All facets of an event, by the prefixes of its own `@context`."""
+    """Extracts all facets of an event, expanding the prefixes of its own `@context`."""
     found = Facets()
     _Walk(found, names.prefixes_of(event.get("@context"))).event(event)
     return found
 
 
 def listed_of(event: Event) -> Iterator[tuple[str, str, str]]:
-    """What the event adds to the top-level lists: facet, name, and as it is written."""
+    """Yields (facet, canonical name, original text) for each top-level list member in `event`."""
     prefixes = names.prefixes_of(event.get("@context"))
     for facet, member in (
         ("eventType", event.get("type")),
@@ -135,7 +133,7 @@ def listed_of(event: Event) -> Iterator[tuple[str, str, str]]:
 
 
 def epcs_of(event: Event) -> Iterator[tuple[str, str]]:
-    """Every single item that the event names: its canonical name, and as it is written."""
+    """Yields (canonical name, original text) for each individual item in `event`."""
     parent = event.get("parentID")
     written = [parent] if isinstance(parent, str) else []
     for member in _THINGS:
@@ -145,7 +143,7 @@ def epcs_of(event: Event) -> Iterator[tuple[str, str]]:
 
 
 def time_ms(text: str) -> int | None:
-    """UTC milliseconds of an instant, rounded down; None if it is not valid."""
+    """Parses a timestamp to Unix milliseconds, rounding down. Returns None if it is invalid."""
     if not _TIME.match(text):
         return None
     try:
@@ -156,7 +154,7 @@ def time_ms(text: str) -> int | None:
 
 
 def number(value: object) -> Decimal | None:
-    """The number in a JSON number or in a text that is written as one."""
+    """Parses a JSON number or numeric string. Returns None for anything else."""
     text = value.text if isinstance(value, Number) else value
     if not isinstance(text, str) or len(text) > 64 or not _NUMBER.match(text):
         return None
@@ -167,7 +165,8 @@ def number(value: object) -> Decimal | None:
 
 
 def number_text(value: Decimal) -> str:
-    """How the index spells a number, whatever its digits; texts of events never look like this."""
+    """Returns the canonical index form of a number. Its NUL prefix sets it apart from text
+    values."""
     return f"\0{value.normalize()}"
 
 
@@ -269,7 +268,7 @@ class _Walk:
             self._fields("SENSORELEMENT", element)
 
     def _sensor(self, part: Mapping[str, Value]) -> None:
-        """What metadata and reports have in common."""
+        """Extracts the fields that sensor metadata and sensor reports have in common."""
         for facet in _SENSOR_TIMES:
             self._time(facet, part.get(facet))
         for facet in _SENSOR_THINGS:
@@ -307,10 +306,10 @@ class _Walk:
         if isinstance(value, str) and (at_ms := time_ms(value)) is not None:
             self._found.times[facet].append(at_ms)
 
-    # Fields of somebody's own.
+    # User-defined fields.
 
     def _fields(self, scope: Scope, part: Mapping[str, Value], *, every: bool = False) -> None:
-        """Those of one scope: all of its members if `every`, else those with a prefix."""
+        """Extracts the prefixed fields of one scope, or all of its fields if `every` is true."""
         for name, value in part.items():
             if name.startswith("@") or not (every or ":" in name):
                 continue
@@ -339,7 +338,7 @@ class _Walk:
 
 
 def class_of(name: str) -> str:
-    """The product, or the first part at all, of a canonical name: `01/09521141012345`."""
+    """Returns the first key of a canonical name, such as `01/09521141012345`, or its URI scheme."""
     parts = name.split("/")
     return "/".join(parts[:2]) if parts[0].isdigit() else name.partition(":")[0]
 
@@ -358,7 +357,7 @@ def _objects(value: Value) -> list[dict[str, Value]]:
 
 
 def _leaves(value: Value) -> Iterator[Value]:
-    """The value of a field, or several where it is a list."""
+    """Yields the value of a field, or each of its values if it is a list."""
     for each in value if isinstance(value, list) else [value]:
         if isinstance(each, dict):
             yield each.get("@value", each.get("@id"))

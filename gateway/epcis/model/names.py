@@ -1,8 +1,8 @@
-"""Canonical names for the items, places, words and fields in events and queries.
+"""Canonical names for the items, locations, terms and fields in events and queries.
 
-A scanner's element string, an EPC URN, a Digital Link and our canonical text may denote one item; a
-word of the CBV may be written without a prefix, as a URN, as a web URI or with the prefix `cbv:`.
-Each is converted to one text, under which it is indexed. Anything else is its own name.
+An item can be written as an element string, EPC URN, Digital Link or canonical text, and a CBV term
+as a bare word, URN, web URI or compact IRI. All forms map to the one name used in the index.
+Unrecognized text is its own name.
 """
 
 import re
@@ -16,7 +16,7 @@ from client.epcis.identifiers import URI_CHARS_MAX, Identifier, parse_identifier
 from client.epcis.vocabulary import Vocabulary
 
 Prefixes = Mapping[str, str]
-"""What a prefix of a JSON-LD context stands for."""
+"""Maps the prefixes of a JSON-LD context to their IRIs."""
 
 STANDARD_PREFIXES: Final[Prefixes] = MappingProxyType(
     {
@@ -26,7 +26,7 @@ STANDARD_PREFIXES: Final[Prefixes] = MappingProxyType(
         "gs1": "https://gs1.org/voc/",
     }
 )
-"""Those that every EPCIS document knows without saying so (EPCIS 2.0 §10.3)."""
+"""The prefixes that are implicitly declared in every EPCIS document (EPCIS 2.0 §10.3)."""
 _CURIE: Final = re.compile(r"([A-Za-z_][A-Za-z0-9_.-]*):(?!//)([^/].*|)\Z")
 _EVENT_TYPE: Final = re.compile(r"(?:epcis:|https?://(?:ref|ns)\.gs1\.org/epcis/)(?=[A-Za-z]+\Z)")
 _SYMBOL: Final = ("(", "]")
@@ -34,7 +34,7 @@ _FIELD_END: Final = re.compile(r"(.*)[#/:]([^#/:]+)\Z", re.DOTALL)
 
 
 def thing(text: str) -> str:
-    """The canonical name of an item, class, place, party or document."""
+    """Returns the canonical name of an item, class, location, party or document."""
     try:
         return parse_identifier(text).text
     except InvalidMessage:
@@ -42,15 +42,14 @@ def thing(text: str) -> str:
 
 
 def asked_identifier(text: str, this_year: int) -> Identifier:
-    """What a person or a scanner entered in `this_year`: any form of an identifier, or an element
-    string. Raises `InvalidMessage` for anything else, which is in no event."""
+    """Parses an identifier or barcode in a query. Raises `InvalidMessage` for anything else."""
     if text.startswith(_SYMBOL) or text.isdigit():
         return read_barcode(text, this_year).item
     return parse_identifier(text)
 
 
 def word(vocabulary: Vocabulary | None, text: str, prefixes: Prefixes = STANDARD_PREFIXES) -> str:
-    """A word of the standard without a prefix (`shipping`); a user-defined one as a URI."""
+    """Returns a standard term without its prefix (`shipping`), or a user-defined one as a URI."""
     if vocabulary is None:
         return _EVENT_TYPE.sub("", text) if _EVENT_TYPE.match(text) else expanded(text, prefixes)
     try:
@@ -60,13 +59,13 @@ def word(vocabulary: Vocabulary | None, text: str, prefixes: Prefixes = STANDARD
 
 
 def asked_word(vocabulary: Vocabulary, text: str, prefixes: Prefixes) -> str:
-    """As `word`. Raises `InvalidMessage` for what is in no event: neither a word of the standard,
-    nor a URI outside of its namespaces."""
+    """Normalizes a term in a query. Raises `InvalidMessage` unless it is standard or a custom
+    URI."""
     return vocabulary.normalize(expanded(vocabulary.normalize(text), prefixes))
 
 
 def expanded(text: str, prefixes: Prefixes) -> str:
-    """`text` with its prefix expanded, if it is one of `prefixes`."""
+    """Returns `text` with its prefix expanded, if that is one of `prefixes`."""
     found = _CURIE.match(text)
     if found is None or found[1] not in prefixes:
         return text
@@ -74,8 +73,8 @@ def expanded(text: str, prefixes: Prefixes) -> str:
 
 
 def shortened(text: str, prefixes: Prefixes) -> tuple[str, str | None]:
-    """`text` with the longest of `prefixes` that applies, and that prefix; unchanged, and None, if
-    none does."""
+    """Compacts `text` with the longest matching prefix. Returns the result and the prefix or
+    None."""
     fitting = [each for each in prefixes if text.startswith(prefixes[each])]
     prefix = max(fitting, key=lambda each: len(prefixes[each]), default=None)
     if prefix is None:
@@ -85,8 +84,8 @@ def shortened(text: str, prefixes: Prefixes) -> tuple[str, str | None]:
 
 
 def field(name: str, prefixes: Prefixes) -> str:
-    """The name of a user-defined field: `namespace#local`, without the character at the end of the
-    namespace: JSON-LD joins the two without a separator, and EPCIS 1 with "#"."""
+    """Returns a user-defined field's name as `namespace#local`. The namespace's trailing separator
+    is dropped, because JSON-LD joins the parts directly and EPCIS 1 joins them with "#"."""
     whole = expanded(name, prefixes)
     found = _FIELD_END.match(whole)
     if found is None:
@@ -95,7 +94,7 @@ def field(name: str, prefixes: Prefixes) -> str:
 
 
 def prefixes_of(context: object) -> dict[str, str]:
-    """The prefixes that an `@context` declares in addition to the standard ones."""
+    """Returns the standard prefixes together with those that an `@context` declares."""
     declared: dict[str, str] = dict(STANDARD_PREFIXES)
     for each in context if isinstance(context, list) else [context]:
         if not isinstance(each, dict):
@@ -104,7 +103,7 @@ def prefixes_of(context: object) -> dict[str, str]:
             stands_for = said.get("@id") if isinstance(said, dict) else said
             if not isinstance(stands_for, str) or name.startswith("@"):
                 continue
-            # Each use copies the text, so a very long one would multiply the size of an event.
+            # Every use copies the IRI, so a very long one could multiply the size of an event.
             if len(stands_for) <= URI_CHARS_MAX:
                 declared[name] = stands_for
     return declared

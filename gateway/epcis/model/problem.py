@@ -1,7 +1,6 @@
-"""Errors of EPCIS requests, with the exception names of the standard.
+"""Errors in EPCIS requests, with the standard's exception types (EPCIS 2.0 §8.2.6 and §12).
 
-EPCIS 2.0 §8.2.6 and §12 (RFC 7807 types `epcisException:…`). No message repeats what was sent;
-pointers name parameters or members.
+Messages never echo the request. They only point to a parameter or member.
 """
 
 from collections.abc import Mapping
@@ -26,11 +25,11 @@ EpcisException = Literal[
 ]
 EXCEPTION: Final = "epcisException:"
 EVENT_EXISTS: Final = "supply.event_exists"
-"""The ledger's code where another event has the id."""
+"""The ledger's rejection code for an event ID that is already taken."""
 
 
 class EpcisProblem(Exception):  # noqa: N818 - RFC 9457's word
-    """A refusal. `code` is ours and stable, `field` a pointer, `detail` and `fix` sentences."""
+    """An API problem that is reported with one of the standard's `exception` types."""
 
     def __init__(  # noqa: PLR0913 - what a problem document has
         self,
@@ -55,7 +54,7 @@ class EpcisProblem(Exception):  # noqa: N818 - RFC 9457's word
         self.extra = dict(extra or {})
 
     def document(self) -> dict[str, Any]:
-        """The problem document; `code`, `field` and `fix` are our extensions."""
+        """Returns the problem document, with the EPCIS exception as its type."""
         return {
             "type": f"{EXCEPTION}{self.exception}",
             "title": _TITLES.get(self.exception, "EPCIS exception"),
@@ -70,41 +69,42 @@ class EpcisProblem(Exception):  # noqa: N818 - RFC 9457's word
 
 _TITLES: Final[Mapping[str, str]] = {
     "CaptureLimitExceededException": "Capture payload too large",
-    "ImplementationException": "Not possible here",
+    "ImplementationException": "Implementation error",
     "NoSuchNameException": "Resource not found",
     "NoSuchSubscriptionException": "Subscription not found",
-    "NotAcceptableException": "No answer that the client would accept",
-    "QueryParameterException": "Query parameter not understood",
+    "NotAcceptableException": "Not acceptable",
+    "QueryParameterException": "Invalid query parameter",
     "QueryTooComplexException": "Query too complex",
     "QueryTooLargeException": "Query result too large",
-    "ResourceAlreadyExistsException": "There is one of that name",
-    "SecurityException": "Not allowed",
-    "SubscriptionControlsException": "Subscription controls not understood",
-    "SubscribeNotPermittedException": "This query cannot be subscribed to",
+    "ResourceAlreadyExistsException": "Resource already exists",
+    "SecurityException": "Access denied",
+    "SubscriptionControlsException": "Invalid subscription controls",
+    "SubscribeNotPermittedException": "Subscription not permitted",
     "URITooLongException": "URI too long",
     "UnsupportedMediaTypeException": "Unsupported media type",
-    "ValidationException": "Not valid",
+    "ValidationException": "Validation failed",
 }
 
 
 def of_rejection(code: str) -> tuple[int, EpcisException]:
-    """The status and the exception for a rejection by the ledger's rules."""
+    """Returns the HTTP status and EPCIS exception for a ledger rejection code."""
     if code in {EVENT_EXISTS, "supply.captured_by_another"}:
         return 409, "ResourceAlreadyExistsException"
     return 422, "ValidationException"
 
 
 def parameter_problem(code: str, detail: str, field: str, fix: str = "") -> EpcisProblem:
-    """A query parameter that is not valid (400)."""
+    """Returns the 400 error for an invalid query parameter."""
     return EpcisProblem(400, "QueryParameterException", code, detail, field=field, fix=fix)
 
 
 def no_such(what: str, field: str) -> EpcisProblem:
-    """`what` is a kind of thing ("event"), never the requested one (404)."""
+    """Returns a 404 error. `what` is a resource type such as "event", never text from the
+    request."""
     return EpcisProblem(
         404,
         "NoSuchNameException",
         f"epcis.no_such_{what}",
-        f"there is no such {what} here",
+        f"no such {what}",
         field=field,
     )

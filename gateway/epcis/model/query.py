@@ -1,7 +1,6 @@
-"""Parses a query of EPCIS 2.0 (§8.2.7.1, SimpleEventQuery).
+"""Parses SimpleEventQuery parameters (EPCIS 2.0 §8.2.7.1).
 
-One table has all parameters. Values come from a URL, in which "|" separates them, or from a named
-query in JSON.
+Parameters come from a URL, where "|" separates values, or from the JSON of a named query.
 """
 
 import dataclasses
@@ -43,12 +42,12 @@ from gateway.epcis.model.problem import EpcisProblem, parameter_problem
 
 PARAMETERS_MAX: Final = 64
 VALUES_MAX: Final = 1_024
-"""Of all parameters of a query."""
+"""Maximum number of values across all parameters of a query."""
 VALUE_CHARACTERS_MAX: Final = 512
 PER_PAGE_DEFAULT: Final = 30
 PER_PAGE_MAX: Final = 1_000
 EVENTS_MAX: Final = 1_000_000
-"""What `eventCountLimit` and `maxEventCount` may say."""
+"""Upper limit for `eventCountLimit` and `maxEventCount`."""
 
 Order = Literal["ASC", "DESC"]
 
@@ -108,10 +107,10 @@ _ANY_URI: Final = (
     "bizRules",
     "uriValue",
 )
-"""Facets whose values are URIs of any kind in events too, not identifiers."""
+"""Facets whose values can be arbitrary URIs, so they are not validated as identifiers."""
 _SINGLE_ITEMS: Final = (Kind.SGTIN, Kind.SSCC, Kind.GIAI, Kind.GSRN, Kind.GSRNP)
 _ITEM_PATTERNS: Final = tuple(f"urn:epc:idpat:{each}:" for each in ("sscc", "giai", "sgln"))
-"""What identifies no class, and patterns of it."""
+"""Identifier kinds and patterns that denote individual items and are invalid as classes."""
 _WITHIN: Final = {"WD_readPoint": "readPoint", "WD_bizLocation": "bizLocation"}
 _TEXTS: Final = {
     "EQ_stringValue": "stringValue",
@@ -128,7 +127,7 @@ _TIMES: Final[Mapping[str, str]] = MappingProxyType(
         for comparison in ("GE", "LT")
         for facet in ("errorDeclaration_Time", "time", "startTime", "endTime")
     }
-    # The standard's OpenAPI document spells it in one word, its query schema in two.
+    # The standard's OpenAPI document omits the underscore that its query schema has.
     | {f"{each}_errorDeclarationTime": "errorDeclaration_Time" for each in ("GE", "LT")}
 )
 _CONTROLS: Final = (
@@ -160,13 +159,12 @@ _EVENT_TYPES: Final = frozenset(
 
 
 class Times(NamedTuple):
-    """From (inclusive) and until (exclusive), UTC milliseconds."""
+    """A half-open time range in Unix milliseconds. None means unbounded."""
 
     from_ms: int | None = None
     until_ms: int | None = None
 
     def hold(self, at_ms: int) -> bool:
-        """True for a time within."""
         return (self.from_ms is None or at_ms >= self.from_ms) and (
             self.until_ms is None or at_ms < self.until_ms
         )
@@ -177,9 +175,9 @@ ANY_TIME: Final = Times()
 
 @dataclass(frozen=True, slots=True)
 class Query:
-    """A parsed query. All of `criteria` must be met; `order_by` is None for the order of the chain,
-    "eventTime", "recordTime" or the facet of a field; `limit` is the highest number of results,
-    `refuse_above` the number above which the query is refused."""
+    """A parsed query, which matches the events that meet all `criteria`. `order_by` is "eventTime",
+    "recordTime", a field's facet, or None for chain order. `limit` truncates the results, while
+    exceeding `refuse_above` is an error."""
 
     criteria: tuple[Criterion, ...] = ()
     event_times: Times = ANY_TIME
@@ -192,30 +190,29 @@ class Query:
     token: str | None = None
 
     def narrowed(self, *criteria: Criterion) -> "Query":
-        """This query with `criteria` in addition."""
+        """Returns this query with additional `criteria`."""
         return replace(self, criteria=(*self.criteria, *criteria))
 
     def since(self, recorded_ms: int) -> "Query":
-        """This query for events recorded at `recorded_ms` or later."""
+        """Returns this query restricted to events recorded at or after `recorded_ms`."""
         earliest = max(recorded_ms, self.record_times.from_ms or 0)
         return replace(self, record_times=Times(earliest, self.record_times.until_ms))
 
 
 @dataclass(frozen=True, slots=True)
 class QueryContext:
-    """What is needed to parse a query: the prefixes that it may use, and the current year (dates in
-    a barcode have no century)."""
+    """The inputs for parsing a query: its prefixes, and the current year for barcode dates."""
 
     this_year: int
     prefixes: Prefixes = dataclasses.field(default_factory=lambda: names.STANDARD_PREFIXES)
 
 
 def from_url(pairs: Sequence[tuple[str, str]], query_context: QueryContext) -> Query:
-    """The query in a URL. Raises `EpcisProblem` whose field is `query[n]`, the position of the
-    parameter: unknown names and values are not repeated."""
+    """Parses a query from URL parameters. Raises `EpcisProblem` with the parameter's position
+    (`query[n]`) as its field, so that untrusted names and values are never echoed."""
     if len(pairs) > PARAMETERS_MAX:
         raise parameter_problem(
-            "epcis.too_many_parameters", f"at most {PARAMETERS_MAX} parameters", "query"
+            "epcis.too_many_parameters", f"more than {PARAMETERS_MAX} parameters", "query"
         )
     _check_once([name for name, _ in pairs])
     parser = _QueryParser(query_context)
@@ -227,10 +224,10 @@ def from_url(pairs: Sequence[tuple[str, str]], query_context: QueryContext) -> Q
 def from_document(
     document: Mapping[str, Value], query_context: QueryContext, where: str = "query"
 ) -> Query:
-    """The query of a named query, an object of parameters (the EPCIS Query Language)."""
+    """Parses a query from a JSON object of parameters (the EPCIS Query Language)."""
     if len(document) > PARAMETERS_MAX:
         raise parameter_problem(
-            "epcis.too_many_parameters", f"at most {PARAMETERS_MAX} parameters", where
+            "epcis.too_many_parameters", f"more than {PARAMETERS_MAX} parameters", where
         )
     context = document.get("@context")
     prefixes = {**query_context.prefixes, **names.prefixes_of(context)}
@@ -241,14 +238,14 @@ def from_document(
         field = f"{where}.{name}" if is_known(name) else f"{where}[{index}]"
         if name in {"nextPageToken", "perPage"}:
             raise parameter_problem(
-                "epcis.unknown_parameter", "this belongs to a request, not to a query", field
+                "epcis.unknown_parameter", "a named query cannot have pagination parameters", field
             )
         parser.take(name, _texts(value, field), field)
     return parser.query()
 
 
 def is_known(name: str) -> bool:
-    """True for a parameter that the standard defines, whose name may be repeated in messages."""
+    """Returns whether `name` is a standard parameter, which is safe to echo in messages."""
     return name in _NAMED
 
 
@@ -269,7 +266,7 @@ _NAMED: Final = frozenset(
     }
 )
 PARAMETERS: Final = tuple(sorted(_NAMED))
-"""By name; beside them there are those with a type, a unit or a field in their name."""
+"""The fixed parameter names. Other parameters embed a type, unit or field in their name."""
 
 
 def _is_list(name: str) -> bool:
@@ -282,15 +279,15 @@ def _check_once(given: Sequence[str]) -> None:
         if name in seen:
             raise parameter_problem(
                 "epcis.repeated_parameter",
-                "a parameter comes twice",
+                "a parameter is repeated",
                 f"query[{index}]",
-                'separate values by "|"',
+                'separate multiple values with "|"',
             )
         seen.add(name)
 
 
 def _texts(value: Value, field: str) -> list[str]:
-    """Values of a JSON query as the URL would have them."""
+    """Converts the value of a JSON query parameter to the strings that a URL would have."""
     found = []
     for each in value if isinstance(value, list) else [value]:
         match each:
@@ -303,12 +300,12 @@ def _texts(value: Value, field: str) -> list[str]:
             case None:
                 found.append("")
             case _:
-                raise _wrong_value("a text, a number, or a list of them", field)
+                raise _wrong_value("a string, a number, or a list of them", field)
     return found
 
 
 class _QueryParser:
-    """Parses the parameters one by one."""
+    """Builds a `Query` from one parameter at a time."""
 
     def __init__(self, query_context: QueryContext) -> None:
         self._asker = query_context
@@ -325,7 +322,7 @@ class _QueryParser:
                 413,
                 "QueryTooComplexException",
                 "epcis.too_many_values",
-                f"at most {VALUES_MAX} values in a query",
+                f"more than {VALUES_MAX} values in the query",
                 field=field,
             )
         if any(len(each) > VALUE_CHARACTERS_MAX for each in values):
@@ -338,12 +335,12 @@ class _QueryParser:
             self._criteria.append(self._criterion(name, values, field))
 
     def query(self) -> Query:
-        """The query with all parameters."""
+        """Returns the query for all parameters added so far."""
         limit, most = self._count("eventCountLimit"), self._count("maxEventCount")
         if limit is not None and most is not None:
             raise parameter_problem(
                 "epcis.both_counts",
-                "eventCountLimit and maxEventCount exclude each other",
+                "eventCountLimit and maxEventCount are mutually exclusive",
                 self._controls["maxEventCount"][1],
             )
         return Query(
@@ -363,7 +360,7 @@ class _QueryParser:
             return None
         text, field = self._controls[name]
         if not (text.isascii() and text.isdigit()) or len(text) > 9 or int(text) < 1:
-            raise _wrong_value("a whole number from 1 on", field)
+            raise _wrong_value("a positive integer", field)
         if name != "perPage" and int(text) > most:
             raise _wrong_value(f"at most {most}", field)
         return min(int(text), most)
@@ -375,7 +372,7 @@ class _QueryParser:
         if text in {"eventTime", "recordTime"}:
             return text
         if not re.search(r"[:#]", text):
-            raise _wrong_value("eventTime, recordTime or a field with its prefix", field)
+            raise _wrong_value("eventTime, recordTime or a prefixed field name", field)
         return extension("", False, names.field(text, self._asker.prefixes))
 
     def _direction(self) -> Order:
@@ -408,7 +405,7 @@ class _QueryParser:
         return OneOf((facet,), self._things(values, field, any_uri=facet in _ANY_URI))
 
     def _composed(self, name: str, values: list[str], field: str) -> Criterion:
-        """A parameter with a type, a unit or a field in its name."""
+        """Parses a parameter that embeds a type, unit or field in its name."""
         if found := _TYPED.match(name):
             kind = self._listed(VOCABULARIES[found[1]], found[2], field)
             return OneOf((f"{found[1]}_{kind}",), self._things(values, field))
@@ -420,7 +417,7 @@ class _QueryParser:
             return self._field(found, values, field)
         raise parameter_problem(
             "epcis.unknown_parameter",
-            "a parameter with no meaning here",
+            "unknown query parameter",
             field,
             "see docs/epcis.md",
         )
@@ -452,17 +449,17 @@ class _QueryParser:
         if facet == "eventType" and any(
             each not in _EVENT_TYPES and ":" not in each for each in wanted
         ):
-            raise _wrong_value("an event type of the standard, or the URI of another", field)
+            raise _wrong_value("a standard event type or the URI of a custom one", field)
         return OneOf((facet,), wanted)
 
     def _listed(self, vocabulary: Vocabulary | None, text: str, field: str) -> str:
-        """A word of the standard, or the URI of another: no event has anything else."""
+        """Normalizes a standard term or custom URI. No event can contain anything else."""
         if vocabulary is None:
             return names.word(None, text, self._asker.prefixes)
         try:
             return names.asked_word(vocabulary, text, self._asker.prefixes)
         except InvalidMessage:
-            expected = f"a {vocabulary.name} of the standard, or the URI of another"
+            expected = f"a standard {vocabulary.name} or the URI of a custom one"
             raise _wrong_value(expected, field) from None
 
     def _match(self, facets: tuple[str, ...], values: list[str], field: str) -> Criterion:
@@ -473,7 +470,7 @@ class _QueryParser:
             if of_classes and each.startswith(_ITEM_PATTERNS):
                 raise _wrong_value(_A_CLASS, field)
             if pattern is None or (pattern.product is not None and of_classes):
-                # Of classes, what leaves the serial number open is the name of one of them.
+                # In a class query, a wildcard serial number names the class itself.
                 exact.add(self._item_or_class(each, field, of_classes=of_classes))
             else:
                 patterns.append(pattern)
@@ -504,19 +501,16 @@ class _QueryParser:
         try:
             return names.asked_identifier(expanded, self._asker.this_year)
         except InvalidMessage as refusal:
-            raise _wrong_value(f"an identifier, and this is none: {refusal.cause}", field) from None
+            raise _wrong_value(f"a valid identifier: {refusal.cause}", field) from None
 
 
-_AN_ITEM: Final = (
-    "a single item; MATCH_epcClass finds a lot or a product, and a pattern all of its items"
-)
-_A_CLASS: Final = "a lot or a product; MATCH_epc finds a single item"
+_AN_ITEM: Final = "an individual item or a pattern; use MATCH_epcClass for a lot or product"
+_A_CLASS: Final = "a lot or product; use MATCH_epc for an individual item"
 
 
 def pattern_of(text: str, field: str) -> Pattern | None:
-    """The pattern in `urn:epc:idpat:…` (Tag Data Standard §8); None if it is none. A wildcard for
-    the serial number matches all of a product; one for the item too, all of a company. Patterns
-    without any number match everything of their scheme."""
+    """Parses a `urn:epc:idpat:…` pattern (Tag Data Standard §8), or returns None if it is not one.
+    Wildcards can stand for the serial number, the item reference too, or the entire key."""
     scheme, _, body = text.removeprefix("urn:epc:idpat:").partition(":")
     if not text.startswith("urn:epc:idpat:"):
         return None
@@ -525,12 +519,12 @@ def pattern_of(text: str, field: str) -> Pattern | None:
         return None
     parts = body.split(".")
     if any(each != "*" for each in parts[open_from:]) or scheme not in _PATTERNS:
-        raise _wrong_value("a pattern whose last parts are left open", field)
+        raise _wrong_value("a pattern with wildcards only at the end", field)
     company, ai = _PATTERNS[scheme]
     if open_from == len(parts) - 1 and open_from >= 2:
         return _of_product(text, field)
     if open_from > 1 or (open_from == 1 and not re.fullmatch(r"\d{6,12}", parts[0])):
-        raise _wrong_value("a pattern whose last parts are left open", field)
+        raise _wrong_value("a pattern with wildcards only at the end", field)
     begins = company.format(re.escape(parts[0])) if open_from == 1 else ""
     return Pattern(re.compile(rf"{ai}/{begins}"), None)
 
@@ -545,14 +539,15 @@ _PATTERNS: Final[Mapping[str, tuple[str, str]]] = MappingProxyType(
         "gdti": ("{}", "253"),
     }
 )
-"""By scheme: where the company's number stands in the canonical name, and the key's identifier."""
+"""Maps each URN scheme to the regex template for its company prefix and its application
+identifier."""
 
 
 def _of_product(text: str, field: str) -> Pattern:
     try:
         product = parse_identifier(text).text
     except InvalidMessage:
-        raise _wrong_value("a pattern of a GS1 key", field) from None
+        raise _wrong_value("a pattern for a valid GS1 key", field) from None
     whole = "/".join(product.split("/")[:2])
     return Pattern(re.compile(rf"{re.escape(whole)}(?:/|\Z)"), whole)
 
@@ -570,15 +565,15 @@ def _plain(name: str, values: Iterable[str], field: str) -> frozenset[str]:
 
 def _single(values: Sequence[str], field: str) -> str:
     if len(values) != 1:
-        raise _wrong_value("one value", field)
+        raise _wrong_value("exactly one value", field)
     return values[0]
 
 
 def _time(text: str, field: str) -> int:
-    # In a query "+" means a blank, and many clients do not escape the one of a time zone.
+    # Many clients do not escape the "+" of a UTC offset, so it arrives as a space.
     at_ms = time_ms(text.replace(" ", "+"))
     if at_ms is None:
-        raise _wrong_value("a time with its zone, as 2026-05-06T07:08:09.123Z", field)
+        raise _wrong_value("a time with a UTC offset, such as 2026-05-06T07:08:09.123Z", field)
     return at_ms
 
 
@@ -590,4 +585,4 @@ def _number(text: str, field: str) -> Decimal:
 
 
 def _wrong_value(expected: str, field: str) -> EpcisProblem:
-    return parameter_problem("epcis.wrong_value", f"expected: {expected}", field)
+    return parameter_problem("epcis.wrong_value", f"expected {expected}", field)

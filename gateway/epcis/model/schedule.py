@@ -1,8 +1,8 @@
-"""The query schedule of EPCIS 2.0 (§8.2.5.3), which says when a subscription is due, in UTC.
+"""Query schedules, which determine when a subscription is due, in UTC (EPCIS 2.0 §8.2.5.3).
 
-Each field has numbers and ranges `[1-5]`, separated by commas, or a start and a step (`0/30`). A
-missing field matches always if a finer one is given, and else its first value only: `hour=1,
-minute=5` is once a day.
+Each field has comma-separated numbers, ranges (`[1-5]`) or steps (`0/30`). An omitted field matches
+every value if a finer field is given, and otherwise only its first value, so `hour=1, minute=5`
+runs once a day.
 """
 
 import re
@@ -24,21 +24,21 @@ FIELDS: Final[Mapping[str, range]] = MappingProxyType(
         "dayOfWeek": range(1, 8),
     }
 )
-"""The finest first; weeks begin on Monday, which is 1."""
+"""The valid values of each schedule field, finest first. Day 1 of the week is Monday."""
 FIELD_CHARACTERS_MAX: Final = 256
 DAYS_AHEAD_MAX: Final = 366 * 9
-"""What is not due within these (the 30th of February, a 29th on a Monday) never is."""
+"""How far ahead to search. A schedule with no match by then, such as February 30, is never due."""
 _ELEMENT: Final = re.compile(r"(\d{1,2})\Z|\[(\d{1,2})-(\d{1,2})\]\Z|(\d{1,2})/(\d{1,2})\Z")
 
 
 @dataclass(frozen=True, slots=True)
 class Schedule:
-    """The matching values, by field."""
+    """A parsed query schedule with the matching values of each field."""
 
     fits: Mapping[str, frozenset[int]]
 
     def after(self, at_ms: int) -> int | None:
-        """The next matching time (UTC milliseconds, a whole second); None if there is none."""
+        """Returns the first matching second after `at_ms` in Unix milliseconds, or None."""
         start = datetime.fromtimestamp(at_ms // 1_000 + 1, UTC)
         for days in range(DAYS_AHEAD_MAX):
             day = start.date() + timedelta(days=days)
@@ -59,7 +59,7 @@ class Schedule:
         )
 
     def _time_from(self, earliest: tuple[int, int, int]) -> tuple[int, int, int] | None:
-        """The first time of a day from `earliest` on."""
+        """Returns the first matching time of day at or after `earliest`, or None."""
         for hour in sorted(self.fits["hour"]):
             if hour < earliest[0]:
                 continue
@@ -73,8 +73,7 @@ class Schedule:
 
 
 def schedule_of(fields: Mapping[str, object], where: str) -> Schedule:
-    """The schedule in `fields`. Raises `EpcisProblem` (SubscriptionControlsException) below
-    `where`."""
+    """Parses a schedule. Raises `EpcisProblem` with a field below `where` if it is invalid."""
     if not fields or not set(fields) <= set(FIELDS):
         raise refused(f"one or more of {', '.join(FIELDS)}", where)
     given = {name: _values(name, fields[name], f"{where}.{name}") for name in fields}
@@ -85,7 +84,7 @@ def schedule_of(fields: Mapping[str, object], where: str) -> Schedule:
         fits[name] = given.get(name, beginning)
         finer = finer or name in given
     if "dayOfWeek" in given and "dayOfMonth" not in given:
-        # Given only by the week: any day of the month, in any month.
+        # A weekday alone matches any day of the month and any month.
         fits["dayOfMonth"] = frozenset(FIELDS["dayOfMonth"])
         fits["month"] = given.get("month", frozenset(FIELDS["month"]))
     return Schedule(fits)
@@ -117,11 +116,11 @@ def _element(match: re.Match[str], allowed: range) -> set[int]:
 
 
 def refused(expected: str, where: str) -> EpcisProblem:
-    """The controls of a subscription are not valid (400)."""
+    """Returns the 400 error for invalid subscription controls."""
     return EpcisProblem(
         400,
         "SubscriptionControlsException",
         "epcis.subscription_controls",
-        f"expected: {expected}",
+        f"expected {expected}",
         field=where,
     )

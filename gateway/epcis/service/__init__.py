@@ -1,1 +1,1 @@
-"""EPCIS events in the gateway: captured, indexed, queried, and sent to subscribers."""
+"""Capture, indexing, querying and subscription delivery of EPCIS events in the gateway."""

@@ -1,9 +1,8 @@
-"""Captures events: from a request to the chain, at once or as a job that survives a restart.
+"""Commits captured events to the chain, either synchronously or as jobs that survive a restart.
 
-A job's events are stored encrypted until they are committed or refused. Repeating a capture is
-harmless: if an event with the same id and content is already on the chain, it counts as captured,
-and is not captured twice. The jobs of one caller run one after the other, in their order. Must not
-know HTTP.
+A job's events are stored encrypted until they are committed or rejected. Captures are idempotent:
+an event that is already on the chain with the same ID and content counts as captured. Each caller's
+jobs run sequentially, in the order in which they were accepted.
 """
 
 import asyncio
@@ -35,16 +34,16 @@ from node.backend import Busy
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 RUNNING_BYTES_MAX: Final = 256 << 20
-"""Events of all jobs under way, which are in memory."""
+"""Memory limit for the events of all unfinished jobs."""
 JOB_BYTES_MIN: Final = 1 << 20
-"""What a job under way counts for at least: each takes time, however small it is."""
+"""Minimum size charged for an unfinished job, because even a small job takes time."""
 RETRY_S_MIN: Final = 0.2
 RETRY_S_MAX: Final = 10.0
 _ACTION: Final = re.compile(r"actions\[(\d+)\]\.?")
 
 
 class Captures:
-    """One per gateway. Coroutines, in the event loop."""
+    """The gateway's EPCIS capture service. Runs in the event loop."""
 
     def __init__(
         self,
@@ -65,20 +64,19 @@ class Captures:
         self._caller_locks: dict[bytes, asyncio.Lock] = {}
         self._begun: asyncio.Queue[Job] = asyncio.Queue()
         self._room = FairBudget(RUNNING_BYTES_MAX)
-        """Of the callers whose jobs are under way."""
+        """Per-caller memory quota for unfinished jobs."""
 
     def resume(self, unfinished: Sequence[Job]) -> None:
-        """Has `run` go on with the jobs of an earlier start."""
+        """Queues the jobs that were unfinished at the last shutdown."""
         for job in unfinished:
             self._room.take((job.caller,), _size(job))
             self._begun.put_nowait(job)
 
-    # A single event.
+    # Single events.
 
     async def capture(self, raw: bytes, options: CaptureOptions) -> Shown:
-        """Captures the single event in `raw`; returns the event as it is on the chain then, with
-        its own context. Raises `EpcisProblem`, `Rejected`, `InvalidMessage`, `NoQuorum` and
-        `Busy`."""
+        """Captures the single event in `raw` and returns it as committed, with its own context.
+        Raises `EpcisProblem`, `Rejected`, `InvalidMessage`, `NoQuorum` or `Busy`."""
         (event,) = await self._backend.in_thread(
             lambda: self._composer.read(raw, options, single=True)
         )
@@ -88,14 +86,14 @@ class Captures:
         found = await self._find(event, destination)
         if found is not None:
             return found.shown(differs=False)
-        raise Busy("epcis.not_readable_yet", "it was captured, but this node cannot read it yet")
+        raise Busy("epcis.not_readable_yet", "the event was captured but is not readable here yet")
 
     # Jobs.
 
     async def accept(
         self, caller: bytes, raw: bytes, behaviour: Behaviour, options: CaptureOptions
     ) -> Job:
-        """Creates a job, durable at return. Raises `EpcisProblem` if the document is invalid, and
+        """Durably creates a capture job. Raises `EpcisProblem` for an invalid document, or
         `Busy`."""
         events = await self._backend.in_thread(lambda: self._read(raw, behaviour, options))
         job = Job(
@@ -109,7 +107,7 @@ class Captures:
             (),
         )
         if self._room.available((caller,)) < _size(job):
-            raise Busy("epcis.jobs_full", "you have your share of the capture jobs under way")
+            raise Busy("epcis.jobs_full", "you have too many unfinished capture jobs")
         self._room.take((caller,), _size(job))
         try:
             await self._backend.in_thread(lambda: self._storage.put(job))
@@ -120,7 +118,6 @@ class Captures:
         return job
 
     def usage(self) -> Usage:
-        """How much is under way."""
         return self._room.usage("capture jobs", Producer.CALLERS)
 
     def _read(
@@ -132,7 +129,7 @@ class Captures:
         return events
 
     async def run(self) -> None:
-        """Runs the jobs until cancelled; an interrupted job is resumed at the next start."""
+        """Runs capture jobs until canceled. An interrupted job resumes at the next start."""
         async with asyncio.TaskGroup() as tasks:
             while True:
                 job = await self._begun.get()
@@ -145,7 +142,7 @@ class Captures:
                 errors = await work(job)
             except Exception as error:  # noqa: BLE001 - one job that fails does not end the node
                 kind = type(error).__name__
-                _LOG.error("a capture job failed because of a defect: %s", kind)
+                _LOG.error("a capture job failed with an unexpected error: %s", kind)
                 errors = [_UNEXPECTED]
             refused = len(job.to_do) if errors and job.behaviour == "rollback" else len(errors)
             captured = len(job.to_do) - refused
@@ -171,13 +168,13 @@ class Captures:
         return errors
 
     async def _capture_with_retries(self, events: Sequence[PendingEvent]) -> JobError | None:
-        """Retries with increasing pauses until the events are captured or refused."""
+        """Retries with exponential backoff until the events are captured or rejected."""
         pause_s = RETRY_S_MIN
         while True:
             try:
                 await self._captured(events)
             except (NoQuorum, Busy) as later:
-                _LOG.info("a capture job is retried later: %s", later.code)
+                _LOG.info("retrying a capture job later: %s", later.code)
             except (Rejected, InvalidMessage, EpcisProblem) as refusal:
                 return error_of(refusal, events)
             else:
@@ -188,14 +185,13 @@ class Captures:
     # Committing events.
 
     async def _captured(self, events: Sequence[PendingEvent]) -> None:
-        """Ensures that all of `events` are on the chain; commits the missing ones in one
-        transaction."""
+        """Commits, in one transaction, those of `events` that are not on the chain yet."""
         fresh = await self._fresh(events)
         while fresh:
             try:
                 await self._write(fresh)
             except Rejected as refusal:
-                # Another attempt, perhaps our own before a restart, may have captured some of them.
+                # Another attempt, possibly from before a restart, may have captured some events.
                 before, fresh = fresh, await self._fresh(events)
                 if refusal.code != EVENT_EXISTS or fresh == before:
                     raise _renumbered(refusal, before) from None
@@ -218,8 +214,8 @@ class Captures:
         await self._indexer.add([Committed(sender, each.key, binding) for each in written.outcome])
 
     async def _corrected(self, events: Sequence[PendingEvent]) -> dict[PendingEvent, bytes]:
-        """For each error declaration that only its parties can open, the ledger's key of the wrong
-        event: that depends on the epoch in which it was captured."""
+        """Returns the ledger key of the event that each parties-only error declaration corrects. It
+        must be looked up, because it depends on the epoch in which that event was captured."""
 
         async def declares(document: bytes) -> bool:
             identity = await self._backend.in_thread(lambda: event_identity(document))
@@ -235,11 +231,11 @@ class Captures:
         return found
 
     async def _destinations(self, events: Sequence[PendingEvent]) -> list[Destination]:
-        """Where the documents of `events` are written."""
+        """Returns the category to write each event's document to."""
         return await self._backend.in_thread(lambda: list(map(self._composer.destination, events)))
 
     async def _fresh(self, events: Sequence[PendingEvent]) -> list[PendingEvent]:
-        """The events that are not on the chain yet. Raises what `_find` raises."""
+        """Returns the events that are not on the chain yet. Raises a 409 for a conflicting ID."""
         destinations = await self._destinations(events)
         return [
             each
@@ -248,10 +244,9 @@ class Captures:
         ]
 
     async def _find(self, event: PendingEvent, destination: Destination) -> Opened | None:
-        """The event on the chain, if the organization has captured it already; `destination` is
-        where its document belongs.
+        """Returns the committed copy of `event` if this organization has already captured it.
 
-        Raises `EpcisProblem` (409) if the organization has captured a different one with its id.
+        Raises `EpcisProblem` (409) if it has captured a different event with the same ID.
         """
         key = None if destination.readers is None else await self._writer.last_key(destination)
         existing = await self._events.existing(event.id, key)
@@ -265,7 +260,7 @@ class Captures:
         for binding in comparable(binding=again.binding):
             for each in ours:
                 identity = event_identity(each.document)
-                # An error declaration has the id of its event, and is another event.
+                # An error declaration shares the ID of its event but is a separate event.
                 if (each.entry.binding, identity.declaration) == (
                     binding,
                     again.identity.declaration,
@@ -287,7 +282,7 @@ def _exists(event: PendingEvent, differs: str) -> EpcisProblem:
         status,
         exception,
         EVENT_EXISTS,
-        f"an event with this id is on the chain already, and is not the same: {differs}",
+        f"a different event with this ID is already on the chain: {differs}",
         field=f"/epcisBody/eventList/{event.index}/eventID",
         fix=REJECTIONS[EVENT_EXISTS].fix,
     )
@@ -296,7 +291,7 @@ def _exists(event: PendingEvent, differs: str) -> EpcisProblem:
 def error_of(
     refusal: Rejected | InvalidMessage | EpcisProblem, events: Sequence[PendingEvent]
 ) -> JobError:
-    """Why events were not captured, as the job records it."""
+    """Converts an exception from capturing `events` to the error stored in their job."""
     index, field = _event_at(refusal.field, events)
     explained = REJECTIONS.get(refusal.code)
     fix = explained.fix if explained else ""
@@ -306,16 +301,16 @@ def error_of(
     elif isinstance(refusal, InvalidMessage):
         detail, exception, status = refusal.cause, "ValidationException", 400
     else:
-        detail = explained.rule if explained else "the ledger's rules refuse this"
+        detail = explained.rule if explained else "rejected by the ledger's rules"
         status, exception = of_rejection(refusal.code)
-    return JobError(exception, refusal.code, "Event refused", detail, status, index, field, fix)
+    return JobError(exception, refusal.code, "Event rejected", detail, status, index, field, fix)
 
 
 _UNEXPECTED: Final = JobError(
     "ImplementationException",
     "node.unexpected",
     "Events not captured",
-    "an unexpected error on the node; query the events to see which were captured",
+    "unexpected error on the node; query the events to see which were captured",
     500,
     None,
     "",
@@ -323,7 +318,7 @@ _UNEXPECTED: Final = JobError(
 
 
 def _event_at(field: str, events: Sequence[PendingEvent]) -> tuple[int | None, str]:
-    """Which event the field is in, and the field."""
+    """Returns the index of the event that `field` points into, if known, and the field."""
     found = re.match(r"/epcisBody/eventList/(\d+)", field)
     if found is not None:
         return int(found[1]), field
@@ -333,7 +328,7 @@ def _event_at(field: str, events: Sequence[PendingEvent]) -> tuple[int | None, s
 def _renumbered(
     refusal: Rejected | InvalidMessage, events: Sequence[PendingEvent]
 ) -> Rejected | InvalidMessage:
-    """The same refusal with a pointer into the document instead of the transaction."""
+    """Returns the error with its field pointing into the document instead of the transaction."""
     found = _ACTION.match(refusal.field)
     if found is None or int(found[1]) >= len(events):
         return refusal

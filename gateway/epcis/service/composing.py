@@ -1,6 +1,6 @@
-"""Turns EPCIS documents into ledger actions: parses and checks events, and derives their facts.
+"""Converts EPCIS documents to ledger actions by validating the events and deriving their facts.
 
-Takes time: call it in a thread. Must not know HTTP or when events are captured.
+This is CPU-intensive, so call it in a thread.
 """
 
 from collections.abc import Mapping, Sequence
@@ -46,16 +46,16 @@ _NO_CONTENT: Final = EventContent(bytes(16), 0, bytes(32), bytes(32))
 
 @dataclass(frozen=True, slots=True)
 class CaptureOptions:
-    """How events are to be captured: who can open their documents, and, for a dispense, the site's
-    own name for the `patient`."""
+    """Per-request capture options: who can decrypt the events, and for a dispensing, the site's
+    local identifier of the `patient`."""
 
     visibility: Visibility
     patient: str | None = None
 
 
 class Composer:
-    """`binding` is the node's policy: whether captured events change custody or are only
-    recorded."""
+    """Builds capture actions. If `binding` is true, events change custody and are not just
+    logged."""
 
     def __init__(self, submitter: Submitter, products: ProductKeys, *, binding: bool) -> None:
         self._submitter = submitter
@@ -65,15 +65,17 @@ class Composer:
     def read(
         self, raw: bytes, options: CaptureOptions, *, single: bool = False
     ) -> tuple[PendingEvent, ...]:
-        """The distinct events in `raw` with their ids, to be captured with `options`.
+        """Parses `raw` and returns its distinct events, each with an ID.
 
-        Raises `EpcisProblem`: 400 with every fault and its pointer, 413.
+        Raises `EpcisProblem`: 400 with all validation errors, or 413 if the document is too large.
         """
         events = _parsed(raw)
         if single and len(events) != 1:
-            raise invalid((Fault("epcis.one_event", "", "one event, on its own"),))
+            raise invalid((Fault("epcis.one_event", "", "expected exactly one event"),))
         if not events:
-            raise invalid((Fault("epcis.no_event", "/epcisBody/eventList", "at least one event"),))
+            raise invalid(
+                (Fault("epcis.no_event", "/epcisBody/eventList", "expected at least one event"),)
+            )
         if len(events) > EVENTS_MAX:
             raise too_many(EVENTS_MAX)
         found: dict[tuple[str, bytes], PendingEvent] = {}
@@ -81,7 +83,7 @@ class Composer:
         for index, event in enumerate(events):
             event_id, document = standalone(event)
             size += len(document)
-            if size > DOCUMENTS_BYTES_MAX:  # one large context becomes as many as there are events
+            if size > DOCUMENTS_BYTES_MAX:  # A large context is copied into every event.
                 raise _too_large_together()
             tags = None if options.patient is None else self._tags(options.patient, event_id)
             declaration = canonical(event.raw.get("errorDeclaration"))
@@ -91,24 +93,26 @@ class Composer:
         return tuple(found.values())
 
     def check_fits(self, events: Sequence[PendingEvent]) -> None:
-        """Raises `EpcisProblem` (413) if one of `events` is too large for the ledger, or if they do
-        not fit into one transaction, and what `facts` raises."""
+        """Raises `EpcisProblem` (413) unless `events` fit into one transaction. Also raises the
+        errors of `facts`."""
         if len(events) > TRANSACTION_EVENTS_MAX:
             raise too_many(TRANSACTION_EVENTS_MAX)
         weights = [self._weight(each) for each in events]
         most = self._submitter.parameters().transaction_weight_max
         for each, weight in zip(events, weights, strict=True):
             if weight > most:
-                raise _too_large(each, "the event changes more than one transaction may")
+                raise _too_large(each, "the event exceeds the transaction weight limit")
         if sum(weights) > most:
             raise EpcisProblem(
                 413,
                 "CaptureLimitExceededException",
                 "epcis.too_heavy",
-                f"the events change more than one transaction may: their weight is {sum(weights)}, "
-                f"and transaction_weight_max is {most}",
+                (
+                    f"the events have a total weight of {sum(weights)}, which exceeds "
+                    f"transaction_weight_max ({most})"
+                ),
                 field="/epcisBody/eventList",
-                fix="send fewer at once, or with GS1-Capture-Error-Behaviour: proceed",
+                fix="send fewer events, or use GS1-Capture-Error-Behaviour: proceed",
             )
 
     def _weight(self, event: PendingEvent) -> int:
@@ -117,11 +121,11 @@ class Composer:
         except InvalidMessage as refusal:
             if refusal.code == "facts.too_many":
                 raise _too_large(event, refusal.cause) from None
-            # The job reports it, like refusals by the ledger.
+            # The job reports this error later, as it does ledger rejections.
             return 0
 
     def destination(self, event: PendingEvent) -> Destination:
-        """Where the document of `event` is written."""
+        """Returns the category to write the document of `event` to, based on its visibility."""
         owner = self._submitter.owner
         if event.visibility == "consortium":
             return Destination(owner, event_category())
@@ -137,9 +141,9 @@ class Composer:
         events: Sequence[tuple[PendingEvent, CategoryKey]],
         corrected: Mapping[PendingEvent, bytes],
     ) -> list[CapturedEvent]:
-        """Adds the capture of `events` to the transaction of `builder`, with each document sealed
-        under its key; `corrected` has `EventToCapture.corrects` of error declarations. Raises
-        `InvalidMessage` with a field like the ledger's: `actions[2].items`."""
+        """Adds a capture action to `builder` for each event, encrypting its document with its key.
+        `corrected` maps error declarations to `EventToCapture.corrects`. Raises `InvalidMessage`
+        with a ledger-style field such as `actions[2].items`."""
         captured = []
         for index, (each, key) in enumerate(events):
 
@@ -157,8 +161,8 @@ class Composer:
         return captured
 
     def facts(self, event: PendingEvent, named: bytes, content: EventContent) -> SupplyCapture:
-        """The action that tells the ledger about the event. Raises `EpcisProblem` (422) if the
-        event names packs with hidden serial numbers and the organization does not have the key."""
+        """Returns the capture action for `event`. Raises `EpcisProblem` (422) if it names packs
+        with hidden serial numbers and this organization does not have the product key."""
         (parsed,) = _parsed(event.document)
         parties = parties_of(self._submitter.backend.store.state, parsed)
         hidden: dict[str, bytes] = {}
@@ -177,7 +181,7 @@ class Composer:
         )
 
     def recapture(self, event: PendingEvent) -> Recapture:
-        """What decides whether the event is captured already."""
+        """Returns the values that decide whether `event` has already been captured."""
         return Recapture(event_identity(event.document), self.binding, event.tags)
 
     def _tags(self, patient: str, event_id: str) -> tuple[bytes, ...]:
@@ -185,15 +189,14 @@ class Composer:
 
 
 def parties_of(state: StateReader, event: Event) -> Mapping[str, str]:
-    """The organizations that own the Global Location Numbers in `event`, as far as the ledger knows
-    them."""
+    """Returns the registered owner of each Global Location Number in `event`."""
     view = decoded(state)
     found = {gln: PARTY.get(view, gln) for gln in parties_named(event)}
     return {gln: entry.organization for gln, entry in found.items() if entry is not None}
 
 
 def manufacturers_of(state: StateReader, event: Event) -> Mapping[str, str]:
-    """The manufacturers of the products in `event`, as far as the ledger knows them."""
+    """Returns the registered manufacturer of each GTIN in `event`."""
     view = decoded(state)
     found = {gtin: PRODUCT.get(view, gtin) for gtin in products_named(event)}
     return {gtin: entry.manufacturer for gtin, entry in found.items() if entry is not None}
@@ -210,7 +213,7 @@ def _repeated(index: int) -> Fault:
     return Fault(
         "epcis.repeated_event_id",
         f"/epcisBody/eventList/{index}/eventID",
-        "another event of the document has the same id",
+        "another event in the document has the same ID",
     )
 
 
@@ -227,7 +230,7 @@ def _key_not_ours(index: int, gtin: str) -> EpcisProblem:
 
 
 def invalid(faults: Sequence[Fault]) -> EpcisProblem:
-    """A document that is not valid; nothing of it is captured."""
+    """Returns the 400 error for an invalid document, none of whose events are captured."""
     first = faults[0]
     return EpcisProblem(
         400,
@@ -250,7 +253,7 @@ def _too_large(event: PendingEvent, detail: str) -> EpcisProblem:
         "epcis.event_too_large",
         detail,
         field=f"/epcisBody/eventList/{event.index}",
-        fix=f"divide the event into several, each with at most {NAMES_MAX:,} single items",
+        fix=f"split the event into several with at most {NAMES_MAX:,} individual items each",
     )
 
 
@@ -259,20 +262,19 @@ def _too_large_together() -> EpcisProblem:
         413,
         "CaptureLimitExceededException",
         "epcis.events_too_large",
-        f"at most {DOCUMENTS_BYTES_MAX >> 20} MiB of events at once, where each counts with the "
-        "@context that applies to it",
+        f"the events exceed {DOCUMENTS_BYTES_MAX >> 20} MiB when each includes its @context",
         field="/epcisBody/eventList",
-        fix="send fewer at once, or declare less in @context",
+        fix="send fewer events, or use a smaller @context",
     )
 
 
 def too_many(most: int) -> EpcisProblem:
-    """More events than can be captured at once."""
+    """Returns the 413 error for a request with more than `most` events."""
     return EpcisProblem(
         413,
         "CaptureLimitExceededException",
         "epcis.too_many_events",
-        f"at most {most} events at once",
+        f"more than {most} events in one request",
         field="/epcisBody/eventList",
-        fix="send less at once, or with GS1-Capture-Error-Behaviour: proceed",
+        fix="send fewer events, or use GS1-Capture-Error-Behaviour: proceed",
     )

@@ -1,4 +1,4 @@
-"""Opens the documents of events by their numbers on the chain. Must not know the index."""
+"""Decrypts the documents of EPCIS events, given their event numbers on the chain."""
 
 import logging
 from collections.abc import Iterable, Iterator
@@ -22,12 +22,12 @@ from ledger.supply.queries.items import event_number
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 EVENT_BYTES_MAX: Final = 8 << 20
-"""Size of an event's document; larger ones are ignored."""
+"""Maximum size of an event document. Larger documents are ignored."""
 
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Opened:
-    """An event in plaintext, with its entry in the ledger."""
+    """A decrypted event with its ledger entry."""
 
     number: int
     entry: EventEntry
@@ -36,12 +36,12 @@ class Opened:
     event: dict[str, Value]
 
     def shown(self, *, differs: bool) -> Shown:
-        """The event for a response."""
+        """Returns the event in the form used for responses."""
         return Shown(self.event, self.entry.recorded_ms, differs)
 
 
 class Committed(NamedTuple):
-    """A committed event: `sender` signed its transaction, `key` is its own key in the ledger."""
+    """A committed event, identified by its transaction's `sender` and its ledger `key`."""
 
     sender: bytes
     key: bytes
@@ -49,13 +49,13 @@ class Committed(NamedTuple):
 
 
 class Missing(NamedTuple):
-    """An event whose block, document or sealed key this node has yet to fetch."""
+    """An event whose block, document or key this node has not downloaded yet."""
 
     number: int
 
 
 class EventDocuments:
-    """Reads the node's own store."""
+    """Reads event documents from this node's own store."""
 
     def __init__(self, submitter: Submitter, keyring: Keyring) -> None:
         self._backend = submitter.backend
@@ -63,7 +63,7 @@ class EventDocuments:
         self._contents = Contents(submitter.backend.attachments, submitter.network.chain_id)
 
     def numbers(self, committed: Iterable[Committed]) -> list[int]:
-        """The numbers of those events that are on the chain. Blocks."""
+        """Returns the event numbers of those events that are on the chain. Blocking."""
         with self._backend.store.snapshot() as snapshot:
             state = DecodedState(snapshot)
             found = []
@@ -75,8 +75,8 @@ class EventDocuments:
         return [number for number in found if number is not None]
 
     async def open(self, numbers: Iterable[int]) -> Iterator[Opened | Missing]:
-        """Finds the keys. The iterator decrypts one event at a time, so use it in a thread. It
-        leaves out events that are sealed to others, or that are not events at all."""
+        """Finds the events' keys and returns an iterator that decrypts them, to be used in a
+        thread. It skips documents that are not sealed to this organization or are not events."""
         entries, sealed = await self._backend.in_thread(lambda: self._entries(numbers))
         keys: dict[CategoryName, CategoryKey | None] = {}
         for name, is_here in sealed.items():
@@ -96,7 +96,7 @@ class EventDocuments:
     def _entries(
         self, numbers: Iterable[int]
     ) -> tuple[dict[int, EventEntry | None], dict[CategoryName, bool]]:
-        """The ledger's entries, and for each of their keys whether its seals have been fetched."""
+        """Returns the events' ledger entries, and whether the seals of each key are downloaded."""
         with self._backend.store.snapshot() as snapshot:
             state = decoded(snapshot)
             entries = {number: EVENT.get(state, number) for number in numbers}
@@ -107,7 +107,9 @@ class EventDocuments:
         try:
             return await self._keyring.find(name)
         except Tampered as refusal:
-            _LOG.warning("events cannot be opened, their sealed key is damaged: %s", refusal.code)
+            _LOG.warning(
+                "cannot decrypt events because their sealed key is corrupt: %s", refusal.code
+            )
             return None
 
     def _open(self, number: int, entry: EventEntry, key: CategoryKey) -> Opened | Missing | None:
@@ -117,7 +119,7 @@ class EventDocuments:
         except Unavailable:
             return Missing(number)
         except (ReadError, InvalidMessage) as refusal:
-            _LOG.info("an event cannot be read: %s", refusal.code)
+            _LOG.info("cannot read an event: %s", refusal.code)
             return None
         if isinstance(event, dict) and isinstance(event.get("type"), str):
             return Opened(number, entry, key, raw, event)

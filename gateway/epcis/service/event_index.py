@@ -1,11 +1,10 @@
-"""The index of events in the gateway's database; finds the candidates for a query.
+"""The event index in the gateway's database, which finds the candidate events for a query.
 
-An event's values are stored as keyed hashes; only the members of the top-level lists are readable.
-A candidate may not match, since a criterion can be more specific than its terms: the caller opens
-the events and checks.
+Values are stored as keyed hashes, except for the members of the top-level lists. A criterion can be
+more specific than its index terms, so the caller must decrypt each candidate and check it.
 
-Statements contain their integers, so that PostgreSQL keeps no plan for other values. `+ 0` keeps a
-column's index out of a plan on both engines.
+Integers are inlined in statements so that PostgreSQL does not reuse a plan made for other values.
+On both engines, `+ 0` keeps the planner from using a column's index.
 """
 # ruff: noqa: S608 - only integers and constants become part of statements
 
@@ -20,16 +19,16 @@ from gateway.epcis.model.facets import Event, facets_of, listed_of
 from gateway.epcis.model.query import Query, Times
 
 TERMS_MAX: Final = 65_536
-"""Terms of one event; the rest are ignored."""
+"""Maximum number of terms indexed per event. Any more are ignored."""
 WORD_BYTES_MAX: Final = 2_048
-"""Longer values are left out of the top-level lists. PostgreSQL indexes about 2,700 bytes."""
+"""Size limit for members of the top-level lists. PostgreSQL can index about 2,700 bytes."""
 QUERY_S_MAX: Final = 5.0
 FEW_EVENTS: Final = 1_000
-"""A criterion with fewer events is rare: all of them are read and sorted."""
+"""A criterion that matches fewer events is selective enough to read and sort all of them."""
 PERIOD_EVENTS_MAX: Final = 100_000
-"""The same for a range of event times, if no criterion is rare."""
+"""An event time range with fewer events is read and sorted if no criterion is selective."""
 MERGED_TERMS_MAX: Final = 16
-"""Alternatives whose events are read one list at a time, and merged."""
+"""Maximum number of alternative terms whose events are read separately and then merged."""
 _KEYS_AT_ONCE: Final = 500
 _LAST_NUMBER: Final = 1 << 62
 _ORDERS: Final = {"eventTime": "e.event_ms", "recordTime": "e.recorded_ms"}
@@ -58,7 +57,7 @@ SCHEMA: Final = Schema(
 
 
 class Listing(NamedTuple):
-    """The rows of one event; see `EventIndex.listing`."""
+    """The index rows for one event, as built by `EventIndex.listing`."""
 
     number: int
     event_ms: int
@@ -69,22 +68,22 @@ class Listing(NamedTuple):
 
 
 class Position(NamedTuple):
-    """After which event a page begins, in the order of the query."""
+    """The sort key and number of the last event before a page."""
 
     key: int
     number: int
 
 
 class Candidate(NamedTuple):
-    """An event that may match, and its position in the order."""
+    """An event that may match a query, with its position in the sort order."""
 
     position: Position
     differs: bool
 
 
 class Progress(NamedTuple):
-    """The chain's events up to the number `seen` have been looked at, and none up to `settled` is
-    awaited. `indexed` counts the events in the index. None of the three ever decreases."""
+    """The progress of the event index. Events up to number `seen` have been examined, none up to
+    `settled` is still awaited, and `indexed` counts the indexed events. All only increase."""
 
     seen: int = 0
     settled: int = 0
@@ -92,7 +91,7 @@ class Progress(NamedTuple):
 
 
 class EventIndex:
-    """Any number of threads. Methods block and raise `DatabaseProblem`."""
+    """The EPCIS event index. Methods are thread-safe, block, and raise `DatabaseProblem`."""
 
     def __init__(self, database: Database) -> None:
         database.declare(SCHEMA)
@@ -101,8 +100,8 @@ class EventIndex:
     def listing(
         self, number: int, event: Event, event_ms: int, recorded_ms: int, *, differs: bool
     ) -> Listing:
-        """What to store of `event`. `number` and the times (UTC milliseconds) are the ledger's;
-        `differs` says that the document contradicts it."""
+        """Returns the index rows for `event`. The number and times come from the ledger, and
+        `differs` is true if the document contradicts the ledger."""
         words = tuple(
             (self._database.keys.number("event word", facet, name), facet, raw)
             for facet, name, written in listed_of(event)
@@ -114,8 +113,8 @@ class EventIndex:
     def add(
         self, listings: Sequence[Listing], seen: Sequence[int] = (), awaited: Collection[int] = ()
     ) -> Progress:
-        """Adds or refreshes `listings`, and in the same transaction moves the cursor past the
-        numbers in `seen`. Those that are `awaited` cannot be opened yet."""
+        """Adds or refreshes `listings` and advances the cursor past `seen` in one transaction.
+        `awaited` lists the events that cannot be decrypted yet."""
         with self._database.writing() as rows:
             new = len(self.absent([each.number for each in listings]))
             rows.many(
@@ -141,20 +140,19 @@ class EventIndex:
             return self.progress()
 
     def progress(self) -> Progress:
-        """How far the index is."""
         with self._database.reading() as rows:
             ((seen, indexed),) = rows.all("SELECT seen, indexed FROM event_cursor")
             awaited = self.awaited(0, 1)
         return Progress(seen, awaited[0] - 1 if awaited else seen, indexed)
 
     def awaited(self, after: int, count_max: int) -> list[int]:
-        """The numbers above `after` of events that could not be opened yet, in order."""
+        """Returns the sorted numbers above `after` of the events that cannot be decrypted yet."""
         asked = "SELECT number FROM event_awaited WHERE number > ? ORDER BY number LIMIT ?"
         with self._database.reading() as rows:
             return [number for (number,) in rows.all(asked, (after, count_max))]
 
     def absent(self, numbers: Sequence[int]) -> list[int]:
-        """Those of `numbers` that are not in the index."""
+        """Returns the event numbers in `numbers` that are not indexed."""
         if not numbers:
             return []
         with self._database.reading() as rows:
@@ -162,15 +160,15 @@ class EventIndex:
         return [each for each in numbers if (each,) not in known]
 
     def bound(self) -> int:
-        """The highest number in the index: later events are not part of pages begun now."""
+        """Returns the highest indexed event number, which caps the results of a paginated query."""
         with self._database.reading() as rows:
             return rows.value("SELECT max(number) FROM event") or 0
 
     def listed(
         self, facet: str, standard: Collection[str], skipped: int, count_max: int
     ) -> list[str]:
-        """A page of a top-level list together with its `standard` members, in order: places as they
-        were first written, words without a prefix. Raises `TooCostly`."""
+        """Returns a sorted page of a top-level list, including its `standard` members. Locations
+        appear as first written and terms without a prefix. Raises `TooCostly`."""
         with self._database.reading(QUERY_S_MAX) as rows:
             found = rows.all(
                 "SELECT written FROM (SELECT written FROM event_word WHERE facet = ? "
@@ -183,7 +181,7 @@ class EventIndex:
     def known(
         self, facets: Sequence[str], names: Iterable[str], bound: int = _LAST_NUMBER
     ) -> set[str]:
-        """Those of `names` that an event with a number up to `bound` has in one of `facets`."""
+        """Returns the `names` that occur in one of `facets` of an event numbered up to `bound`."""
         terms = [(facet, name) for name in names for facet in facets]
         by_key = dict(zip(self._keys(terms), terms, strict=True))
         with self._database.reading() as rows:
@@ -198,9 +196,8 @@ class EventIndex:
         *,
         timed: bool = True,
     ) -> list[Candidate]:
-        """The first candidates after `position` with numbers up to `bound`, in the order of the
-        query (the chain's if it names a field). If `timed`, raises `TooCostly` after
-        `QUERY_S_MAX`."""
+        """Returns the next candidates after `position`, numbered up to `bound`, in query order
+        (chain order for a user-defined field). If `timed`, raises `TooCostly` on timeout."""
         terms = [each.terms for each in query.criteria]
         criteria = [self._keys(each) for each in terms if each is not None]
         found: set[tuple[int, int, int]] = set()
@@ -213,14 +210,14 @@ class EventIndex:
         ]
 
     def _keys(self, terms: Iterable[Term]) -> list[int]:
-        # Another member may give a very long name to a field with very many values.
+        # Hash each facet name once, since a member could give a huge name to a many-valued field.
         keys = self._database.keys
         tag = cache(keys.tag)
         return [keys.number("event", tag(facet), value) for facet, value in terms]
 
 
 class _Planner:
-    """Chooses where a search begins by counting, because the tables have no statistics."""
+    """Plans a search by counting rows, because the tables have no planner statistics."""
 
     def __init__(
         self, rows: Rows, query: Query, position: Position | None, bound: int | None
@@ -231,7 +228,7 @@ class _Planner:
         self._column = _ORDERS.get(query.order_by or "")
         first = position.number + 1 if position is not None and self._column is None else 0
         last = _LAST_NUMBER if bound is None else bound
-        # The times of blocks only grow, so a range of record times is a range of numbers.
+        # Block timestamps only increase, so a record time range is a range of event numbers.
         if query.record_times.from_ms is not None:
             first = max(first, self._first_recorded(query.record_times.from_ms))
         if query.record_times.until_ms is not None:
@@ -239,8 +236,8 @@ class _Planner:
         self._between = f"BETWEEN {first} AND {last}"
 
     def statements(self, criteria: Sequence[Sequence[int]]) -> list[str]:
-        """Statements whose rows together are the candidates. Each criterion is a list of keys, of
-        which an event must have one."""
+        """Returns SQL statements that together select the candidates. Each criterion is a list of
+        term keys, of which an event needs at least one."""
         used = [_in_use(self._rows, keys, f"number {self._between}") for keys in criteria]
         if not all(used):
             return []
@@ -275,7 +272,7 @@ class _Planner:
         return self._select(f"{numbers} CROSS JOIN event e WHERE e.number = d.number", criteria, "")
 
     def _select(self, source: str, criteria: Sequence[Sequence[int]], walked: str) -> str:
-        """`walked` is the column whose index gives the order; without one the rows are sorted."""
+        """Builds a SELECT that is ordered by the index on `walked`, or sorted if that is empty."""
 
         def column(name: str) -> str:
             return name if name == walked else f"({name} + 0)"
@@ -311,7 +308,7 @@ class _Planner:
 
 
 def _in_use(rows: Rows, keys: Sequence[int], numbers: str) -> list[int]:
-    """Those of `keys` that an event has whose number meets the condition `numbers`."""
+    """Returns the `keys` that occur in an event whose number meets the SQL condition `numbers`."""
     found: list[int] = []
     is_used = _any_term(f"t.key = v.column1 AND t.{numbers}")
     for start in range(0, len(keys), _KEYS_AT_ONCE):
@@ -322,7 +319,7 @@ def _in_use(rows: Rows, keys: Sequence[int], numbers: str) -> list[int]:
 
 
 def _any_term(condition: str) -> str:
-    # Not EXISTS, which a planner may turn into a join that begins on the other side.
+    # Not EXISTS, which the planner could turn into a join that starts from the wrong side.
     return f"(SELECT 1 FROM event_term t WHERE {condition} LIMIT 1) > 0"
 
 

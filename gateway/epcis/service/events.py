@@ -1,7 +1,7 @@
-"""Answers queries about events: the index finds candidates, and their opened documents decide.
+"""Runs event queries by finding candidates in the index and checking their decrypted documents.
 
-An event is in the index because its key is sealed to the organization, so no further permission is
-needed, unless the organization is suspended. Must not know HTTP.
+An event is indexed only if its key is sealed to the organization, so no further access check is
+needed unless the organization is suspended.
 """
 
 import asyncio
@@ -30,20 +30,20 @@ from node.backend import Busy
 
 OPEN_BATCH_EVENTS: Final = 64
 SCANNED_EVENTS_MAX: Final = 10_000
-"""Events that one request opens at most."""
+"""Maximum number of events decrypted for one request."""
 RETRY_S: Final = 1.0
 
 
 class Page(NamedTuple):
-    """Some of the matching events; `next` is None on the last page."""
+    """A page of matching events. `next` is None on the last page."""
 
     events: tuple[Shown, ...]
     next: Position | None
 
 
 class Events:
-    """One per gateway. Coroutines raise `DatabaseProblem` and `TooCostly`; they search when it
-    is the turn of `caller`."""
+    """The gateway's event query service. Searches share threads fairly among callers, and raise
+    `DatabaseProblem` or `TooCostly`."""
 
     def __init__(
         self,
@@ -59,17 +59,15 @@ class Events:
         self._index = index
 
     async def is_suspended(self) -> bool:
-        """True while the other members have suspended the organization, which then gets no
-        answers to queries."""
+        """Returns whether the organization is suspended and therefore may not query events."""
         store, member = self._backend.store, self._submitter.member
         return await self._backend.in_thread(
             lambda: is_organization_suspended(decoded(store.state), member)
         )
 
     async def existing(self, event_id: str, key: CategoryKey | None = None) -> list[Opened]:
-        """The events and error declarations on the chain with that eventID that can be opened.
-        Finds the organization's own ones that all members may read, or that are under `key`, even
-        if the index is behind."""
+        """Returns the readable events and error declarations with this eventID. Our own are found
+        even if the index is behind, provided that they are consortium-wide or under `key`."""
         names = [sha256(event_id.encode()).digest()]
         if key is not None:
             names.append(named_under(event_id, key))
@@ -94,11 +92,10 @@ class Events:
         *,
         complete: bool = False,
     ) -> Page:
-        """Up to `events_max` matching events after `position`, with numbers up to `bound`. If too
-        many have to be opened, returns fewer, with a next page.
+        """Returns up to `events_max` matching events after `position`, numbered up to `bound`.
 
-        An event that this node cannot open yet is left out. A `complete` page raises `Busy`
-        instead, and has no time limit.
+        The page is cut short if too many candidates must be decrypted. Events that are not
+        downloaded yet are skipped, unless `complete`, which raises `Busy` and has no time limit.
         """
         found: list[Shown] = []
         last = position
@@ -122,13 +119,12 @@ class Events:
     async def next_for_subscriber(
         self, caller: bytes, query: Query, sent: int, bound: int, events_max: int
     ) -> Page:
-        """A subscriber's next page after the event `sent`, in the order of the chain. Skips
-        nothing: it waits for the database, for events that this node has to fetch again, and for
-        the end of a suspension."""
-        # A stretch of the chain bounds the work: a time limit could fail at every attempt.
+        """Returns a subscriber's next page after event number `sent`, in chain order. It never
+        skips events, and waits out database outages, missing downloads and suspensions."""
+        # Bound the work by a range of events, because a time limit could fail on every attempt.
         end = min(bound, sent + SCANNED_EVENTS_MAX)
         query = replace(query, order_by=None)
-        # A caller's own requests do not queue behind their subscriptions.
+        # Use a separate quota, so that a caller's requests do not wait for their subscriptions.
         turn = b"subscriber " + caller
         while True:
             if await self.is_suspended():
@@ -144,11 +140,11 @@ class Events:
                 return Page(page.events, page.next or (Position(0, end) if end < bound else None))
 
     async def ordered(self, caller: bytes, query: Query, events_max: int) -> tuple[Shown, ...]:
-        """All matching events, up to `events_max`, in the order of one of their own fields.
+        """Returns up to `events_max` matching events, sorted by a user-defined field.
 
-        Raises `EpcisProblem` if more events may match than are opened for one request.
+        Raises `EpcisProblem` if there are more candidates than one request may decrypt.
         """
-        assert query.order_by is not None, "the caller looked"
+        assert query.order_by is not None, "the query has an orderBy field"
         facet = query.order_by
         candidates = await self._find(caller, query, None)
         if len(candidates) > SCANNED_EVENTS_MAX:
@@ -173,13 +169,13 @@ class Events:
             413,
             "QueryTooLargeException",
             "epcis.too_many_events",
-            "more events than maxEventCount allows",
+            "more events match than maxEventCount allows",
             field="maxEventCount",
         )
 
     async def epcs(self, caller: bytes, after: tuple[int, int], names_max: int) -> "EpcPage":
-        """The distinct items in all events, each as it was first written; after `after`, the number
-        of an event and how many of its items came before."""
+        """Returns a page of the distinct items in all events, each as first written. `after` is an
+        event number and the count of that event's items that were already listed."""
         number, skipped = after
         candidates = await self._find(caller, Query(()), Position(0, number - 1))
         numbers = [each.position.number for each in candidates]
@@ -212,7 +208,7 @@ class Events:
     async def _wanted(
         self, query: Query, candidates: Sequence[Candidate], *, complete: bool = False
     ) -> list[tuple[Candidate, Opened]]:
-        """Opens `candidates`, and returns those that match `query`."""
+        """Decrypts `candidates` and returns those that match `query`."""
         by_number = {each.position.number: each for each in candidates}
         opened = await self.open(list(by_number), complete=complete)
         criteria = query.criteria
@@ -228,38 +224,37 @@ class Events:
         return await self._backend.in_thread(look)
 
     async def open(self, numbers: Sequence[int], *, complete: bool = False) -> list[Opened]:
-        """Opens these events, as far as possible. For `complete`, see `page`."""
+        """Decrypts the readable events in `numbers`. If `complete`, a missing one raises `Busy`."""
         events = await self._documents.open(numbers)
         found = await self._backend.in_thread(lambda: list(events))
         opened = [each for each in found if isinstance(each, Opened)]
         if complete and len(opened) < len(found):
-            raise Busy("epcis.not_readable_yet", "this node has not fetched an event yet")
+            raise Busy("epcis.not_readable_yet", "this node has not downloaded an event yet")
         return opened
 
 
 class EpcPage(NamedTuple):
-    """Some items; `next` is None on the last page."""
+    """A page of item identifiers. `next` is None on the last page."""
 
     names: tuple[str, ...]
     next: tuple[int, int] | None
 
 
 def too_complex(
-    why: str = f"more than {SCANNED_EVENTS_MAX} events would have to be opened to answer this",
+    why: str = f"the query would have to decrypt more than {SCANNED_EVENTS_MAX} events",
 ) -> EpcisProblem:
-    """Answering the query would take too long."""
+    """Returns the 413 error for a query that is too expensive."""
     return EpcisProblem(
         413,
         "QueryTooComplexException",
         "epcis.too_complex",
         why,
-        fix="ask for less: by time, by item, by step",
+        fix="narrow the query by time, item or business step",
     )
 
 
 def _rank(facets: Facets, facet: str) -> tuple[int, Decimal, str]:
-    """The sort key of an event for a field: events without it first, then numbers and times, then
-    texts."""
+    """Returns an event's sort key for a field: missing first, then numbers and times, then text."""
     if numbers := facets.numbers.get(facet):
         return 1, min(numbers), ""
     if times := facets.times.get(facet):

@@ -1,8 +1,8 @@
-"""Indexes the captured events on the chain, as far as the organization can open them.
+"""Indexes the events on the chain that the organization can decrypt.
 
-Events are numbered without gaps, and the index keeps the last number that was looked at, so nothing
-is missed whichever blocks are handed over again. An event that this node has not fetched yet is
-noted and retried. Later ones are indexed meanwhile, but subscribers wait for it.
+Events are numbered consecutively and the index stores the last number examined, so no event is
+missed when blocks are replayed. An event that is not downloaded yet is retried later. Indexing
+continues past it, but subscribers wait for it.
 """
 
 import asyncio
@@ -28,11 +28,11 @@ BATCH_EVENTS: Final = 256
 RETRY_S: Final = 1.0
 
 Differs = Callable[[bytes, EventEntry, CategoryKey], bool]
-"""True if a document contradicts what the ledger says about it."""
+"""A function that returns whether an event document contradicts its ledger entry."""
 
 
 class EventIndexer:
-    """A `gateway.follower.BlockConsumer`. Coroutines raise `DatabaseProblem`."""
+    """The block consumer that updates the event index. Its coroutines raise `DatabaseProblem`."""
 
     name = "events"
     kinds: frozenset[type[Action]] = frozenset({SupplyCapture})
@@ -45,15 +45,14 @@ class EventIndexer:
         self._index = index
         self._differs = differs
         self.progress = Progress()
-        """As it was last read or written. Subscribers get the events up to `settled`."""
+        """The last known index progress. Subscribers receive the events up to `settled`."""
         self._progressed = asyncio.Condition()
 
     async def load(self) -> None:
-        """Reads how far the index is."""
+        """Reloads `progress` from the database."""
         await self._note(await self._backend.in_thread(self._index.progress))
 
     def wants(self, block: FollowedBlock) -> bool:
-        """True if `block` has captured events."""
         return any(isinstance(each.action, SupplyCapture) for each in block.actions)
 
     async def consume(self, block: FollowedBlock) -> None:
@@ -64,30 +63,31 @@ class EventIndexer:
             await self._add_absent(part, seen=part)
 
     async def add(self, committed: Sequence[Committed]) -> None:
-        """Indexes events ahead of their turn, so that whoever captured them finds them at once."""
+        """Indexes events before their block is consumed, so the capturer can query them right
+        away."""
         numbers = await self._backend.in_thread(lambda: self._documents.numbers(committed))
         await self._add_absent(numbers, seen=())
 
     async def rebuild(self) -> int:
-        """Indexes every event again; returns how many the index has. Nothing is deleted first, so
-        queries and subscribers miss nothing meanwhile, or after a crash."""
+        """Reindexes every event and returns the size of the index. Nothing is deleted first, so
+        queries and subscribers miss no events during the rebuild or after a crash."""
         await self.load()
         for part in _parts(0, self.progress.seen):
             await self._add(part, seen=())
         return self.progress.indexed
 
     async def wait_until_settled_past(self, number: int) -> int:
-        """`progress.settled`, once it is above `number`."""
+        """Waits until `progress.settled` exceeds `number` and returns it."""
         async with self._progressed:
             await self._progressed.wait_for(lambda: self.progress.settled > number)
         return self.progress.settled
 
     async def run(self) -> None:
-        """Retries the awaited events until cancelled."""
+        """Retries the events that could not be decrypted yet, until canceled."""
         while True:
             async with self._progressed:
                 await self._progressed.wait_for(lambda: self.progress.settled < self.progress.seen)
-            # The database reports its own problems, and the next round repeats this one.
+            # The database reports its own errors, and the next iteration retries.
             with suppress(DatabaseProblem):
                 await self._retry()
             await asyncio.sleep(RETRY_S)
@@ -103,7 +103,7 @@ class EventIndexer:
         await self._add(await self._backend.in_thread(lambda: self._index.absent(numbers)), seen)
 
     async def _add(self, numbers: Sequence[int], seen: Sequence[int]) -> None:
-        """Indexes `numbers`; the cursor moves past `seen` together with the last rows."""
+        """Indexes the events `numbers` and advances the cursor past `seen` with the last batch."""
         listings: dict[int, Listing] = {}
         awaited: set[int] = set()
 
@@ -113,7 +113,7 @@ class EventIndexer:
                     listings[each.number] = self._listing(each)
                 elif each.number in seen:
                     awaited.add(each.number)
-                # Bounds the memory, and how long other writers wait.
+                # Flush early to bound memory use and how long other writers wait.
                 if sum(len(one.keys) for one in listings.values()) >= TERMS_MAX:
                     self._index.add(list(listings.values()))
                     listings.clear()
@@ -123,7 +123,7 @@ class EventIndexer:
 
         if numbers:
             for (number,), error in await failing(work, numbers, passing=(Busy,)):
-                _LOG.error("event %d is not indexed: %s", number, in_short(error))
+                _LOG.error("cannot index event %d: %s", number, in_short(error))
         keep = partial(self._index.add, list(listings.values()), seen, awaited)
         await self._note(await self._backend.in_thread(keep))
 
@@ -136,7 +136,7 @@ class EventIndexer:
         return self._index.listing(number, opened.event, *times, differs=differs)
 
     async def _note(self, progress: Progress) -> None:
-        # Threads may report out of order.
+        # Take the maximum, because threads may report out of order.
         self.progress = Progress(*map(max, self.progress, progress))
         async with self._progressed:
             self._progressed.notify_all()

@@ -6,7 +6,7 @@ from gateway.database import Database, Schema
 from gateway.epcis.service.jobs import JOB, Job
 
 JOBS_KEPT_MAX: Final = 10_000
-"""Finished jobs that are kept; beyond these, whoever has the most loses their oldest."""
+"""Maximum number of finished jobs kept. Beyond it, the caller with the most loses their oldest."""
 SCHEMA: Final = Schema(
     "capture jobs",
     1,
@@ -24,7 +24,8 @@ _CONTEXT: Final = "capture job"
 
 
 class JobStore:
-    """Any number of threads. Methods block and raise `DatabaseProblem`."""
+    """Encrypted storage for capture jobs. Methods are thread-safe, block, and raise
+    `DatabaseProblem`."""
 
     def __init__(self, database: Database) -> None:
         database.declare(SCHEMA)
@@ -32,7 +33,7 @@ class JobStore:
         self._keys = database.keys
 
     def put(self, job: Job) -> None:
-        """Adds or replaces a job, durable at return."""
+        """Durably adds or replaces a job."""
         caller = self._keys.tag(_CONTEXT, job.caller)
         sealed = self._keys.seal(JOB.encode(job), _CONTEXT, job.id, caller)
         with self._database.writing() as rows:
@@ -53,15 +54,15 @@ class JobStore:
                 rows.run("DELETE FROM capture_job WHERE number = ?", (kept[0][1],))
 
     def running(self) -> list[Job]:
-        """The unfinished jobs, in the order in which they were accepted."""
+        """Returns the unfinished jobs in the order in which they were accepted."""
         return self._select("running = 1 ORDER BY number + 0")
 
     def get(self, caller: bytes, name: bytes) -> Job | None:
-        """One of the caller's own jobs."""
+        """Returns the job with the ID `name`, or None if it does not belong to `caller`."""
         return next((each for each in self._select("id = ?", name) if each.caller == caller), None)
 
     def page(self, caller: bytes, after: tuple[int, bytes] | None, count_max: int) -> list[Job]:
-        """The caller's own jobs, the newest first, `after` the one with that time and id."""
+        """Returns a page of the caller's jobs, newest first, after the (time, ID) in `after`."""
         return self._select(
             "caller = ? AND (created_ms, id) < (?, ?) ORDER BY created_ms DESC, id DESC LIMIT ?",
             self._keys.tag(_CONTEXT, caller),

@@ -1,4 +1,4 @@
-"""A capture job, as it is stored and as the API shows it (EPCIS 2.0 §12.6.1)."""
+"""Capture jobs: their API representation (EPCIS 2.0 §12.6.1) and their encrypted storage."""
 
 from typing import Annotated, Final, Literal
 
@@ -17,9 +17,9 @@ from ledger.schema.supply_fields import DispenseTag
 
 JOB_ID_BYTES: Final = 16
 EVENTS_MAX: Final = 1_000
-"""Events of one job."""
+"""Maximum number of events in one job."""
 DOCUMENTS_BYTES_MAX: Final = 8 << 20
-"""Of these events together, each with the contexts that apply to it."""
+"""Maximum total size of a job's events, each including its JSON-LD contexts."""
 ERRORS_MAX: Final = 1_000
 JOB_BYTES_MAX: Final = 12 << 20
 
@@ -28,9 +28,9 @@ JobId = Annotated[bytes, Meta(min_length=JOB_ID_BYTES, max_length=JOB_ID_BYTES)]
 
 
 class PendingEvent(Redacted, frozen=True):
-    """An event of a job: `document` is its JSON with its context and its id; `index` is its
-    position in what was sent; `tags` are for a dispense: those of the patient under each of the
-    organization's keys, the newest first; `visibility` determines who can open it."""
+    """An event waiting to be captured. `document` is its self-contained JSON, and `index` its
+    position in the request. `tags` are a dispensing's patient tags, one per organization key,
+    newest first. `visibility` determines who can decrypt it."""
 
     index: Unsigned
     id: str
@@ -40,8 +40,8 @@ class PendingEvent(Redacted, frozen=True):
 
 
 class JobError(Redacted, frozen=True):
-    """Why an event was not captured: `index` is its position in what was sent, None if the error
-    concerns all events; `field` points into it; `fix` says what to do, if that is known."""
+    """The reason that an event was not captured. `index` is its position in the request, or None if
+    the error applies to all events, and `field` points to the cause."""
 
     exception: str
     code: str
@@ -53,7 +53,7 @@ class JobError(Redacted, frozen=True):
     fix: str = ""
 
     def document(self) -> dict[str, Value]:
-        """The problem document (RFC 7807)."""
+        """Returns the error as an RFC 7807 problem document."""
         found: dict[str, Value] = {
             "type": f"{EXCEPTION}{self.exception}",
             "title": self.title,
@@ -69,8 +69,8 @@ class JobError(Redacted, frozen=True):
 
 
 class Job(Redacted, frozen=True):
-    """A capture job of `caller`. `to_do` are the events that are still to be captured, none once it
-    is finished; `captured` counts those on the chain."""
+    """A capture job. `to_do` has its events until it finishes, and `captured` counts the
+    commits."""
 
     id: JobId
     caller: PrincipalId
@@ -83,20 +83,19 @@ class Job(Redacted, frozen=True):
 
     @property
     def running(self) -> bool:
-        """True until it is finished."""
         return self.finished_ms is None
 
     @property
     def size(self) -> int:
-        """Bytes of the events that are still to be captured."""
+        """The total size in bytes of the events that are still to be captured."""
         return sum(len(each.document) for each in self.to_do)
 
     def finished(self, at_ms: int, captured: int, errors: tuple[JobError, ...]) -> "Job":
-        """The finished job."""
+        """Returns a finished copy of the job, without its event documents."""
         return replace(self, finished_ms=at_ms, to_do=(), captured=captured, errors=errors)
 
     def document(self) -> dict[str, Value]:
-        """The job as the standard defines it; `eventsCaptured` is our extension."""
+        """Returns the job's standard API representation, extended with `eventsCaptured`."""
         found: dict[str, Value] = {
             "captureID": self.id.hex(),
             "createdAt": instant(self.created_ms),

@@ -1,6 +1,6 @@
-"""The keys for products' hidden serial numbers, as far as the organization can open them.
+"""Decrypts the product keys for hidden serial numbers that are sealed to the organization.
 
-Cached in memory only. Blocks: call it in a thread.
+Keys are cached only in memory. All methods block.
 """
 
 import logging
@@ -22,11 +22,11 @@ from storage.errors import AttachmentDamaged, AttachmentErased, AttachmentMissin
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 KEYS_MAX: Final = 65_536
-"""Products whose keys are cached, the most recently used."""
+"""Size of the least-recently-used cache of product keys."""
 
 
 class ProductKeys:
-    """One per gateway; any number of threads."""
+    """The gateway's thread-safe cache of product keys."""
 
     def __init__(self, submitter: Submitter) -> None:
         self._submitter = submitter
@@ -34,15 +34,14 @@ class ProductKeys:
         self._lock = Lock()
 
     def hidden_in(self, event: Event) -> dict[str, bytes | None]:
-        """The keys of the products in `event` whose serial numbers are hidden, by GTIN; None for
-        keys that are sealed to others or cannot be opened.
+        """Returns the key of each product in `event` with hidden serials, or None if unreadable.
 
-        Raises `Busy` if a sealed key is not on this node yet.
+        Raises `Busy` if this node has not downloaded a sealed key yet.
         """
         return self._hidden(serials_named(event))
 
     def readable(self, event: Event) -> dict[str, bytes | None]:
-        """The same for a reader, for whom a key that is not on this node yet counts as None."""
+        """Returns the keys like `hidden_in`, but maps a key that is not downloaded yet to None."""
         found: dict[str, bytes | None] = {}
         for gtin in serials_named(event):
             try:
@@ -52,7 +51,7 @@ class ProductKeys:
         return found
 
     def key(self, gtin: str) -> bytes | None:
-        """The key of one product; None if it has none, or we cannot open it. Raises `Busy`."""
+        """Returns a product's key, or None if it has none or it is unreadable. Raises `Busy`."""
         return self._hidden((gtin,)).get(gtin)
 
     def _hidden(self, gtins: Collection[str]) -> dict[str, bytes | None]:
@@ -88,7 +87,7 @@ class ProductKeys:
             attachment = self._submitter.backend.attachments.read(digest)
         except AttachmentMissing:
             raise Busy(
-                "product.key_missing", "this node has not fetched a product's sealed key yet"
+                "product.key_missing", "this node has not downloaded a product key yet"
             ) from None
         except (AttachmentErased, AttachmentDamaged):
             return None
@@ -96,5 +95,5 @@ class ProductKeys:
             chain_id = self._submitter.network.chain_id
             return open_product_key(attachment, gtin, chain_id, self._submitter.wallet.keyring())
         except (NotARecipient, Tampered, InvalidMessage) as refusal:
-            _LOG.warning("the sealed key of a product cannot be opened: %s", refusal.code)
+            _LOG.warning("cannot decrypt a product key: %s", refusal.code)
             return None

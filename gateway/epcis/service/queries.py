@@ -1,4 +1,4 @@
-"""Named queries: stored until they are deleted (EPCIS 2.0 §12.7)."""
+"""Named queries, which are stored until they are deleted (EPCIS 2.0 §12.7)."""
 
 import asyncio
 import re
@@ -25,7 +25,7 @@ QUERIES_MAX: Final = 1_000
 
 
 class Queries:
-    """One per gateway."""
+    """The gateway's named queries, cached in memory and stored in the database."""
 
     def __init__(self, submitter: Submitter, storage: EncryptedMap) -> None:
         self._submitter = submitter
@@ -34,29 +34,27 @@ class Queries:
         self._changing = asyncio.Lock()
 
     async def load(self) -> None:
-        """Reads the stored queries; call it before anything else."""
+        """Loads the stored queries. Must be called before any other method."""
         stored = await self._submitter.backend.in_thread(
             lambda: [NAMED_QUERY.decode(raw) for _, raw in self._storage.items()]
         )
         self._queries = {each.name: each for each in stored}
 
     def usage(self) -> Usage:
-        """How many there are."""
         return self._places().usage("named queries", Producer.CALLERS)
 
     def _places(self) -> FairBudget:
         return FairBudget.among(QUERIES_MAX, (each.caller for each in self._queries.values()))
 
     async def create(self, caller: bytes, document: Mapping[str, Value]) -> NamedQuery:
-        """Creates a query from `{"name": …, "query": {…}}`, durable at return. Raises
-        `EpcisProblem`."""
+        """Durably creates a query from `{"name": …, "query": {…}}`. Raises `EpcisProblem`."""
         name, definition = document.get("name"), document.get("query")
         if not isinstance(name, str) or not re.match(NAME, name) or name in RESERVED:
             raise _invalid("a name of 1 to 64 letters, digits and ._~-", "name")
         if not isinstance(definition, dict):
-            raise _invalid("a query: an object of parameters", "query")
+            raise _invalid("an object of query parameters", "query")
         if not set(document) <= {"name", "query", "@context"}:
-            raise _invalid("name and query, and nothing else", "body")
+            raise _invalid("only the fields name and query", "body")
         if "@context" in document and "@context" not in definition:
             definition = {"@context": document["@context"], **definition}
         from_document(definition, QueryContext(self.this_year()))
@@ -78,7 +76,7 @@ class Queries:
                 409,
                 "ResourceAlreadyExistsException",
                 "epcis.query_exists",
-                "a query of that name exists",
+                "a query with this name already exists",
                 field="name",
                 fix="choose another name, or delete that query first",
             )
@@ -87,42 +85,39 @@ class Queries:
                 429,
                 "ImplementationException",
                 "epcis.too_many_queries",
-                f"this gateway keeps {QUERIES_MAX}, and you have your share of them",
-                fix="delete one first",
+                f"you have used your share of this gateway's {QUERIES_MAX} named queries",
+                fix="delete one of your queries first",
             )
 
     def get(self, name: str) -> NamedQuery:
-        """The query of that name; raises `EpcisProblem` (404) if there is none."""
+        """Returns the query called `name`. Raises `EpcisProblem` (404) if there is none."""
         found = self._queries.get(name)
         if found is None:
             raise no_such("query", "path.queryName")
         return found
 
     def find(self, name: str) -> NamedQuery | None:
-        """The query of that name; None if there is none."""
         return self._queries.get(name)
 
     def parsed(self, name: str) -> Query:
-        """The parsed query of that name."""
+        """Returns the parsed form of the query called `name`."""
         return self.get(name).query(self.this_year())
 
     def all(self) -> list[NamedQuery]:
-        """All queries, by name."""
+        """Returns all named queries, sorted by name."""
         return [self._queries[name] for name in sorted(self._queries)]
 
     async def delete(self, name: str) -> None:
-        """Deletes the query, durable at return."""
         async with self._changing:
             self.get(name)
             await self._submitter.backend.in_thread(lambda: self._storage.remove(name.encode()))
             del self._queries[name]
 
     def this_year(self) -> int:
-        """The current year, by the wall clock."""
         return datetime.fromtimestamp(self._submitter.clock.wall_ms() / 1_000, UTC).year
 
 
 def _invalid(expected: str, where: str) -> EpcisProblem:
     return EpcisProblem(
-        400, "ValidationException", "epcis.wrong_query", f"expected: {expected}", field=where
+        400, "ValidationException", "epcis.wrong_query", f"expected {expected}", field=where
     )

@@ -1,5 +1,4 @@
-"""Named queries and subscriptions, as they are stored and as the API shows them (EPCIS 2.0
-§12.7)."""
+"""The stored form and API representation of named queries and subscriptions (EPCIS 2.0 §12.7)."""
 
 from typing import Annotated, Final
 
@@ -26,7 +25,7 @@ Text = Annotated[str, Meta(max_length=TARGET_CHARACTERS_MAX)]
 
 
 class NamedQuery(Redacted, frozen=True):
-    """`document` is the query as it was sent, in canonical JSON."""
+    """A stored named query. `document` is its definition in canonical JSON."""
 
     name: Name
     caller: PrincipalId
@@ -34,17 +33,16 @@ class NamedQuery(Redacted, frozen=True):
     document: Annotated[bytes, Meta(max_length=QUERY_BYTES_MAX)]
 
     def definition(self) -> dict[str, Value]:
-        """The query in the standard's query language."""
+        """Returns the query's definition in the EPCIS Query Language."""
         found = parse(self.document)
-        assert isinstance(found, dict), "it was checked before it was kept"
+        assert isinstance(found, dict), "a query is validated before it is stored"
         return found
 
     def query(self, this_year: int) -> Query:
-        """The parsed query."""
         return from_document(self.definition(), QueryContext(this_year))
 
     def shown(self) -> dict[str, Value]:
-        """The query for responses."""
+        """Returns the query's API representation."""
         return {
             "name": self.name,
             "query": self.definition(),
@@ -53,9 +51,9 @@ class NamedQuery(Redacted, frozen=True):
 
 
 class Subscription(Redacted, frozen=True):
-    """`schedule` is empty for a stream. `sent` is the number of the last event that does not have
-    to be sent any more; events recorded before `initial_ms` are never sent. `notified_ms` is when
-    the receiver last confirmed a delivery, None if it never has."""
+    """A stored webhook subscription. `schedule` is empty for a stream. Events up to number `sent`,
+    and those recorded before `initial_ms`, need no delivery. `notified_ms` is the time of the last
+    confirmed delivery, or None."""
 
     id: Annotated[bytes, Meta(min_length=SUBSCRIPTION_ID_BYTES, max_length=SUBSCRIPTION_ID_BYTES)]
     query: Name
@@ -71,15 +69,16 @@ class Subscription(Redacted, frozen=True):
     notified_ms: Milliseconds | None
 
     def times(self) -> Schedule | None:
-        """When to send; None for a stream."""
+        """Returns the parsed delivery schedule, or None for a stream."""
         return schedule_of(self.schedule, "schedule") if self.schedule else None
 
     def after(self, sent: int, notified_ms: int | None) -> "Subscription":
-        """This subscription after everything up to the event `sent` was sent."""
+        """Returns a copy of the subscription with events up to number `sent` marked as
+        delivered."""
         return replace(self, sent=sent, notified_ms=notified_ms)
 
     def shown(self) -> dict[str, Value]:
-        """The subscription for responses, without its secret."""
+        """Returns the subscription's API representation, without its signature token."""
         found: dict[str, Value] = {
             "subscriptionID": self.id.hex(),
             "queryName": self.query,

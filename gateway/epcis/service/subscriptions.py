@@ -1,8 +1,8 @@
-"""Subscriptions: new results of a named query are sent to a webhook, at once or on a schedule.
+"""Webhook subscriptions, which deliver a named query's new results immediately or on a schedule.
 
-Events are sent in the order of the chain, each at least once: the progress of a subscription is
-stored after its receiver has confirmed. A failed delivery is retried with increasing pauses until
-the subscription is deleted; the API shows the last error. Must not know the HTTP API.
+Events are delivered in chain order and at least once, because progress is stored only after the
+receiver confirms. A failed delivery is retried with exponential backoff until the subscription is
+deleted, and the API shows the last error.
 """
 
 import asyncio
@@ -45,14 +45,14 @@ from node.clock import Clock
 _LOG: Final = logging.getLogger("medlock.gateway")
 SUBSCRIPTIONS_MAX: Final = 256
 SENT_EVENTS_MAX: Final = 100
-"""Events in one request to a receiver."""
+"""Maximum number of events per webhook request."""
 CONNECTIONS_MAX: Final = 32
-"""To all receivers together, with a fair share for each subscriber."""
+"""Maximum number of concurrent webhook connections, shared fairly among subscribers."""
 RESPONSE_TIMEOUT_S: Final = 10.0
 RETRY_S_MIN: Final = 1.0
 RETRY_S_MAX: Final = 600.0
 WAIT_S_MAX: Final = 1.0
-"""How long a schedule sleeps before it checks the clock again, which may jump."""
+"""Longest sleep before a schedule rechecks the wall clock, which can jump."""
 SIGNATURE: Final = "GS1-Signature"
 _FIELDS: Final = frozenset(
     {"dest", "signatureToken", "reportIfEmpty", "initialRecordTime", "schedule", "stream"}
@@ -61,8 +61,7 @@ _FIELDS: Final = frozenset(
 
 @dataclass(frozen=True, slots=True)
 class DeliveryError:
-    """Why the last attempts failed: `code` and a sentence; `next_ms` is the time of the next
-    attempt."""
+    """The error of a failing webhook delivery. `next_ms` is the time of the next attempt."""
 
     code: str
     detail: str
@@ -71,7 +70,6 @@ class DeliveryError:
     next_ms: int
 
     def shown(self) -> dict[str, Value]:
-        """The error for responses."""
         return {
             "code": self.code,
             "detail": self.detail,
@@ -82,7 +80,7 @@ class DeliveryError:
 
 
 class Subscriptions:
-    """One per gateway. Coroutines, in the event loop."""
+    """Manages the gateway's subscriptions and delivers their events. Runs in the event loop."""
 
     def __init__(
         self,
@@ -94,7 +92,7 @@ class Subscriptions:
         *,
         hosts: Collection[str],
     ) -> None:
-        """Subscriptions may send to `hosts` only."""
+        """Creates the service. Webhooks may only target `hosts`."""
         self._submitter = submitter
         self._backend = submitter.backend
         self._events = events
@@ -111,12 +109,12 @@ class Subscriptions:
         self._disconnected = asyncio.Condition()
 
     async def load(self) -> None:
-        """Reads the stored subscriptions, which `run` resumes. Call it once, after the queries are
-        loaded and before anything else."""
+        """Loads the stored subscriptions. Call it once, after loading the queries and before
+        use."""
         stored = await self._backend.in_thread(self._storage.items)
         subscriptions = [SUBSCRIPTION.decode(raw) for _, raw in stored]
         for each in subscriptions:
-            # A write that was reported as failed may have been committed, and outlived its query.
+            # A write reported as failed may have been committed and outlived its query.
             if self._queries.find(each.query) is None:
                 await self.delete(each)
         for each in subscriptions:
@@ -128,14 +126,13 @@ class Subscriptions:
         return len(self._kept)
 
     def usage(self) -> Usage:
-        """How many there are."""
         return self._places().usage("subscriptions", Producer.CALLERS)
 
     def _places(self) -> FairBudget:
         return FairBudget.among(SUBSCRIPTIONS_MAX, (each.caller for each in self._kept.values()))
 
     def failing(self) -> int:
-        """How many subscriptions cannot deliver at present."""
+        """Returns the number of subscriptions whose delivery is currently failing."""
         return len(self._delivery_errors)
 
     # Requests.
@@ -143,8 +140,8 @@ class Subscriptions:
     async def create(
         self, caller: bytes, query: str, document: Mapping[str, Value], epc_format: EpcFormat
     ) -> Subscription:
-        """Subscribes to the named query, durable at return. Raises `EpcisProblem`, and
-        `InvalidMessage` for a target that is not allowed."""
+        """Durably subscribes to a named query. Raises `EpcisProblem`, or `InvalidMessage` if the
+        target is not allowed."""
         async with self._changing:
             self._queries.get(query)
             subscription = self._read(caller, query, document, epc_format)
@@ -161,8 +158,8 @@ class Subscriptions:
                 429,
                 "ImplementationException",
                 "epcis.too_many_subscriptions",
-                f"this gateway keeps {SUBSCRIPTIONS_MAX}, and you have your share of them",
-                fix="delete one first",
+                f"you have used your share of this gateway's {SUBSCRIPTIONS_MAX} subscriptions",
+                fix="delete one of your subscriptions first",
             )
 
     def _read(
@@ -170,14 +167,16 @@ class Subscriptions:
     ) -> Subscription:
         unknown = set(document) - _FIELDS
         if unknown:
-            raise refused(f"only {', '.join(sorted(_FIELDS))}", "body")
+            raise refused(f"only the fields {', '.join(sorted(_FIELDS))}", "body")
         target = document.get("dest")
         if not isinstance(target, str):
-            raise refused("the URL to send to", "dest")
+            raise refused("the webhook URL", "dest")
         check_target(target, self._hosts)
         token = document.get("signatureToken", "")
         if not isinstance(token, str) or len(token) > TOKEN_CHARACTERS_MAX:
-            raise refused(f"a text of up to {TOKEN_CHARACTERS_MAX} characters", "signatureToken")
+            raise refused(
+                f"a string of at most {TOKEN_CHARACTERS_MAX} characters", "signatureToken"
+            )
         report_if_empty = document.get("reportIfEmpty", False)
         if not isinstance(report_if_empty, bool):
             raise refused("true or false", "reportIfEmpty")
@@ -194,30 +193,30 @@ class Subscriptions:
             controls(document),
             initial_ms,
             epc_format,
-            # Earlier events are only searched if the client asks for them.
+            # Earlier events are searched only if the client requests them.
             self._indexer.progress.settled if "initialRecordTime" not in document else 0,
             None,
         )
 
     def get(self, query: str, name: bytes) -> Subscription:
-        """A subscription to `query`; raises `EpcisProblem` (404) if there is none of that id."""
+        """Returns the subscription `name` to `query`. Raises `EpcisProblem` (404) if unknown."""
         found = self._kept.get(name)
         if found is None or found.query != query:
             raise EpcisProblem(
                 404,
                 "NoSuchNameException",
                 "epcis.no_such_subscription",
-                "there is no such subscription here",
+                "no such subscription",
                 field="path.subscriptionID",
             )
         return found
 
     def of_query(self, query: str) -> list[Subscription]:
-        """All subscriptions to a query, the oldest first."""
+        """Returns all subscriptions to a named query, oldest first."""
         return [each for each in self._kept.values() if each.query == query]
 
     def shown(self, subscription: Subscription) -> dict[str, Value]:
-        """The subscription for responses, with the last error if it cannot deliver."""
+        """Returns the subscription's API representation, including any delivery error."""
         delivery_error = self._delivery_errors.get(subscription.id)
         error: dict[str, Value] = (
             {} if delivery_error is None else {"deliveryError": delivery_error.shown()}
@@ -225,7 +224,7 @@ class Subscriptions:
         return {**subscription.shown(), **error}
 
     async def delete(self, subscription: Subscription) -> None:
-        """Deletes the subscription, durable at return; nothing more is sent."""
+        """Durably deletes a subscription and stops its deliveries."""
         await self._backend.in_thread(lambda: self._storage.remove(subscription.id))
         self._kept.pop(subscription.id, None)
         self._delivery_errors.pop(subscription.id, None)
@@ -243,7 +242,7 @@ class Subscriptions:
     # Delivery.
 
     async def run(self) -> None:
-        """Delivers events until cancelled."""
+        """Delivers events until canceled."""
         session = aiohttp.ClientSession(
             connector=aiohttp.TCPConnector(limit=CONNECTIONS_MAX),
             timeout=aiohttp.ClientTimeout(total=RESPONSE_TIMEOUT_S),
@@ -273,11 +272,11 @@ class Subscriptions:
                 await self._send_new(session, name)
             except Exception as error:  # noqa: BLE001 - one subscription does not end the node
                 kind = type(error).__name__
-                _LOG.error("a subscription failed because of a defect: %s", kind)
+                _LOG.error("a subscription failed with an unexpected error: %s", kind)
                 await asyncio.sleep(RETRY_S_MAX)
 
     async def _send_new(self, session: aiohttp.ClientSession, name: bytes) -> None:
-        """Sends everything that the query finds after the last event that was sent."""
+        """Delivers all of the query's results after the last delivered event."""
         empty, most = True, SENT_EVENTS_MAX
         while (subscription := self._kept.get(name)) is not None:
             query = self._queries.find(subscription.query)
@@ -313,7 +312,8 @@ class Subscriptions:
         subscription: Subscription,
         events: tuple[Shown, ...],
     ) -> bool:
-        """Retries until the receiver has confirmed; False if it asks for fewer events at once."""
+        """Retries until the receiver confirms. Returns False if it rejects the batch as too
+        large."""
         document = query_document(
             events,
             self._submitter.clock.wall_ms(),
@@ -335,16 +335,16 @@ class Subscriptions:
             self._delivery_errors[subscription.id] = DeliveryError(
                 code, detail, attempts, since_ms, next_ms
             )
-            _LOG.info("a subscription cannot deliver, and is retried: %s", code)
+            _LOG.info("a webhook delivery failed and will be retried: %s", code)
             await asyncio.sleep(pause_s)
             pause_s = min(2 * pause_s, RETRY_S_MAX)
 
     async def _attempt(
         self, session: aiohttp.ClientSession, subscription: Subscription, body: bytes
     ) -> tuple[str, str]:
-        """A code and a sentence about what went wrong; two empty strings if nothing did."""
+        """Posts `body` once. Returns an error code and message, or empty strings on success."""
         if not await self._backend.in_thread(lambda: self._stands(subscription.caller)):
-            return "epcis.caller_ended", "the subscriber has no valid key on the ledger any more"
+            return "epcis.caller_ended", "the subscriber no longer has a valid key on the ledger"
         headers = {"Content-Type": "application/json"}
         if subscription.signature_token:
             headers[SIGNATURE] = signature(subscription.signature_token, body)
@@ -360,19 +360,18 @@ class Subscriptions:
                     return "", ""
                 return (
                     f"epcis.receiver_{response.status}",
-                    f"the receiver answered {response.status}; redirects are not followed",
+                    f"the receiver returned HTTP {response.status}; redirects are not followed",
                 )
         except InvalidMessage:
             return "epcis.target", "the target is not allowed by this node's configuration"
         except TimeoutError:
-            return "epcis.receiver_slow", f"no answer within {RESPONSE_TIMEOUT_S:g} s"
+            return "epcis.receiver_slow", f"no response within {RESPONSE_TIMEOUT_S:g} s"
         except (aiohttp.ClientError, OSError, ValueError):
-            return "epcis.receiver_unreachable", "no connection, or it was lost"
+            return "epcis.receiver_unreachable", "the connection failed or was lost"
 
     @asynccontextmanager
     async def _connection(self, caller: bytes) -> AsyncIterator[None]:
-        """Waits until `caller` may have one more connection, which ends with the block. The slow
-        receivers of one caller delay nobody else's."""
+        """Reserves a connection from the quota of `caller`, so slow receivers delay no one else."""
         path = (caller,)
         async with self._disconnected:
             await self._disconnected.wait_for(lambda: self._connections.available(path) > 0)
@@ -390,21 +389,21 @@ class Subscriptions:
 
 
 async def until(clock: Clock, at_ms: int) -> None:
-    """Sleeps until the wall clock shows `at_ms`."""
+    """Sleeps until the wall clock reaches `at_ms`."""
     while (left_s := (at_ms - clock.wall_ms()) / 1_000) > 0:  # noqa: ASYNC110 - a clock may jump
         await asyncio.sleep(min(left_s, WAIT_S_MAX))
 
 
 def signature(token: str, body: bytes) -> str:
-    """`GS1-Signature`: HMAC-SHA-256 of the body under the token, in base64."""
+    """Returns the `GS1-Signature` value: the base64 HMAC-SHA-256 of `body`, keyed with `token`."""
     return base64.b64encode(hmac.new(token.encode(), body, sha256).digest()).decode()
 
 
 def controls(document: Mapping[str, Value]) -> dict[str, str]:
-    """The requested schedule; empty for a stream. Raises `EpcisProblem`."""
+    """Returns the requested schedule, which is empty for a stream. Raises `EpcisProblem`."""
     schedule, stream = document.get("schedule"), document.get("stream")
     if (schedule is None) == (stream is None):
-        raise refused("a schedule, or stream: true", "schedule")
+        raise refused("either a schedule or stream: true", "schedule")
     if schedule is None:
         if stream is not True:
             raise refused("true", "stream")
@@ -412,7 +411,7 @@ def controls(document: Mapping[str, Value]) -> dict[str, str]:
     if not isinstance(schedule, dict):
         raise refused("an object", "schedule")
     if schedule_of(schedule, "schedule").after(0) is None:
-        raise refused("a time that ever comes", "schedule")
+        raise refused("a schedule that matches some date", "schedule")
     return {name: str(value) for name, value in schedule.items()}
 
 
@@ -421,5 +420,5 @@ def _initial(value: Value, now_ms: int) -> int:
         return now_ms
     at_ms = time_ms(value) if isinstance(value, str) else None
     if at_ms is None or at_ms < 0:
-        raise refused("a time with its zone", "initialRecordTime")
+        raise refused("a time with a UTC offset", "initialRecordTime")
     return at_ms

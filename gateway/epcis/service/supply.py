@@ -1,4 +1,4 @@
-"""The gateway's part for goods: creates its components and runs their background tasks."""
+"""Assembles the gateway's supply chain components and runs their background tasks."""
 
 import asyncio
 from collections.abc import Iterator
@@ -38,9 +38,9 @@ _TOKENS_KEY: Final = b"epcis tokens"
 
 @dataclass(frozen=True, slots=True)
 class EpcisSettings:
-    """The operator's settings. `binding`: captured events change custody, instead of only being
-    recorded; `hosts`: where subscriptions may send events to;
-    `visibility`: who can open captured events, unless a client asks for something else."""
+    """The operator's EPCIS settings. If `binding` is true, captured events change custody and are
+    not just logged. `hosts` are the allowed webhook hosts, and `visibility` is the default for who
+    can decrypt captured events."""
 
     binding: bool = True
     hosts: tuple[str, ...] = ()
@@ -51,7 +51,7 @@ DEFAULTS: Final = EpcisSettings()
 
 
 class Supply:
-    """One per gateway."""
+    """The gateway's EPCIS services: capture, indexing, queries and subscriptions."""
 
     def __init__(
         self,
@@ -86,8 +86,8 @@ class Supply:
         self._loaded = False
 
     async def load(self) -> None:
-        """Reads named queries, subscriptions and unfinished jobs, unless that has been done. Raises
-        `DatabaseProblem`: a node starts even if its database is down."""
+        """Loads the named queries, subscriptions and unfinished jobs on first use, because a node
+        must start even if its database is down. Raises `DatabaseProblem`."""
         async with self._loading:
             if self._loaded:
                 return
@@ -99,7 +99,7 @@ class Supply:
             self._loaded = True
 
     async def run(self) -> None:
-        """Runs the background tasks until cancelled."""
+        """Runs the background tasks until canceled."""
         while not self._loaded:
             try:
                 await self.load()
@@ -111,12 +111,11 @@ class Supply:
             tasks.create_task(self.subscriptions.run(), name="subscriptions")
 
     def usage(self) -> Iterator[Usage]:
-        """How full the tables are that callers can fill."""
         for table in (self.captures, self.queries, self.subscriptions):
             yield table.usage()
 
     def document(self) -> dict[str, Any]:
-        """For `status`."""
+        """Returns the `gateway.epcis` section of the node status."""
         seen, settled, indexed = self.indexer.progress
         return {
             "events": indexed,
@@ -126,7 +125,7 @@ class Supply:
         }
 
     def _differs(self, document: bytes, entry: EventEntry, key: CategoryKey) -> bool:
-        """True also if the document is not an event at all."""
+        """Returns whether a document contradicts its ledger entry or is not a valid event."""
         try:
             (event,) = parse_document(document).events
             parties = parties_of(self._submitter.backend.store.state, event)

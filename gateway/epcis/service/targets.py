@@ -18,8 +18,12 @@ CODE: Final = "epcis.target"
 
 
 def check_target(url: str, hosts: Collection[str]) -> None:
-    """Raises `InvalidMessage` (`epcis.target`) unless `url` leads to one of `hosts`, with TLS if it
-    is not this machine."""
+    """Raises `InvalidMessage` unless `url` is on one of `hosts` and uses HTTPS or loopback.
+
+    The node runs inside a hospital network, so a client's URL must not make it connect to internal
+    machines (server-side request forgery). Unlike a denylist, an allowlist cannot be bypassed with
+    another address notation or a DNS name. Redirects are never followed.
+    """
     if len(url) > TARGET_CHARACTERS_MAX or not url.isascii() or not url.isprintable():
         raise _refused(f"at most {TARGET_CHARACTERS_MAX} printable characters")
     try:
@@ -28,11 +32,11 @@ def check_target(url: str, hosts: Collection[str]) -> None:
     except ValueError:
         raise _refused("a URL") from None
     if parts.username is not None or parts.password is not None or parts.fragment or port == 0:
-        raise _refused("a URL without user, password or fragment")
+        raise _refused("a URL without a user name, password or fragment")
     if parts.scheme != "https" and not (parts.scheme == "http" and _is_this_machine(host)):
         raise _refused("an https URL")
     if host not in hosts:
-        raise _refused("a host that the operator allows with [gateway] epcis_hosts")
+        raise _refused("a host listed in [gateway] epcis_hosts")
 
 
 def _is_this_machine(host: str) -> bool:
@@ -43,4 +47,4 @@ def _is_this_machine(host: str) -> bool:
 
 
 def _refused(expected: str) -> InvalidMessage:
-    return InvalidMessage(CODE, "dest", f"expected: {expected}")
+    return InvalidMessage(CODE, "dest", f"expected {expected}")
