@@ -1,1 +1,1 @@
-"""The formats that all packages share. No I/O, no clock, no knowledge of any other package."""
+"""Data formats shared by all packages. This package does no I/O and reads no clock."""

@@ -1,7 +1,7 @@
-"""Blocks: an ordered batch of transactions, and a header that commits to it and to what it did.
+"""Blocks: an ordered batch of transactions and a header that commits to them and their effects.
 
-The header's hash excludes the view in which it was agreed, so a block that is proposed again after
-a view change keeps its hash.
+The header omits the consensus view, so a block that is proposed again after a view change keeps its
+hash.
 """
 
 from collections.abc import Sequence
@@ -23,8 +23,8 @@ _TransactionBytes = Annotated[bytes, Meta(max_length=TRANSACTION_BYTES_MAX + 128
 
 
 class Header(Record, frozen=True):
-    """What validators sign. The roots are those *after* the block; transactions and results share
-    their indices."""
+    """The part of a block that validators sign. Its roots describe the state *after* the block; a
+    transaction and its result have the same index."""
 
     chain_id: ChainId
     height: Height
@@ -39,26 +39,26 @@ class Header(Record, frozen=True):
 
     @property
     def hash(self) -> bytes:
-        """The block's hash."""
+        """The block hash: SHA-256 of the encoded header."""
         return sha256(HEADER.encode(self)).digest()
 
 
 class Block(Record, frozen=True):
-    """`transactions` are canonical encodings of `SignedTransaction`."""
+    """A header and its transactions, each a canonically encoded `SignedTransaction`."""
 
     header: Header
     transactions: Annotated[tuple[_TransactionBytes, ...], Meta(max_length=BLOCK_TRANSACTIONS_MAX)]
 
 
 class Result(Record, frozen=True):
-    """What became of a transaction: "ok", or the code of the rule that said no, and the field."""
+    """The outcome of a transaction: "ok", or a rejection code and the offending field."""
 
     code: Annotated[str, Meta(max_length=64)]
     field: Annotated[str, Meta(max_length=256)]
 
     @property
     def ok(self) -> bool:
-        """True where the transaction took effect."""
+        """Whether the transaction took effect."""
         return self.code == "ok"
 
 
@@ -70,12 +70,12 @@ _OK_LEAF: Final = RESULT.encode(OK)
 
 
 def result_tree(results: Sequence[Result]) -> MerkleTree:
-    """The tree whose root is the header's `result_root`."""
+    """Returns the Merkle tree whose root is the header's `result_root`."""
     return MerkleTree([_OK_LEAF if result is OK else RESULT.encode(result) for result in results])
 
 
 def result_root(results: Sequence[Result]) -> bytes:
-    """The root of `result_tree`; cheap for the usual block, in which everything took effect."""
+    """Returns the root of `result_tree`, with a fast path for blocks without rejections."""
     if results.count(OK) == len(results):
         return root_of_equal(_OK_LEAF, len(results))
     return result_tree(results).root

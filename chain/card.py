@@ -1,8 +1,8 @@
-"""A member card: the public keys of an organization, signed with each of its signing keys.
+"""Member cards: an organization's public keys, signed with each of its signing keys.
 
-The signatures show that nobody changed the card on its way, and that its author has the keys. Only
-the fingerprint, compared by another way, shows who the author is. A card belongs to no network: it
-is made before there is a genesis.
+The signatures prove that the card is unaltered and that its author has the private keys. They do
+not identify the author: people must compare the fingerprint out of band. A card is not bound to a
+network, because it is created before the genesis file exists.
 """
 
 from collections.abc import Iterable
@@ -20,24 +20,24 @@ from chain.transport import transport_key
 from chain.types import Signature
 
 CARD_PRINCIPALS_MAX: Final = 8
-"""Enough to begin with; an administrator enrols the others."""
+"""The most principals on a card. An administrator enrolls any others later."""
 _NO_NETWORK: Final = bytes(32)
 
 
 class Card(Member, frozen=True):
-    """`signatures` are over the encoding of `member`: by the principals in their order, and then
-    by the node's consensus key and transport key."""
+    """A `Member` with signatures over its encoding: one from each principal, in order, followed by
+    the node's consensus key and transport key."""
 
     signatures: Annotated[tuple[Signature, ...], Meta(max_length=CARD_PRINCIPALS_MAX + 2)]
 
     @property
     def member(self) -> Member:
-        """What is signed."""
+        """The signed part of the card."""
         return Member(*astuple(self)[:-1])
 
 
 def sign_card(member: Member, keys: Iterable[SigningKey]) -> Card:
-    """The card of `member`; `keys` include all signing keys that it names."""
+    """Returns the signed card of `member`. `keys` must include every signing key that it names."""
     by_public, canonical = {key.public: key for key in keys}, MEMBER.encode(member)
     signatures = tuple(
         by_public[public].sign(_NO_NETWORK, Domain.CARD, canonical) for public in _signers(member)
@@ -46,34 +46,36 @@ def sign_card(member: Member, keys: Iterable[SigningKey]) -> Card:
 
 
 def card_fingerprint(member: Member) -> str:
-    """What two people compare to know that they have the same card, or that genesis has it."""
+    """Returns the fingerprint that people compare to confirm a card, or its entry in genesis."""
     canonical = MEMBER.encode(member.member if isinstance(member, Card) else member)
     return fingerprint(sha256(canonical).digest())
 
 
 def check_card(card: Card, field: str) -> None:
-    """Raises `InvalidMessage` with a pointer below `field` unless the card is usable and signed."""
+    """Raises `InvalidMessage`, pointing below `field`, unless the card is valid and signed."""
     check_card_content(card, field)
     check_card_signatures(card, field)
 
 
 def check_card_content(card: Card, field: str) -> None:
-    """The part of `check_card` that does not look at its signatures."""
+    """Raises `InvalidMessage` unless the card's content is valid. Ignores its signatures."""
     if len(card.principals) > CARD_PRINCIPALS_MAX:
-        cause = f"at most {CARD_PRINCIPALS_MAX}"
+        cause = f"a card can list at most {CARD_PRINCIPALS_MAX} principals"
         raise InvalidMessage("card.too_many_principals", f"{field}.principals", cause)
     for index, principal in enumerate(card.principals):
         if principal.kind in {"patient", "proxy"}:
             pointer = f"{field}.principals[{index}].kind"
-            raise InvalidMessage("card.not_staff", pointer, "staff, devices and services only")
+            raise InvalidMessage(
+                "card.not_staff", pointer, "patients and proxies cannot be on a card"
+            )
     check_member(card, field, set())
 
 
 def check_card_signatures(card: Card, field: str) -> None:
-    """The rest of `check_card`."""
+    """Raises `InvalidMessage` unless every signing key on the card has signed it."""
     signers = _signers(card)
     if len(card.signatures) != len(signers):
-        raise InvalidMessage("card.not_signed", f"{field}.signatures", "one for each signing key")
+        raise InvalidMessage("card.not_signed", f"{field}.signatures", "expected one for each key")
     message = payload(_NO_NETWORK, Domain.CARD, MEMBER.encode(card.member))
     for index, (public, signature) in enumerate(zip(signers, card.signatures, strict=True)):
         if not verify(public, signature, message):

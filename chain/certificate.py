@@ -1,4 +1,4 @@
-"""Commit certificates: the votes that make a block final, in a form that anyone can check later."""
+"""Commit certificates: the votes that make a block final, in a form anyone can verify."""
 
 from typing import Annotated, Final
 
@@ -12,7 +12,7 @@ from chain.validators import VALIDATORS_MAX, ValidatorSet
 
 
 class Commit(Record, frozen=True, tag="commit"):
-    """A validator's last word on a block; its signature is the commit seal."""
+    """A validator's final vote for a block. Its signature is called a commit seal."""
 
     height: Height
     view: Unsigned
@@ -20,7 +20,7 @@ class Commit(Record, frozen=True, tag="commit"):
 
 
 class Seal(Record, frozen=True):
-    """One validator's signature over the `Commit`."""
+    """One validator's signature over a `Commit`."""
 
     validator: MemberId
     signature: Signature
@@ -40,10 +40,11 @@ CERTIFICATE: Final = Codec[Certificate](Certificate, name="certificate", bytes_m
 
 
 def check_certificate_shape(certificate: Certificate, validators: ValidatorSet) -> None:
-    """Distinct known validators, in order, and enough of them; no signature is looked at."""
+    """Raises `InvalidMessage` unless the seals are a sorted quorum of distinct validators. Does not
+    verify signatures."""
     names = [seal.validator for seal in certificate.seals]
     if names != sorted(set(names)):
-        raise InvalidMessage("certificate.order", "certificate.seals", "distinct and in order")
+        raise InvalidMessage("certificate.order", "certificate.seals", "must be sorted and unique")
     for index, name in enumerate(names):
         if name not in validators:
             raise InvalidMessage(
@@ -53,14 +54,14 @@ def check_certificate_shape(certificate: Certificate, validators: ValidatorSet) 
         raise InvalidMessage(
             "certificate.no_quorum",
             "certificate.seals",
-            f"{len(names)} of {validators.n}, {validators.quorum} needed",
+            f"{len(names)} of {validators.n} validators signed; {validators.quorum} are required",
         )
 
 
 def check_certificate(
     certificate: Certificate, validators: ValidatorSet, genesis_hash: bytes
 ) -> None:
-    """Raises `InvalidMessage` unless a quorum of `validators` signed, every seal of them valid."""
+    """Raises `InvalidMessage` unless a quorum of `validators` signed and every seal is valid."""
     check_certificate_shape(certificate, validators)
     signed = payload(
         genesis_hash,
@@ -69,7 +70,7 @@ def check_certificate(
     )
     for index, seal in enumerate(certificate.seals):
         public_key = validators.key(seal.validator)
-        assert public_key is not None, "the shape was checked"
+        assert public_key is not None, "every signer was checked to be a validator"
         if not verify(public_key, seal.signature, signed):
             raise InvalidMessage(
                 "certificate.wrong_signature", f"certificate.seals[{index}].signature"

@@ -1,9 +1,10 @@
-"""Canonical MessagePack: one value, one encoding, or a refusal.
+"""Canonical MessagePack: every value has exactly one valid encoding.
 
-Every encoding opens with a format version (itself a MessagePack integer, so a stream reader sees
-two objects: version and value). A decoder accepts exactly the bytes that the encoder would write,
-which rules out floats, extension types, long integer forms, unknown fields and trailing bytes.
-Depth is limited by the shapes, which are not recursive; counts by the field types; size here.
+An encoding starts with a format version (itself a MessagePack integer, so a stream reader sees two
+objects). The decoder accepts only the bytes that the encoder would write. That rules out floats,
+extension types, overlong integers, unknown fields and trailing bytes, so equal values always have
+equal hashes. Nesting is bounded because no schema is recursive, counts are bounded by the field
+types, and size is bounded here.
 """
 
 import re
@@ -19,29 +20,29 @@ FORMAT_VERSION: Final = 1
 _VERSION_BYTE: Final = bytes([FORMAT_VERSION])
 _INDEX: Final = re.compile(r"\[(\d+|\.\.\.)\]")
 _QUOTES_INPUT: Final = ("Invalid enum value", "Invalid value", "Object contains unknown field")
-_INVALID_VALUE: Final = "a value with no meaning here"
+_INVALID_VALUE: Final = "not an allowed value"
 _ENCODE: Final = msgspec.msgpack.Encoder().encode
 
 
 class Value(msgspec.Struct, frozen=True, gc=False):
-    """Base of what a node holds in memory by the thousand: immutable, made in a tenth of the time
-    of a dataclass, never part of a cycle and so nothing to the garbage collector. What may be part
-    of one says `gc=True`."""
+    """Base class for immutable objects that a node creates by the thousand. It is ten times faster
+    to create than a dataclass and is not tracked by the garbage collector, so a subclass that can
+    be part of a reference cycle must set `gc=True`."""
 
 
 class Record(Value, frozen=True, array_like=True, forbid_unknown_fields=True, gc=False):
-    """Base of everything stored or sent: immutable, its fields in a fixed order."""
+    """Base class for everything stored or sent: immutable, with fields in a fixed order."""
 
 
 T = TypeVar("T")
 
 
 class Codec(Generic[T]):
-    """Encodes and decodes one shape.
+    """Encodes and decodes one type.
 
-    `shape` is a `Record` or a union of tagged ones; `name` begins the field pointers of errors;
-    `bytes_max` bounds an encoding, checked before a byte is looked at. An `open_ended` shape may
-    be followed by fields of later releases, which are ignored: never for what is hashed or signed.
+    `shape` is a `Record` or a union of tagged records. `name` prefixes the field pointers in
+    errors. `bytes_max` is checked before parsing. With `open_ended`, trailing fields added by later
+    software versions are ignored; never use it for data that is hashed or signed.
     """
 
     def __init__(self, shape: Any, *, name: str, bytes_max: int, open_ended: bool = False) -> None:
@@ -52,17 +53,17 @@ class Codec(Generic[T]):
         self.open_ended = open_ended
 
     def encode(self, value: T) -> bytes:
-        """The canonical bytes. The caller keeps our own values within `bytes_max`."""
+        """Returns the canonical bytes. The caller must keep its values within `bytes_max`."""
         return _VERSION_BYTE + _ENCODE(value)
 
     def decode(self, raw: bytes) -> T:
-        """The value, or `InvalidMessage` (`codec.*`) with a pointer to the field."""
+        """Returns the decoded value. Raises `InvalidMessage` (`codec.*`) naming the bad field."""
         if len(raw) > self.bytes_max:
             raise InvalidMessage(
-                "codec.too_large", self.name, f"{len(raw)} bytes, at most {self.bytes_max}"
+                "codec.too_large", self.name, f"{len(raw)} bytes; the limit is {self.bytes_max}"
             )
         if not raw:
-            raise InvalidMessage("codec.malformed", self.name, "no bytes")
+            raise InvalidMessage("codec.malformed", self.name, "the input is empty")
         if raw[0] != FORMAT_VERSION:
             raise _version_error(raw[0], self.name)
         body = raw[1:]
@@ -74,15 +75,15 @@ class Codec(Generic[T]):
                 "codec.wrong_type", field_pointer(self.shape, path, self.name), cause
             ) from None
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-            raise InvalidMessage("codec.malformed", self.name, "not MessagePack") from None
+            raise InvalidMessage("codec.malformed", self.name, "not valid MessagePack") from None
         if _ENCODE(value) != body and not self.open_ended:
             raise InvalidMessage(
-                "codec.not_canonical", self.name, "another encoding of the same value"
+                "codec.not_canonical", self.name, "the value is not in its canonical encoding"
             )
         return value
 
     def decode_all(self, raws: Sequence[bytes]) -> list[T] | None:
-        """`decode` of each, faster for many. None where it would refuse one: ask it why."""
+        """Decodes many values at once. Returns None if any is invalid; `decode` reports why."""
         if max(map(len, raws), default=0) > self.bytes_max:
             return None
         decode = self._decoder.decode
@@ -99,16 +100,16 @@ class Codec(Generic[T]):
 
 
 def cause_of(error: msgspec.ValidationError) -> tuple[str, str]:
-    """The cause in msgspec's words, and its index path. Where those words quote what was sent (it
-    does so for values that no literal or tag allows), they are replaced."""
+    """Returns msgspec's error message and index path. A message that quotes the input is replaced,
+    so that errors never echo what the sender wrote."""
     cause, _, path = str(error).partition(" - at `$")
     return (_INVALID_VALUE if cause.startswith(_QUOTES_INPUT) else cause), path
 
 
 def field_pointer(shape: Any, path: str, name: str, packed: bytes = b"") -> str:
-    """Turns msgspec's index path into `shape` ("[2][0]") into field names below `name`.
+    """Converts a msgspec index path such as "[2][0]" into field names below `name`.
 
-    Within a union of shapes only the value tells the names: give it as `packed` MessagePack.
+    If `shape` is a union, the names depend on the value, which must be passed as `packed`.
     """
     return "".join((name, *_field_names(inspect.type_info(shape), path, packed))).lstrip(".")
 
@@ -118,9 +119,12 @@ def _version_error(version: int, name: str) -> InvalidMessage:
         return InvalidMessage(
             "codec.version_unsupported",
             name,
-            f"format version {version}, this release reads {FORMAT_VERSION}: upgrade Medlock",
+            (
+                f"format version {version} is newer than this software reads ({FORMAT_VERSION}): "
+                "upgrade Medlock"
+            ),
         )
-    return InvalidMessage("codec.malformed", name, "does not open with a format version")
+    return InvalidMessage("codec.malformed", name, "does not start with a format version")
 
 
 def _field_names(kind: inspect.Type, path: str, packed: bytes) -> Iterator[str]:
@@ -144,7 +148,7 @@ def _field_names(kind: inspect.Type, path: str, packed: bytes) -> Iterator[str]:
 
 
 def _items(packed: bytes) -> list[bytes]:
-    """The elements of an array, not decoded; none if it is no array."""
+    """Returns the undecoded elements of an array, or an empty list for any other value."""
     try:
         return [bytes(each) for each in msgspec.msgpack.decode(packed, type=list[msgspec.Raw])]
     except (msgspec.DecodeError, RecursionError):
@@ -152,7 +156,7 @@ def _items(packed: bytes) -> list[bytes]:
 
 
 def _resolve(kind: inspect.Type, items: list[bytes]) -> inspect.Type:
-    """The type without its annotations; of a union, the shape that the array of `items` has."""
+    """Strips annotations from `kind`; for a union, returns the member that matches `items`."""
     while isinstance(kind, inspect.Metadata):
         kind = kind.type
     if isinstance(kind, inspect.UnionType) and items:

@@ -1,8 +1,7 @@
-"""Records as JSON documents, for people and for the API: the same types, other clothes.
+"""Converts records to and from JSON.
 
-Identifiers and hashes are hex, other bytes base64url without padding, structs are objects with
-their field names, a tagged struct names its kind in "type". Decoding is as strict as the binary
-form and points at the field.
+Identifiers and hashes are hex, other bytes are unpadded base64url, and structs are objects whose
+tag, if any, is in "type". Decoding is as strict as for the binary form, and errors name the field.
 """
 
 import base64
@@ -21,7 +20,7 @@ TYPE_FIELD: Final = "type"
 
 
 def to_document(value: Any) -> Any:
-    """`value` (a `Record`, or plain JSON data) as JSON-ready data."""
+    """Converts a `Record`, or plain JSON data, to JSON-serializable data."""
     return _to(value, _type_info(type(value)))
 
 
@@ -54,14 +53,14 @@ _TYPES: Final[dict[Any, inspect.Type]] = {}
 
 
 def _type_info(shape: Any) -> inspect.Type:
-    """`inspect.type_info`, remembered: as many entries as the program has shapes."""
+    """Returns `inspect.type_info(shape)` from a cache, which the program's types bound."""
     if shape not in _TYPES:
         _TYPES[shape] = inspect.type_info(shape)
     return _TYPES[shape]
 
 
 def _is_hex(kind: inspect.Type) -> bool:
-    if isinstance(kind, inspect.UnionType):  # bytes, or nothing
+    if isinstance(kind, inspect.UnionType):  # an optional field
         return any(map(_is_hex, kind.types))
     extra = kind.extra if isinstance(kind, inspect.Metadata) else None
     return bool(extra and extra.get("form") == "hex")
@@ -74,7 +73,7 @@ def _unwrap(kind: inspect.Type) -> inspect.Type:
 
 
 def _item_type(kind: inspect.Type) -> inspect.Type:
-    """The type of the items of a list, also of one that may be missing."""
+    """Returns the item type of a list or optional list."""
     bare = _unwrap(kind)
     options = bare.types if isinstance(bare, inspect.UnionType) else (bare,)
     for each in map(_unwrap, options):
@@ -104,7 +103,7 @@ def _struct_to(value: msgspec.Struct, kind: inspect.StructType) -> dict[str, Any
 
 
 def _from(document: Any, kind: inspect.Type, field: str, lenient: bool) -> Any:
-    """Rebuilds the nested plain form that `msgspec.convert` takes for array-like structs."""
+    """Builds the nested lists that `msgspec.convert` expects for array-like structs."""
     bare = _unwrap(kind)
     match bare:
         case inspect.StructType():
@@ -113,7 +112,7 @@ def _from(document: Any, kind: inspect.Type, field: str, lenient: bool) -> Any:
             return _union_from(document, bare, field, lenient)
         case inspect.VarTupleType() | inspect.ListType():
             if not isinstance(document, list):
-                raise InvalidMessage("document.wrong_type", field, "an array expected")
+                raise InvalidMessage("document.wrong_type", field, "expected an array")
             return [
                 _from(each, bare.item_type, f"{field}[{index}]", lenient)
                 for index, each in enumerate(document)
@@ -126,17 +125,17 @@ def _from(document: Any, kind: inspect.Type, field: str, lenient: bool) -> Any:
 
 def _struct_from(document: Any, kind: inspect.StructType, field: str, lenient: bool) -> list[Any]:
     if not isinstance(document, Mapping):
-        raise InvalidMessage("document.wrong_type", field, "an object expected")
+        raise InvalidMessage("document.wrong_type", field, "expected an object")
     known = {each.encode_name for each in kind.fields}
     if kind.tag is not None:
         known.add(TYPE_FIELD)
     for number, name in enumerate(document, start=1):
         if name not in known and not lenient:
-            # The sender's own word is never repeated, so the place has to say which one it is.
+            # Errors never echo the input, so identify the field by its position.
             raise InvalidMessage(
                 "document.unknown_field",
                 f"{field}.*".lstrip("."),
-                f"field number {number} has no meaning here; known are {', '.join(sorted(known))}",
+                f"field number {number} is unknown; expected one of: {', '.join(sorted(known))}",
             )
     values: list[Any] = [] if kind.tag is None else [kind.tag]
     for each in kind.fields:
@@ -174,14 +173,14 @@ def _union_from(document: Any, kind: inspect.UnionType, field: str, lenient: boo
 
 def _bytes_from(document: Any, *, hexadecimal: bool, field: str) -> bytes:
     if not isinstance(document, str):
-        raise InvalidMessage("document.wrong_type", field, "a string expected")
+        raise InvalidMessage("document.wrong_type", field, "expected a string")
     try:
         raw = bytes.fromhex(document) if hexadecimal else _unbase64url(document)
     except (ValueError, binascii.Error):
         form = "hex" if hexadecimal else "base64url"
-        raise InvalidMessage("document.wrong_value", field, f"{form} expected") from None
+        raise InvalidMessage("document.wrong_value", field, f"expected {form}") from None
     if document != (raw.hex() if hexadecimal else _base64url(raw)):
-        raise InvalidMessage("document.wrong_value", field, "not in its one spelling")
+        raise InvalidMessage("document.wrong_value", field, "not in canonical form")
     return raw
 
 

@@ -1,16 +1,16 @@
-"""Blame in the type: whose fault a failure is decides what happens next.
+"""Exceptions that identify who is at fault, which determines how a failure is handled.
 
-`InvalidMessage` is the sender's fault (drop the frame, answer 4xx, score the peer); `Rejected` is
-a well-formed transaction that breaks a rule of the ledger (committed as evidence, changes nothing
-else). Our own faults are assertions.
+`InvalidMessage` is the sender's fault: drop the frame, respond with 4xx or penalize the peer.
+`Rejected` is a well-formed transaction that breaks a ledger rule; if committed, it is recorded and
+changes nothing else. Bugs in Medlock itself are assertion failures.
 """
 
 
 class InvalidMessage(Exception):  # noqa: N818 - named for whose fault it is
-    """Bytes, a message or a transaction that no honest sender makes.
+    """Bytes, a message or a transaction that an honest sender would never produce.
 
-    `code` is stable and machine-readable, `field` points at the part at fault ("" for the whole),
-    `cause` is a sentence that never repeats what was sent.
+    `code` is stable and machine-readable, `field` points to the invalid part ("" for the whole
+    message), and `cause` is an explanation that never echoes the input.
     """
 
     def __init__(self, code: str, field: str = "", cause: str = "") -> None:
@@ -21,7 +21,7 @@ class InvalidMessage(Exception):  # noqa: N818 - named for whose fault it is
 
 
 class Rejected(Exception):  # noqa: N818 - the ledger's word for it
-    """A rule of the ledger says no. `code` names the rule, `field` the part of the transaction."""
+    """A transaction that breaks the ledger rule `code`. `field` points to the offending part."""
 
     def __init__(self, code: str, field: str = "") -> None:
         super().__init__(code)

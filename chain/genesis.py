@@ -1,7 +1,7 @@
-"""Genesis: the members, the parameters and the first validators that a consortium starts from.
+"""Genesis: the initial members, parameters and validators of a consortium.
 
-The genesis hash (SHA-256 of the canonical encoding) is inside everything that is ever signed on the
-network, so it also is the network's identity.
+The genesis hash (SHA-256 of the canonical encoding) is part of everything signed on the network, so
+it also identifies the network.
 """
 
 from functools import cached_property
@@ -40,9 +40,10 @@ Positive = Annotated[int, Meta(ge=1, le=2**53)]
 
 
 class Parameters(Record, frozen=True):
-    """What the consortium agrees on beside its members; `PARAMETER_RANGES` explains them.
+    """The consortium's parameters, described in `PARAMETER_RANGES`.
 
-    `state_buckets` is a power of 16 and never changes. `rules_version` changes by an activation.
+    `state_buckets` is a power of 16 and never changes. `rules_version` changes only when the
+    members activate new rules.
     """
 
     rules_version: Positive = 1
@@ -68,24 +69,23 @@ class Parameters(Record, frozen=True):
 
 
 class Range(NamedTuple):
-    """The values that a parameter may have, both ends included, and what it means."""
+    """The inclusive range and the description of a parameter."""
 
     lowest: int
     highest: int
     meaning: str
 
 
-# The lower ends leave room for the largest proposal and vote, so that a change can be undone, for
-# the batches in which gateways release keys, and for the validity with which clients sign. The
-# upper ends keep a block within the longest time-out, and a dead primary from being waited for
-# without end.
+# The lower bounds must admit the largest governance proposal and vote (so that any change can be
+# undone), the batches in which gateways grant keys, and the validity period that clients use. The
+# upper bounds keep a block within the longest timeout and limit the wait for a dead primary.
 PARAMETER_RANGES: Final = {
     "actions_max": Range(64, ACTIONS_MAX, "actions in a transaction"),
     "attachments_max": Range(64, ATTACHMENTS_MAX, "attachments of a transaction"),
     "transaction_bytes_max": Range(262_144, TRANSACTION_BYTES_MAX, "size of a transaction"),
     "transaction_weight_max": Range(512, 16_384, "state writes of a transaction"),
     "inline_attachment_bytes_max": Range(
-        65_536, INLINE_ATTACHMENT_BYTES_MAX, "attachments sent along with a transaction"
+        65_536, INLINE_ATTACHMENT_BYTES_MAX, "size of the attachments sent with a transaction"
     ),
     "attachment_bytes_max": Range(65_536, 1 << 30, "size of an attachment"),
     "validity_ms_max": Range(3_600_000, 86_400_000, "how long a transaction may be valid"),
@@ -93,12 +93,12 @@ PARAMETER_RANGES: Final = {
     "block_transactions_max": Range(1, BLOCK_TRANSACTIONS_MAX, "transactions in a block"),
     "block_weight_max": Range(512, 32_768, "state writes of a block"),
     "key_overlap_ms_max": Range(0, 1 << 40, "how long a replaced key may stay valid"),
-    "term_blocks": Range(1, 1_000_000, "blocks until the next validator is primary"),
-    "timeout_base_ms": Range(100, 60_000, "time-out of the first view of a height"),
-    "timeout_ms_max": Range(5_000, 600_000, "longest time-out of a view"),
+    "term_blocks": Range(1, 1_000_000, "blocks before the primary rotates"),
+    "timeout_base_ms": Range(100, 60_000, "timeout of the first view of a height"),
+    "timeout_ms_max": Range(5_000, 600_000, "longest timeout of a view"),
     "idle_timeout_ms": Range(2_000, 600_000, "how long an idle primary may be silent"),
-    "censorship_ms": Range(1_000, 600_000, "how long a primary may pass over a transaction"),
-    "timestamp_drift_ms_max": Range(5_000, 600_000, "how far block time may be from a clock"),
+    "censorship_ms": Range(1_000, 600_000, "how long a primary may skip a transaction"),
+    "timestamp_drift_ms_max": Range(5_000, 600_000, "allowed drift of a block's timestamp"),
     "recovery_wait_ms": Range(1, 1 << 40, "how long a patient can object to new keys"),
 }
 """The parameters that a vote can change."""
@@ -118,7 +118,7 @@ class GenesisPrincipal(Record, frozen=True):
 
 
 class NodeEntry(Record, frozen=True):
-    """A member's node: the key that votes, the certificate that peers trust, where it listens."""
+    """A member's node: its consensus key, transport certificate and network addresses."""
 
     consensus_key: PublicKey
     transport_certificate: Annotated[bytes, Meta(min_length=1, max_length=4_096)]
@@ -129,7 +129,7 @@ class NodeEntry(Record, frozen=True):
 
 
 class Member(Record, frozen=True):
-    """An organization, as its card describes it. In genesis, one with a `node` is a validator."""
+    """An organization as described by its card. In genesis, a member with a node is a validator."""
 
     id: MemberId
     name: Annotated[str, Meta(min_length=1, max_length=128)]
@@ -140,7 +140,7 @@ class Member(Record, frozen=True):
 
 
 class Genesis(Record, frozen=True, dict=True, gc=True):
-    """`first_proposer` is the primary of height 1 at view 0."""
+    """The content of the genesis file. `first_proposer` is the primary of height 1, view 0."""
 
     chain_id: ChainId
     time_ms: Milliseconds
@@ -150,12 +150,12 @@ class Genesis(Record, frozen=True, dict=True, gc=True):
 
     @cached_property
     def hash(self) -> bytes:
-        """The identity of the network."""
+        """The genesis hash, which identifies the network."""
         return sha256(GENESIS.encode(self)).digest()
 
     @cached_property
     def validators(self) -> ValidatorSet:
-        """The validators of height 1."""
+        """The validator set of height 1."""
         return ValidatorSet(
             tuple(
                 Validator(member.id, member.node.consensus_key)
@@ -170,39 +170,39 @@ MEMBER: Final = Codec[Member](Member, name="member", bytes_max=65_536)
 
 
 def check_genesis(genesis: Genesis) -> None:
-    """Raises `InvalidMessage` with a pointer unless a network can start from `genesis`."""
+    """Raises `InvalidMessage` naming the bad field unless a network can start from `genesis`."""
     parameters = genesis.parameters
     buckets = parameters.state_buckets
     if buckets > 16**6 or buckets & (buckets - 1) or (buckets.bit_length() - 1) % 4:
-        raise InvalidMessage("genesis.buckets", "parameters.state_buckets", "a power of 16")
+        raise InvalidMessage("genesis.buckets", "parameters.state_buckets", "must be a power of 16")
     check_parameters(parameters)
     ids = [member.id for member in genesis.members]
     if ids != sorted(set(ids)):
-        raise InvalidMessage("genesis.members", "members", "distinct ids, in order")
+        raise InvalidMessage("genesis.members", "members", "IDs must be sorted and unique")
     principals: set[bytes] = set()
     for index, member in enumerate(genesis.members):
         check_member(member, f"members[{index}]", principals)
     certificates = [each.node.transport_certificate for each in genesis.members if each.node]
     if len(set(certificates)) != len(certificates):
-        raise InvalidMessage("genesis.repeated_certificate", "members", "one for each node")
+        raise InvalidMessage("genesis.repeated_certificate", "members", "must differ for each node")
     if genesis.first_proposer not in genesis.validators:
-        raise InvalidMessage("genesis.proposer", "first_proposer", "not a validator")
+        raise InvalidMessage("genesis.proposer", "first_proposer", "must be a validator")
 
 
 def check_parameters(parameters: Parameters) -> None:
-    """Raises `InvalidMessage` with the name of a parameter whose value could stop the chain."""
+    """Raises `InvalidMessage` naming a parameter whose value could halt the chain."""
     for name, (lowest, highest, _) in PARAMETER_RANGES.items():
         if name in _AT_LEAST and getattr(parameters, name) < getattr(parameters, _AT_LEAST[name]):
-            cause = f"at least {_AT_LEAST[name]}"
+            cause = f"must be at least {_AT_LEAST[name]}"
         elif not lowest <= getattr(parameters, name) <= highest:
-            cause = f"between {lowest} and {highest}"
+            cause = f"must be between {lowest} and {highest}"
         else:
             continue
         raise InvalidMessage("parameters.out_of_range", f"parameters.{name}", cause)
 
 
 def check_node(node: NodeEntry, field: str) -> None:
-    """Raises `InvalidMessage` unless peers can verify, recognise and dial a node by its entry."""
+    """Raises `InvalidMessage` unless the node's key, certificate and addresses are valid."""
     check_public_key(node.consensus_key, f"{field}.consensus_key")
     check_transport_certificate(node.transport_certificate, f"{field}.transport_certificate")
     for index, address in enumerate(node.addresses):
@@ -210,8 +210,8 @@ def check_node(node: NodeEntry, field: str) -> None:
 
 
 def check_member(member: Member, field: str, principals: set[bytes]) -> None:
-    """Raises `InvalidMessage` unless name, keys and node are usable. `principals` are the ids that
-    are taken; those of `member` are added."""
+    """Raises `InvalidMessage` unless the member's name, keys and node are valid. `principals` is
+    the set of IDs already in use; this member's IDs are added to it."""
     check_text(member.name, f"{field}.name")
     if member.node is not None:
         check_node(member.node, f"{field}.node")
@@ -225,5 +225,5 @@ def check_member(member: Member, field: str, principals: set[bytes]) -> None:
         check_encryption_key(principal.encryption_key, f"{pointer}.encryption_key")
     if not any(principal.kind == "administrator" for principal in member.principals):
         raise InvalidMessage(
-            "genesis.no_administrator", f"{field}.principals", "a member needs one"
+            "genesis.no_administrator", f"{field}.principals", "every member needs an administrator"
         )

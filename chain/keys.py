@@ -1,7 +1,7 @@
-"""Ed25519 signatures, bound to one network and to one kind of message.
+"""Ed25519 signatures that are bound to one network and one kind of message.
 
-What is signed is `b"medlock/1" ‖ genesis hash ‖ domain ‖ 0x00 ‖ canonical bytes` (RFC 8032, pure
-Ed25519), so a signature made for one chain, or as one kind of message, is worth nothing elsewhere.
+The signed bytes are `b"medlock/1" ‖ genesis hash ‖ domain ‖ 0x00 ‖ canonical bytes` (pure Ed25519,
+RFC 8032), so a signature cannot be replayed on another chain or as another kind of message.
 """
 
 from enum import Enum
@@ -24,14 +24,14 @@ _X25519_SMALL_ORDER: Final = (
     325606250916557431795983626356110631294008115727848805560023387167927233504,
     39382357235489614581723060781553021112529911719440698176882885853963445705823,
 )
-"""The coordinates of the points of order 1, 2, 4 and 8 on the curve and on its twist (RFC 7748, 6.1
-and 7): with them, the shared secret is zero for every private key."""
+"""The coordinates of the points of order 1, 2, 4 and 8 on the curve and its twist (RFC 7748, 6.1
+and 7). With these public keys, the shared secret is zero for every private key."""
 _ML_KEM_SEED_BYTES: Final = 32
 _ML_KEM_MODULUS: Final = 3_329
 
 
 class Domain(Enum):
-    """The kinds of messages that are signed. One value, one meaning, for ever."""
+    """Domain separators, one for each kind of signed message. Never reuse or change a value."""
 
     TRANSACTION = b"transaction"
     APPROVAL = b"approval"
@@ -46,7 +46,7 @@ class Domain(Enum):
 
 
 class Suite(Enum):
-    """Ways to seal a key to a principal (RFC 9180); the number stands in the data."""
+    """HPKE cipher suites (RFC 9180) for sealing a key. The number is stored with the data."""
 
     X25519 = 1
     ML_KEM_768_X25519 = 2
@@ -59,37 +59,38 @@ _PUBLIC_BYTES: Final = {
 
 
 class EncryptionKey(Record, frozen=True):
-    """A public key to which content keys are sealed; `suite` says how."""
+    """A public key to which content keys are sealed, and the number of its `Suite`."""
 
     suite: Unsigned
     public: bytes
 
 
 def payload(genesis_hash: bytes, domain: Domain, canonical: bytes) -> bytes:
-    """The bytes that a signature covers."""
+    """Returns the bytes that a signature covers."""
     return b"".join((_PREFIX, genesis_hash, domain.value, b"\0", canonical))
 
 
 class SigningKey:
-    """A private Ed25519 key. It has no representation, so that it cannot slip into a log."""
+    """A private Ed25519 key. Its `repr` hides the key so that it cannot leak into a log."""
 
     __slots__ = ("_secret", "public")
 
     def __init__(self, seed: bytes) -> None:
-        """`seed`: 32 bytes from the system's source of randomness (or a test's)."""
+        """Derives the key from `seed`, 32 bytes from a secure random source."""
         self.public, self._secret = bindings.crypto_sign_seed_keypair(seed)
 
     def sign(self, genesis_hash: bytes, domain: Domain, canonical: bytes) -> bytes:
-        """The 64-byte signature; the same bytes every time (RFC 8032 §5.1.6)."""
+        """Returns the 64-byte signature, which is deterministic (RFC 8032 §5.1.6)."""
         return self.sign_raw(payload(genesis_hash, domain, canonical))
 
     def sign_raw(self, message: bytes) -> bytes:
-        """Signs bytes of another protocol (a JWT's signing input), which names its own domain."""
+        """Signs a message of another protocol, such as a JWT, that has its own domain
+        separation."""
         return bindings.crypto_sign(message, self._secret)[: bindings.crypto_sign_BYTES]
 
     @property
     def seed(self) -> bytes:
-        """The 32 bytes to keep under a passphrase."""
+        """The 32-byte secret seed. Store it only in encrypted form."""
         return self._secret[: bindings.crypto_sign_SEEDBYTES]
 
     def __repr__(self) -> str:
@@ -97,10 +98,10 @@ class SigningKey:
 
 
 def verify(public_key: bytes, signature: bytes, message: bytes) -> bool:
-    """True where `signature` is `public_key`'s over `message`.
+    """Returns whether `signature` is a valid signature of `message` under `public_key`.
 
-    libsodium refuses non-canonical S and R, small-order points and mixed keys; it releases the
-    interpreter's lock while it computes, so threads verify in parallel.
+    libsodium rejects non-canonical S and R, small-order points and mixed keys. It releases the GIL,
+    so threads can verify in parallel.
     """
     try:
         bindings.crypto_sign_open(signature + message, public_key)
@@ -110,33 +111,33 @@ def verify(public_key: bytes, signature: bytes, message: bytes) -> bool:
 
 
 def check_public_key(public_key: PublicKey, field: str) -> None:
-    """Refuses keys under which a signature proves nothing: small order, non-canonical, no point."""
+    """Raises `InvalidMessage` for a key that is off the curve, non-canonical or of small order."""
     if not bindings.crypto_core_ed25519_is_valid_point(public_key):
         raise InvalidMessage("key.invalid_point", field, "not a canonical key of prime order")
 
 
 def check_encryption_key(key: EncryptionKey, field: str) -> None:
-    """Refuses keys to which nobody can seal: of an unknown suite or the wrong length, an X25519 key
-    of small order, an ML-KEM key that fails the check of FIPS 203, 7.2."""
+    """Raises `InvalidMessage` for a key that cannot be sealed to: an unknown suite, a wrong length,
+    an X25519 key of small order, or an ML-KEM key that fails FIPS 203, 7.2."""
     expected = _PUBLIC_BYTES.get(key.suite)
     if expected is None:
-        raise InvalidMessage("key.unknown_suite", f"{field}.suite", "suites are 1 and 2")
+        raise InvalidMessage("key.unknown_suite", f"{field}.suite", "expected suite 1 or 2")
     if len(key.public) != expected:
-        raise InvalidMessage("key.wrong_length", f"{field}.public", f"{expected} bytes expected")
+        raise InvalidMessage("key.wrong_length", f"{field}.public", f"expected {expected} bytes")
     if not (_is_x25519(key.public[-_X25519_BYTES:]) and _is_ml_kem(key.public[:-_X25519_BYTES])):
-        raise InvalidMessage("key.invalid_point", f"{field}.public", "nobody can seal to it")
+        raise InvalidMessage("key.invalid_point", f"{field}.public", "not a usable encryption key")
 
 
-# Plain arithmetic, for libraries differ: OpenSSL takes any 32 bytes for a key and fails when it
-# seals to one of small order.
+# All nodes must agree on validity, so this uses plain arithmetic instead of a library. OpenSSL, for
+# example, accepts any 32 bytes as a key and fails only when sealing to one of small order.
 def _is_x25519(public: bytes) -> bool:
     coordinate = int.from_bytes(public, "little")
     return coordinate < _X25519_PRIME and coordinate not in _X25519_SMALL_ORDER
 
 
 def _is_ml_kem(public: bytes) -> bool:
-    """True if all numbers of 12 bits, two in three bytes, are below the modulus; the last 32 bytes
-    are a seed."""
+    """Returns whether all 12-bit coefficients, packed two in three bytes, are below the modulus.
+    The last 32 bytes are a seed and are not checked."""
     vector = public[:-_ML_KEM_SEED_BYTES]
     return all(
         low | (middle & 0x0F) << 8 < _ML_KEM_MODULUS and middle >> 4 | high << 4 < _ML_KEM_MODULUS

@@ -1,8 +1,8 @@
-"""From the genesis file to whoever votes at a height: the chain of trust that proofs carry.
+"""The chain of trust from the genesis file to the validator set of any height.
 
-A header counts as certified where the validators of its height signed it. Those of genesis are
-known; where they have changed since, the lineage shows each change, signed by those who voted
-before it. Trusts nothing else: not the node that gave it, no clock, no network.
+A header is certified if a quorum of its height's validators signed it. The genesis validators are
+known. The lineage lists every later change, each signed by the previous validator set. Verification
+does not trust the node that supplied the proof, and needs no clock or network.
 """
 
 from collections.abc import Sequence
@@ -21,7 +21,7 @@ LINEAGE_MAX: Final = 10_000
 
 
 class LineageStep(Record, frozen=True):
-    """A block after which other validators vote: `validators` is the encoding of the new set."""
+    """A block that changed the validator set. `validators` is the encoded new set."""
 
     header: Header
     certificate: Certificate
@@ -34,9 +34,9 @@ Lineage = Annotated[tuple[LineageStep, ...], Meta(max_length=LINEAGE_MAX)]
 def check_certified(
     header: Header, certificate: Certificate, lineage: Sequence[LineageStep], genesis: Genesis
 ) -> ValidatorSet:
-    """Checks every signature of `certificate` and of the lineage; the validators of that height.
+    """Verifies `certificate` and the lineage, and returns the validator set of the header's height.
 
-    Raises `InvalidMessage` (`lineage.*`, `certificate.*`) naming what is wrong.
+    Raises `InvalidMessage` (`lineage.*`, `certificate.*`) if verification fails.
     """
     validators, height = genesis.validators, 0
     for index, step in enumerate(lineage):
@@ -62,9 +62,13 @@ def _check_step(
     if header.chain_id != genesis.chain_id:
         raise InvalidMessage("lineage.other_chain", f"{prefix}header.chain_id")
     if (certificate.height, certificate.block_hash) != (header.height, header.hash):
-        raise InvalidMessage("lineage.other_block", f"{prefix}certificate", "of another block")
+        raise InvalidMessage(
+            "lineage.other_block", f"{prefix}certificate", "certifies another block"
+        )
     if header.validators_hash != validators.hash:
         raise InvalidMessage(
-            "lineage.other_validators", f"{prefix}header.validators_hash", "not the lineage's"
+            "lineage.other_validators",
+            f"{prefix}header.validators_hash",
+            "does not match the lineage",
         )
     check_certificate(certificate, validators, genesis.hash)

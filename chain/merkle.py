@@ -1,7 +1,7 @@
-"""Merkle trees as in RFC 6962 §2.1: SHA-256, 0x00 before a leaf, 0x01 before a node.
+"""Merkle trees as in RFC 6962 §2.1: SHA-256 with the prefix 0x00 for leaves and 0x01 for nodes.
 
-Built level by level; an odd last node moves up unchanged, which is the same tree as the RFC's split
-at the largest power of two.
+Trees are built level by level, and an unpaired last node moves up unchanged. That yields the same
+tree as the RFC's split at the largest power of two.
 """
 
 from collections.abc import Iterator, Sequence
@@ -13,14 +13,13 @@ EMPTY_ROOT: Final = sha256(b"").digest()
 
 
 def leaf_hash(leaf: bytes) -> bytes:
-    """The digest of a leaf."""
+    """Returns the digest of a leaf."""
     return sha256(b"\0" + leaf).digest()
 
 
 @lru_cache(maxsize=1_024)
 def root_of_equal(leaf: bytes, count: int) -> bytes:
-    """The root of a tree that has the same leaf `count` times. Its equal subtrees are hashed
-    once."""
+    """Returns the root of a tree of `count` copies of `leaf`, hashing equal subtrees only once."""
     if count <= 1:
         return leaf_hash(leaf) if count else EMPTY_ROOT
     left = 1 << ((count - 1).bit_length() - 1)  # the largest power of two below `count`
@@ -28,7 +27,7 @@ def root_of_equal(leaf: bytes, count: int) -> bytes:
 
 
 class MerkleTree:
-    """A tree over `leaves`; keeps its levels, so each path costs its own length only."""
+    """A tree over `leaves`. All levels are kept, so an audit path takes O(log n) time."""
 
     def __init__(self, leaves: Sequence[bytes]) -> None:
         level = [sha256(b"\0" + leaf).digest() for leaf in leaves]
@@ -45,15 +44,15 @@ class MerkleTree:
 
     @property
     def root(self) -> bytes:
-        """The root; SHA-256 of nothing for a tree without leaves (RFC 6962 §2.1)."""
+        """The root hash. For an empty tree it is SHA-256 of no bytes (RFC 6962 §2.1)."""
         return self._levels[-1][0] if self._levels[0] else EMPTY_ROOT
 
     def path(self, index: int) -> tuple[bytes, ...]:
-        """The audit path of leaf `index`, from the leaf up (RFC 6962 §2.1.1)."""
+        """Returns the audit path of leaf `index`, from the leaf up (RFC 6962 §2.1.1)."""
         return tuple(digest for _, digest in self._siblings(index))
 
     def sides(self, index: int) -> int:
-        """Bit i is set where the i-th sibling of the path stands to the left."""
+        """Returns a bit mask in which bit i is set if the path's i-th sibling is on the left."""
         return sum(left << i for i, (left, _) in enumerate(self._siblings(index)))
 
     def _siblings(self, index: int) -> Iterator[tuple[int, bytes]]:
@@ -64,11 +63,10 @@ class MerkleTree:
 
 
 def verify_path(leaf: bytes, sides: int, path: Sequence[bytes], root: bytes) -> bool:
-    """True where `path`, folded from `leaf` by `sides`, ends in `root`.
+    """Returns whether hashing `leaf` along `path`, on the given `sides`, yields `root`.
 
-    RFC 9162 §2.1.3.2 derives the sides from the leaf's index and the size of the tree; several
-    sizes give the same sides, so a size that nothing signs could be altered unnoticed. The sides
-    themselves cannot.
+    RFC 9162 §2.1.3.2 derives the sides from the leaf index and the tree size. Several sizes give
+    the same sides, so an unsigned size could be altered without detection. The sides cannot.
     """
     if sides >> len(path):
         return False

@@ -1,7 +1,7 @@
-"""Readiness: a node's own word, signed with its consensus key, of how far it holds the chain.
+"""Readiness statements: a node's signed claim of how much of the chain it has.
 
-It shows that somebody who runs a node has the key, and when. Whose key that is, and whether the
-word is fresh, is the ledger's to judge. No clock, no network.
+A statement proves that a running node had the consensus key at a given time. The ledger decides
+whose key it is and whether the statement is recent enough.
 """
 
 from typing import Final
@@ -13,9 +13,8 @@ from chain.types import MemberId, Milliseconds, PublicKey, RulesVersion, Signatu
 
 
 class Readiness(Record, frozen=True):
-    """`member`'s node holds the chain up to `height` and `consensus_key`, at `at_ms` by its own
-    clock, or by the chain's time where that is ahead of it. It has the rules up to
-    `rules_version`."""
+    """A claim that the node of `member` has `consensus_key`, the chain up to `height` and the rules
+    up to `rules_version`. `at_ms` is the later of the node's clock and the chain's time."""
 
     member: MemberId
     consensus_key: PublicKey
@@ -25,7 +24,7 @@ class Readiness(Record, frozen=True):
 
 
 class SignedReadiness(Record, frozen=True):
-    """`signature` is `readiness.consensus_key`'s over `READINESS.encode(readiness)`."""
+    """A `Readiness` with the signature of its `consensus_key` over the canonical encoding."""
 
     readiness: Readiness
     signature: Signature
@@ -35,15 +34,15 @@ READINESS: Final = Codec[Readiness](Readiness, name="readiness", bytes_max=512)
 
 
 def sign_readiness(readiness: Readiness, key: SigningKey, genesis_hash: bytes) -> SignedReadiness:
-    """Signs with the key that `readiness` names."""
-    assert readiness.consensus_key == key.public, "a node speaks for the key that it holds"
+    """Signs `readiness` with `key`, which must be the key that it names."""
+    assert readiness.consensus_key == key.public, "the statement must name the signing key"
     signature = key.sign(genesis_hash, Domain.READINESS, READINESS.encode(readiness))
     return SignedReadiness(readiness, signature)
 
 
 def check_readiness(signed: SignedReadiness, genesis_hash: bytes) -> None:
-    """Raises `InvalidMessage` unless the key that is named signed this, for this network."""
+    """Raises `InvalidMessage` unless the named key signed the statement for this network."""
     canonical = READINESS.encode(signed.readiness)
     message = payload(genesis_hash, Domain.READINESS, canonical)
     if not verify(signed.readiness.consensus_key, signed.signature, message):
-        raise InvalidMessage("readiness.wrong_signature", "signature", "does not verify")
+        raise InvalidMessage("readiness.wrong_signature", "signature", "the signature is invalid")

@@ -1,7 +1,7 @@
-"""Receipts: proof that a transaction was committed, and with which result, for anyone, offline.
+"""Receipts: proof that a transaction was committed with a given result, verifiable offline.
 
-A receipt starts from the consortium's genesis file and trusts nothing else: not the node that gave
-it, no clock, no network (see `chain.lineage`).
+Verification trusts only the consortium's genesis file, not the node that issued the receipt (see
+`chain.lineage`).
 """
 
 from typing import Annotated, Final
@@ -24,8 +24,8 @@ Path = Annotated[tuple[Hash, ...], Meta(max_length=32)]
 
 
 class Receipt(Record, frozen=True):
-    """`transaction` is the encoded `SignedTransaction`; transactions and results share their order,
-    so both paths turn to the same `sides` (see `chain.merkle`)."""
+    """The proof for one encoded `SignedTransaction`. A transaction and its result have the same
+    index, so both Merkle paths share `sides` (see `chain.merkle`)."""
 
     transaction: Annotated[bytes, Meta(max_length=TRANSACTION_BYTES_MAX + 128)]
     result: Result
@@ -41,7 +41,7 @@ RECEIPT: Final = Codec[Receipt](Receipt, name="receipt", bytes_max=RECEIPT_BYTES
 
 
 class Verified(Record, frozen=True):
-    """What a valid receipt proves."""
+    """The facts that a valid receipt proves."""
 
     transaction_id: Hash
     height: Unsigned
@@ -55,11 +55,11 @@ class Verified(Record, frozen=True):
 def verify_receipt(
     receipt: Receipt, genesis: Genesis, trusted: tuple[int, bytes] | None = None
 ) -> Verified:
-    """Checks every hash and every signature of `receipt` against `genesis`.
+    """Verifies every hash and signature in `receipt` against `genesis`.
 
-    `trusted` is a (height, block hash) that the verifier knows from elsewhere; a receipt of another
-    history is refused. Raises `InvalidMessage` (`receipt.*`, `lineage.*`, `certificate.*`) naming
-    what is wrong.
+    `trusted` is a (height, block hash) pair known from another source; a receipt from a different
+    history is then rejected. Raises `InvalidMessage` (`receipt.*`, `lineage.*`, `certificate.*`) if
+    verification fails.
     """
     signed = SIGNED.decode(receipt.transaction)
     header = receipt.header
@@ -95,7 +95,7 @@ def _check_trusted(receipt: Receipt, trusted: tuple[int, bytes] | None) -> None:
         raise InvalidMessage(
             "receipt.trusted_not_shown",
             "trusted",
-            "the receipt shows no block of that height; give the receipt's own height",
+            "the receipt contains no block at that height; use the receipt's own height",
         )
     if shown[height] != block_hash:
-        raise InvalidMessage("receipt.other_history", "trusted", "another block at that height")
+        raise InvalidMessage("receipt.other_history", "trusted", "the block hashes differ")

@@ -1,9 +1,9 @@
-"""Proofs that a key has a value in the state, or has none, and their verifier. Pure.
+"""Proofs that a key has a given value in the state, or is absent.
 
-The state is a tree over hash buckets. A key's digest is SHA-256 of the key; its first bits number
-its bucket. A bucket is the sorted pairs key digest (32) ‖ value digest (32) of all its keys; its
-digest is SHA-256(0x00 ‖ pairs). Above, every node has `ARITY` children and the digest
-SHA-256(0x01 ‖ their digests). A proof shows the whole bucket, so it proves absence just as well.
+The state is a Merkle tree over hash buckets. The leading bits of SHA-256(key) select the bucket. A
+bucket is the sorted list of its pairs, each key digest (32) ‖ value digest (32), and hashes to
+SHA-256(0x00 ‖ pairs). An inner node has `ARITY` children and hashes to SHA-256(0x01 ‖ their
+digests). A proof contains the whole bucket, so it can also prove absence.
 """
 
 from hashlib import sha256
@@ -28,8 +28,8 @@ _Siblings = Annotated[
 
 
 class StateProof(Record, frozen=True):
-    """`bucket` holds the pairs of the key's bucket; `siblings`, from the bucket up, the digests of
-    the other children of each node on the way, concatenated in order."""
+    """The pairs in a key's `bucket`, and for each level from the bucket up, the concatenated
+    digests of its `siblings`."""
 
     bucket: Annotated[bytes, Meta(max_length=BUCKET_BYTES_MAX)]
     siblings: Annotated[tuple[_Siblings, ...], Meta(max_length=LEVELS_MAX)]
@@ -41,14 +41,14 @@ STATE_PROOF: Final = Codec[StateProof](
 
 
 def bucket_index(key_digest: bytes, levels: int) -> int:
-    """The number of the bucket of a key, in a tree with `levels` levels above its buckets."""
+    """Returns the bucket index of a key in a tree with `levels` levels above its buckets."""
     return int.from_bytes(key_digest[:4], "big") >> (32 - ARITY_BITS * levels)
 
 
 def verify_state_proof(proof: StateProof, key: bytes, root: bytes) -> bytes | None:
-    """SHA-256 of the value that `key` has under `root`, or None where it has none.
+    """Returns SHA-256 of the value of `key` under `root`, or None if the key is absent.
 
-    Raises `InvalidMessage` (`state_proof.*`) where the proof shows neither.
+    Raises `InvalidMessage` (`state_proof.*`) if the proof is invalid.
     """
     key_digest = sha256(key).digest()
     levels = len(proof.siblings)
@@ -60,22 +60,22 @@ def verify_state_proof(proof: StateProof, key: bytes, root: bytes) -> bytes | No
         digest = sha256(b"\1" + siblings[:offset] + digest + siblings[offset:]).digest()
         index //= ARITY
     if digest != root:
-        raise InvalidMessage("state_proof.wrong_root", "siblings", "leads to another root")
+        raise InvalidMessage("state_proof.wrong_root", "siblings", "does not match the root")
     return pairs.get(key_digest)
 
 
 def _pairs(bucket: bytes, key_digest: bytes, levels: int) -> dict[bytes, bytes]:
-    """The pairs of a bucket, refused unless each is whole, in order and at home in it.
+    """Parses a bucket, requiring its pairs to be complete, sorted and in the right bucket.
 
-    An honest root commits to nothing else; this keeps a dishonest one from hiding a key.
+    An honest root always satisfies this; the check stops a dishonest one from hiding a key.
     """
     if len(bucket) % PAIR_BYTES:
-        raise InvalidMessage("state_proof.pairs", "bucket", "not whole pairs")
+        raise InvalidMessage("state_proof.pairs", "bucket", "ends with an incomplete pair")
     digests = [bucket[i : i + DIGEST_BYTES] for i in range(0, len(bucket), PAIR_BYTES)]
     if any(digests[i] >= digests[i + 1] for i in range(len(digests) - 1)):
-        raise InvalidMessage("state_proof.pairs", "bucket", "not in order")
+        raise InvalidMessage("state_proof.pairs", "bucket", "the pairs are not sorted")
     index = bucket_index(key_digest, levels)
     if any(bucket_index(digest, levels) != index for digest in digests):
-        raise InvalidMessage("state_proof.pairs", "bucket", "a key of another bucket")
+        raise InvalidMessage("state_proof.pairs", "bucket", "contains a key of another bucket")
     values = range(DIGEST_BYTES, len(bucket), PAIR_BYTES)
     return {digest: bucket[i : i + DIGEST_BYTES] for digest, i in zip(digests, values, strict=True)}

@@ -1,6 +1,6 @@
-"""Which texts people may be shown: what they see is what is there, on every screen.
+"""Validates text that is shown to people, so that it cannot hide or disguise its content.
 
-The answer must not depend on the Unicode version of a Python release, for all nodes must agree.
+All nodes must agree, so the result must not depend on Python's Unicode version.
 """
 
 import re
@@ -11,31 +11,31 @@ from chain.errors import InvalidMessage
 
 _FORBIDDEN: Final = re.compile(
     "["
-    "\u0000-\u001f\u007f-\u00a0"  # control characters, and the first of many other spaces
+    "\u0000-\u001f\u007f-\u00a0"  # control characters and no-break space
     "\u00ad\u034f\u061c\u115f\u1160\u17b4\u17b5\u180b-\u180f\u3164\uffa0"  # invisible
     "\u1680\u2000-\u200a\u202f\u205f\u3000"  # spaces
-    "\u200b-\u200f\u2028-\u202e\u2060-\u206f"  # invisible, line ends, changes of direction
+    "\u200b-\u200f\u2028-\u202e\u2060-\u206f"  # invisible, line breaks, direction overrides
     "\ufe00-\ufe0f\ufeff\ufff0-\uffff"
     "\U0001bca0-\U0001bca3\U0001d173-\U0001d17a\U000e0000-\U000e0fff"
-    "\ue000-\uf8ff\U000f0000-\U0010ffff"  # for private use
+    "\ue000-\uf8ff\U000f0000-\U0010ffff"  # private use
     "]"
 )
 
 
 def check_text(text: str, field: str) -> None:
-    """Raises `InvalidMessage` for a text with characters that are invisible or change the direction
-    of others, with spaces at an end, or in another form than NFC."""
+    """Raises `InvalidMessage` if `text` has invisible or direction-changing characters, has leading
+    or trailing spaces, or is not in NFC."""
     if _FORBIDDEN.search(text) or text != text.strip(" ") or not _is_composed(text):
-        raise InvalidMessage("text.unclear", field, "visible characters in NFC expected")
+        raise InvalidMessage("text.unclear", field, "expected only visible characters, in NFC")
 
 
 def fingerprint(digest: bytes) -> str:
-    """The first 160 bits of a hash in ten groups of four digits, to be read aloud."""
+    """Formats the first 160 bits of a hash as ten groups of four hex digits, for reading aloud."""
     return digest[:20].hex("-", 2)
 
 
 def _is_composed(text: str) -> bool:
-    # Unicode never changes the normal form of characters that it has, but may add composed ones. So
-    # texts with characters that are newer than Python's fixed version 3.2 are not judged.
+    # Unicode never changes the normal form of existing characters, but may add composed ones. So
+    # text with characters newer than Unicode 3.2, which every Python ships, is not checked.
     known = all(ucd_3_2_0.category(character) != "Cn" for character in text)
     return not known or normalize("NFC", text) == text

@@ -1,9 +1,8 @@
-"""Transactions: what a principal asks of the ledger, signed once for any number of actions.
+"""Transactions: one or more ledger actions, signed once by a principal.
 
-The id is SHA-256 of the signed bytes and excludes the signature, so a wrong signature can never
-mark the id of somebody's transaction as seen. Actions are canonical bytes of their own that only
-the ledger understands. Attachments are named by hash and size; their bytes travel and live
-elsewhere.
+The ID is SHA-256 of the signed bytes and excludes the signature, so that a copy with a bad
+signature can never mark someone else's transaction as seen. Actions are opaque bytes that only the
+ledger decodes. Attachments are referenced by hash and size, and are stored separately.
 """
 
 from hashlib import sha256
@@ -17,11 +16,11 @@ from chain.keys import Domain, SigningKey, check_public_key, payload, verify
 from chain.types import Hash, Milliseconds, Nonce, PrincipalId, PublicKey, Signature, Unsigned
 
 TRANSACTION_BYTES_MAX: Final = 1 << 20
-"""What a decoder will look at. The consortium's own, lower limit is a parameter."""
+"""The decoder's hard limit. A consortium parameter can set a lower one."""
 ACTIONS_MAX: Final = 4_096
 ATTACHMENTS_MAX: Final = 4_096
 INLINE_ATTACHMENT_BYTES_MAX: Final = 256 << 10
-"""Of all attachments that travel with one transaction; larger ones are replicated beforehand."""
+"""The total size of attachments sent with one transaction. Larger ones are uploaded first."""
 APPROVALS_MAX: Final = 16
 ACTION_BYTES_MAX: Final = 1 << 16
 
@@ -29,15 +28,15 @@ ActionBytes = Annotated[bytes, Meta(min_length=2, max_length=ACTION_BYTES_MAX)]
 
 
 class AttachmentRef(Record, frozen=True):
-    """Names an attachment by SHA-256 of its bytes; `size` is their number."""
+    """A reference to an attachment by its SHA-256 hash and its size in bytes."""
 
     hash: Hash
     size: Unsigned
 
 
 class Approval(Record, frozen=True):
-    """A co-signature over sender, nonce and actions: by another principal, or by the sender with a
-    second key, to prove that it has that too."""
+    """A co-signature over a transaction's sender, nonce and actions. It comes from another
+    principal, or from the sender to prove possession of a second key."""
 
     principal: PrincipalId
     public_key: PublicKey
@@ -45,7 +44,7 @@ class Approval(Record, frozen=True):
 
 
 class Transaction(Record, frozen=True):
-    """The signed part. `valid_until_ms` is compared with block time and ends the id's life."""
+    """The signed part of a transaction. It expires when block time reaches `valid_until_ms`."""
 
     sender: PrincipalId
     nonce: Nonce
@@ -56,14 +55,14 @@ class Transaction(Record, frozen=True):
 
 
 class SignedTransaction(Record, frozen=True):
-    """`body` is the canonical encoding of a `Transaction`."""
+    """A canonically encoded `Transaction` and the sender's signature."""
 
     body: Annotated[bytes, Meta(max_length=TRANSACTION_BYTES_MAX)]
     signature: Signature
 
     @property
     def id(self) -> bytes:
-        """The transaction's id."""
+        """The transaction ID: SHA-256 of the body."""
         return sha256(self.body).digest()
 
 
@@ -74,32 +73,32 @@ SIGNED: Final = Codec[SignedTransaction](
 
 
 def merkle_leaf(transaction_id: bytes, signature: bytes) -> bytes:
-    """The leaf in a block's transaction tree."""
+    """Returns a transaction's leaf in the block's Merkle tree."""
     return transaction_id + signature
 
 
 def sign_transaction(
     transaction: Transaction, key: SigningKey, genesis_hash: bytes
 ) -> SignedTransaction:
-    """Signs with the sender's key."""
+    """Encodes `transaction` and signs it with the sender's key."""
     body = BODY.encode(transaction)
     return SignedTransaction(body, key.sign(genesis_hash, Domain.TRANSACTION, body))
 
 
 def signing_payload(signed: SignedTransaction, genesis_hash: bytes) -> bytes:
-    """The bytes that the sender's signature covers."""
+    """Returns the bytes that the sender's signature covers."""
     return payload(genesis_hash, Domain.TRANSACTION, signed.body)
 
 
 def approval_payload(
     genesis_hash: bytes, sender: bytes, nonce: bytes, actions: tuple[bytes, ...]
 ) -> bytes:
-    """The bytes that a co-signer signs: who asks, once, for what."""
+    """Returns the bytes that a co-signer signs. The nonce ties them to one transaction."""
     return payload(genesis_hash, Domain.APPROVAL, msgpack.encode((sender, nonce, actions)))
 
 
 def check_shape(transaction: Transaction) -> None:
-    """What holds for every transaction without knowing the state; `InvalidMessage` where not."""
+    """Runs the checks that need no state. Raises `InvalidMessage` if one fails."""
     hashes = [attachment.hash for attachment in transaction.attachments]
     if len(set(hashes)) != len(hashes):
         raise InvalidMessage("transaction.repeated_attachment", "attachments")
@@ -111,7 +110,7 @@ def check_shape(transaction: Transaction) -> None:
 
 
 def check_approvals(transaction: Transaction, genesis_hash: bytes) -> None:
-    """Checks every co-signature against the key it names; the ledger judges whose key that is."""
+    """Verifies each co-signature against the key it names. The ledger checks who owns the key."""
     if transaction.approvals:
         message = approval_payload(
             genesis_hash, transaction.sender, transaction.nonce, transaction.actions
@@ -119,5 +118,7 @@ def check_approvals(transaction: Transaction, genesis_hash: bytes) -> None:
         for index, approval in enumerate(transaction.approvals):
             if not verify(approval.public_key, approval.signature, message):
                 raise InvalidMessage(
-                    "transaction.wrong_approval", f"approvals[{index}].signature", "does not verify"
+                    "transaction.wrong_approval",
+                    f"approvals[{index}].signature",
+                    "the co-signature is invalid",
                 )

@@ -1,9 +1,9 @@
-"""How peers recognise and reach a node: the certificate of its transport key, and its addresses.
+"""Transport certificates and addresses, by which peers authenticate and reach a node.
 
-TLS libraries disagree about which certificates are well-formed, and so do their versions, but all
-nodes must give the same answer for ever. So there is one certificate for each key: a fixed template
-(X.509 v3, RFC 5280; Ed25519, RFC 8410) with nothing to choose but the key, compared byte by byte.
-It names the key instead of a member and has no end: it ends when the member's entry changes.
+TLS libraries and their versions disagree about which certificates are well-formed, but all nodes
+must always agree. So each key has exactly one valid certificate: a fixed template (X.509 v3, RFC
+5280; Ed25519, RFC 8410) that is compared byte for byte. It names the key, not the member, and never
+expires; it stops being trusted when the member's entry changes.
 """
 
 import re
@@ -23,24 +23,23 @@ _HOST_CHARACTERS_MAX: Final = 253
 
 
 def transport_certificate(key: SigningKey) -> bytes:
-    """The certificate (DER) of the transport key `key`."""
+    """Returns the DER certificate for the transport key `key`."""
     signed = _signed_part(key.public)
     return _certificate(signed, key.sign_raw(signed))
 
 
 def transport_key(certificate: bytes) -> bytes:
-    """The public key in a certificate that `transport_certificate` made."""
+    """Returns the public key in a certificate created by `transport_certificate`."""
     return certificate[_KEY_AT : _KEY_AT + _KEY_BYTES]
 
 
 def check_transport_certificate(certificate: bytes, field: str) -> None:
-    """Raises `InvalidMessage` unless `certificate` is what `transport_certificate` makes of some
-    key."""
+    """Raises `InvalidMessage` unless `certificate` matches the template and is self-signed."""
     public_key = transport_key(certificate)
     signature = certificate[-_SIGNATURE_BYTES:]
     signed = _signed_part(public_key)
     if certificate != _certificate(signed, signature):
-        raise InvalidMessage("certificate.malformed", field, "not the certificate of a node")
+        raise InvalidMessage("certificate.malformed", field, "not a Medlock node certificate")
     check_public_key(public_key, field)
     if not verify(public_key, signature, signed):
         raise InvalidMessage("certificate.not_self_signed", field, "signed with another key")
@@ -51,20 +50,20 @@ def check_address(address: str, field: str) -> None:
     address, or an IPv6 address in brackets."""
     host, _, port = address.rpartition(":")
     if _PORT.match(port) is None or int(port) > _PORT_MAX or not _is_host(host):
-        raise InvalidMessage("address.malformed", field, "HOST:PORT expected")
+        raise InvalidMessage("address.malformed", field, "expected HOST:PORT")
 
 
 def _is_host(host: str) -> bool:
     if host.startswith("[") and host.endswith("]"):
         return _is_ipv6(host[1:-1])
     labels = host.split(".")
-    if labels[-1].isdecimal():  # no top-level domain is a number, so this can only be IPv4
+    if labels[-1].isdecimal():  # top-level domains are never numeric, so this must be IPv4
         return len(labels) == 4 and all(map(_OCTET.match, labels))
     return len(host) <= _HOST_CHARACTERS_MAX and all(map(_LABEL.match, labels))
 
 
 def _is_ipv6(text: str) -> bool:
-    """RFC 4291, 2.2, without the form that ends with an IPv4 address."""
+    """Returns whether `text` is an IPv6 address (RFC 4291, 2.2) without an embedded IPv4 part."""
     left, gap, right = text.partition("::")
     groups = [group for side in (left, right) if side for group in side.split(":")]
     complete = len(groups) < 8 if gap else len(groups) == 8
@@ -72,7 +71,7 @@ def _is_ipv6(text: str) -> bool:
 
 
 def _der(tag: int, *parts: bytes) -> bytes:
-    """An element in DER (X.690)."""
+    """Encodes a DER element (X.690)."""
     content = b"".join(parts)
     size = len(content)
     if size < 0x80:
@@ -92,14 +91,14 @@ _BASIC_CONSTRAINTS: Final = _der(
     _SEQUENCE,
     _der(_OBJECT, b"\x55\x1d\x13"),
     _der(_BOOLEAN, b"\xff"),
-    # An empty value means: no authority, so the key cannot issue certificates for others.
+    # An empty value means "not a CA", so the key cannot issue other certificates.
     _der(_OCTET_STRING, _der(_SEQUENCE)),
 )
 _EXTENSIONS: Final = _der(0xA3, _der(_SEQUENCE, _BASIC_CONSTRAINTS))
 
 
 def _signed_part(public_key: bytes) -> bytes:
-    # Named by its key: OpenSSL looks trusted certificates up by name, and must find this one only.
+    # OpenSSL looks up trusted certificates by name, so the key serves as a unique name.
     common_name = _der(_SEQUENCE, _COMMON_NAME, _der(_UTF8, public_key.hex().encode()))
     name = _der(_SEQUENCE, _der(_SET, common_name))
     subject_key = _der(_SEQUENCE, _ED25519, _der(_BIT_STRING, b"\0", public_key))
@@ -115,4 +114,4 @@ def _certificate(signed: bytes, signature: bytes) -> bytes:
 _KEY_AT: Final = _certificate(_signed_part(b"k" * _KEY_BYTES), bytes(_SIGNATURE_BYTES)).index(
     b"k" * _KEY_BYTES
 )
-"""Where the public key begins in every certificate. Its name there is in hex, which has no "k"."""
+"""The offset of the public key. The name is the key in hex, so it cannot match the "k" marker."""

@@ -1,7 +1,8 @@
-"""Who votes, in which order, and how many are enough.
+"""The validator set, its quorum size and the rotation of the primary.
 
-n validators, f = (n-1)//3 of them Byzantine at most, quorum = (n+f)//2 + 1: the smallest number of
-which any two sets share an honest member. (2f+1 is smaller and unsafe where n is not 3f+1.)
+Of n validators, at most f = (n-1)//3 are Byzantine. The quorum, (n+f)//2 + 1, is the smallest size
+for which any two quorums share an honest validator (rule 14 of docs/consensus.md). The PBFT paper's
+2f+1 is unsafe unless n = 3f+1.
 """
 
 from bisect import bisect_left
@@ -21,24 +22,24 @@ VALIDATORS_MAX: Final = 100
 
 
 def faults_max(n: int) -> int:
-    """f: how many of `n` validators may be Byzantine."""
+    """Returns f, the most Byzantine validators that a set of `n` tolerates."""
     return (n - 1) // 3
 
 
 def quorum(n: int) -> int:
-    """How many distinct validators make a certificate among `n`."""
+    """Returns the number of distinct validators, out of `n`, that a certificate requires."""
     return (n + faults_max(n)) // 2 + 1
 
 
 class Validator(Record, frozen=True):
-    """A member's seat in consensus and the key that votes for it."""
+    """A voting member and its consensus key."""
 
     member: MemberId
     public_key: PublicKey
 
 
 class Validators(Record, frozen=True):
-    """How a set of validators is stored and sent; whether it is one, `ValidatorSet` says."""
+    """The stored and transmitted form of a validator set. `ValidatorSet` validates it."""
 
     validators: Annotated[tuple[Validator, ...], Meta(min_length=1, max_length=VALIDATORS_MAX)]
 
@@ -47,10 +48,10 @@ VALIDATORS: Final = Codec[Validators](Validators, name="validators", bytes_max=1
 
 
 class ValidatorSet:
-    """The validators of one height, ordered by member id; one member, one vote."""
+    """The validators of one height, ordered by member ID. Each has one vote."""
 
     def __init__(self, validators: tuple[Validator, ...]) -> None:
-        """Raises `InvalidMessage` for an empty, repeated or ill-keyed set."""
+        """Raises `InvalidMessage` if the set is empty or has duplicates or invalid keys."""
         ordered = tuple(sorted(validators, key=lambda validator: validator.member))
         if not 1 <= len(ordered) <= VALIDATORS_MAX:
             raise InvalidMessage("validators.count", "validators", "between 1 and 100")
@@ -62,23 +63,23 @@ class ValidatorSet:
             check_public_key(validator.public_key, f"validators[{index}].public_key")
         self.validators = ordered
         self.n: Final = len(ordered)
-        """How many there are."""
+        """The number of validators."""
         self.f: Final = faults_max(self.n)
-        """How many may be Byzantine."""
+        """The most Byzantine validators that the set tolerates."""
         self._keys = {validator.member: validator.public_key for validator in ordered}
 
     @property
     def quorum(self) -> int:
-        """How many make a certificate."""
+        """The number of votes that a certificate requires."""
         return quorum(self.n)
 
     @cached_property
     def members(self) -> tuple[str, ...]:
-        """Member ids in their order."""
+        """The member IDs, in order."""
         return tuple(validator.member for validator in self.validators)
 
     def key(self, member: str) -> bytes | None:
-        """The public key that votes for `member`; None where it is no validator."""
+        """Returns the consensus key of `member`, or None if it is not a validator."""
         return self._keys.get(member)
 
     def __contains__(self, member: str) -> bool:
@@ -91,40 +92,38 @@ class ValidatorSet:
         return isinstance(other, ValidatorSet) and other.validators == self.validators
 
     def __hash__(self) -> int:
-        raise TypeError("a validator set has no place in a hash table")
+        raise TypeError("a validator set is not hashable; use its `hash` property")
 
     @cached_property
     def hash(self) -> bytes:
-        """What headers name it by: SHA-256 over the canonical encoding."""
+        """SHA-256 of the canonical encoding, by which headers refer to the set."""
         return sha256(self.encode()).digest()
 
     def encode(self) -> bytes:
-        """The canonical bytes."""
+        """Returns the canonical bytes."""
         return VALIDATORS.encode(Validators(self.validators))
 
     @staticmethod
     def decode(raw: bytes) -> "ValidatorSet":
-        """The set in `raw`; `InvalidMessage` where it is not canonical, ordered and well-keyed."""
+        """Decodes a set. Raises `InvalidMessage` unless it is canonical, sorted and valid."""
         wire = VALIDATORS.decode(raw)
         result = ValidatorSet(wire.validators)
         if result.validators != wire.validators:
-            raise InvalidMessage("codec.not_canonical", "validators", "not in order")
+            raise InvalidMessage("codec.not_canonical", "validators", "the set is not sorted")
         return result
 
     def successor(self, member: str, offset: int) -> str:
-        """The member `offset` after `member`, cyclic.
-
-        Where `member` has left, counting starts so that `offset` 0 is its successor in the order.
-        """
+        """Returns the validator `offset` positions after `member`, wrapping around. If `member` is
+        no longer a validator, offset 0 is the next one in order."""
         members = self.members
         return members[(bisect_left(members, member) + offset) % len(members)]
 
     def primary(self, height: int, view: int, parent_proposer: str, term_blocks: int) -> str:
-        """The primary of (`height`, `view`), sticky on `parent_proposer`, the proposer in the
-        header before.
+        """Returns the primary of (`height`, `view`) (rule 15 of docs/consensus.md).
 
-        Its successor takes over where it has left and where `height` is a multiple of
-        `term_blocks`, so that a slow or biased primary has an end.
+        The proposer of the parent block stays primary in view 0. Its successor takes over if it has
+        left the set, and at every multiple of `term_blocks`, which limits how long a slow or biased
+        primary can stay.
         """
         term_over = height % term_blocks == 0 and parent_proposer in self
         return self.successor(parent_proposer, view + term_over)

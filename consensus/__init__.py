@@ -1,4 +1,5 @@
-"""The PBFT replica: messages in, effects out.
+"""The PBFT replica: a pure state machine that turns messages into effects.
 
-No I/O, no clock, no crypto, no knowledge of what a transaction means.
+It does no I/O or cryptography, reads no clock and does not interpret transactions. "The engine" is
+the code that drives it (`node.blocks.engine`).
 """

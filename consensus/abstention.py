@@ -1,11 +1,11 @@
-"""Keeping silent after the vote record was lost, until nothing that was said can matter any more:
-rule 18 of docs/consensus.md.
+"""Abstention after a lost vote record (rule 18 of docs/consensus.md).
 
-A replica without its vote record may have voted at any height up to two above the tip of whoever
-took part. n − quorum + f + 1 others hold, beside f liars, at least one honest member of every
-quorum; the highest tip among them is therefore at most two heights below anything it ever signed.
-That holds for tips as they are after the loss, so only what a member says by itself, over its own
-connection, counts: a liar who tells an honest member's old Status again would end it too early.
+A replica without its vote record could contradict its earlier votes, so it must not vote until it
+is past every height at which it may have voted. Any n − quorum + f + 1 other validators include an
+honest member of every quorum, so their highest tip is at most two heights below anything the
+replica signed. This is true only of tips reported after the loss. Therefore only a Status received
+directly from its author counts: a Byzantine node could otherwise end the abstention early by
+replaying an old one.
 """
 
 from chain.validators import ValidatorSet
@@ -16,12 +16,12 @@ HEIGHTS_BEYOND = 2
 
 
 def statuses_needed(validators: ValidatorSet) -> int:
-    """How many other members have to prove their tip."""
+    """Returns how many other validators must prove their tip before the end is known."""
     return validators.n - validators.quorum + validators.f + 1
 
 
 class Abstention:
-    """Collects proven tips; frozen once enough members have spoken, so that it has an end."""
+    """Collects proven tips. The end is fixed once enough are known, so it cannot keep moving."""
 
     def __init__(self, me: str) -> None:
         self._me = me
@@ -29,9 +29,9 @@ class Abstention:
         self.ends_at: int | None = None
 
     def prove(self, member: str, status: Status, tip: Tip) -> None:
-        """`member` itself says where it is, after this start, to a replica at `tip`.
+        """Records a Status received directly from `member` since this replica started.
 
-        What is above that replica's height is certified by validators whom it does not know yet.
+        A tip above this replica's height is ignored, because its validators are not known yet.
         """
         validators = tip.validators
         tip_height = status.tip.height if status.tip is not None else 0
@@ -45,12 +45,12 @@ class Abstention:
             self.ends_at = max(heights) + HEIGHTS_BEYOND
 
     def reach(self, before: Tip, tip: Tip) -> bool:
-        """`tip` was adopted on top of `before`; True where the abstention is over.
+        """Advances from `before` to `tip`, and returns whether the abstention is over.
 
-        Where other validators vote from here on, what those before proved says nothing of them, and
-        counting starts over. No end comes before such a height: the block that changes the
-        validators is decided by a quorum of those who spoke, so the tip of one of them, and not a
-        liar, is at most one height below it, and the end that they proved is above it.
+        A change of validators invalidates the proofs, so counting restarts. The abstention cannot
+        have ended just before such a change: a quorum of the old set decided it, so an honest
+        validator among those counted had a tip at most one height below it, which puts the end
+        above it.
         """
         if before.validators != tip.validators:
             self._proven.clear()
@@ -58,5 +58,5 @@ class Abstention:
         return self.is_over(tip.header.height)
 
     def is_over(self, tip_height: int) -> bool:
-        """True where the own, certified tip is two heights above the highest one proven."""
+        """Returns whether the local tip is at least two heights above the highest proven tip."""
         return self.ends_at is not None and tip_height >= self.ends_at

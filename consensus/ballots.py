@@ -1,7 +1,7 @@
-"""The votes of one height: one slot for each validator and kind, its highest view.
+"""The votes of one height: for each validator and kind, the vote with the highest view.
 
-Nothing here decides anything; rules 4 to 9 of docs/consensus.md read from it. A second hash for the
-same view leaves the first in its place (the evidence log looks at such pairs).
+This module only counts; rules 4 to 9 of docs/consensus.md act on the counts. A conflicting vote in
+the same view is ignored here and detected by `consensus.evidence`.
 """
 
 from typing import Final
@@ -17,7 +17,7 @@ BALLOTS_PER_VALIDATOR_MAX: Final = len(_KINDS)
 
 
 class Ballots:
-    """Counts distinct validators. Memory: three slots and one view for each of them."""
+    """Counts votes by distinct validator, storing at most three votes and one view for each."""
 
     def __init__(self, validators: ValidatorSet) -> None:
         self._validators = validators
@@ -26,13 +26,14 @@ class Ballots:
         self._highest_view = -1
 
     def observe_view(self, member: str, view: int) -> None:
-        """`member` is in `view` at least: some signed message of it says so (rules 6 and 7)."""
+        """Notes that a signed message shows `member` to be in `view` or higher (rules 6 and 7)."""
         if member in self._validators and view > self._views.get(member, -1):
             self._views[member] = view
             self._highest_view = max(self._highest_view, view)
 
     def observe_new_view(self, sender: str, new_view: NewView) -> None:
-        """A NewView counts as its sender and as everyone inside who asked for exactly its view."""
+        """Notes the view of a NewView's sender and of each validator whose ViewChange it
+        contains."""
         self.observe_view(sender, new_view.view)
         for nested in new_view.view_changes:
             view_change = nested.view_change
@@ -40,38 +41,39 @@ class Ballots:
                 self.observe_view(nested.sender, view_change.view)
 
     def add(self, signed: Signed) -> None:
-        """Keeps a vote unless its slot holds one of the same view or a higher one."""
+        """Stores a vote unless the sender already has one of that kind in the same or a later
+        view."""
         message = signed.message
-        assert isinstance(message, _KINDS), "only votes have slots"
+        assert isinstance(message, _KINDS), "only votes can be counted"
         if signed.sender not in self._validators:
             return
         self.observe_view(signed.sender, message.view)
         slots = self._slots[type(message)]
         previous = slots.get(signed.sender)
-        # `<`: of two votes for one view the first counts, whatever an equivocator sends later.
+        # Strictly `<`: the first vote in a view counts, whatever an equivocator sends later.
         if previous is None or _view(previous) < message.view:
             slots[signed.sender] = signed
 
     def vote(self, kind: type[Vote], member: str) -> Signed | None:
-        """The vote in a slot."""
+        """Returns the stored vote of `kind` from `member`, if any."""
         return self._slots[kind].get(member)
 
     def view_of(self, member: str) -> int | None:
-        """The highest view that any message of `member` for this height showed."""
+        """Returns the highest view seen in any message from `member` at this height."""
         return self._views.get(member)
 
     def others_at(self, view: int, me: str) -> int:
-        """How many validators other than `me` are at `view` or above."""
+        """Counts the validators other than `me` that are in `view` or higher."""
         return sum(at >= view for member, at in self._views.items() if member != me)
 
     def views_above(self, view: int, me: str) -> list[int]:
-        """The views above `view` of the validators other than `me`, in order."""
+        """Returns the sorted views of the validators, other than `me`, that are above `view`."""
         if self._highest_view <= view:
             return []
         return sorted(at for member, at in self._views.items() if at > view and member != me)
 
     def prepares(self, view: int, block_hash: bytes) -> tuple[SignedPrepare, ...]:
-        """The Prepares for exactly this proposal, ordered by validator."""
+        """Returns the Prepares for this exact proposal, ordered by validator."""
         return tuple(
             SignedPrepare(member, signed.signature)
             for member, signed in sorted(self._slots[Prepare].items())
@@ -79,12 +81,12 @@ class Ballots:
         )
 
     def voters(self, kind: type[Prepare | Commit], view: int, block_hash: bytes) -> set[str]:
-        """Whose vote of `kind` is for exactly this proposal."""
+        """Returns the validators whose vote of `kind` is for this exact proposal."""
         slots = self._slots[kind]
         return {member for member, signed in slots.items() if _votes_for(signed, view, block_hash)}
 
     def view_changes(self, view: int) -> tuple[SignedViewChange, ...]:
-        """The ViewChanges that ask for exactly `view`, ordered by validator."""
+        """Returns the ViewChanges for exactly `view`, ordered by validator."""
         return tuple(
             SignedViewChange(member, signed.message, signed.signature)
             for member, signed in sorted(self._slots[ViewChange].items())
@@ -92,7 +94,8 @@ class Ballots:
         )
 
     def prepared_hashes(self) -> frozenset[bytes]:
-        """Hashes of the blocks that some held ViewChange carries a prepared certificate for."""
+        """Returns the hashes of the blocks for which a stored ViewChange has a prepared
+        certificate."""
         return frozenset(
             signed.message.prepared.block_hash
             for signed in self._slots[ViewChange].values()
@@ -100,12 +103,13 @@ class Ballots:
         )
 
     def certificate(self) -> Certificate | None:
-        """A quorum of Commits for one (view, hash), whatever the view (rule 5)."""
+        """Returns a quorum of Commits for one (view, hash) in any view, if there is one (rule
+        5)."""
         commits = self._slots[Commit]
         if len(commits) < self._validators.quorum:
             return None
-        # By the whole Commit, so that views do not add up (rule 5). Sorted, for `check_certificate`
-        # of everyone else refuses seals in another order.
+        # Tally by the whole Commit so that votes from different views never add up (rule 5). Sort
+        # the seals because `check_certificate` rejects any other order.
         tally: dict[Commit, list[Seal]] = {}
         for member, signed in sorted(commits.items()):
             if isinstance(signed.message, Commit):

@@ -1,8 +1,8 @@
-"""The blocks that one height may decide: which are here, which are being checked or fetched.
+"""The candidate blocks of one height, and the state of their fetching and validation.
 
-Knows nothing of votes. A verdict is the shell's answer to `Validate`. A block refused only because
-its timestamp was too far from the wall clock may still be proposed again, or be certified, by
-others; that is why a verdict remembers what was asked.
+A verdict is the engine's response to `Validate`. It records whether the timestamp was checked
+against the local clock, because a block that failed only that check can still be proposed again or
+certified by others.
 """
 
 from collections.abc import Callable, Collection
@@ -21,7 +21,8 @@ class _Verdict:
 
 
 class Candidates:
-    """Blocks of the height after `tip`, by hash. The owner limits them by calling `retain`."""
+    """Candidate blocks for the height after `tip`, by hash. The caller bounds them with
+    `retain`."""
 
     def __init__(self, tip: Tip, timing: Timing, emit: Callable[[Effect], None]) -> None:
         self._tip = tip
@@ -33,7 +34,7 @@ class Candidates:
         self._fetching: dict[bytes, Backoff] = {}
 
     def add(self, block: Block) -> None:
-        """`block` is here. One that does not extend the tip is invalid without being executed."""
+        """Stores `block`. If it does not extend the tip, it is marked invalid without execution."""
         block_hash = block.header.hash
         if block_hash in self._blocks:
             return
@@ -43,25 +44,26 @@ class Candidates:
             self._verdicts[block_hash] = _Verdict(ok=False, fresh=False)
 
     def block(self, block_hash: bytes) -> Block | None:
-        """The block, where it is here."""
+        """Returns the block, or None if it is not stored."""
         return self._blocks.get(block_hash)
 
     def is_fetching(self, block_hash: bytes) -> bool:
-        """True where somebody was asked for the block."""
+        """Returns whether the block has been requested and has not arrived."""
         return block_hash in self._fetching
 
     def trust(self, block_hash: bytes) -> None:
-        """The shell built and executed this block itself."""
+        """Marks a block as valid because this node built and executed it."""
         self._verdicts[block_hash] = _Verdict(ok=True, fresh=True)
 
     def record_verdict(self, block_hash: bytes, ok: bool) -> None:  # noqa: FBT001 - the shell's one answer
-        """The answer to `Validate`; ignored where nothing was asked."""
+        """Records the response to `Validate`, unless no validation is pending."""
         fresh = self._checking.pop(block_hash, None)
         if fresh is not None:
             self._verdicts[block_hash] = _Verdict(ok, fresh)
 
     def check(self, block_hash: bytes, now: float, *, fresh: bool) -> bool | None:
-        """Whether the block is valid; None while that is unknown, with the question under way."""
+        """Returns whether the block is valid. If unknown, requests it or its validation and returns
+        None."""
         verdict = self._verdicts.get(block_hash)
         if verdict is not None:
             if verdict.ok and (verdict.fresh or not fresh):
@@ -76,7 +78,7 @@ class Candidates:
         return None
 
     def fetch(self, block_hash: bytes, now: float) -> None:
-        """Asks for the block unless it is here or was asked for."""
+        """Requests the block unless it is stored or already requested."""
         if block_hash in self._blocks or block_hash in self._fetching:
             return
         interval_s = self._timing.retransmit_s
@@ -84,20 +86,20 @@ class Candidates:
         self._emit(FetchBlock(self._tip.header.height + 1, block_hash))
 
     def retry_fetches(self, now: float) -> None:
-        """Asks once more for what has been missing for long enough."""
+        """Repeats the block requests whose backoff has elapsed."""
         for block_hash, backoff in self._fetching.items():
             if backoff.passed(now, self._timing.backoff_s_max):
                 self._emit(FetchBlock(self._tip.header.height + 1, block_hash))
 
     @property
     def deadline(self) -> float | None:
-        """When to call `retry_fetches`."""
+        """The time at which to call `retry_fetches`."""
         if not self._fetching:
             return None
         return min(backoff.next_at for backoff in self._fetching.values())
 
     def retain(self, wanted: Collection[bytes]) -> None:
-        """Forgets every other block and what was being asked about it."""
+        """Drops all blocks, verdicts and pending requests except those in `wanted`."""
         self._blocks = {key: kept for key, kept in self._blocks.items() if key in wanted}
         self._verdicts = {key: kept for key, kept in self._verdicts.items() if key in wanted}
         self._checking = {key: kept for key, kept in self._checking.items() if key in wanted}

@@ -1,13 +1,11 @@
-"""Whether a primary leaves out a transaction that it could have taken (rule 21 of
-docs/consensus.md).
+"""Detects a primary that omits a transaction it could include (rule 21 of docs/consensus.md).
 
-The shell tells which transactions are admissible here and the next of their sender, and what was
-committed. A transaction is passed over by a block that had room for it; that carries one of the
-same member, of no higher priority, which was received here at least `timeout_s` later; or that
-gives another member far more. A few moments say nothing, for transactions reach members in
-different orders, and in a backlog those moments become minutes. Two blocks of one primary, and
-`timeout_s` after the first of them, are reason to ask for another primary, once for each
-transaction and primary: a backlog is not censorship.
+The node reports committed blocks, and admissible transactions that are next in line for their
+sender. A block skips such a transaction if it had capacity for it, if it gave another member far
+more weight, or if it includes a transaction of the same member and no higher priority that arrived
+at least `timeout_s` later. Smaller delays prove nothing, because transactions reach nodes in
+different orders. A primary becomes suspect after two skipping blocks and `timeout_s` after the
+first, once for each transaction. A backlog alone is not censorship.
 """
 
 from collections import Counter
@@ -16,13 +14,13 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 WATCHED_MEMBER_MAX: Final = 256
-"""Transactions of one member that are watched."""
+"""The most transactions that are watched for one member."""
 PASSED_OVER_BLOCKS: Final = 2
 
 
 class WatchedTransaction(NamedTuple):
-    """An admissible transaction that has been here since `received_s`, signed for `member`. A lower
-    `lane` goes first. `weight` is in the ledger's unit."""
+    """An admissible transaction of `member` that has been waiting since `received_s`. Lower lanes
+    have priority; `weight` is in the ledger's unit."""
 
     id: bytes
     member: str
@@ -34,10 +32,11 @@ class WatchedTransaction(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class CommittedBlock:
-    """What a block took, and what it had room for still. Weights are in the ledger's unit.
+    """The contents and unused capacity of a committed block.
 
-    `received_s` tells, for each member and lane, when the youngest transaction that it took was
-    received here; `weights` how much it took of each member; `weight_max` that of the heaviest.
+    `received_s` maps (member, lane) to the latest local arrival time of an included transaction.
+    `weights` is the total weight included for each member, and `weight_max` is the weight of the
+    heaviest transaction.
     """
 
     proposer: str
@@ -60,17 +59,17 @@ class _Watched:
 
 
 class CensorshipWatch:
-    """The longest-held admissible transactions of each member. Times are seconds of `now`."""
+    """Watches the longest-waiting admissible transactions of each member."""
 
     def __init__(self, timeout_s: float = 5.0) -> None:
         self.timeout_s = timeout_s
         self._watched: dict[bytes, _Watched] = {}
         self._counts: Counter[str] = Counter()
-        """Of those watched, by member."""
+        """The number of watched transactions of each member."""
         self._passed: dict[bytes, _Watched] = {}
 
     def watch(self, transaction: WatchedTransaction) -> None:
-        """No other transaction of its sender goes before this one."""
+        """Starts watching a transaction that is next in line for its sender."""
         if (
             transaction.id not in self._watched
             and self._counts[transaction.member] < WATCHED_MEMBER_MAX
@@ -79,18 +78,18 @@ class CensorshipWatch:
             self._counts[transaction.member] += 1
 
     def unwatch(self, transaction_id: bytes) -> None:
-        """It expired, or is admissible no longer."""
+        """Stops watching a transaction that was committed, expired or became inadmissible."""
         if (watched := self._watched.pop(transaction_id, None)) is not None:
             self._counts[watched.transaction.member] -= 1
         self._passed.pop(transaction_id, None)
 
     def committed(self, block: CommittedBlock, now: float) -> None:
-        """A block was decided: what it carries is no longer watched, the rest is compared."""
+        """Stops watching the block's transactions and records which of the others it skipped."""
         if not self._watched:
             return
         for transaction_id in block.transaction_ids:
             self.unwatch(transaction_id)
-        # Thousands may be watched, of a few members: what these are compared with is found once.
+        # Thousands of transactions share a few (member, lane) groups, so compute each group once.
         overtakers: dict[tuple[str, int], float] = {}
         most_weight = max(block.weights.values(), default=0)
         for transaction_id, watched in self._watched.items():
@@ -99,16 +98,15 @@ class CensorshipWatch:
             if group not in overtakers:
                 overtakers[group] = _latest_from(group, block.received_s)
             later_s = overtakers[group] - transaction.received_s
-            # An honest primary always takes next what is of the member that has got the least
-            # weight, as far as it knows and it fits: others may be ahead by one transaction, or by
-            # the weight of this one, and not by several times as much.
+            # An honest primary always serves the member with the least weight so far. Others can
+            # lead by about one transaction, but not by a multiple of that.
             ahead = max(block.weight_max, transaction.weight)
             is_starved = most_weight > 2 * (block.weights.get(transaction.member, 0) + ahead)
             if later_s >= self.timeout_s or _fits(transaction, block) or is_starved:
                 self._pass_over(transaction_id, watched, block.proposer, now)
 
     def suspect(self, now: float) -> str | None:
-        """A primary to ask away, told once for each transaction and primary."""
+        """Returns a primary to replace, if any, at most once for each transaction and primary."""
         for watched in self._passed.values():
             if (
                 watched.blocks >= PASSED_OVER_BLOCKS
@@ -143,8 +141,8 @@ def _fits(transaction: WatchedTransaction, block: CommittedBlock) -> bool:
 
 
 def _latest_from(group: tuple[str, int], latest: Mapping[tuple[str, int], float]) -> float:
-    """When the youngest carried transaction of that member, of no higher priority than that lane,
-    was received."""
+    """Returns the latest arrival time among the member's included transactions in this lane or a
+    lower-priority one."""
     member, lane = group
     times = [at for (other, behind), at in latest.items() if other == member and behind >= lane]
     return max(times, default=float("-inf"))

@@ -1,7 +1,7 @@
-"""What a replica asks its shell to do, in this order and no other.
+"""The effects that a replica asks the engine to perform.
 
-*Persist before send* (rule 16 of docs/consensus.md) is the order of the list. The shell performs an
-effect to its end before it begins the next.
+The engine completes each effect before it starts the next. *Persist before send* (rule 16 of
+docs/consensus.md) depends on this order.
 """
 
 from chain.block import Block
@@ -12,11 +12,9 @@ from consensus.votes import VoteRecord
 
 
 class Persist(Value, frozen=True):
-    """Write `blocks` where they are not yet stored, then `record`, and sync. A failure stops the
-    node.
+    """Writes any unstored `blocks`, then `record`, and syncs. A failure stops the node.
 
-    `keep` names the blocks that the record needs and that are not among `blocks`: they were written
-    earlier, and must not go. All others may.
+    `keep` names previously stored blocks that the record still needs. All others may be deleted.
     """
 
     record: VoteRecord
@@ -25,22 +23,22 @@ class Persist(Value, frozen=True):
 
 
 class Send(Value, frozen=True):
-    """Send to one member; silently nothing where it is not connected."""
+    """Sends a packet to one member, or does nothing if that member is not connected."""
 
     to: str
     packet: Packet
 
 
 class Broadcast(Value, frozen=True):
-    """Send to every other member that is connected: those without a seat count votes as well."""
+    """Sends a packet to every connected member, including observers, which also count votes."""
 
     packet: Packet
 
 
 class Validate(Value, frozen=True):
-    """Check and execute `block`; answer with `Replica.validated`.
+    """Checks and executes `block`, then calls `Replica.validated`.
 
-    `fresh` asks for the wall-clock check of the timestamp, which a block proposed again is spared.
+    If `fresh`, the timestamp is also checked against the clock. Re-proposed blocks are exempt.
     """
 
     block: Block
@@ -48,25 +46,25 @@ class Validate(Value, frozen=True):
 
 
 class Finalize(Value, frozen=True):
-    """Commit durably, then call `Replica.adopt` with the new tip."""
+    """Commits the block durably, then calls `Replica.adopt` with the new tip."""
 
     block: Block
     certificate: Certificate
 
 
 class FetchBlock(Value, frozen=True):
-    """Get the block `block_hash` of `height` from whoever has it, decided there or not; answer with
-    `Replica.fetched`. Comes again, ever more rarely, while the block is missing."""
+    """Fetches a block, decided or not, from any peer, then calls `Replica.fetched`. The replica
+    repeats this effect with backoff until the block arrives."""
 
     height: int
     block_hash: bytes
 
 
 class CatchUp(Value, frozen=True):
-    """Synchronise: others decided what this replica decides now, or are further still.
+    """Starts synchronization, because peers have decided this height or a later one.
 
-    A certificate of the height being decided is verified; one above is a hint from `source`, whose
-    validators nobody here knows yet, and it stopped nothing.
+    A certificate for the current height has been verified. One for a later height is only a hint
+    from `source`, since its validators are not known yet, and does not stop this replica voting.
     """
 
     certificate: Certificate
@@ -74,23 +72,23 @@ class CatchUp(Value, frozen=True):
 
 
 class PollPeers(Value, frozen=True):
-    """Ask the peers for the block of this height: there may be one, though nothing proves it."""
+    """Asks peers whether this height has been decided, although nothing proves that it has."""
 
 
 class SendDecided(Value, frozen=True):
-    """Send `to` the decided block of `height` with its certificate (rule 10)."""
+    """Sends the decided block at `height`, with its certificate, to the member `to` (rule 10)."""
 
     to: str
     height: int
 
 
 class Regossip(Value, frozen=True):
-    """Offer pending transactions to all again (rule 6)."""
+    """Offers pending transactions to all peers again (rule 6)."""
 
 
 class Distrust(Value, frozen=True):
-    """A vote under this member's key came that its record rules out (rule 28): make it durable that
-    the record is not to be trusted. The replica abstains from here on."""
+    """Durably marks the vote record as untrustworthy, because a vote signed with this node's key
+    contradicts it (rule 28). The replica abstains from now on."""
 
     vote: Message
 

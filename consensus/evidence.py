@@ -1,8 +1,8 @@
-"""Equivocation: two hashes signed by one validator for one (height, view) and kind of message. Rule
-26 of docs/consensus.md.
+"""Detects equivocation (rule 26 of docs/consensus.md).
 
-PrePrepare, Prepare, Commit, and the proposal inside a NewView, which is signed as a PrePrepare.
-Never Status or ViewChange. The shell feeds it messages whose signatures it verified.
+A validator equivocates by signing two block hashes for the same height, view and message kind. This
+applies to PrePrepare, Prepare, Commit and the proposal inside a NewView, but not to Status or
+ViewChange. The engine verifies signatures before passing messages in.
 """
 
 from collections import OrderedDict
@@ -17,14 +17,14 @@ from consensus.messages import NewView, Prepare, PrePrepare, Signed
 MESSAGES_PER_AUTHOR_MAX: Final = 64
 AUTHORS_MAX: Final = 2 * VALIDATORS_MAX
 EVIDENCE_AUTHOR_MAX: Final = 8
-"""Pairs of one author. One convicts; were there no end, another's would find no place."""
+"""The most conflicting pairs kept for one author, so that it cannot crowd out the others."""
 EVIDENCE_MAX: Final = EVIDENCE_AUTHOR_MAX * AUTHORS_MAX
 _KINDS: Final = (PrePrepare, Prepare, Commit)
 _Slot = tuple[type[PrePrepare | Prepare | Commit], int, int]
 
 
 class SignedVote(Record, frozen=True):
-    """A message of which an honest validator signs one for each height and view."""
+    """A signed message of a kind that an honest validator signs once for each height and view."""
 
     sender: MemberId
     message: PrePrepare | Prepare | Commit
@@ -32,37 +32,37 @@ class SignedVote(Record, frozen=True):
 
 
 class Evidence(Record, frozen=True):
-    """Two messages of one author that no honest validator signs both; either order."""
+    """Two conflicting messages from one validator, in either order."""
 
     first: SignedVote
     second: SignedVote
 
     @property
     def author(self) -> str:
-        """Who signed both."""
+        """The validator that signed both messages."""
         return self.first.sender
 
     @property
     def height(self) -> int:
-        """The height for which both were signed."""
+        """The height of both messages."""
         return self.first.message.height
 
     @property
     def slot(self) -> bytes:
-        """Height, view and kind: an author has one piece of evidence for each."""
+        """The encoded height, view and kind. At most one pair is kept for each author and slot."""
         message = self.first.message
         position = message.height.to_bytes(8, "big") + message.view.to_bytes(8, "big")
         return position + bytes([_KINDS.index(type(message))])
 
     @property
     def is_contradiction(self) -> bool:
-        """Whether this is evidence at all: what others pass on may be anything."""
+        """Whether the messages really conflict. Evidence received from peers may be bogus."""
         one, other = self.first, self.second
         return one.message != other.message and _identity(one) == _identity(other)
 
 
 class VerifiedEvidence(NamedTuple):
-    """Evidence, with the public key under which both signatures hold."""
+    """Evidence together with the public key that verifies both signatures."""
 
     evidence: Evidence
     key: bytes
@@ -72,14 +72,14 @@ EVIDENCE: Final = Codec[Evidence](Evidence, name="evidence", bytes_max=1_024)
 
 
 class EvidenceLog:
-    """Remembers the last messages of each author, and one pair for each slot that has two."""
+    """Remembers each validator's recent messages in order to find conflicting pairs."""
 
     def __init__(self) -> None:
         self._authors: OrderedDict[str, OrderedDict[_Slot, SignedVote]] = OrderedDict()
         self._found: dict[str, set[_Slot]] = {}
 
     def observe(self, signed: Signed) -> Evidence | None:
-        """The evidence that `signed` completes, once for each (author, kind, height, view)."""
+        """Returns the evidence that `signed` completes, once per (author, kind, height, view)."""
         vote = _vote(signed)
         if vote is None:
             return None
@@ -94,7 +94,8 @@ class EvidenceLog:
         return Evidence(first, vote)
 
     def forget_from(self, height: int) -> None:
-        """Other keys count from `height` on: what the ones before signed for it convicts nobody."""
+        """Forgets messages for `height` and above, which the outgoing validator set had
+        verified."""
         for slots in self._authors.values():
             for slot in [slot for slot in slots if slot[1] >= height]:
                 del slots[slot]

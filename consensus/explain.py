@@ -1,4 +1,4 @@
-"""Why nothing commits: the state of the current height in words that an operator can act on."""
+"""Diagnostics for a replica: what its current height is waiting for, and its memory usage."""
 
 from dataclasses import dataclass
 from typing import Final, Literal
@@ -26,7 +26,7 @@ Waiting = Literal[
     "disk",
 ]
 Stage = Phase | Literal["observing"]
-"""How far a replica has come; an observer, who says nothing, is in none of the others' phases."""
+"""A replica's progress at its height. Observers do not vote, so they have their own stage."""
 Timer = Literal["view", "idle", "none"]
 VoteName = Literal["prepare", "commit", "view-change"]
 _NAMES: Final[tuple[tuple[type[Vote], VoteName], ...]] = (
@@ -44,11 +44,11 @@ _BY_PHASE: Final[dict[Stage, Waiting]] = {
 
 @dataclass(frozen=True, slots=True)
 class Voter:
-    """One validator as seen from here; times are of the shell's monotonic clock, in seconds.
+    """One validator as seen by this replica. Times are monotonic seconds.
 
-    `view` is the highest that any of its messages for this height showed; `vote` its last vote for
-    this height and `vote_view` that vote's view; `height` and `phase` are from its last Status,
-    and so are the validators that it `hears` directly, while it is connected.
+    `view` is the highest view in its messages for this height; `vote` and `vote_view` describe its
+    latest vote. `height`, `phase` and `hears` (the validators it is directly connected to) come
+    from its latest Status.
     """
 
     member: str
@@ -65,10 +65,13 @@ class Voter:
 
 @dataclass(frozen=True, slots=True)
 class Explanation:
-    """`waiting_for` is the next thing that has to happen, `missing` the validators whose message
-    of that kind has not arrived, `needed` how many of them are still to be heard. `timer` fires at
-    `timer_at`; "none" where only others, or new work, can move this replica. `abstains_until` is
-    the height whose certificate ends an abstention, once that is known."""
+    """The reason that the current height is not decided yet.
+
+    `waiting_for` is the next required step, `missing` the validators whose message for that step
+    has not arrived, and `needed` how many of them are required. `timer` fires at `timer_at`; it is
+    "none" if only peers or new work can cause progress. `abstains_until` is the height whose
+    certificate ends an abstention, once known.
+    """
 
     me: str
     height: int
@@ -94,7 +97,7 @@ def explain(
     work_pending: bool,
     abstains_until: int | None,
 ) -> Explanation:
-    """Puts together what a replica knows."""
+    """Builds an `Explanation` from a replica's state."""
     view_at, idle_at = timers.view, timers.idle
     timer: Timer = "view" if view_at is not None else "idle" if idle_at is not None else "none"
     waiting = _waiting_for(state, phase, work_pending=work_pending)
@@ -117,7 +120,7 @@ def explain(
 
 
 def _waiting_for(state: HeightState, phase: Stage, *, work_pending: bool) -> Waiting:
-    """The next thing that has to happen."""
+    """Returns the next step that the height needs."""
     if state.finalizing:
         return "disk"
     if phase == "observing" and state.certificate is not None:
@@ -125,7 +128,7 @@ def _waiting_for(state: HeightState, phase: Stage, *, work_pending: bool) -> Wai
     if (waiting := _BY_PHASE.get(phase)) is not None:
         return waiting
     if state.proposal is not None:
-        # An observer executes what the others decided, and nothing before.
+        # An observer does not execute a block until the validators have decided it.
         return "commits" if phase == "observing" else _block_wanted(state, state.proposal)
     if state.view == 0:
         return "proposal" if work_pending else "work"
@@ -139,7 +142,7 @@ def _block_wanted(state: HeightState, named: Proposal | Certificate) -> Waiting:
 
 
 def _votes_received(state: HeightState, waiting: Waiting) -> set[str] | None:
-    """Whose votes of the kind that is waited for are here; None where no votes are."""
+    """Returns the senders of the awaited kind of vote, or None if no votes are awaited."""
     if waiting == "view-changes":
         return {signed.sender for signed in state.ballots.view_changes(state.view)}
     voted = state.accepted or state.proposal
@@ -150,7 +153,7 @@ def _votes_received(state: HeightState, waiting: Waiting) -> set[str] | None:
 
 
 def _missing(state: HeightState, waiting: Waiting, received: set[str] | None) -> tuple[str, ...]:
-    """The validators whose message has not arrived."""
+    """Returns the validators whose awaited message has not arrived."""
     if waiting in {"proposal", "new-view"}:
         return (state.primary_of(state.view),)
     if received is None:
@@ -180,8 +183,8 @@ def _voter(member: str, state: HeightState, peers: Peers) -> Voter:
 
 
 def _last_vote(member: str, ballots: Ballots) -> tuple[VoteName | None, int | None]:
-    """The vote of the highest view; within a view, a Commit is later than a Prepare, and that is
-    later than the ViewChange that led there."""
+    """Returns the kind and view of the member's latest vote. Within a view, the order is
+    ViewChange, Prepare, Commit."""
     last: VoteName | None = None
     last_view: int | None = None
     for kind, name in _NAMES:
@@ -192,15 +195,15 @@ def _last_vote(member: str, ballots: Ballots) -> tuple[VoteName | None, int | No
 
 
 VALIDATOR_CANDIDATES_MAX: Final = 2
-"""Blocks that the messages of one validator can make a replica keep."""
+"""The most blocks that one validator's messages can make a replica store."""
 OWN_CANDIDATES_MAX: Final = 4
-"""Proposed, accepted, prepared, certified: the blocks that a replica itself may name."""
+"""The blocks that a replica itself can refer to: proposed, accepted, prepared and certified."""
 
 
 def usage(state: HeightState, future: FutureVotes) -> tuple[Usage, ...]:
-    """The tables of a height and of those after it."""
+    """Returns the usage of a replica's tables, which is O(n) whatever peers send (rule 27)."""
     n = state.tip.validators.n
-    kinds = len(DOMAINS) - 1  # a Status is of no height to come
+    kinds = len(DOMAINS) - 1  # Status messages are never buffered
     candidates_max = VALIDATOR_CANDIDATES_MAX * n + OWN_CANDIDATES_MAX
     rows = (
         ("votes", len(state.ballots), BALLOTS_PER_VALIDATOR_MAX),
@@ -208,7 +211,7 @@ def usage(state: HeightState, future: FutureVotes) -> tuple[Usage, ...]:
     )
     return (
         *(Usage(name, Producer.MEMBERS, held, share, share * n) for name, held, share in rows),
-        # It takes a primary to propose one, and a quorum to prove one prepared.
+        # Only a primary can propose a block, and only a quorum can prove one prepared.
         Usage(
             "candidate blocks", Producer.NODE, len(state.candidates), candidates_max, candidates_max
         ),

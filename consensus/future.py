@@ -1,8 +1,7 @@
-"""Votes for heights that this replica has not reached: few, small, one for each slot (rule 27 of
-docs/consensus.md).
+"""A bounded buffer of votes for later heights (rule 27 of docs/consensus.md).
 
-Blocks are fetched when their height comes, not kept: a block may be a thousand times a vote. The
-one exception is the block that the next height's primary proposes a moment early.
+Blocks are dropped and fetched later, because a block can be a thousand times larger than a vote.
+The one exception is a proposal that the next height's primary sends slightly early.
 """
 
 from typing import Final
@@ -15,15 +14,15 @@ HEIGHTS_AHEAD_MAX: Final = 10
 
 
 class FutureVotes:
-    """One packet for each (height, validator, kind), that of the highest view."""
+    """Stores the packet with the highest view for each (height, validator, kind)."""
 
     def __init__(self) -> None:
         self._packets: dict[int, dict[tuple[str, type[Message]], Packet]] = {}
 
     def add(self, packet: Packet, height: int, *, keep_block: bool) -> None:
-        """Keeps `packet` where it is of one of the ten heights after `height`, now decided."""
+        """Buffers `packet` if it is at most `HEIGHTS_AHEAD_MAX` above the current `height`."""
         message = packet.signed.message
-        assert not isinstance(message, Status), "a Status is of no height to come"
+        assert not isinstance(message, Status), "a Status is never buffered"
         if not height < message.height <= height + HEIGHTS_AHEAD_MAX:
             return
         slots = self._packets.setdefault(message.height, {})
@@ -33,11 +32,10 @@ class FutureVotes:
             slots[key] = packet if keep_block else Packet(packet.signed, None)
 
     def reach(self, height: int, before: ValidatorSet, after: ValidatorSet) -> tuple[Packet, ...]:
-        """The packets for `height`, in order of arrival; lower ones are forgotten.
+        """Returns the packets for `height` in arrival order, and drops those for lower heights.
 
-        Where other validators vote from now on, only those stay whose every signature is of a seat
-        and a key that are the same `before` and `after`: they were verified by the ones before.
-        Retransmission brings what else counts.
+        Buffered packets were verified against the set `before`. If the set changed, only packets
+        whose signer has the same key in `after` are kept; retransmission replaces the rest.
         """
         if before != after:
             self._packets = {
@@ -53,7 +51,7 @@ class FutureVotes:
 
 
 def _still_counts(packet: Packet, before: ValidatorSet, after: ValidatorSet) -> bool:
-    """True where `packet` carries one signature only, and its author's seat stayed as it was."""
+    """Returns whether `packet` has a single signature, by a validator whose key is unchanged."""
     signed = packet.signed
     match signed.message:
         case PrePrepare() | Prepare() | Commit() | ViewChange(prepared=None):

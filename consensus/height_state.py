@@ -1,7 +1,7 @@
-"""The state of a replica at one height: votes, blocks, proposal, view, vote record.
+"""A replica's state at one height: votes, blocks, proposal, view and vote record.
 
-State and questions about it, no decision and no time: what follows from it is the replica's
-business. It is made anew for every height. Rule numbers are those of docs/consensus.md.
+This module stores the state and answers queries; `Replica` makes the decisions. A new instance is
+created for every height. Rule numbers refer to docs/consensus.md.
 """
 
 from collections.abc import Callable, Iterable
@@ -33,7 +33,8 @@ from consensus.votes import Accepted, VoteRecord
 
 @dataclass(frozen=True, slots=True)
 class ProposalDue:
-    """A block is wanted for (height, view); `empty_allowed` where a new view has to begin."""
+    """A request to build a block for (height, view). Only a new view may start with an empty
+    one."""
 
     height: int
     view: int
@@ -42,7 +43,7 @@ class ProposalDue:
 
 @dataclass(frozen=True, slots=True)
 class Proposal:
-    """What the primary of `view` proposed. A block that is proposed again is not `fresh`."""
+    """The block that the primary of `view` proposed. `fresh` is false if it is re-proposed."""
 
     view: int
     block_hash: bytes
@@ -50,7 +51,7 @@ class Proposal:
 
 
 class HeightState:
-    """One replica at the height after `tip`."""
+    """The state of one replica at the height after `tip`."""
 
     def __init__(
         self,
@@ -70,9 +71,10 @@ class HeightState:
         self.record = VoteRecord(self.height, 0)
         self.proposal: Proposal | None = None
         self.own: dict[type[Message], Signed] = {}
-        """Own messages of the current view, the same bytes each time they are sent (rule 11)."""
+        """This replica's messages in the current view, retransmitted byte for byte (rule 11)."""
         self.certificate: Certificate | None = None
-        """What decided this height: Commits that arrived, or the proof that `source` sent."""
+        """The certificate that decided this height, built from Commits or received from
+        `source`."""
         self.source: str | None = None
         self.finalizing = False
         self._term_blocks = term_blocks
@@ -80,26 +82,26 @@ class HeightState:
             tip.validators.primary(self.height, view, tip.header.proposer, term_blocks)
             for view in range(tip.validators.n)
         )
-        """Of the views from 0 on, until all have had their turn and it begins again."""
+        """The primaries of views 0 to n-1. Higher views repeat the cycle."""
 
     def primary_of(self, view: int) -> str:
-        """The primary of `view` at this height."""
+        """Returns the primary of `view` at this height."""
         return self._primaries[view % len(self._primaries)]
 
     @property
     def is_primary(self) -> bool:
-        """True where this replica is the primary of the current view."""
+        """Whether this replica is the primary of the current view."""
         return self.primary_of(self.view) == self.me
 
     @property
     def accepted(self) -> Accepted | None:
-        """The proposal of the current view that this replica voted for."""
+        """The proposal that this replica voted for in the current view, if any."""
         accepted = self.record.accepted
         return accepted if accepted is not None and accepted.view == self.view else None
 
     @property
     def phase(self) -> Phase:
-        """How far this replica has come at (height, view), where it votes."""
+        """This replica's progress in the current view, assuming that it votes."""
         if self.certificate is not None and not self.finalizing:
             return "syncing"
         if self.is_prepared:
@@ -110,23 +112,23 @@ class HeightState:
 
     @property
     def is_prepared(self) -> bool:
-        """True where this replica sent its Commit in the current view."""
+        """Whether this replica has sent its Commit in the current view."""
         prepared = self.record.prepared
         return prepared is not None and prepared.view == self.view
 
     @property
     def has_proposed(self) -> bool:
-        """True where this replica, as primary, sent the proposal of the current view."""
+        """Whether this replica, as primary, has sent the proposal of the current view."""
         proposal = self.record.proposal
         return proposal is not None and proposal.message.view == self.view
 
     @property
     def has_quorum_in_view(self) -> bool:
-        """True where a quorum is known to be in this view or above (PBFT §4.5.2)."""
+        """Whether a quorum is known to be in this view or a higher one (PBFT §4.5.2)."""
         return self.ballots.others_at(self.view, self.me) + 1 >= self.quorum
 
     def proposal_due(self, *, work_pending: bool) -> ProposalDue | None:
-        """The fresh block that a voting replica has to propose now (rules 2 and 8)."""
+        """Returns a request if this replica must propose a fresh block now (rules 2 and 8)."""
         if not self.is_primary or self.has_proposed:
             return None
         if self.view == 0:
@@ -138,7 +140,7 @@ class HeightState:
         return ProposalDue(self.height, self.view, empty_allowed=True)
 
     def usable_view_changes(self) -> tuple[SignedViewChange, ...]:
-        """ViewChanges for the current view whose prepared block is here."""
+        """Returns the current view's ViewChanges, except those whose prepared block is missing."""
         return tuple(
             signed
             for signed in self.ballots.view_changes(self.view)
@@ -147,20 +149,21 @@ class HeightState:
         )
 
     def is_valid_fresh_block(self, block: Block) -> bool:
-        """A fresh block is its sender's own, and empty only where it begins a view."""
+        """Returns whether the primary built `block` and, in view 0, whether it is non-empty."""
         is_own = block.header.proposer == self.primary_of(self.view)
         return is_own and (self.view > 0 or len(block.transactions) > 0)
 
     def keeps_old_proposer(self, certificate: Certificate | None, proposer: str) -> bool:
-        """Rule 13: this height was decided in a later view, with the block of a primary that had
-        been replaced."""
+        """Returns whether a later view decided the block of a replaced primary (rule 13)."""
         if certificate is None or certificate.height != self.height or certificate.view == 0:
             return False
         return proposer != self.primary_of(certificate.view)
 
     def is_next_proposal(self, signed: Signed) -> bool:
-        """True for the proposal that extends the one accepted here: the primary of the next height
-        is often a moment ahead. Only its block, a single one, may come early."""
+        """Returns whether `signed` proposes the successor of the block accepted at this height.
+
+        The next primary is often slightly ahead, so this one block is allowed to arrive early.
+        """
         message, expected = signed.message, self.certificate or self.accepted
         block = self.candidates.block(expected.block_hash) if expected is not None else None
         if block is None or not isinstance(message, PrePrepare):
@@ -171,20 +174,21 @@ class HeightState:
         )
 
     def consider(self, proposal: Proposal, block: Block | None) -> None:
-        """The first proposal of a view is its only one."""
-        # Never replaced: else an equivocating primary gets a vote for each of its blocks (rule 3).
+        """Records `proposal` if it is the first in this view."""
+        # Never replace it: an equivocating primary would get a vote for each block (rule 3).
         if self.proposal is None:
             self.proposal = proposal
         if self.proposal.block_hash == proposal.block_hash:
             self.store_block(proposal.block_hash, block)
 
     def store_block(self, block_hash: bytes, block: Block | None) -> None:
-        """Keeps the block that travelled beside a message, if it is the one named there."""
+        """Stores the block that came with a message, if its hash matches."""
         if block is not None and block.header.hash == block_hash:
             self.candidates.add(block)
 
     def add_view_change(self, signed: Signed, asked: ViewChange, block: Block | None) -> None:
-        """An unsound one tells where its sender is, and never takes the slot of a sound one."""
+        """Counts a ViewChange. An invalid one reveals its sender's view but is not stored, so it
+        cannot displace a valid one (rule 8)."""
         if not is_valid_view_change(asked, self.height, self.tip.validators):
             self.ballots.observe_view(signed.sender, asked.view)
             return
@@ -193,8 +197,8 @@ class HeightState:
             self.store_block(asked.prepared.block_hash, block)
 
     def required_certificate(self, now: float) -> PreparedCertificate | None:
-        """What this view must propose again, once a quorum of its view changes can be used; the
-        blocks that some of them still lack are asked for (rule 8)."""
+        """Returns the certificate whose block this view must re-propose, once a quorum of
+        ViewChanges is usable. Requests any prepared blocks that are missing (rule 8)."""
         for signed in self.ballots.view_changes(self.view):
             if signed.view_change.prepared is not None:
                 self.candidates.fetch(signed.view_change.prepared.block_hash, now)
@@ -202,19 +206,19 @@ class HeightState:
         return highest_prepared(usable) if len(usable) >= self.quorum else None
 
     def move(self, view: int) -> None:
-        """Views only rise (rule 1); what was said in the view that is left is not sent again."""
-        assert view > self.view, "a view was asked for that lies behind"
+        """Moves to a higher view (rule 1) and stops retransmitting the old view's messages."""
+        assert view > self.view, "the view must increase"
         self.view = view
         self.proposal = None
         self.own.clear()
-        # What may have been decided stays here, whatever is accepted later: the next primary may
-        # have to fetch it from this replica.
+        # Keep every block that may have been decided, whatever is accepted later: the next primary
+        # may have to fetch it from this replica.
         named = (self.record.prepared, self.record.accepted, self.certificate)
         wanted = {vote.block_hash for vote in named if vote is not None}
         self.candidates.retain(wanted | self.ballots.prepared_hashes())
 
     def count(self, signed: Signed) -> None:
-        """An own message: counted at once, and kept to be sent again."""
+        """Counts one of this replica's own messages and keeps it for retransmission."""
         message = signed.message
         if message.view == self.view:
             self.own[type(message)] = signed
@@ -222,8 +226,8 @@ class HeightState:
             self.ballots.add(signed)
 
     def missing_proposal(self, status: Status) -> Packet | None:
-        """The own proposal with its block, where `status` shows that its sender lacks it (rule 11).
-        Repeated without a block, it is fetched by whoever does not say what he lacks."""
+        """Returns this replica's proposal with its block if `status` shows that a peer lacks it
+        (rule 11). Regular retransmissions omit the block, and other peers fetch it."""
         own = self.own.get(NewView if self.view > 0 else PrePrepare)
         lacks = status.view < self.view or status.phase in {"new", "view_change"}
         if own is None or self.proposal is None or not lacks:
@@ -232,30 +236,30 @@ class HeightState:
         return Packet(own, block) if block is not None else None
 
     def denied_votes(self, member: str, status: Status) -> tuple[Packet, ...]:
-        """Votes that `member` has cast here and denies by its own Status: its vote record may be an
-        old copy (rule 28)."""
+        """Returns the votes of `member` that its own Status does not account for, which suggests
+        that its vote record is an old copy (rule 28)."""
         if status.height != self.height or status.phase not in {"new", "view_change"}:
             return ()
         votes = [self.ballots.vote(kind, member) for kind in (ViewChange, Prepare, Commit)]
         return tuple(
             Packet(vote, None)
             for vote in votes
-            # In the view that it has asked for, it knows of its ViewChange.
+            # A member in a view already knows about its ViewChange for that view.
             if vote is not None
             and vote.message.view >= status.view + isinstance(vote.message, ViewChange)
         )
 
     def catch_up(self) -> CatchUp:
-        """What the certificate of this height proves to be elsewhere: there is no doubt of it."""
+        """Returns the `CatchUp` effect for this height's verified certificate."""
         certificate = self.certificate
-        assert certificate is not None, "nothing proves that this replica is behind"
+        assert certificate is not None, "catching up requires a certificate"
         signers = (seal.validator for seal in certificate.seals if seal.validator != self.me)
         return CatchUp(certificate, self.source or next(signers, self.me))
 
     def resume(self, record: VoteRecord, blocks: Iterable[Block]) -> list[Prepare | Commit]:
-        """Continues from a persisted record; returns the votes that it holds without signature."""
+        """Restores a persisted record, and returns the votes that must be signed again."""
         self.record = record
-        self.view = record.view  # before `count`, which keeps what is of the current view
+        self.view = record.view  # set before `count`, which keeps only current-view messages
         for block in blocks:
             self.candidates.add(block)
         for own in (record.view_change, record.proposal):
@@ -272,15 +276,15 @@ class HeightState:
         return votes
 
     def persist(self) -> Persist:
-        """The record, with the blocks that have to be on disk before it.
+        """Returns the effect that persists the vote record and the blocks that it refers to.
 
-        A block that is accepted and not prepared is not among them: nobody can rely on it yet.
+        A block that is only accepted is left out: no one can rely on it until it is prepared.
         """
         record = self.record
         named = [record.prepared.block_hash] if record.prepared is not None else []
         if record.proposal is not None:
             message = record.proposal.message
-            assert isinstance(message, PrePrepare | NewView), "a proposal is one of these"
+            assert isinstance(message, PrePrepare | NewView), "unexpected kind of proposal"
             named.append(message.block_hash)
         named = list(dict.fromkeys(named))
         blocks = [block for each in named if (block := self.candidates.block(each)) is not None]

@@ -1,10 +1,8 @@
-"""What replicas say to each other.
+"""The messages that replicas exchange. Rule numbers refer to docs/consensus.md.
 
-A block travels beside the message that names it (`Packet`), never inside: signatures cover hashes,
-so signing costs the same for every size of block, and two conflicting proposals are evidence
-without their blocks.
-
-Rule numbers are those of docs/consensus.md.
+A block is sent next to the message that names it (see `Packet`), never inside it. Signatures cover
+only hashes, so signing takes constant time, and two conflicting proposals are evidence even without
+their blocks.
 """
 
 from typing import Annotated, Final, Literal
@@ -31,7 +29,7 @@ class PrePrepare(Record, frozen=True, tag="pre-prepare"):
 
 
 class Prepare(Record, frozen=True, tag="prepare"):
-    """A validator accepted the proposal."""
+    """A validator's vote that it accepted the proposal."""
 
     height: Height
     view: Unsigned
@@ -46,7 +44,7 @@ class SignedPrepare(Record, frozen=True):
 
 
 class PreparedCertificate(Record, frozen=True):
-    """A quorum of Prepares for (height of the message around it, view, block_hash)."""
+    """A quorum of Prepares for `view` and `block_hash`, at the enclosing message's height."""
 
     view: Unsigned
     block_hash: Hash
@@ -54,7 +52,7 @@ class PreparedCertificate(Record, frozen=True):
 
 
 class ViewChange(Record, frozen=True, tag="view-change"):
-    """`view` is the one asked for. The prepared block travels beside it."""
+    """A request to move to `view`, with the sender's highest prepared certificate (PBFT §4.4)."""
 
     height: Height
     view: Unsigned
@@ -70,9 +68,9 @@ class SignedViewChange(Record, frozen=True):
 
 
 class NewView(Record, frozen=True, tag="new-view"):
-    """A quorum of view changes for (height, view) and the proposal that follows from them.
+    """A quorum of ViewChanges for (height, view) and the proposal they determine (PBFT §4.4).
 
-    `pre_prepare_signature` is the sender's over `PrePrepare(height, view, block_hash)`.
+    `pre_prepare_signature` is the sender's signature over `PrePrepare(height, view, block_hash)`.
     """
 
     height: Height
@@ -83,10 +81,10 @@ class NewView(Record, frozen=True, tag="new-view"):
 
 
 class Status(Record, frozen=True, tag="status"):
-    """Where a replica stands. `height` is the one it decides, `tip` certifies the one before.
+    """A replica's heartbeat. `height` is the height being decided; `tip` certifies its parent.
 
-    `heard` are the members whose messages it receives directly (rule 12); `sequence` rises, so that
-    a replayed Status is recognised.
+    `heard` lists the members that the sender is directly connected to (rule 12). `sequence` always
+    increases, so a replayed Status can be recognized.
     """
 
     height: Height
@@ -101,7 +99,7 @@ Message = PrePrepare | Prepare | Commit | ViewChange | NewView | Status
 
 
 class Signed(Record, frozen=True):
-    """A message with its author's signature over domain ‖ genesis hash ‖ `MESSAGE.encode`."""
+    """A message and its author's signature, which `chain.keys` binds to the network and kind."""
 
     sender: MemberId
     message: Message
@@ -109,7 +107,7 @@ class Signed(Record, frozen=True):
 
 
 class Packet(Record, frozen=True):
-    """A signed message, with the block that it names where the receiver needs it."""
+    """A signed message, with the block that it names if the receiver needs it."""
 
     signed: Signed
     block: Block | None

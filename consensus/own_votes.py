@@ -1,9 +1,8 @@
-"""Votes under this member's own key that it did not cast, as far as its vote record tells: rule 28
-of docs/consensus.md.
+"""Detects votes signed with this node's key that its record lacks (rule 28 of docs/consensus.md).
 
-Whatever a replica signs at a height, its record of that height holds before it is sent. The record
-holds the latest of each kind and no more: of lower views it knows nothing, and rules nothing out.
-So a vote that an honest replica has cast is never ruled out, whoever repeats it, and whenever.
+Every vote is persisted before it is sent. The record keeps only the latest vote of each kind, so it
+rules nothing out in lower views. A vote that an honest replica really cast is therefore never ruled
+out, no matter who replays it or when.
 """
 
 from collections.abc import Iterator
@@ -24,7 +23,7 @@ from consensus.votes import VoteRecord
 
 
 def votes_of(member: str, signed: Signed) -> Iterator[Message]:
-    """What `member` has signed of `signed`: all of it, or votes that it passes on."""
+    """Yields the messages that `member` signed: `signed` itself, or votes nested in it."""
     message = signed.message
     if signed.sender == member:
         yield message
@@ -48,14 +47,14 @@ def _prepares_of(
 
 
 def sealed_by(member: str, certificate: Certificate) -> Iterator[Commit]:
-    """The Commit of `member`, if the certificate holds it."""
+    """Yields the Commit of `member` if the certificate contains its seal."""
     if any(seal.validator == member for seal in certificate.seals):
         yield Commit(certificate.height, certificate.view, certificate.block_hash)
 
 
 def rules_out(record: VoteRecord, vote: Message) -> bool:
-    """True where whoever has this record of a height cannot have cast `vote` there."""
-    assert record.height == vote.height, "of other heights the record says nothing"
+    """Returns whether a replica with this `record` cannot have cast `vote`."""
+    assert record.height == vote.height, "the record and the vote must have the same height"
     match vote:
         case PrePrepare() | NewView():
             proposal = record.proposal
@@ -79,8 +78,8 @@ def rules_out(record: VoteRecord, vote: Message) -> bool:
 def _is_missing(
     vote: PrePrepare | NewView | Prepare | Commit, latest: Any, known_from: int
 ) -> bool:
-    """True where the record knows all votes of this kind from a view on, and this one is of such a
-    view and not the latest."""
+    """Returns whether `vote` differs from `latest` although its view is `known_from` or higher,
+    where the record is complete."""
     is_latest = latest is not None and (latest.view, latest.block_hash) == (
         vote.view,
         vote.block_hash,

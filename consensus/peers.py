@@ -1,7 +1,6 @@
-"""What a replica knows of the other members: links, last signs of life, last Status.
+"""A replica's view of its peers: connections, signs of life and latest Status messages.
 
-Also spaces what is sent to a single one of them: answers about decided heights, and blocks that its
-Status lacks (rules 10 and 11 of docs/consensus.md).
+Also rate-limits the blocks sent to a single peer (rules 10 and 11 of docs/consensus.md).
 """
 
 from collections import OrderedDict
@@ -18,7 +17,7 @@ T = TypeVar("T")
 
 
 class Peers:
-    """Bounded by the members: those that the shell connects, and the validators."""
+    """Per-peer state, kept only for validators and connected members."""
 
     def __init__(self, timing: Timing) -> None:
         self._timing = timing
@@ -32,40 +31,40 @@ class Peers:
         self._asked_at: float | None = None
 
     def connect(self, member: str) -> None:
-        """A link is up. A member that restarted may count its Statuses from anew."""
+        """Records a new connection. Drops the old Status, as a restart may reset its sequence."""
         self._connected.add(member)
         self._lost_at.pop(member, None)
         self._status.pop(member, None)
 
     def disconnect(self, member: str, now: float) -> None:
-        """The link is down."""
+        """Records that the connection to `member` was lost."""
         self._connected.discard(member)
         self._lost_at[member] = now
         self._responded.pop(member, None)
 
     def is_connected(self, member: str) -> bool:
-        """True while the link is up."""
+        """Returns whether `member` is connected."""
         return member in self._connected
 
     @property
     def connected(self) -> tuple[str, ...]:
-        """The members with a link, in order."""
+        """The connected members, sorted."""
         return tuple(sorted(self._connected))
 
     def lost_at(self, member: str) -> float | None:
-        """When the link went down; None while it is up, or before it ever was."""
+        """Returns when the connection was lost, or None if it is up or never was."""
         return self._lost_at.get(member)
 
     def mark_alive(self, member: str, now: float) -> None:
-        """`member` lives: something that it has just said arrived."""
+        """Records that a recent message from `member` has arrived."""
         self._heard_at[member] = now
 
     def heard_at(self, member: str) -> float | None:
-        """When `member` last gave a sign of life."""
+        """Returns the time of the last sign of life from `member`."""
         return self._heard_at.get(member)
 
     def update_status(self, member: str, status: Status) -> bool:
-        """Keeps the newest Status; False for one that is not newer."""
+        """Stores `status` and returns True if it is newer than the stored one."""
         held = self._status.get(member)
         if held is not None and status.sequence <= held.sequence:
             return False
@@ -73,34 +72,35 @@ class Peers:
         return True
 
     def status(self, member: str) -> Status | None:
-        """The newest Status."""
+        """Returns the latest Status from `member`."""
         return self._status.get(member)
 
     def count_not_ahead(self, validators: ValidatorSet, height: int) -> int:
-        """How many of these are connected and, by their last Status, not above `height`."""
+        """Counts the connected validators whose latest Status is at or below `height`."""
         statuses = [
             self._status.get(each) for each in validators.members if each in self._connected
         ]
         return sum(status is not None and status.height <= height for status in statuses)
 
     def count_ahead(self, validators: ValidatorSet, height: int) -> int:
-        """How many of these have decided `height`, by their last Status."""
+        """Counts the validators whose latest Status shows that they have decided `height`."""
         statuses = [self._status.get(each) for each in validators.members]
         return sum(status is not None and status.height > height for status in statuses)
 
     def may_follow_hint(self, now: float) -> bool:
-        """True at most once each `response_s`: a hint that nobody vouches for is worth no more."""
+        """Returns True at most once per `response_s`, to rate-limit reactions to unverified
+        hints."""
         if self._asked_at is not None and now - self._asked_at < self._timing.response_s:
             return False
         self._asked_at = now
         return True
 
     def may_send_decided(self, member: str, height: int, now: float) -> bool:
-        """True at most once each `response_s` for a height and a connected peer, and for few heights
-        at a time.
+        """Returns whether to send a decided block to `member` now.
 
-        The votes that a quorum did not need arrive after the decision, at every height. Their
-        authors decide by themselves, or repeat them (rule 11): only then is a block worth sending.
+        This is allowed once per `response_s` for each height, and for only a few heights at a time.
+        Votes beyond the quorum always arrive just after the decision and get no response: their
+        authors either decide on their own or retransmit (rule 11).
         """
         decided_at = self._decided_at.get(height)
         is_late = decided_at is not None and now - decided_at < self._timing.retransmit_s / 2
@@ -118,19 +118,19 @@ class Peers:
         return True
 
     def start_pushing(self, now: float) -> None:
-        """A new proposal went out to all: its block is not sent again before a while."""
+        """Starts the resend backoff for a proposal that was just broadcast."""
         self._pushes.clear()
         interval_s = self._timing.retransmit_s
         for member in self._connected:
             self._pushes[member] = Backoff(now + interval_s, interval_s)
 
     def may_push(self, member: str, now: float) -> bool:
-        """True where the block may be sent to `member` again, ever more rarely."""
+        """Returns whether the backoff allows sending the proposed block to `member` again."""
         backoff = self._pushes.setdefault(member, Backoff(now, self._timing.retransmit_s))
         return backoff.passed(now, self._timing.backoff_s_max)
 
     def decided(self, height: int, next_validators: ValidatorSet, now: float) -> None:
-        """`height` is behind; who neither votes any more nor is connected is forgotten."""
+        """Records that `height` is decided, and forgets disconnected non-validators."""
         self._decided_at[height] = now
         while len(self._decided_at) > RECENT_HEIGHTS_MAX:
             self._decided_at.popitem(last=False)

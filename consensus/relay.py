@@ -1,7 +1,7 @@
-"""Relaying, rule 12 of docs/consensus.md: a broken link costs latency, not liveness.
+"""Relays messages around broken links (rule 12 of docs/consensus.md).
 
-The shell feeds it links and the `heard` marks of Status messages, and asks to whom a message that
-arrived has to be passed on. Knows nothing of what messages say.
+The engine reports connections and the `heard` lists of Status messages, and asks where to forward
+each incoming message. A broken link then costs latency but not liveness.
 """
 
 from typing import Final
@@ -10,42 +10,42 @@ from limits.table import FairTable
 
 RELAYED_MESSAGES_MAX: Final = 4_096
 INTERVAL_S: Final = 0.5
-"""Half of what lies between two retransmissions (rule 11): one that a network has hurried is passed
-on, a copy by another way is not (ADR 0033)."""
+"""Half the retransmission interval (rule 11). A retransmission that arrives early is still relayed,
+but a duplicate that took another route is not (ADR 0033)."""
 
 
 class RelayTable:
-    """Who does not hear whom, and what was passed on in the last interval."""
+    """Tracks which peers lack a link to which authors, and what was recently relayed."""
 
     def __init__(self, me: str) -> None:
         self._me = me
         self._heard: dict[str, tuple[str, ...] | None] = {}
         self._unlinked: dict[str, list[str]] = {}
-        """By author: the peers that do not hear him, as far as somebody has asked; in order."""
+        """A cache of the sorted peers that have no link to each author."""
         self._relayed: FairTable[str, tuple[bytes, str], float] = FairTable(RELAYED_MESSAGES_MAX)
-        """By author."""
+        """The time at which each message was last relayed to each peer, by author."""
 
     def connected(self, peer: str) -> None:
-        """A link is up. Until its first Status, a peer is taken to hear everyone."""
+        """Adds a peer. Until its first Status, it is assumed to be connected to everyone."""
         self._heard.setdefault(peer, None)
         self._unlinked.clear()
 
     def disconnected(self, peer: str) -> None:
-        """The link is down."""
+        """Removes a peer."""
         self._heard.pop(peer, None)
         self._unlinked.clear()
 
     def heard(self, peer: str, members: tuple[str, ...]) -> None:
-        """`peer` says, directly, that it hears these members directly."""
+        """Records the members that `peer` reports being directly connected to."""
         if peer in self._heard and self._heard[peer] != members:
             self._heard[peer] = members
             self._unlinked.clear()
 
     def targets(self, author: str, source: str, signature: bytes, now: float) -> tuple[str, ...]:
-        """The peers to which a message of `author` that came from `source` is passed on.
+        """Returns the peers to which to relay a message by `author` that came from `source`.
 
-        `signature` names the message. Each retransmission is passed on again, but to one peer at
-        most once an `INTERVAL_S` (seconds of `now`).
+        `signature` identifies the message. Retransmissions are relayed too, but at most once per
+        `INTERVAL_S` to each peer.
         """
         if author == self._me:
             return ()

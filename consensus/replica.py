@@ -1,31 +1,27 @@
-"""The PBFT replica: one height in flight, views within it, a sticky primary.
+"""The PBFT replica: one height at a time, views within each height, and a sticky primary.
 
-Inputs go in, effects come out, and `deadline` says when to call `on_timeout`. The replica reads no
-clock, checks no signature, knows no transaction. Rule numbers are those of docs/consensus.md.
+Each input returns a list of effects, and `deadline` says when to call `on_timeout`. Rule numbers
+refer to docs/consensus.md.
 
-How it works. What is known of the height being decided is one `HeightState`, which the next height
-replaces as a whole. An input only adds to it. Then `_apply_rules` applies the rules (accept, prepare,
-decide, jump, lead) until none of them has anything left to do, so it does not matter in which order
-messages arrive. At one height a replica goes through these phases:
+An input only adds to the current `HeightState`. `_apply_rules` then runs the rules (accept,
+prepare, decide, jump, re-propose) until none applies, so the order in which messages arrive does
+not matter. The phases of a height are:
 
     new ─ valid proposal ─▶ accepted ─ quorum of Prepares ─▶ prepared ─ quorum of Commits ─▶ decided
-     └──── time-out, or f+1 validators above: ViewChange ─▶ view_change ─ valid NewView ─▶ accepted
+     └──── timeout, or f+1 validators ahead: ViewChange ─▶ view_change ─ valid NewView ─▶ accepted
 
 Invariants:
-- Whatever is signed follows from the vote record (`HeightState.record`). `_apply_rules` puts one
-  `Persist` of it in front of everything that an input sends.
-- Within a height the record's view only rises, and its prepared certificate is only replaced by one
-  of a higher view.
-- `_can_vote` is the one condition under which a vote is signed, and `adopt` the one way to the next
-  height.
+- Every signed vote follows from the vote record (`HeightState.record`), and `_apply_rules` persists
+  the record before anything is sent.
+- Within a height, the record's view only increases, and its prepared certificate is replaced only
+  by one from a higher view.
+- Votes are signed only while `_can_vote` is true, and only `adopt` advances the height.
 
-What a crash leaves:
-- before `Persist` is done: nothing of this input was sent, and the others send theirs again;
-- after it, whatever was sent by then: `_resume` signs the same votes again, which gives the same
-  bytes, and `on_timeout` sends them;
-- between `Finalize` and `adopt`: either the block is durable, and the next start begins above it
-  with a record that lies below the tip; or it is not, and the height is decided once more, by the
-  Commits or the certificate of the others.
+After a crash:
+- Before `Persist` completes, nothing was sent for this input, and peers retransmit it.
+- After `Persist`, `_resume` signs the same votes again, and `on_timeout` resends them.
+- Between `Finalize` and `adopt`, either the block is durable and the replica restarts above it, or
+  the height is decided again from the peers' Commits or certificate.
 """
 
 from collections.abc import Iterable, Mapping
@@ -76,11 +72,11 @@ _RESENT: Final = (PrePrepare, NewView, ViewChange, Prepare, Commit)
 
 
 class Replica:
-    """One member's part in the protocol. Without a seat at this height, under a key that it holds,
-    it observes: it counts votes, decides and catches up as the others do, and says nothing.
+    """One member's protocol state. Unless the member is a validator and has the current key, the
+    replica is an observer: it counts votes, decides and catches up, but signs nothing.
 
-    Every method that takes `now` (seconds, monotonic) returns what the shell must do, in this
-    order, to the end, before its next call.
+    Every method that takes `now` (monotonic seconds) returns effects, which the engine must
+    complete in order before its next call.
     """
 
     def __init__(  # noqa: PLR0913 - all that a replica depends on, and nothing is fetched elsewhere
@@ -97,15 +93,12 @@ class Replica:
         first_sequence: int = 0,
         unrecorded_ms: int = 0,
     ) -> None:
-        """`record` and `blocks` are what was persisted last; None and nothing on a new node.
+        """Restores the replica from the persisted `record` and `blocks`, if there are any.
 
-        `signer` gives what signs among the validators of a height, where this member has a seat
-        there and its key is held here.
-
-        `abstaining` tells that the record is not to be trusted; it is then not looked at. The
-        Status messages count from `first_sequence`, which has to be higher at every start.
-        `unrecorded_ms`: votes that were cast up to this time of the chain may be missing in the
-        record, by an operator's word.
+        `signer` returns the signing function for a validator set. `abstaining` means that the
+        record cannot be trusted and is ignored. Status messages are numbered from `first_sequence`,
+        which must increase with every restart. `unrecorded_ms` is the chain time up to which an
+        operator has accepted that votes may be missing from the record.
         """
         self.me = me
         self._timing = timing
@@ -127,11 +120,11 @@ class Replica:
         self._state = HeightState(me, tip, term_blocks, timing, self._emit)
         self._resume()
 
-    # What the shell reads.
+    # Queries.
 
     @property
     def tip(self) -> Tip:
-        """The decided block below the height being decided."""
+        """The latest decided block."""
         return self._state.tip
 
     @property
@@ -141,7 +134,7 @@ class Replica:
 
     @property
     def view(self) -> int:
-        """The current view of it."""
+        """The current view."""
         return self._state.view
 
     @property
@@ -151,96 +144,94 @@ class Replica:
 
     @property
     def phase(self) -> Stage:
-        """How far this replica has come at (height, view)."""
+        """This replica's progress in the current view."""
         if self._abstention is None and not self._signer.can_sign:
             return "observing"
         return self._phase
 
     @property
     def _phase(self) -> Phase:
-        """What a validator's Status says."""
+        """The phase reported in this validator's Status."""
         if self._abstention is not None:
             return "abstaining"
         return "syncing" if self._is_below_record else self._state.phase
 
     @property
     def validators_in_sync(self) -> int:
-        """How many validators are connected and, by their last Status, no further than this
-        replica; itself included where it has a seat."""
+        """The number of connected validators, including this one, that are not ahead of it."""
         return self._signer.can_sign + self._peers.count_not_ahead(self.tip.validators, self.height)
 
     def quorum_has_decided(self, height: int) -> bool:
-        """Whether a quorum of the validators says that it has decided `height`."""
+        """Returns whether a quorum of validators reports having decided `height`."""
         validators = self.tip.validators
         return self._peers.count_ahead(validators, height) >= validators.quorum
 
     @property
     def abstains_until(self) -> int | None:
-        """The height whose certificate ends an abstention, once that is known."""
+        """The height whose certificate ends the abstention, once it is known."""
         return self._abstention.ends_at if self._abstention is not None else None
 
     @property
     def deadline(self) -> float | None:
-        """When to call `on_timeout`, in seconds of `now`; None before `start`."""
+        """The time at which to call `on_timeout`, or None before `start`."""
         catch_up = self._catch_up.next_at if self._catch_up is not None else None
         return self._timers.first(self._state.candidates.deadline, catch_up)
 
     @property
     def proposal_due(self) -> ProposalDue | None:
-        """The block that this replica wants to be given by `propose` (rules 2 and 8)."""
+        """The block that the engine should build and pass to `propose`, if any (rules 2 and 8)."""
         return self._state.proposal_due(work_pending=self._work_pending) if self._can_vote else None
 
     def block(self, block_hash: bytes) -> Block | None:
-        """A block of the height being decided, for members that fetch it."""
+        """Returns a candidate block of the current height, for peers that request it."""
         return self._state.candidates.block(block_hash)
 
     def explain(self) -> Explanation:
-        """Why nothing commits, as far as it can be seen from here."""
+        """Returns this replica's view of why the current height is not decided yet."""
         known = (self._state, self._peers, self.phase, self._timers)
         until = self.abstains_until
         return explain(*known, work_pending=self._work_pending, abstains_until=until)
 
     def usage(self) -> tuple[Usage, ...]:
-        """What this replica holds beside what no input may exceed."""
+        """Returns the usage and limits of this replica's tables."""
         return usage(self._state, self._future)
 
     # Inputs.
 
     def start(self, now: float) -> list[Effect]:
-        """Begins, or continues from the vote record."""
+        """Starts the replica, continuing from the vote record if there is one."""
         self._started_at = now
         if self._signer.can_sign:
             self._broadcast_status(now)
         return self._apply_rules(now)
 
     def propose(self, block: Block, now: float) -> list[Effect]:
-        """Proposes a block that the shell built on the tip and executed. Ignored where it is no
-        longer due."""
-        # Asked again: a prepared certificate may have arrived while the block was built, and then
-        # no fresh one may be proposed (rule 8).
+        """Proposes a block that the engine built on the tip, unless it is no longer due."""
+        # Check again: a prepared certificate may have arrived while the block was being built,
+        # which forbids a fresh proposal (rule 8).
         due = self.proposal_due
         if due is not None and block.header.height == due.height:
-            assert block.transactions or due.empty_allowed, "an empty block without need"
-            assert block.header.proposer == self.me, "another's block is proposed by rule 8 only"
-            assert self.tip.extended_by(block), "built on the tip"
+            assert block.transactions or due.empty_allowed, "an empty block can only open a view"
+            assert block.header.proposer == self.me, "a fresh block must be built by its proposer"
+            assert self.tip.extended_by(block), "the block must extend the tip"
             self._state.candidates.add(block)
             self._state.candidates.trust(block.header.hash)
             self._send_proposal(block, now, fresh=True)
         return self._apply_rules(now)
 
     def receive(self, packet: Packet, now: float, *, direct: bool) -> list[Effect]:
-        """A message whose every signature, nested ones included, the shell has verified; so it has
-        that a block beside it matches its own header.
+        """Handles a packet. The engine must have verified all signatures, including nested ones,
+        and that any block matches its header.
 
-        `direct`: it came over a connection with its author, made since this start. Whatever else
-        comes may be older than that, and told again.
+        `direct` means that it arrived on a current connection to its author. Anything else may be a
+        replay.
         """
         signed, state = packet.signed, self._state
         message = signed.message
         if signed.sender not in state.tip.validators or message.view > VIEW_MAX:
             return []
         if signed.sender == self.me:
-            # Told by others: nothing new, or nothing that this replica has said.
+            # A relayed message with our own signature matters only if we never cast it (rule 28).
             if message.height == state.height:
                 self._detect_unrecorded_votes(votes_of(self.me, signed))
             return self._apply_rules(now)
@@ -258,8 +249,11 @@ class Replica:
         return self._apply_rules(now)
 
     def receive_unverified(self, member: str, message: Message, now: float) -> list[Effect]:
-        """`member` itself says what the shell cannot verify: at its height it may have another seat
-        or key. Nothing is believed, but one that is behind is answered, one ahead asked for more.
+        """Handles a message from `member` that cannot be verified against the current validator
+        set.
+
+        Its content is not trusted. A member that is behind is sent the decided block, and one that
+        claims to be ahead is asked for blocks.
         """
         if message.height < self.height:
             self._send_decided(member, message.height, now)
@@ -272,26 +266,25 @@ class Replica:
         return self._apply_rules(now)
 
     def validated(self, block_hash: bytes, ok: bool, now: float) -> list[Effect]:  # noqa: FBT001
-        """The answer to `Validate`. Ignored where the question is no longer open."""
+        """Handles the response to `Validate`, unless it is no longer awaited."""
         self._state.candidates.record_verdict(block_hash, ok)
         return self._apply_rules(now)
 
     def fetched(self, block: Block, now: float) -> list[Effect]:
-        """An answer to `FetchBlock`, its body matching its header. Ignored where nobody asked."""
+        """Handles the response to `FetchBlock`. The body must match the header."""
         if self._state.candidates.is_fetching(block.header.hash):
             self._state.candidates.add(block)
         return self._apply_rules(now)
 
     def configure(self, timing: Timing, term_blocks: int) -> None:
-        """For the height that the next `adopt` begins, and those after it. All replicas have to
-        change `term_blocks` at the same height, since it decides who is primary."""
+        """Sets the parameters for the height that the next `adopt` starts. All replicas must change
+        `term_blocks` at the same height, because it determines the primary."""
         self._timing, self._term_blocks = timing, term_blocks
 
     def adopt(self, tip: Tip, now: float) -> list[Effect]:
-        """`tip` is durably committed, be it after `Finalize` or by catching up; the next height
-        begins. Ignored where it is already below the tip."""
+        """Starts the height after `tip`, which must be durable. Ignores a tip that is not new."""
         before = self._state
-        # Own votes and catching up may both decide a height; the second time changes nothing.
+        # Voting and catching up can both decide the same height.
         if tip.header.height < before.height:
             return []
         if tip.certificate is not None and tip.certificate.height == before.height:
@@ -314,12 +307,12 @@ class Replica:
         return self._apply_rules(now)
 
     def set_work(self, pending: bool, now: float) -> list[Effect]:  # noqa: FBT001
-        """Whether there is a transaction that this replica could propose now."""
+        """Records whether this node has a transaction that it could propose now."""
         self._work_pending = pending
         return self._apply_rules(now)
 
     def connected(self, member: str, now: float) -> list[Effect]:
-        """A link to `member` is up: it gets what was said at this (height, view) (rule 11)."""
+        """Handles a new connection by sending this view's messages to `member` (rule 11)."""
         self._peers.connect(member)
         if self._signer.can_sign:
             for packet in (self._status(), *self._retransmissions()):
@@ -329,17 +322,17 @@ class Replica:
         return self._apply_rules(now)
 
     def disconnected(self, member: str, now: float) -> list[Effect]:
-        """The link to `member` is down."""
+        """Handles a lost connection."""
         self._peers.disconnect(member, now)
         return self._apply_rules(now)
 
     def suspect_primary(self, primary: str, now: float) -> list[Effect]:
-        """`primary` leaves out transactions: ask for view 1 at the next height, if it leads it."""
+        """Requests view 1 at the next height if the censoring `primary` would lead it (rule 21)."""
         self._suspected = primary
         return self._apply_rules(now)
 
     def on_timeout(self, now: float) -> list[Effect]:
-        """`deadline` has come. Harmless when called early."""
+        """Runs the timers that are due. It is safe to call this before `deadline`."""
         if is_due(self._timers.view, now):
             self._emit(Regossip())
             self._request_view(self.view + 1)
@@ -360,7 +353,7 @@ class Replica:
         return self._apply_rules(now)
 
     def _on_direct_message(self, member: str, message: Message, now: float) -> None:
-        """`member` itself says this now."""
+        """Handles a message that came straight from its author, and so is not a replay."""
         self._peers.mark_alive(member, now)
         if isinstance(message, Status):
             if self._abstention is not None:
@@ -368,7 +361,7 @@ class Replica:
             for vote in self._state.denied_votes(member, message):
                 self._emit(Send(member, vote))
 
-    # Messages of the height being decided.
+    # Messages for the current height.
 
     def _on_message(self, packet: Packet, now: float) -> None:
         signed, block = packet.signed, packet.block
@@ -389,15 +382,15 @@ class Replica:
                 assert_never(message)
 
     def _on_pre_prepare(self, sender: str, message: PrePrepare, block: Block | None) -> None:
-        """Rule 3: above view 0, a proposal counts only inside a NewView."""
+        """Considers a view 0 proposal. In higher views, only a NewView can propose (rule 3)."""
         if message.view == 0 and self.view == 0 and sender == self.primary:
             self._state.consider(Proposal(0, message.block_hash, fresh=True), block)
 
     def _on_new_view(self, sender: str, message: NewView, block: Block | None) -> None:
-        """Rule 9; for rules 6 and 7 it counts as the quorum inside it."""
+        """Validates and follows a NewView (rule 9), and counts its ViewChanges (rules 6 and 7)."""
         state = self._state
         state.ballots.observe_new_view(sender, message)
-        # `<`: who asked for a view is in it already, and its NewView is still to come.
+        # Strictly `<`: a replica enters a view when it requests it, before the NewView arrives.
         if message.view < max(1, self.view) or sender != state.primary_of(message.view):
             return
         if not is_valid_new_view(message, state.tip.validators):
@@ -415,7 +408,7 @@ class Replica:
         if status.height < state.height:
             self._send_decided(sender, status.height, now)
             return
-        # Of what others pass on, only a newer Status shows that its author lives (rule 20).
+        # Among relayed messages, only a newer Status proves that the author is alive (rule 20).
         self._peers.mark_alive(sender, now)
         if status.height == state.height:
             state.ballots.observe_view(sender, status.view)
@@ -424,16 +417,14 @@ class Replica:
             self._on_certificate(sender, status.tip)
 
     def _on_certificate(self, source: str, certificate: Certificate) -> None:
-        """Only a certificate of this very height proves that the replica is behind."""
+        """Handles a peer's tip. Only a certificate for this exact height stops voting (rule 23)."""
         if certificate.height > self.height:
             self._emit(CatchUp(certificate, source))
         elif self._state.certificate is None:
             self._state.certificate, self._state.source = certificate, source
 
-    # Own votes, told by others.
-
     def _detect_unrecorded_votes(self, votes: Iterable[Message]) -> None:
-        """Rule 28: own votes of the height being decided, which the record has to know."""
+        """Starts abstaining if the record rules out one of these votes with our key (rule 28)."""
         for vote in votes:
             is_recorded = (
                 self._signer.can_sign and self._abstention is None and not self._is_below_record
@@ -444,7 +435,7 @@ class Replica:
                 self._state.own.clear()
                 self._emit(Distrust(vote))
 
-    # What follows, by the rules.
+    # Protocol rules.
 
     def _apply_rules(self, now: float) -> list[Effect]:
         while (
@@ -459,12 +450,13 @@ class Replica:
         effects, self._effects = self._effects, []
         if self._dirty:
             self._dirty = False
-            # Rule 16: in front of every vote, and made last, so that it holds all of them.
+            # Persist before send (rule 16). The record is captured last, so that it covers every
+            # vote above, and is placed first, so that a crash cannot forget a vote that was sent.
             effects.insert(0, self._state.persist())
         return effects
 
     def _accept(self, now: float) -> bool:
-        """Rule 3."""
+        """Sends a Prepare for the first valid proposal of this view (rule 3)."""
         state, proposal = self._state, self._state.proposal
         if proposal is None or state.accepted is not None or not self._can_vote:
             return False
@@ -483,12 +475,12 @@ class Replica:
         self._broadcast_vote(Prepare(state.height, state.view, block_hash))
 
     def _prepare(self, now: float) -> bool:
-        """Rule 4."""
+        """Sends a Commit once the accepted block has a quorum of Prepares (rule 4; PBFT §4.2)."""
         state, accepted = self._state, self._state.accepted
         if accepted is None or state.is_prepared or not self._can_vote:
             return False
-        # Of the current view alone: the ViewChange that left an earlier one has said what was
-        # prepared there, and that must stay true.
+        # Count the current view only. Our ViewChange told the next primary what we had prepared in
+        # earlier views, and that statement must stay true.
         prepares = state.ballots.prepares(state.view, accepted.block_hash)
         if len(prepares) < state.quorum:
             return False
@@ -500,11 +492,11 @@ class Replica:
         return True
 
     def _decide(self, now: float) -> bool:
-        """Rule 5; the certificate may also be another's proof."""
+        """Finalizes the block once a commit certificate is formed or received (rule 5)."""
         state = self._state
         if state.finalizing:
             return False
-        # Kept even where the block is missing here: from now on `_can_vote` is false.
+        # Store the certificate even if the block is missing, so that `_can_vote` becomes false.
         state.certificate = certificate = state.certificate or state.ballots.certificate()
         if certificate is None:
             return False
@@ -512,7 +504,7 @@ class Replica:
         if block is None:
             self._await_block(now)
         elif state.candidates.check(certificate.block_hash, now, fresh=False) is not None:
-            # Refused or not: the shell executes what is certified, and can say what differs.
+            # Finalize even an invalid block: the engine re-executes it and reports the divergence.
             self._finalize(block, certificate)
         elif self._catch_up is None:
             interval_s = self._timing.backoff_s_max
@@ -525,8 +517,7 @@ class Replica:
         self._emit(Finalize(block, certificate))
 
     def _await_block(self, now: float) -> None:
-        """Asks for the block that the certificate of this height names: whoever proved the height
-        decided is asked for the decided block first."""
+        """Requests the certified block, first from the peer that sent the certificate, if any."""
         state = self._state
         if self._catch_up is not None:
             return
@@ -538,11 +529,14 @@ class Replica:
             state.candidates.fetch(state.certificate.block_hash, now)
 
     def _retry_catch_up(self, now: float) -> None:
-        """The certificate has silenced this replica, and what it waits for has not come. Its source
-        may keep the block back, while others hold it undecided and wait for this very vote; and a
-        verdict may wait for attachments, which a certified block does not need."""
+        """Unblocks a replica that has a certificate, and so no longer votes, but cannot finalize.
+
+        The certificate's source may withhold the block while other validators have it and wait for
+        our vote. Or validation may be waiting for attachments, which a certified block does not
+        need.
+        """
         state, certificate = self._state, self._state.certificate
-        assert certificate is not None, "only a certificate makes a replica wait so"
+        assert certificate is not None, "catching up requires a certificate"
         block = state.candidates.block(certificate.block_hash)
         if block is not None:
             self._finalize(block, certificate)
@@ -551,17 +545,19 @@ class Replica:
         state.candidates.fetch(certificate.block_hash, now)
 
     def _jump(self) -> bool:
-        """Rule 7."""
+        """Joins the lowest of the higher views that f+1 validators have reached (rule 7)."""
         state = self._state
         above = state.ballots.views_above(state.view, self.me)
-        # More than f, so that an honest one is among them; the lowest view is at most that one's.
+        # Any f+1 validators include an honest one, so the lowest of their views is no higher than
+        # an honest validator's. Byzantine nodes alone cannot force a view change (PBFT §4.5.2).
         has_jumped = len(above) > state.tip.validators.f and self._can_vote
         if has_jumped:
             self._request_view(above[0])
         return has_jumped
 
     def _repropose(self, now: float) -> bool:
-        """Rule 8 where a block is proposed again; a fresh one is wanted by `proposal_due`."""
+        """Re-proposes a prepared block in a new view (rule 8). See `proposal_due` for fresh
+        ones."""
         state = self._state
         if state.view == 0 or not state.is_primary or state.has_proposed or not self._can_vote:
             return False
@@ -574,7 +570,7 @@ class Replica:
         return True
 
     def _send_proposal(self, block: Block, now: float, *, fresh: bool) -> None:
-        """Sends the proposal of this view, and votes for it."""
+        """Sends this view's proposal and votes for it."""
         state = self._state
         block_hash = block.header.hash
         pre_prepare = PrePrepare(state.height, state.view, block_hash)
@@ -589,17 +585,16 @@ class Replica:
         self._peers.start_pushing(now)
 
     def _request_view(self, view: int) -> None:
-        """Sends the ViewChange for `view` and leaves the current one (rules 6, 7, 13)."""
+        """Leaves the current view and sends a ViewChange for `view` (rules 6, 7 and 13)."""
         if not self._can_vote or view > VIEW_MAX:
             return
-        # First: it forgets the own messages of the view that is left, and the ViewChange has to be
-        # kept, to be sent again.
+        # Move first: moving clears the retransmission buffer, which must keep the ViewChange.
         self._move(view)
         state = self._state
         prepared = state.record.prepared
         block = state.candidates.block(prepared.block_hash) if prepared is not None else None
         signed = self._broadcast_vote(ViewChange(state.height, view, prepared), block)
-        # `prepared` stays: the block may have been decided (rule 4).
+        # Keep `prepared`: another replica may already have decided that block (rule 4).
         state.record = replace(
             state.record, view=view, view_change=signed, accepted=None, proposal=None
         )
@@ -621,11 +616,13 @@ class Replica:
             self._timers.status = now if self._signer.can_sign else None
 
     def _resume(self) -> None:
-        """Continues from exactly what was persisted, where that is of this height; signing again,
-        with the key of this height, gives the same bytes. A record below the tip is of a height
-        that others decided. Where the key is gone, nothing of it is said again."""
+        """Restores the persisted record if it is for this height and its key is still available.
+
+        Signatures are deterministic, so signing the votes again yields the same bytes (rule 17). A
+        record below the tip is obsolete.
+        """
         self._signer.begin_height(self.tip.validators)
-        # A record above the tip is kept until its height comes; `_can_vote` is false up to there.
+        # Keep a record above the tip until its height comes; `_can_vote` is false until then.
         if self._saved_record is None or self._saved_record.height > self.height:
             return
         if self._saved_record.height == self.height and self._signer.can_sign:
@@ -639,7 +636,8 @@ class Replica:
 
     @property
     def _can_vote(self) -> bool:
-        """Behind, abstaining, below what it voted in before, or an observer, it casts no vote."""
+        """Whether voting is safe. It is not for an observer, while abstaining, below the height of
+        the vote record, or once this height has a certificate."""
         return (
             self._signer.can_sign
             and self._abstention is None
@@ -653,7 +651,7 @@ class Replica:
         self._effects.append(effect)
 
     def _broadcast_vote(self, message: Message, block: Block | None = None) -> Signed:
-        """Sends a vote to all, behind the record that holds it, and counts it here."""
+        """Signs, counts and broadcasts a vote, and marks the record to be persisted first."""
         signed = self._sign_and_count(message)
         self._dirty = True
         self._timers.resend = None
@@ -666,7 +664,7 @@ class Replica:
         return signed
 
     def _retransmissions(self) -> tuple[Packet, ...]:
-        """Rule 11; without blocks, which `_resend_missing` adds for whoever lacks them."""
+        """Returns this view's own messages (rule 11). `_resend_missing` adds blocks on demand."""
         own = self._state.own
         return tuple(Packet(own[kind], None) for kind in _RESENT if kind in own)
 
@@ -674,14 +672,15 @@ class Replica:
         return self._signer.status(self._state, self._phase, self._peers.connected)
 
     def _broadcast_status(self, now: float) -> None:
-        """Status to all; more often as the first primary, whose silence the others watch."""
+        """Broadcasts a Status. The view 0 primary repeats it sooner, as backups watch for
+        silence."""
         is_watched = self.view == 0 and self._state.is_primary
         interval_s = self._timing.primary_status_s if is_watched else self._timing.status_s
         self._timers.status = now + interval_s
         self._emit(Broadcast(self._status()))
 
     def _send_decided(self, author: str, height: int, now: float) -> None:
-        """Rule 10. Genesis needs no answer."""
+        """Sends the decided block to a member that is behind, subject to rate limits (rule 10)."""
         if height > 0 and self._peers.may_send_decided(author, height, now):
             self._emit(SendDecided(author, height))
 
@@ -690,13 +689,13 @@ class Replica:
         if packet is not None and self._peers.may_push(member, now):
             self._emit(Send(member, packet))
 
-    # Time.
+    # Timers.
 
     def _set_timers(self, now: float) -> None:
         state, can_vote = self._state, self._can_vote
         if not can_vote or not self._has_work():
             self._timers.view = None
-        # Set once a view: else whoever keeps sending anything puts the time-out off for ever.
+        # Set it once per view, or a peer could postpone the timeout forever by sending messages.
         elif self._timers.view is None:
             self._timers.view = now + self._timing.view_timeout_s(state.view)
         self._timers.idle = self._idle_deadline(can_vote=can_vote)
@@ -706,7 +705,8 @@ class Replica:
             self._timers.resend = now + self._timing.retransmit_s
 
     def _has_work(self) -> bool:
-        """In view 0 something to agree on; above, a quorum to agree with (rule 6)."""
+        """Returns whether the view timer should run (rules 6 and 19). Above view 0 it waits for a
+        quorum, so that an isolated replica does not race ahead (PBFT §4.5.2)."""
         state = self._state
         if state.view > 0:
             return state.has_quorum_in_view
@@ -714,7 +714,7 @@ class Replica:
 
     def _idle_deadline(self, *, can_vote: bool) -> float | None:
         if not self._signer.can_sign:
-            # It may know nobody's key any more, and nobody sees it waiting: it asks by itself.
+            # An observer may not know the current keys, and no peer sees it waiting, so it polls.
             return self._started_at + self._timing.idle_s
         state = self._state
         if not can_vote or state.view > 0 or state.is_primary:

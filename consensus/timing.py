@@ -1,7 +1,7 @@
-"""Durations, and the one way in which something is asked for again.
+"""Timeouts, timers and exponential backoff.
 
-Durations are seconds of a monotonic clock that the shell reads; none of them is ever in a message.
-Rule numbers are those of docs/consensus.md.
+All times are seconds on the engine's monotonic clock, and none appears in a message. Rule numbers
+refer to docs/consensus.md.
 """
 
 from dataclasses import dataclass
@@ -11,14 +11,14 @@ _DOUBLINGS_MAX = 32
 
 @dataclass(frozen=True, slots=True)
 class Timing:
-    """How patient a replica is, in seconds.
+    """A replica's timeouts and intervals, in seconds.
 
-    `base_s` doubles with every view up to `cap_s`. `idle_s` is how long a silent primary is borne
-    with nothing to do. `retransmit_s` spaces own messages without progress (rule 11) and is the
-    first interval of what backs off, up to `backoff_s_max`. `response_s` spaces answers about one
-    decided height to one peer (rule 10). A primary tells that it lives every `primary_status_s`,
-    the others every `status_s`, all of them `links_status_s` after a new link: until they say that
-    they hear somebody, everyone relays to them.
+    The view timeout starts at `base_s` and doubles with each view, up to `cap_s`. `idle_s` is how
+    long an idle primary may be silent. `retransmit_s` is the retransmission interval (rule 11) and
+    the initial backoff, which grows to `backoff_s_max`. `response_s` spaces responses to one peer
+    about one decided height (rule 10). The primary sends a Status every `primary_status_s` and the
+    others every `status_s`. All send one `links_status_s` after a new connection, so that peers
+    stop relaying to them.
     """
 
     base_s: float = 1.0
@@ -32,14 +32,14 @@ class Timing:
     links_status_s: float = 0.2
 
     def view_timeout_s(self, view: int) -> float:
-        """How long `view` may last: the base doubled for each view, capped (PBFT §4.5.2)."""
+        """Returns the timeout of `view`: the base, doubled per view and capped (PBFT §4.5.2)."""
         return float(min(self.cap_s, self.base_s * 2 ** min(view, _DOUBLINGS_MAX)))
 
 
 @dataclass(slots=True)
 class Timers:
-    """When a replica wants to be called: at the end of its patience with a view, with silence; to
-    repeat itself; to tell where it stands. None where nothing of the kind is waited for."""
+    """The deadlines for the view timeout, the idle timeout, retransmission and the next Status. A
+    timer that is not running is None."""
 
     view: float | None = None
     idle: float | None = None
@@ -47,7 +47,7 @@ class Timers:
     status: float | None = None
 
     def first(self, *others: float | None) -> float | None:
-        """The earliest of them and of `others`."""
+        """Returns the earliest of these deadlines and `others`."""
         earliest = None
         for at in (self.view, self.idle, self.resend, self.status, *others):
             if at is not None and (earliest is None or at < earliest):
@@ -57,13 +57,13 @@ class Timers:
 
 @dataclass(slots=True)
 class Backoff:
-    """When to ask again: the interval doubles with every time, up to a cap."""
+    """A retry schedule whose interval doubles after each attempt."""
 
     next_at: float
     interval_s: float
 
     def passed(self, now: float, interval_s_max: float) -> bool:
-        """True where it is time; the next time is then twice as far away."""
+        """Returns whether a retry is due and, if so, schedules the next one."""
         if now < self.next_at:
             return False
         self.interval_s = min(self.interval_s * 2, interval_s_max)
@@ -72,5 +72,5 @@ class Backoff:
 
 
 def is_due(at: float | None, now: float) -> bool:
-    """True from the moment `at` on; never where there is none."""
+    """Returns whether the deadline `at` is set and has been reached."""
     return at is not None and now >= at

@@ -1,5 +1,5 @@
-"""The decided block that the next one extends, and what a header must look like to extend it: the
-first part of rule 3 of docs/consensus.md."""
+"""The latest decided block, and the header checks for extending it (rule 3 of
+docs/consensus.md)."""
 
 from dataclasses import dataclass
 from functools import cached_property
@@ -11,9 +11,9 @@ from chain.validators import ValidatorSet
 
 @dataclass(frozen=True)
 class Tip:
-    """The highest decided block. `validators` are those of the height after it.
+    """The latest decided block, with the validator set of the *next* height.
 
-    `certificate` is None for genesis, which nobody voted for.
+    `certificate` is None only for the genesis block.
     """
 
     header: Header
@@ -21,16 +21,16 @@ class Tip:
     validators: ValidatorSet
 
     def __post_init__(self) -> None:
-        assert self.header.next_validators_hash == self.validators.hash, "other validators"
-        assert (self.certificate is None) == (self.header.height == 0), "a tip is certified"
+        assert self.header.next_validators_hash == self.validators.hash, "wrong validator set"
+        assert (self.certificate is None) == (self.header.height == 0), "missing certificate"
 
     @cached_property
     def hash(self) -> bytes:
-        """The block's hash."""
+        """The block hash."""
         return self.header.hash
 
     def extended_by(self, block: Block) -> bool:
-        """The part of rule 3 that needs no execution: place, time, validators, a proposer."""
+        """Returns whether the header's position, time, validators and proposer follow this tip."""
         header = block.header
         return (
             header.chain_id == self.header.chain_id

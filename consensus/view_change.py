@@ -1,7 +1,7 @@
-"""Rules 8 and 9 of docs/consensus.md: what a new view must propose, and whether a NewView does.
+"""Determines and verifies what a new view must propose (rules 8 and 9 of docs/consensus.md).
 
-Signatures are the shell's business; what is checked here is that they are of the right validators,
-for the right view, and enough.
+The engine verifies signatures. This module checks that there are enough of them, from the right
+validators and for the right view.
 """
 
 from collections.abc import Iterable
@@ -11,8 +11,8 @@ from consensus.messages import NewView, PreparedCertificate, SignedViewChange, V
 
 
 def is_valid_view_change(view_change: ViewChange, height: int, validators: ValidatorSet) -> bool:
-    """True for an answerable ViewChange: its prepared certificate, if any, is a quorum of distinct
-    validators for a view below the one asked for."""
+    """Returns whether `view_change` is for `height`, and its prepared certificate, if any, is a
+    quorum of distinct validators from an earlier view."""
     if view_change.height != height:
         return False
     prepared = view_change.prepared
@@ -22,19 +22,21 @@ def is_valid_view_change(view_change: ViewChange, height: int, validators: Valid
 
 
 def highest_prepared(view_changes: Iterable[SignedViewChange]) -> PreparedCertificate | None:
-    """The certificate whose block has to be proposed again; None where the choice is free."""
+    """Returns the certificate whose block must be re-proposed, or None if any block will do."""
     certificates = [
         signed.view_change.prepared
         for signed in view_changes
         if signed.view_change.prepared is not None
     ]
-    # A block that was decided in some view is the one that all later certificates name.
+    # A decided block was prepared by a quorum, and any quorum of ViewChanges shares an honest
+    # validator with that quorum. By induction, every certificate from that view on names the same
+    # block, so the highest one preserves the decision (PBFT §4.4 and §4.5.1).
     return max(certificates, key=lambda certificate: certificate.view, default=None)
 
 
 def is_valid_new_view(new_view: NewView, validators: ValidatorSet) -> bool:
-    """Rule 9, the sender and the block's own checks aside: a quorum of distinct sound view changes
-    for exactly this view, none unsound among them, and the block that follows from them."""
+    """Returns whether `new_view` has a quorum of distinct ViewChanges, all valid and for its view,
+    and proposes the block they require (rule 9). The caller checks the sender and the block."""
     senders = {signed.sender for signed in new_view.view_changes}
     if len(senders) != len(new_view.view_changes) or len(senders) < validators.quorum:
         return False

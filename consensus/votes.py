@@ -1,8 +1,7 @@
-"""The vote record: what a replica must not forget before it sends anything again.
+"""The vote record: what a replica must persist before it sends a vote.
 
-One value, replaced as a whole. After a restart the replica continues from exactly this (rule 17 of
-docs/consensus.md): it repeats a vote byte for byte or keeps silent. Blocks are stored beside the
-record, once, under their hash.
+The record is replaced atomically. After a restart, the replica either repeats a recorded vote byte
+for byte or stays silent (rule 17 of docs/consensus.md). Blocks are stored separately, by hash.
 """
 
 from typing import Final
@@ -13,19 +12,19 @@ from consensus.messages import PreparedCertificate, Signed
 
 
 class Accepted(Record, frozen=True):
-    """The one proposal accepted in `view` (own Prepare)."""
+    """The one proposal for which this replica sent a Prepare in `view`."""
 
     view: Unsigned
     block_hash: Hash
 
 
 class VoteRecord(Record, frozen=True):
-    """State of the votes at `height`.
+    """This replica's votes at `height`.
 
-    `view` is the highest that this replica voted in or asked for. `proposal` is its own PrePrepare
-    or NewView, `prepared` the highest prepared certificate, `committed` tells that the Commit for
-    `prepared` may have been sent, `view_change` is its own last. The blocks that `proposal` and
-    `prepared` name are on disk before the record is.
+    `view` is the highest view that it voted in or requested. `proposal` is its own PrePrepare or
+    NewView, `prepared` its highest prepared certificate and `view_change` its latest ViewChange.
+    `committed` means that the Commit for `prepared` may have been sent. The blocks that `proposal`
+    and `prepared` name are written to disk before the record.
     """
 
     height: Height

@@ -1,5 +1,4 @@
-"""Tables and queues that others can fill: bounded, with a fair share for everyone who fills them.
+"""Bounded tables, queues and budgets that give every user a fair share.
 
-Whoever fills one beyond an equal share loses their own entries or waits for their own turn; the
-entries of others stay. Knows nothing of what is kept.
+A user that exceeds its share loses its own entries or waits longer; other users are unaffected.
 """

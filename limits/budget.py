@@ -1,4 +1,4 @@
-"""An amount that several parties use at the same time."""
+"""A budget that several parties share fairly."""
 
 from collections.abc import Hashable, Iterable
 from functools import lru_cache
@@ -7,25 +7,25 @@ from typing import TypeAlias
 from limits.usage import Producer, Usage
 
 Path: TypeAlias = tuple[Hashable, ...]
-"""A party, and who of it: for example a member, and one of its people."""
+"""Identifies a party and optionally a user within it, such as (member, principal)."""
 
 
 class FairBudget:
-    """Bytes, places, or whatever else is scarce, `total` of it.
+    """A fixed `total` of a scarce resource, such as bytes or connections.
 
-    A party can have half of what the others leave. So one alone gets half, two get a third each,
-    and there is always room for the next. Those who belong to a party divide its part by the same
-    rule: however many they are, the other parties keep theirs.
+    A party may use half of what the others leave. One party alone gets half, two get a third each,
+    and some capacity always remains for a newcomer. The users within a party divide its share by
+    the same rule, so adding users never takes capacity from other parties.
     """
 
     def __init__(self, total: int) -> None:
         self.total = total
         self._used: dict[Path, int] = {}
-        """By each beginning of a path; all of it under the empty one."""
+        """The amount used under each path prefix. The empty prefix has the total."""
 
     @classmethod
     def among(cls, total: int, owners: Iterable[Hashable]) -> "FairBudget":
-        """One of which each of `owners` has as many as it is named times."""
+        """Returns a budget in which each occurrence of an owner in `owners` uses one unit."""
         budget = cls(total)
         for owner in owners:
             budget.take((owner,), 1)
@@ -33,19 +33,19 @@ class FairBudget:
 
     @property
     def used(self) -> int:
-        """What all have together."""
+        """The amount used by all parties together."""
         return self._used.get((), 0)
 
     def used_by(self, path: Path) -> int:
-        """What a party has, or who of it."""
+        """Returns the amount used under `path`."""
         return self._used.get(path, 0)
 
     def usage(self, name: str, filled_by: Producer) -> Usage:
-        """How much of it is in use."""
+        """Returns the budget's usage report."""
         return Usage(name, filled_by, self.used, self.total // 2, self.total)
 
     def available(self, path: Path) -> int:
-        """How much more `path` can have now; may be negative."""
+        """Returns how much more `path` may take now. The result can be negative."""
         part, used = self.total, self._used.get((), 0)
         for prefix in _prefixes(path)[1:]:
             own = self._used.get(prefix, 0)
@@ -53,7 +53,8 @@ class FairBudget:
         return part - used
 
     def take(self, path: Path, amount: int) -> None:
-        """`path` has so much more. The caller has asked for the `available`, or must have it anyway."""
+        """Charges `amount` to `path` unconditionally. Check `available` first to enforce the
+        limit."""
         for prefix in _prefixes(path):
             used = self._used.get(prefix, 0) + amount
             if used:
@@ -62,12 +63,11 @@ class FairBudget:
                 self._used.pop(prefix, None)
 
     def give_back(self, path: Path, amount: int) -> None:
-        """And so much less."""
+        """Returns `amount` from the share of `path` to the budget."""
         self.take(path, -amount)
 
 
 @lru_cache(maxsize=4_096)
 def _prefixes(path: Path) -> tuple[Path, ...]:
-    """All of them, the empty one first; kept, for some budgets are asked thousands of times a
-    second."""
+    """Returns all prefixes of `path`, shortest first. Cached because this is a hot path."""
     return tuple(path[:depth] for depth in range(len(path) + 1))

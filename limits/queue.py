@@ -1,4 +1,4 @@
-"""A queue that serves those who wait in turn."""
+"""A fair queue."""
 
 from collections import deque
 from collections.abc import Hashable
@@ -11,7 +11,7 @@ Item = TypeVar("Item")
 
 
 class _Waiting(Generic[Item]):
-    """What waits of one owner, with its sizes."""
+    """One owner's queued items and their sizes."""
 
     __slots__ = ("items", "size")
 
@@ -21,27 +21,26 @@ class _Waiting(Generic[Item]):
 
 
 class FairQueue(Generic[Owner, Item]):
-    """Items of many owners: next is whoever has had the least, and the oldest of theirs first.
+    """A queue that serves the least-served owner next, and each owner's items in order.
 
-    Sizes are in whatever unit is scarce; by default each item counts for one. What waits of one
-    owner has a size of `share` at most. However much one of them adds, another's next item waits
-    for one item of each owner at most.
+    Sizes can be in any unit and default to 1. An owner may queue at most `share`. However much one
+    owner adds, another's next item waits for at most one item from each owner.
     """
 
     def __init__(self, share: int) -> None:
         self.share = share
         self.size = 0
-        """Of all that waits."""
+        """The total size of all queued items."""
         self._owners: dict[Owner, _Waiting[Item]] = {}
         self._heap: list[tuple[int, int, Owner, _Waiting[Item]]] = []
-        """A heap, by what each owner has had (see `_served`), and then by who came first."""
+        """Owners, ordered by the amount served (see `_served`) and then by arrival."""
         self._numbers = count()
         self._served = 0
-        """What whoever was served last had had before. Who comes has had as much as they."""
+        """The virtual time: the amount served to the latest owner. New owners start from here."""
         self._count = 0
 
     def put(self, owner: Owner, item: Item, size: int = 1) -> bool:
-        """Adds the item; False, and nothing changes, where the share of `owner` has no room."""
+        """Queues `item`. Returns False, changing nothing, if it would exceed the owner's share."""
         own = self._owners.get(owner)
         if size + (own.size if own is not None else 0) > self.share:
             return False
@@ -55,11 +54,11 @@ class FairQueue(Generic[Owner, Item]):
         return True
 
     def take(self) -> tuple[Owner, Item] | None:
-        """The next item and whose it is; None where nothing waits."""
+        """Removes and returns the next (owner, item), or None if the queue is empty."""
         while self._heap:
             served, _, owner, own = heappop(self._heap)
             if self._owners.get(owner) is not own:
-                continue  # it was dropped
+                continue  # the owner was dropped
             item, size = own.items.popleft()
             self._served = served
             own.size -= size
@@ -73,12 +72,12 @@ class FairQueue(Generic[Owner, Item]):
         return None
 
     def waiting(self, owner: Owner) -> int:
-        """The size of what waits of `owner`."""
+        """Returns the total size of the items queued by `owner`."""
         own = self._owners.get(owner)
         return 0 if own is None else own.size
 
     def drop(self, owner: Owner) -> None:
-        """Forgets what waits of `owner`."""
+        """Discards all items queued by `owner`."""
         if (own := self._owners.pop(owner, None)) is not None:
             self._count -= len(own.items)
             self.size -= own.size

@@ -1,4 +1,4 @@
-"""A table whose entries belong to those who made them."""
+"""A bounded table with fair eviction."""
 
 from collections import OrderedDict
 from collections.abc import Hashable, Iterator
@@ -10,10 +10,10 @@ Value = TypeVar("Value")
 
 
 class FairTable(Generic[Owner, Key, Value]):
-    """Entries of many owners, at most `entries_max` together.
+    """A table of at most `entries_max` entries, each of which belongs to an owner.
 
-    Where it is full, whoever has the most entries loses the oldest of theirs. So nobody loses one
-    while they have no more than an equal share. Adding takes constant time.
+    When it is full, the owner with the most entries loses its oldest, so an owner within an equal
+    share never loses one. Insertion takes constant time.
     """
 
     def __init__(self, entries_max: int) -> None:
@@ -21,14 +21,11 @@ class FairTable(Generic[Owner, Key, Value]):
         self._owners: dict[Owner, OrderedDict[Key, Value]] = {}
         self._count = 0
         self._by_size: dict[int, OrderedDict[Owner, None]] = {}
-        """Who has how many entries."""
+        """Owners, grouped by their number of entries."""
         self._largest = 0
 
     def put(self, owner: Owner, key: Key, value: Value) -> Value | None:
-        """Makes this the newest entry of `owner`, in place of one under the same key.
-
-        Returns the entry that has made room for it, if any.
-        """
+        """Inserts or replaces an entry as the owner's newest. Returns the evicted value, if any."""
         own = self._owners.setdefault(owner, OrderedDict())
         if key in own:
             own.move_to_end(key)
@@ -39,18 +36,18 @@ class FairTable(Generic[Owner, Key, Value]):
         if self._count <= self.entries_max:
             return None
         largest = next(iter(self._by_size[self._largest]))
-        # popitem is constant; deleting next(iter(...)) of a dict skips all that was deleted.
+        # `popitem` is O(1), whereas `next(iter(...))` on a plain dict scans past deleted entries.
         _, evicted = self._owners[largest].popitem(last=False)
         self._resized(largest, self._largest, self._largest - 1)
         return evicted
 
     def get(self, owner: Owner, key: Key) -> Value | None:
-        """The entry, or None."""
+        """Returns the value, or None if it is absent."""
         own = self._owners.get(owner)
         return None if own is None else own.get(key)
 
     def pop(self, owner: Owner, key: Key) -> Value | None:
-        """Takes the entry out; None where there is none."""
+        """Removes and returns the value, or returns None if it is absent."""
         own = self._owners.get(owner)
         if own is None or key not in own:
             return None
@@ -59,22 +56,22 @@ class FairTable(Generic[Owner, Key, Value]):
         return value
 
     def drop(self, owner: Owner) -> None:
-        """Forgets all entries of `owner`."""
+        """Removes all entries of `owner`."""
         self._resized(owner, len(self._owners.get(owner, ())), 0)
 
     def owners(self) -> tuple[Owner, ...]:
-        """Those who have entries."""
+        """Returns the owners that have entries."""
         return tuple(self._owners)
 
     def entries(self, owner: Owner) -> Iterator[tuple[Key, Value]]:
-        """The entries of `owner`, oldest first."""
+        """Returns the entries of `owner`, oldest first."""
         return iter(self._owners.get(owner, OrderedDict()).items())
 
     def __len__(self) -> int:
         return self._count
 
     def _resized(self, owner: Owner, before: int, now: int) -> None:
-        """`owner` had so many entries, and has so many now."""
+        """Updates the counts after the number of entries of `owner` changed."""
         self._count += now - before
         if before:
             same_size = self._by_size[before]

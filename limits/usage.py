@@ -1,4 +1,4 @@
-"""How full a bounded table or queue is. Whatever others can fill reports it."""
+"""Usage reports for bounded tables and queues."""
 
 from collections.abc import Callable, Iterable, Iterator
 from enum import Flag, auto
@@ -6,19 +6,19 @@ from typing import Any, NamedTuple
 
 
 class Producer(Flag):
-    """Who can fill a table."""
+    """The parties that can add entries to a table."""
 
     NODE = auto()
-    """Nobody but the node itself."""
+    """Only the node itself."""
     MEMBERS = auto()
-    """The nodes of other members, and those who sign for these."""
+    """Other members' nodes and principals."""
     CALLERS = auto()
-    """The callers of the HTTP API."""
+    """Clients of the HTTP API."""
 
 
 class Usage(NamedTuple):
-    """Of one table, in whatever unit is scarce: it holds `used`, and no input makes that more than
-    `limit`. One of those who can fill it gets no more than `share`."""
+    """The usage of one table, in the table's own unit. `used` never exceeds `limit`, and no single
+    producer gets more than `share`."""
 
     name: str
     filled_by: Producer
@@ -27,20 +27,19 @@ class Usage(NamedTuple):
     limit: int
 
     def document(self) -> dict[str, Any]:
-        """For `status`."""
+        """Returns the JSON form used in the node status."""
         producers = [str(each.name).lower() for each in self.filled_by]
         return self._asdict() | {"filled_by": producers}
 
 
 class Tables:
-    """Every bounded table of a node that others can fill, and how full it is now. Whoever owns some
-    of them adds what reports them."""
+    """A registry of a node's bounded tables. Iterating over it yields their current usage."""
 
     def __init__(self) -> None:
         self._reports: list[Callable[[], Iterable[Usage]]] = []
 
     def add(self, report: Callable[[], Iterable[Usage]]) -> None:
-        """From now on these are among them."""
+        """Registers a function that reports the usage of some tables."""
         self._reports.append(report)
 
     def __iter__(self) -> Iterator[Usage]:

@@ -166,7 +166,7 @@ class TestRelay:
         table = self.table()
         for number in range(2 * RELAYED_MESSAGES_MAX):
             table.targets("a", "a", b"%d" % number, 0.0)
-        assert len(table._passed) == RELAYED_MESSAGES_MAX
+        assert len(table._relayed) == RELAYED_MESSAGES_MAX
 
 
 class TestEvidence:

@@ -247,7 +247,7 @@ async def _true(*_: object, **__: object) -> bool:
     return True
 
 
-trusts_certificates = replaced(Engine, "_holds", _true)
+trusts_certificates = replaced(Engine, "_is_valid_certificate", _true)
 
 
 def trusts_far_heights(patch: pytest.MonkeyPatch) -> None:

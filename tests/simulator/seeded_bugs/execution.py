@@ -146,7 +146,7 @@ def _acknowledged_when_proposed(patch: pytest.MonkeyPatch) -> None:
 
     def eager(self: Engine, executed: Executed) -> None:
         remember(self, executed)
-        waiting = self._around.waiting  # type: ignore[attr-defined]
+        waiting = self._host.waiting  # type: ignore[attr-defined]
         places = zip(executed.prepared, executed.results, strict=True)
         for index, (each, result) in enumerate(places):
             for future in waiting._transactions.get(each.id, ()):
