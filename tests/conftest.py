@@ -1,10 +1,11 @@
-"""Options of the whole suite, which of its tests run when, and which never at the same time."""
+"""Options, tiers, scheduling, seeding and fixtures for the whole test suite."""
 
 import gc
 import os
 import signal
 import unittest
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Generator, Iterator
 from contextlib import closing
 from pathlib import Path
 from typing import Any, Final
@@ -12,27 +13,29 @@ from typing import Any, Final
 import pytest
 
 from gateway.database import Database
+from tests.support import samples
 from tests.support.campaign import configure_hypothesis
+from tests.support.cpu_report import CpuReport
 from tests.support.databases import ENGINES, new_database
-from tests.support.randomness import reseed
-from tests.support.samples import EPCIS, FHIR
+from tests.support.randomness import reseed, rng
 
 pytest.register_assert_rewrite("tests.web.checks", "tests.web.every_page")
 configure_hypothesis()
 
-OVER_NODES = ("tests/network/", "tests/web/", "tests/fuzz/test_api.py::")
-"""Tests over real node processes, by how their ids begin."""
-ASIDE: Final = 5
-"""How nice the others are to them."""
 TIERS: Final = {"quick": ("slow", "long"), "usual": ("long",), "all": ()}
-"""The markers of those tests that a tier leaves out."""
+"""The markers that each tier excludes."""
+SHARED_NETWORKS: Final = ("tests/network/", "tests/web/")
+"""Folders whose tests share running nodes, and therefore run in one worker each."""
+WEIGHTS: Final = {"long": 1_000, "slow": 100}
+"""Estimated cost of a test with the marker, relative to an unmarked test."""
 
 
-def pytest_configure() -> None:
-    """A shell makes its background jobs ignore Ctrl-C. Commands under test must not inherit that:
-    they would never end."""
+def pytest_configure(config: pytest.Config) -> None:
+    # A shell makes its background jobs ignore Ctrl-C. Commands under test would inherit that, and
+    # could not be interrupted.
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
+    config.pluginmanager.register(CpuReport())
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -40,55 +43,46 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         "--tier",
         choices=TIERS,
         default="usual",
-        help="which tests run, by their markers `slow` and `long` (see scripts/test)",
+        help="select tests by their `slow` and `long` markers (see scripts/test)",
     )
     parser.addoption(
         "--perturb",
         type=int,
         default=1,
         metavar="N",
-        help="tell each regression story N times, with other delays, orders and members",
+        help="run each regression scenario N times, varying delays, message order and members",
     )
-    parser.addoption(
-        "--twins",
-        default="1..20",
-        metavar="A..B",
-        help="which of the twins scenarios are run",
-    )
+    parser.addoption("--twins", default="1..20", metavar="A..B", help="the twins scenarios to run")
     parser.addoption(
         "--packs",
         type=int,
         default=20_000,
         metavar="N",
-        help="how many packs a recall over real nodes is of: thousands, in five pallets",
+        help="the size of the lot in the network recall test: a multiple of 5,000",
     )
-    parser.addoption("--pictures", type=Path, metavar="DIR", help="keep the README's pictures here")
+    parser.addoption("--pictures", type=Path, metavar="DIR", help="save the README's pictures here")
     parser.addoption(
         "--rewrite-transcripts",
         action="store_true",
-        help="write into tests/scenarios/*.txt and tests/ledger/edge_cases.txt what happens now",
+        help="overwrite the expected transcripts and recordings with the current results",
     )
 
 
 @pytest.fixture(scope="session")
 def fhir() -> Path:
     """The folder of real FHIR bundles."""
-    if not FHIR.is_dir():
-        pytest.skip("no FHIR bundles beside the checkout")
-    return FHIR
+    return samples.require(samples.FHIR)
 
 
 @pytest.fixture(scope="session")
 def epcis() -> Path:
     """The folder of real EPCIS documents."""
-    if not EPCIS.is_dir():
-        pytest.skip("no EPCIS documents beside the checkout")
-    return EPCIS
+    return samples.require(samples.EPCIS)
 
 
 @pytest.fixture(scope="module", params=ENGINES)
 def engine(request: pytest.FixtureRequest) -> str:
-    """A test that asks for this runs on SQLite and on PostgreSQL."""
+    """Runs the test once on SQLite and once on PostgreSQL."""
     return request.param
 
 
@@ -99,51 +93,81 @@ def database(engine: str, tmp_path: Path) -> Iterator[Database]:
         yield opened
 
 
-@pytest.hookimpl(optionalhook=True)
-def pytest_xdist_make_scheduler(config: pytest.Config, log: Any) -> Any:
-    """Where several processes share the tests (`-n 3 --dist loadscope`), each takes the next test
-    when it has done one, but one of them gets all that start real nodes, and begins with them:
-    these tests share a network, and two networks at once are too much for two cores."""
-    if config.getoption("dist") != "loadscope":
-        return None
-    from xdist.scheduler import LoadScopeScheduling  # noqa: PLC0415 - not needed by one process
-
-    scheduler = LoadScopeScheduling(config, log)
-    scheduler._split_scope = lambda test: "over nodes" if is_over_nodes(test) else test
-    return scheduler
+def pytest_collectstart(collector: pytest.Collector) -> None:
+    if gc.isenabled():
+        gc.disable()  # Nearly everything that collection allocates stays alive.
+    reseed(collector.nodeid)
 
 
+@pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """No test that starts nodes escapes from among the others, for its place alone tells. Then
-    leaves out what is not of the tier; where nothing remains, pytest fails with 5."""
+    """Deselects the tests that the tier excludes, and orders the others for parallel runs."""
     for item in items:
-        if item.get_closest_marker("network") is not None and not is_over_nodes(item.nodeid):
-            raise pytest.UsageError(f"{item.nodeid} starts nodes: OVER_NODES has to say so")
         if isinstance(item, pytest.Function) and issubclass(item.cls or object, unittest.TestCase):
-            item.add_marker("slow")  # one of Hypothesis' state machines: each plays for seconds
+            item.add_marker("slow")  # Each Hypothesis state machine runs for seconds.
     markers = TIERS[config.getoption("--tier")]
-    left_out = {item for item in items if any(map(item.get_closest_marker, markers))}
-    if left_out:
-        config.hook.pytest_deselected(items=list(left_out))
-        items[:] = [item for item in items if item not in left_out]
+    excluded = {item for item in items if any(map(item.get_closest_marker, markers))}
+    if excluded:
+        config.hook.pytest_deselected(items=list(excluded))
+        items[:] = [item for item in items if item not in excluded]
+    if "PYTEST_XDIST_WORKER" in os.environ:
+        _schedule(items)
+
+
+def _schedule(items: list[pytest.Item]) -> None:
+    """Groups the tests for `--dist loadgroup`, so that each shared fixture is built only once.
+
+    The groups that are expected to take longest come first, so that no worker starts one at the
+    end of the run while the others are idle.
+    """
+    costs: Counter[str] = Counter()
+    for item in items:
+        item.add_marker(pytest.mark.xdist_group(_group(item)))
+        markers = (WEIGHTS.get(marker.name, 1) for marker in item.iter_markers())
+        costs[_group(item)] += max(markers, default=1)
+    items.sort(key=lambda item: (_group(item) not in SHARED_NETWORKS, -costs[_group(item)]))
+
+
+def _group(item: pytest.Item) -> str:
+    file = item.nodeid.partition("::")[0]
+    return next((folder for folder in SHARED_NETWORKS if file.startswith(folder)), file)
 
 
 def pytest_collection_finish() -> None:
-    """The collected tests stay to the end. Searching them for garbage again and again would stop
-    the process for longer than the deadlines in some tests."""
-    gc.collect()
+    # The collected tests live until the end, so the garbage collector need not scan them again.
     gc.freeze()
+    gc.enable()
+    # Nodes reject MEDLOCK_* variables that are not settings. `samples` has read these by now.
+    for variable in (samples.PATH_VARIABLE, samples.REQUIRE_VARIABLE):
+        os.environ.pop(variable, None)
 
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item: pytest.Item) -> None:
-    """Tests over nodes wait for most of their time, in which the others run; what they wait for is
-    done first, as it is on a machine that does nothing else."""
-    reseed(item.nodeid)
-    shared = "PYTEST_XDIST_WORKER" in os.environ
-    if shared and not is_over_nodes(item.nodeid) and os.nice(0) < ASIDE:
-        os.nice(ASIDE - os.nice(0))
+    reseed(item.nodeid.removesuffix(f"@{_group(item)}"))  # Some xdist versions append the group.
 
 
-def is_over_nodes(test: str) -> bool:
-    return test.startswith(OVER_NODES)
+@pytest.hookimpl(wrapper=True)
+def pytest_fixture_setup(
+    fixturedef: pytest.FixtureDef[Any], request: Any
+) -> Generator[None, Any, Any]:
+    """Seeds each shared fixture separately, so that it does not matter which test builds it."""
+    if fixturedef.scope == "function":
+        return (yield)
+    state = rng.getstate()
+    reseed(f"{request.node.nodeid}/{fixturedef.baseid}/{fixturedef.argname}/{request.param_index}")
+    try:
+        return (yield)
+    finally:
+        rng.setstate(state)
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
+    reports = terminalreporter.stats.get("skipped", ())
+    if count := sum(samples.MISSING in str(report.longrepr) for report in reports):
+        terminalreporter.line(
+            f"{count} test(s) skipped because there is no test data in {samples.DATA}. "
+            f"Set {samples.PATH_VARIABLE} to a folder that contains fhir/ and epcis/.",
+            yellow=True,
+        )

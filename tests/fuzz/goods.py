@@ -2,7 +2,6 @@
 
 import asyncio
 import json
-import os
 import time
 from typing import Any
 
@@ -15,11 +14,12 @@ from ledger.schema.quality import RecallOpen
 from testnet.bench.supply import MANUFACTURER, Goods
 from testnet.goods import events, names
 from testnet.state import load_testnet
-from tests.network.harness import WAIT_S, Testnet, in_half_an_hour_ms
+from tests.network.harness import Testnet, in_half_an_hour_ms
+from tests.support.randomness import random_bytes
+from tests.support.waiting import until
 
 LOT, EXPIRY = "FUZZED", "2031-12-31"
 PLACE = names.link("414/9521141000038")
-SOON_S = 0.05
 HOOK_HOST = "hook.example.com"
 
 
@@ -34,8 +34,8 @@ async def _with_goods(network: Testnet) -> dict[str, list[str]]:
     event = events.commissioning(MANUFACTURER, [pack], LOT, EXPIRY, time.time_ns() // 1_000_000)
     await goods.commit(MANUFACTURER, goods.capture(MANUFACTURER, event).sign(in_half_an_hour_ms()))
     officer = network.wallet(f"{MANUFACTURER}-administrator")
-    builder = TransactionBuilder(network.network, officer, os.urandom)
-    recall, lot = os.urandom(16), names.lot(goods.product, LOT)
+    builder = TransactionBuilder(network.network, officer, random_bytes)
+    recall, lot = random_bytes(16), names.lot(goods.product, LOT)
     builder.add(PartyRegister(names.gln(MANUFACTURER)))
     builder.add(RecallOpen(recall, (lot,), True, "II", None))
     proposal = builder.open_proposal(OrganizationSuspend("pharmacy"))
@@ -59,10 +59,7 @@ def with_events(
     _post(f"{base}/epcis/queries", headers, json.dumps(query).encode())
     where = f"{base}/epcis/queries/{query_name}/subscriptions"
     made = _post(where, headers, json.dumps(subscription()).encode())
-    until = time.monotonic() + WAIT_S
-    while not (found := _found(base, headers)):
-        assert time.monotonic() < until, "the captured event is not found"
-        time.sleep(SOON_S)
+    found = until(lambda: _found(base, headers), "the captured event")
     return {
         "epc": [names.sscc(number).replace("/", "%2F")],
         "captureID": [job],

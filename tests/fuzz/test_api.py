@@ -7,7 +7,6 @@ every operation succeeds for somebody.
 
 import asyncio
 import json
-import os
 import time
 from collections.abc import Iterator
 from dataclasses import dataclass, field
@@ -42,6 +41,7 @@ from testnet.goods import names
 from tests.fuzz.goods import HOOK_HOST, container, subscription, with_events, with_goods
 from tests.network.harness import Testnet, in_half_an_hour_ms
 from tests.support import campaign
+from tests.support.randomness import random_bytes
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 AT: Final = "hospital-a"
@@ -103,7 +103,7 @@ class Visit:
             wallet.signing_key,
             self.audience,
             time.time(),
-            os.urandom(8).hex(),
+            random_bytes(8).hex(),
         )
         return {
             "grant_type": "client_credentials",
@@ -116,8 +116,8 @@ class Visit:
         wallet = self.wallets[role]
         if wallet is None:
             return {}
-        token, until = self._tokens.get(role, ("", 0.0))
-        if time.monotonic() >= until:
+        token, expiry = self._tokens.get(role, ("", 0.0))
+        if time.monotonic() >= expiry:
             form = self.assertion(wallet)
             answer = requests.post(self.base + TOKEN_PATH, data=form, timeout=10)
             answer.raise_for_status()
@@ -135,29 +135,29 @@ def founded(network: Testnet) -> tuple[dict[str, Wallet | None], dict[str, list[
         "service": service,
         "foreign-administrator": network.wallet("hospital-b-administrator"),
     }
-    enrolling = TransactionBuilder(network.network, administrator, os.urandom)
+    enrolling = TransactionBuilder(network.network, administrator, random_bytes)
     for kind in STAFF:
-        wallets[kind] = new_wallet(kind, AT, os.urandom, suite=Suite.X25519)
+        wallets[kind] = new_wallet(kind, AT, random_bytes, suite=Suite.X25519)
         enrolling.enrol(card(wallets[kind]))
-    patient = new_wallet("patient", None, os.urandom, suite=Suite.X25519)
+    patient = new_wallet("patient", None, random_bytes, suite=Suite.X25519)
     wallets["patient"] = patient
-    builder = TransactionBuilder(network.network, service, os.urandom)
+    builder = TransactionBuilder(network.network, service, random_bytes)
     ours = Recipient(service.author, service.organization_keys[0].public)
     key = builder.register_patient(card(patient), patient.signing_key, ours)
-    other = new_wallet("patient", None, os.urandom, suite=Suite.X25519)
+    other = new_wallet("patient", None, random_bytes, suite=Suite.X25519)
     builder.register_patient(card(other), other.signing_key, ours)
     record = builder.put(b'{"resourceType":"Patient"}', key)
     binary = builder.put(b'{"contentType":"x/y","data":"AAAA","resourceType":"Binary"}', key)
     put = builder.sign(in_half_an_hour_ms())
     clinician = wallets["clinician"]
     assert clinician is not None
-    proposing = TransactionBuilder(network.network, clinician, os.urandom)
+    proposing = TransactionBuilder(network.network, clinician, random_bytes)
     plan = proposing.propose_plan(patient.principal, builder.reference(record))
     note = proposing.note("why", patient.principal, (ours,))
     proposing.request_access(patient.principal, ("TREAT",), note=note)
     proposed = proposing.sign(in_half_an_hour_ms())
 
-    permitting = TransactionBuilder(network.network, patient, os.urandom)
+    permitting = TransactionBuilder(network.network, patient, random_bytes)
     hospital = organization_owner("hospital-b")
     consent = permitting.grant_consent(patient.principal, hospital, Provision())
 
@@ -246,7 +246,7 @@ def test_every_operation_succeeds_for_somebody(visit: Visit) -> None:
     service = visit.wallets["service"]
     assert service is not None
     signed = SUBMISSION.encode(Submission(visit.network.new_transaction().raw, ()))
-    upload = os.urandom(100)
+    upload = random_bytes(100)
     bodies: dict[str, dict[str, Any]] = {
         "submitTransaction": {"data": signed, "type": "application/msgpack"},
         "submitBatch": {

@@ -39,8 +39,10 @@ class Model:
     def after(self, new: str, now_ms: int, overlap_ms: int) -> list[tuple[str, int | None]] | None:
         """The keys once `new` has come; None where that is not allowed."""
         end_ms = now_ms + overlap_ms
-        old = [(name, end_ms if until is None else min(until, end_ms)) for name, until in self.keys]
-        still = [(name, until) for name, until in old if until > now_ms]
+        old = [
+            (name, end_ms if expiry is None else min(expiry, end_ms)) for name, expiry in self.keys
+        ]
+        still = [(name, expiry) for name, expiry in old if expiry > now_ms]
         if new in {name for name, _ in self.keys} or len(still) >= 4:
             return None
         return [*still, (new, None)]
@@ -133,7 +135,7 @@ class Principals(RuleBasedStateMachine):
                 continue
             assert (entry.organization, entry.kind) == (known.organization, known.kind)
             stored = [(each.public_key, each.valid_until_ms) for each in entry.signing_keys]
-            assert stored == [(key(each).public, until) for each, until in known.keys]
+            assert stored == [(key(each).public, expiry) for each, expiry in known.keys]
 
 
 TestPrincipals = Principals.TestCase

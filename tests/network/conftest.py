@@ -4,15 +4,13 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.network.harness import Testnet
+from tests.network.harness import Testnet, running
 
 
 @pytest.fixture(scope="session")
 def network(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Testnet]:
-    shared = Testnet(tmp_path_factory.mktemp("network") / "testnet")
-    shared.up()
-    yield shared
-    shared.down()
+    with running(tmp_path_factory.mktemp("network") / "testnet") as shared:
+        yield shared
 
 
 @pytest.fixture

@@ -2,8 +2,6 @@
 them: FHIR with tokens, and transactions that wallets sign."""
 
 import json
-import os
-import secrets
 import time
 from collections.abc import AsyncIterator, Iterable, Iterator
 from contextlib import suppress
@@ -35,16 +33,21 @@ from gateway.keys.vault import open_vault
 from ledger.ids import emergency_summary, organization_owner
 from ledger.schema.care import ErasureApprove
 from ledger.schema.consent import ConsentRevoke
+from ledger.schema.consortium import ProposalVote, Subject
 from ledger.schema.record import RecordEntry
 from node.operator.directory import Directory
 from node.operator.keys import RANDOM_PASSPHRASE, find_passphrase, load_service_wallet
 from storage.attachments import AttachmentStore
 from storage.integrity import open_store
 from tests.gateway.http.harness import Reply
-from tests.network.harness import WAIT_S, Testnet, in_half_an_hour_ms, until
+from tests.network.harness import Testnet, in_half_an_hour_ms
+from tests.support.randomness import random_bytes
+from tests.support.waiting import TIMEOUT_S, async_until
 
 A, B = "hospital-a", "hospital-b"
 STAFF = (("doctor-a", "clinician", A), ("doctor-b", "clinician", B), ("auditor-a", "auditor", A))
+VOTERS = (A, "manufacturer", "wholesaler", "pharmacy")
+"""Over two thirds of the members other than hospital B. The pharmacy votes without a node."""
 DAY_MS = 86_400_000
 T = TypeVar("T")
 
@@ -61,7 +64,7 @@ class Gateways:
 
     async def enroll_staff(self) -> None:
         for name, kind, organization in STAFF:
-            wallet = new_wallet(kind, organization, os.urandom)  # type: ignore[arg-type]
+            wallet = new_wallet(kind, organization, random_bytes)  # type: ignore[arg-type]
             administrator = f"{organization}-administrator"
             builder = self.builder(self.network.wallet(administrator))
             builder.enrol(card(wallet))
@@ -69,7 +72,9 @@ class Gateways:
             self.staff[name] = wallet
             path = self.network.path / "wallets"
             passphrase = (path / "passphrase").read_bytes().strip()
-            save_wallet(path / f"{name}.wallet", wallet, passphrase, os.urandom, RANDOM_PASSPHRASE)
+            save_wallet(
+                path / f"{name}.wallet", wallet, passphrase, random_bytes, RANDOM_PASSPHRASE
+            )
 
     # FHIR.
 
@@ -84,7 +89,7 @@ class Gateways:
         if "resource" in request:
             request["data"] = json.dumps(request.pop("resource")).encode()
             headers["Content-Type"] = "application/fhir+json"
-        async with aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=WAIT_S)) as session:
+        async with aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=TIMEOUT_S)) as session:
             for _ in range(2):
                 headers["Authorization"] = f"Bearer {await self._token(session, node, who or node)}"
                 async with session.request(method, url, headers=headers, **request) as response:
@@ -126,7 +131,7 @@ class Gateways:
                 wallet.signing_key,
                 audience,
                 time.time(),
-                secrets.token_hex(16),
+                random_bytes(16).hex(),
             )
             form = {
                 "grant_type": "client_credentials",
@@ -142,7 +147,7 @@ class Gateways:
     async def alerts(self, node: str, who: str, after: int) -> AsyncIterator[dict[str, Any]]:
         """What `who` is alerted of from the block behind `after` on, without end."""
         url = f"{self.network.base(node)}/v1/events?after={after}"
-        async with aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=WAIT_S)) as session:
+        async with aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=TIMEOUT_S)) as session:
             headers = {"Authorization": f"Bearer {await self._token(session, node, who)}"}
             async with session.get(url, headers=headers) as response:
                 assert response.status == 200
@@ -161,9 +166,16 @@ class Gateways:
         return self.network.wallet(f"patient-{pseudonym.hex()}")
 
     def builder(self, sender: Wallet) -> TransactionBuilder:
-        return TransactionBuilder(self.network.network, sender, os.urandom)
+        return TransactionBuilder(self.network.network, sender, random_bytes)
 
-    async def commit(self, node: str, builder: TransactionBuilder, wallet: str = "") -> int:
+    async def commit(
+        self,
+        node: str,
+        builder: TransactionBuilder,
+        wallet: str = "",
+        *,
+        read_at: tuple[str, ...] = (A, B),
+    ) -> int:
         """Submitted by the node's own service, whoever signed; the height."""
         built = builder.sign(in_half_an_hour_ms())
         async with self.network.api(node, wallet or node) as api:
@@ -171,6 +183,9 @@ class Gateways:
         assert done.result is not None
         assert done.result.ok, done.result
         assert done.height is not None
+        for name in read_at:
+            if name != node:
+                await self.network.wait_for_height(name, done.height)
         return done.height
 
     async def rejection_code(self, node: str, builder: TransactionBuilder, wallet: str = "") -> str:
@@ -194,13 +209,25 @@ class Gateways:
             reader = organization_recipient(members[B])
         owner = organization_owner(B)
         consent = builder.grant_consent(pseudonym, owner, provision, standing, reader)
-        await self.network.wait_for_height(B, await self.commit(A, builder))
+        await self.commit(A, builder)
         return consent
 
     async def revoke(self, pseudonym: bytes, consent: bytes) -> None:
         builder = self.builder(self.patient(pseudonym))
         builder.add(ConsentRevoke(consent))
-        await self.network.wait_for_height(B, await self.commit(A, builder))
+        await self.commit(A, builder)
+
+    async def decide(self, subject: Subject) -> bytes:
+        """Passes a proposal with the votes of `VOTERS`. Returns its id once every node has it."""
+        builder = self.builder(self.network.wallet(f"{VOTERS[0]}-administrator"))
+        proposal = builder.open_proposal(subject)
+        await self.commit(A, builder)
+        for voter in VOTERS:
+            builder = self.builder(self.network.wallet(f"{voter}-administrator"))
+            builder.add(ProposalVote(proposal, "for"))
+            height = await self.commit(A, builder)
+        await self.network.wait_for_agreement(height)
+        return proposal
 
     async def erase(self, pseudonym: bytes) -> bytes:
         """She asks for it, and her hospital grants it, step by step; the erasure."""
@@ -247,7 +274,7 @@ class Gateways:
             async def found() -> bytes | None:
                 return (await api.state(key, genesis)).value
 
-            value = await until(found)
+            value = await async_until(found)
         assert value is not None
         return codec.decode(value)
 
@@ -258,7 +285,7 @@ class StolenNode:
 
     def __init__(self, network: Testnet, node: str, folder: Path) -> None:
         directory = Directory(network.path / node)
-        self._copy = Directory(folder / f"{node}-{secrets.token_hex(4)}")
+        self._copy = Directory(folder / f"{node}-{random_bytes(4).hex()}")
         network.pause(node)
         try:
             copytree(directory.path, self._copy.path)
@@ -272,7 +299,7 @@ class StolenNode:
     def keys_of(self, names: Iterable[CategoryName]) -> set[CategoryKey]:
         """Those of the keys `names` that any seal in the directory, or its vault, gives."""
         wanted = tuple(names)
-        vault = open_vault(self._copy.path, self._passphrase, self._wallet.author, os.urandom)
+        vault = open_vault(self._copy.path, self._passphrase, self._wallet.author, random_bytes)
         try:
             found = {key for name in wanted if (key := vault.category_key(name)) is not None}
         finally:

@@ -6,32 +6,30 @@ import os
 import re
 import signal
 import subprocess
-import sys
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager, suppress
+from collections.abc import AsyncIterator, Iterator
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import aiohttp
 
 from chain.keys import Suite
 from client.api import Client, connect
 from client.builder import BuiltTransaction, Network, TransactionBuilder
-from client.errors import ApiError
 from client.genesis_file import load_genesis
 from client.transport import Request, RetryPolicy
 from client.wallets.wallet import Wallet, card, load_wallet, new_wallet
 from testnet.creation import Settings, make_testnet
+from tests.support import zygote
+from tests.support.randomness import random_bytes
+from tests.support.waiting import TIMEOUT_S, async_until, until
 
-T = TypeVar("T")
 NODES = ("hospital-a", "hospital-b", "manufacturer", "wholesaler")
 ORGANIZATIONS = (*NODES, "pharmacy", "regulator")
-WAIT_S = 60.0
-"""Patience with a busy machine, where how long something takes is no promise."""
-ASK_S = 10.0
-POLL_S = 0.01
+POLL_S = 0.05
+"""The interval between requests to a node while waiting for it."""
 VALID_MS = 1_800_000
 
 
@@ -57,7 +55,7 @@ def run(command: list[str], environ: dict[str, str] | None = None) -> CommandRes
         capture_output=True,
         env=ours | (environ or {}),
         check=False,
-        timeout=2 * WAIT_S,
+        timeout=2 * TIMEOUT_S,
     )
     return CommandResult(done.returncode, done.stdout, done.stderr.decode())
 
@@ -66,25 +64,9 @@ def medlock(
     *arguments: object, exit_code: int = 0, environ: dict[str, str] | None = None
 ) -> CommandResult:
     """Runs the command line; it must end with `exit_code`."""
-    output = run([sys.executable, "-P", "-m", "cli", *map(str, arguments)], environ)
+    output = run([str(zygote.program()), *map(str, arguments)], environ)
     assert output.exit_code == exit_code, f"{arguments} ended with {output.exit_code}: {output.err}"
     return output
-
-
-async def until(condition: Callable[[], Awaitable[T]], timeout_s: float = WAIT_S) -> T:
-    """The first true answer of `condition`; a node that is away counts as no answer."""
-    deadline_s = time.monotonic() + timeout_s
-    while True:
-        try:
-            answer = await condition()
-        except ApiError as error:
-            if error.status:
-                raise
-        else:
-            if answer:
-                return answer
-        assert time.monotonic() < deadline_s, "the condition did not come true in time"
-        await asyncio.sleep(POLL_S)
 
 
 class Testnet:
@@ -92,16 +74,19 @@ class Testnet:
 
     __test__ = False
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, names: tuple[str, ...] = NODES) -> None:
         self.path = path
+        self.names = names
         self._wallets: dict[str, Wallet] = {}
 
     def make(self) -> None:
         """The directories as `up` makes them, before any node has run."""
-        make_testnet(self.path, Settings())
+        make_testnet(self.path, Settings(len(self.names)))
 
     def up(self, *options: str) -> Any:
         """Starts those nodes that do not run, and waits until all stand at one block."""
+        if self.names != NODES:
+            options += ("-n", str(len(self.names)))
         output = medlock(
             "testnet", "up", "--detach", "--no-samples", "--json", "--dir", self.path, *options
         )
@@ -124,18 +109,12 @@ class Testnet:
     def kill_and_wait(self, *names: str) -> None:
         """SIGKILL to all of them; at return they hold no file."""
         pids = self._signal(signal.SIGKILL, names)
-        deadline_s = time.monotonic() + WAIT_S
-        while any(has_files(pid) for pid in pids):
-            assert time.monotonic() < deadline_s, "a killed process holds files"
-            time.sleep(POLL_S)
+        until(lambda: not any(map(has_files, pids)), "the killed nodes to close their files")
 
     def pause(self, *names: str) -> None:
         """SIGSTOP to all of them; at return all have stopped."""
         pids = self._signal(signal.SIGSTOP, names)
-        deadline_s = time.monotonic() + WAIT_S
-        while not all(is_stopped(pid) for pid in pids):
-            assert time.monotonic() < deadline_s, "a process does not stop"
-            time.sleep(POLL_S)
+        until(lambda: all(map(is_stopped, pids)), "the nodes to stop")
 
     def _signal(self, number: signal.Signals, names: tuple[str, ...]) -> list[int]:
         nodes = self.nodes()
@@ -155,7 +134,7 @@ class Testnet:
                 async with session.get(f"{self.base(name)}/readyz") as response:
                     return response.status == 503
 
-            await until(is_alone)
+            await async_until(is_alone)
 
     def nodes(self) -> dict[str, Any]:
         """What `testnet ps` tells of each."""
@@ -181,7 +160,7 @@ class Testnet:
 
     @asynccontextmanager
     async def api(
-        self, node: str, wallet: str | None = None, deadline_s: float = WAIT_S
+        self, node: str, wallet: str | None = None, deadline_s: float = TIMEOUT_S
     ) -> AsyncIterator[Client]:
         """The node's API as somebody; as its own organization's service where nobody is named."""
         identity = self.wallet(wallet or node)
@@ -193,7 +172,7 @@ class Testnet:
 
     async def get(self, node: str, path: str = "/v1/status") -> dict[str, Any]:
         """A document of the node's API, or an `ApiError` soon."""
-        async with self.api(node, deadline_s=ASK_S) as api:
+        async with self.api(node) as api:
             return await api.get_json(path)
 
     async def equivocation_count(self, node: str) -> int:
@@ -210,12 +189,12 @@ class Testnet:
     def new_transaction(self) -> BuiltTransaction:
         """A signed transaction that is valid on its own: hospital A enrols a clinician."""
         builder = TransactionBuilder(
-            self.network, self.wallet("hospital-a-administrator"), os.urandom
+            self.network, self.wallet("hospital-a-administrator"), random_bytes
         )
-        builder.enrol(card(new_wallet("clinician", "hospital-a", os.urandom, suite=Suite.X25519)))
+        builder.enrol(card(new_wallet("clinician", "hospital-a", random_bytes, suite=Suite.X25519)))
         return builder.sign(in_half_an_hour_ms())
 
-    async def commit(self, node: str, deadline_s: float = WAIT_S) -> int:
+    async def commit(self, node: str, deadline_s: float = TIMEOUT_S) -> int:
         """Has `node` commit something; the height."""
         async with self.api(node, "hospital-a-administrator", deadline_s) as api:
             submitted = await api.submit(self.new_transaction().raw)
@@ -226,32 +205,53 @@ class Testnet:
 
     async def wait_for_height(self, node: str, height: int) -> None:
         """Waits until `node` has a block that another node has acknowledged."""
+        async with self.api(node) as api:
 
-        async def has_it() -> bool:
-            return bool((await self.get(node))["height"] >= height)
+            async def has_it() -> bool:
+                return bool((await api.get_json("/v1/status"))["height"] >= height)
 
-        await until(has_it)
+            await async_until(has_it, f"height {height} at {node}", poll_s=POLL_S)
 
     async def wait_for_agreement(self, height: int = 0) -> dict[str, Any]:
         """Waits until all four stand at one block, at `height` or above; one of the answers."""
+        async with AsyncExitStack() as stack:
+            apis = [await stack.enter_async_context(self.api(name)) for name in self.names]
 
-        async def agreed() -> dict[str, Any] | None:
-            seen = await asyncio.gather(*(self.get(name) for name in NODES))
-            tips = {(each["height"], each["block_hash"], each["state_root"]) for each in seen}
-            return seen[0] if len(tips) == 1 and seen[0]["height"] >= height else None
+            async def agreed() -> dict[str, Any] | None:
+                seen = await asyncio.gather(*(api.get_json("/v1/status") for api in apis))
+                tips = {(each["height"], each["block_hash"], each["state_root"]) for each in seen}
+                return seen[0] if len(tips) == 1 and seen[0]["height"] >= height else None
 
-        found = await until(agreed)
-        assert found is not None
-        return found
+            return await async_until(agreed, "the nodes to agree", poll_s=POLL_S)
+
+    async def wait_for_view_change(self, *names: str) -> None:
+        """Waits until the nodes have timed out on their primary and wait for view changes."""
+
+        async def is_waiting() -> bool:
+            stalls = [await self.why_stalled(name) for name in names]
+            return all(each["waiting_for"] == "view-changes" for each in stalls)
+
+        await async_until(is_waiting, f"a view change at {names}", poll_s=POLL_S)
 
     async def is_committed_on_all(self, transactions: list[bytes]) -> bool:
         """True where every node has committed every one of `transactions`."""
-        for name in NODES:
+        for name in self.names:
             async with self.api(name) as api:
                 found = await asyncio.gather(*map(api.transaction, transactions))
             if any(each.status != "committed" for each in found):
                 return False
         return True
+
+
+@contextmanager
+def running(path: Path, *options: str, names: tuple[str, ...] = NODES) -> Iterator[Testnet]:
+    """Starts a network in `path` with `options` for `testnet up`, and stops it afterward."""
+    network = Testnet(path, names)
+    network.up(*options)
+    try:
+        yield network
+    finally:
+        network.down()
 
 
 def has_files(pid: int) -> bool:

@@ -8,8 +8,8 @@ from typing import Final
 
 from node.operator.directory import Directory
 from node.operator.tomlfile import node_toml
-from testnet.processes import wait_until
-from tests.network.harness import WAIT_S, Testnet, medlock, run
+from tests.network.harness import Testnet, medlock, run
+from tests.support.waiting import until
 
 AT: Final = "hospital-b"
 
@@ -48,7 +48,7 @@ def restart(directory: Directory) -> None:
     # By a process that ends: the node is the network's to stop, and no child of the tests.
     program = "import sys, testnet.processes as p; p.spawn(p.Directory(p.Path(sys.argv[1])))"
     assert run([sys.executable, "-c", program, str(directory.path)]).exit_code == 0
-    assert wait_until(lambda: starts(directory) > before, WAIT_S)
+    until(lambda: starts(directory) > before)
 
 
 def starts(directory: Directory) -> int:

@@ -19,6 +19,7 @@ import pytest
 from playwright.sync_api import sync_playwright
 
 from tests.cli.help_cost import check_help
+from tests.network.transcript import console_blocks, document_shell
 from tests.web.every_page import every_page
 from tests.web.harness import CHROMIUM, Consortium, Devices, launch
 from web.libraries import NODE_JS
@@ -27,6 +28,8 @@ pytestmark = [pytest.mark.network, pytest.mark.long]
 ROOT = Path(__file__).parents[2]
 SCENARIO = ROOT / "configs" / "scenarios" / "power-cut.toml"
 EXAMPLE = ROOT / "docs" / "testing-on-medlock.md"
+TUTORIAL = ROOT / "docs" / "tutorial.md"
+IMPORT = "import importlib, sys; [importlib.import_module(name) for name in sys.argv[1:]]"
 OURS = ("MEDLOCK_", "PYTEST_", "PYTHON", "VIRTUAL_ENV")
 """How the variables begin that could lead from there to the checkout."""
 SDIST = "import setuptools.build_meta as backend; print(backend.build_sdist('dist'))"
@@ -134,6 +137,26 @@ def installed(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Project:
 def testnet(installed: Project) -> Iterator[Project]:
     yield installed
     installed.run("medlock", "testnet", "down")
+
+
+def test_every_installed_module_can_be_imported(installed: Project, wheel: Path) -> None:
+    """The build rewrites imports, so the other tests do not run the code that users install."""
+    paths = [name.removesuffix(".py") for name in contents(wheel) if name.endswith(".py")]
+    modules = [path.removesuffix("/__init__").replace("/", ".") for path in paths]
+    assert "medlock.ledger.codes" in modules
+    installed.pip("install", f"{wheel}[postgresql]")
+    installed.run("python", "-W", "error", "-c", IMPORT, *modules)
+
+
+def test_the_tutorial_works_with_the_installed_wheel(
+    installed: Project, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.delenv("PYTHONPATH", raising=False)
+    blocks = console_blocks(TUTORIAL.read_text("utf-8"))
+    with document_shell(blocks, tmp_path, installed.programs / "medlock") as shell:
+        assert shell.run("command -v medlock").startswith(str(installed.path))
+        for block in blocks[1:-1]:
+            shell.check(block)
 
 
 def test_a_network_runs_with_its_samples_and_stories(testnet: Project) -> None:

@@ -17,9 +17,9 @@ from pathlib import Path
 from testnet.network import await_agreement
 from testnet.state import Testnet, load_testnet
 from tests.support import zygote
+from tests.support.waiting import TIMEOUT_S
 
 ROOT = Path(__file__).parents[2]
-TIMEOUT_S = 120.0
 _BLOCK = re.compile(r"^```console\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 _PART = re.compile(r"(…|<[A-Z]+>| +)")
 
@@ -108,18 +108,17 @@ class Shell:
 
 
 @contextmanager
-def document_shell(blocks: list[list[Command]], folder: Path) -> Iterator[Shell]:
+def document_shell(
+    blocks: list[list[Command]], folder: Path, program: Path | None = None
+) -> Iterator[Shell]:
     """A reader's terminal in a checkout (`folder`, empty as yet), where the first of `blocks` has
     been typed, and the last one is at the end; no test network stays behind."""
     (folder / "configs").symlink_to(ROOT / "configs")
-    program = folder / "bin" / "medlock"
-    program.parent.mkdir()
-    shell = Shell(folder, f"{program.parent}:{os.environ['PATH']}")
-    with zygote.serving(program):
-        try:
-            shell.check(blocks[0])
-            shell.testnet = load_testnet(folder / ".medlock" / "testnet")
-            yield shell
-            shell.check(blocks[-1])
-        finally:
-            shell.run("medlock testnet down")
+    shell = Shell(folder, f"{(program or zygote.program()).parent}:{os.environ['PATH']}")
+    try:
+        shell.check(blocks[0])
+        shell.testnet = load_testnet(folder / ".medlock" / "testnet")
+        yield shell
+        shell.check(blocks[-1])
+    finally:
+        shell.run("medlock testnet down")

@@ -8,7 +8,7 @@ import shutil
 import signal
 import subprocess
 import tempfile
-import time
+from contextlib import suppress
 from functools import cache
 from pathlib import Path
 from typing import Any, Final
@@ -19,10 +19,10 @@ import pytest
 from gateway.database import Database, Keys
 from gateway.database.engines import PostgresqlDatabase, open_database
 from gateway.database.sqlite import SqliteDatabase, in_memory
+from tests.support.waiting import TIMEOUT_S, until
 
 KEY: Final = b"vault key of".ljust(32, b".")
 ENGINES: Final = ("sqlite", pytest.param("postgresql", marks=pytest.mark.long))
-TIMEOUT_S: Final = 120
 
 
 class Server:
@@ -59,16 +59,14 @@ class Server:
                 stderr=output,
                 **self._how,
             )
-        deadline_s = time.monotonic() + TIMEOUT_S
-        while True:
-            try:
-                self.admin = psycopg.connect(self._url, autocommit=True)
-            except psycopg.OperationalError:
-                assert self._process.poll() is None, log.read_text()
-                assert time.monotonic() < deadline_s, log.read_text()
-                time.sleep(0.02)
-            else:
-                return
+
+        def connect() -> Any:
+            assert self._process.poll() is None, log.read_text()
+            with suppress(psycopg.OperationalError):
+                return psycopg.connect(self._url, autocommit=True)
+            return None
+
+        self.admin = until(connect, f"PostgreSQL (see {log})")
 
     def crash(self) -> None:
         """Ends the server without a checkpoint."""

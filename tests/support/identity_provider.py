@@ -3,7 +3,6 @@ client's secret, the redirect address and PKCE, and takes each code and refresh 
 
 import base64
 import json
-import secrets
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -16,6 +15,8 @@ from urllib.parse import parse_qsl, urlencode, urlsplit
 import jwt
 from cryptography.hazmat.primitives.asymmetric import rsa
 from jwt.algorithms import RSAAlgorithm
+
+from tests.support.randomness import random_bytes
 
 CLIENT_ID, CLIENT_SECRET = "medlock", "secret:of the client"
 _BASIC = "Basic " + base64.b64encode(b"medlock:secret%3Aof+the+client").decode()
@@ -52,7 +53,7 @@ class IdentityProvider:
         assert "openid" in asked["scope"].split()
         if user not in self.accounts:
             return {"error": "access_denied", "state": asked["state"]}
-        code = secrets.token_hex()
+        code = random_bytes(32).hex()
         self._codes[code] = asked | {"user": user}
         return {"code": code, "state": asked["state"]}
 
@@ -86,7 +87,7 @@ class IdentityProvider:
             user, claims["nonce"] = asked["user"] if is_same else "", asked.get("nonce")
         if user not in self.accounts:
             return {"error": "invalid_grant"}
-        access, refresh = secrets.token_hex(), secrets.token_hex()
+        access, refresh = random_bytes(32).hex(), random_bytes(32).hex()
         self._access_tokens[access] = self._refresh_tokens[refresh] = user
         id_token = self.sign(claims | {"sub": user} | self.accounts[user] | self.claims)
         return {

@@ -20,11 +20,15 @@ def until(condition: Callable[[], Any], what: str = "", *, poll_s: float = POLL_
 
 
 async def async_until(
-    condition: Callable[[], Any], what: str = "", *, poll_s: float = POLL_S
+    condition: Callable[[], Any],
+    what: str = "",
+    *,
+    poll_s: float = POLL_S,
+    timeout_s: float = TIMEOUT_S,
 ) -> Any:
     """Works like `until` on the event loop's clock. `condition` may return an awaitable."""
     clock = asyncio.get_running_loop().time
-    deadline = clock() + TIMEOUT_S
+    deadline = clock() + timeout_s
     while True:
         result = condition()
         if result := (await result if inspect.isawaitable(result) else result):

@@ -1,23 +1,35 @@
-"""Runs `medlock` commands in forks of one process that has imported everything, because a document
-of fifty commands would spend its time on imports otherwise.
+"""Runs `medlock` commands in forks of a process that has already imported the product.
 
-`python zygote.py SOCKET` serves; the program that `write_program` leaves behind hands over its
-arguments, environment, folder and streams, and ends with the command's exit code.
+Starting an interpreter takes over a second per command, and a fork a hundredth of that. `program`
+returns an executable that passes its arguments, environment, working directory and streams to this
+server, and exits with the command's exit code. It does not forward signals.
 """
 
+import atexit
+import ctypes
+import gc
 import importlib
 import json
 import os
+import pkgutil
+import select
+import shutil
 import signal
 import socket
 import subprocess
 import sys
-from collections.abc import Iterator
-from contextlib import contextmanager
+import tempfile
+import time
+import traceback
+from contextlib import suppress
+from functools import cache
 from pathlib import Path
+from typing import NoReturn
 
 ROOT = Path(__file__).parents[2]
-REQUEST_BYTES_MAX = 1 << 20
+PRELOADED = ("cli", "client", "node", "gateway", "testnet")
+PR_SET_CHILD_SUBREAPER = 36
+CRASHED = 98
 _PROGRAM = """#!{python} -IS
 import json, os, socket, sys
 with socket.socket(socket.AF_UNIX) as zygote:
@@ -31,69 +43,81 @@ sys.exit(code[0] if code else 99)
 """
 
 
-@contextmanager
-def serving(program: Path) -> Iterator[None]:
-    """While the block lasts, the file `program` is the command line."""
-    path = str(program.with_name("zygote"))
-    command = [sys.executable, "-P", str(Path(__file__)), path]
-    with subprocess.Popen(
-        command, env=os.environ | {"PYTHONPATH": str(ROOT)}, stdout=subprocess.PIPE
-    ) as server:
-        assert server.stdout is not None
-        assert server.stdout.readline() == b"ready\n"
-        program.write_text(_PROGRAM.format(python=sys.executable, path=path), "utf-8")
-        program.chmod(0o755)
-        try:
-            yield
-        finally:
-            server.terminate()
+@cache
+def program() -> Path:
+    """Returns the path of an executable named `medlock`. The first call starts the server."""
+    folder = Path(tempfile.mkdtemp(prefix="medlock-zygote-"))
+    path, address = folder / "medlock", str(folder / "socket")
+    server = subprocess.Popen(
+        [sys.executable, "-P", __file__, address],
+        env=os.environ | {"PYTHONPATH": str(ROOT)},
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+    )
+    atexit.register(shutil.rmtree, folder)
+    atexit.register(server.communicate)
+    assert server.stdout is not None
+    assert server.stdout.readline() == b"ready\n"
+    path.write_text(_PROGRAM.format(python=sys.executable, path=address), "utf-8")
+    path.chmod(0o755)
+    return path
 
 
-def serve(path: str) -> None:
-    """Answers until terminated."""
-    from cli.main import ALL_COMMANDS  # noqa: PLC0415 - the program alone needs no such path
-
-    for module, _ in ALL_COMMANDS.values():
-        importlib.import_module(f"cli.{module}")
-    signal.signal(signal.SIGCHLD, signal.SIG_IGN)
+def serve(address: str) -> None:
+    """Runs commands until standard input closes, which happens even if the tests are killed."""
+    for name in PRELOADED:
+        for module in pkgutil.walk_packages(importlib.import_module(name).__path__, f"{name}."):
+            with suppress(ImportError):  # An optional dependency may be missing.
+                importlib.import_module(module.name)
+    gc.freeze()
+    if sys.platform == "linux":
+        # Adopt detached nodes, so that their CPU time is attributed to the tests.
+        ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
+    signal.signal(signal.SIGCHLD, _reap)
     with socket.socket(socket.AF_UNIX) as listener:
-        listener.bind(path)
+        listener.bind(address)
         listener.listen()
-        print("ready", flush=True)  # noqa: T201 - whoever started this waits for it
-        while True:
-            connection, _ = listener.accept()
-            if os.fork() == 0:
-                listener.close()
-                run(connection)
-            connection.close()
+        os.write(1, b"ready\n")
+        while 0 not in select.select([0, listener], [], [])[0]:
+            with listener.accept()[0] as connection:
+                if os.fork() == 0:
+                    listener.close()
+                    _run(connection)
 
 
-def run(connection: socket.socket) -> None:
-    """One command, in a process of its own. Never returns."""
-    from cli.main import main  # noqa: PLC0415
+def _reap(*_: object) -> None:
+    with suppress(ChildProcessError):
+        while os.waitpid(-1, os.WNOHANG)[0]:
+            pass
+
+
+def _run(connection: socket.socket) -> NoReturn:
+    """Runs one command in the forked process."""
+    from cli.main import main  # noqa: PLC0415 - only the server needs the product
 
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
-    _, streams, _, _ = socket.recv_fds(connection, 1, 3)
-    raw = bytearray()
-    while piece := connection.recv(1 << 16):
-        raw += piece
-        assert len(raw) <= REQUEST_BYTES_MAX
-    arguments, environment, folder = json.loads(raw)
-    for stream, descriptor in enumerate(streams):
-        os.dup2(descriptor, stream)
-        os.close(descriptor)
-    os.chdir(folder)
-    os.environ.clear()
-    os.environ.update(environment)
-    code: object = 98
+    code = CRASHED
     try:
+        _, streams, _, _ = socket.recv_fds(connection, 1, 3)
+        arguments, environment, folder = json.load(connection.makefile("rb"))
+        for stream, descriptor in enumerate(streams):
+            os.dup2(descriptor, stream)
+            os.close(descriptor)
+        os.chdir(folder)
+        os.environ.clear()
+        os.environ.update(environment)
+        time.tzset()
         main(arguments)
     except SystemExit as ended:
-        code = ended.code
+        code = int(ended.code or 0)
+    except BaseException:  # noqa: BLE001 - printed as the interpreter would print it
+        traceback.print_exc()
     finally:
-        sys.stdout.flush()
-        sys.stderr.flush()
-        connection.send(bytes([int(str(code or 0))]))
+        with suppress(OSError):
+            sys.stdout.flush()
+            sys.stderr.flush()
+        with suppress(OSError):
+            connection.send(bytes([code]))
         os._exit(0)
 
 

@@ -1,12 +1,10 @@
 """Chromium, and one test network for all tests of the pages."""
 
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 from playwright.sync_api import Browser, Playwright, sync_playwright
 
-from tests.support.zygote import serving
 from tests.web.harness import CHROMIUM, Consortium, Devices, launch
 
 
@@ -16,16 +14,9 @@ def pytest_itemcollected(item: pytest.Item) -> None:
 
 
 @pytest.fixture(scope="session")
-def program(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
-    path = tmp_path_factory.mktemp("bin") / "medlock"
-    with serving(path):
-        yield path
-
-
-@pytest.fixture(scope="session")
-def consortium(program: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Consortium]:
+def consortium(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Consortium]:
     """Shared: a test brings its own people, and leaves the nodes running and connected."""
-    shared = Consortium(tmp_path_factory.mktemp("pages") / "testnet", program)
+    shared = Consortium(tmp_path_factory.mktemp("pages") / "testnet")
     shared.up()
     yield shared
     shared.down()

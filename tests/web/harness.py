@@ -16,7 +16,9 @@ from playwright.sync_api import Browser, BrowserContext, Page, Playwright
 
 from client.wallets.wallet import Wallet
 from testnet.links import link
-from tests.network.harness import WAIT_S, Testnet
+from tests.network.harness import Testnet
+from tests.support import zygote
+from tests.support.waiting import TIMEOUT_S
 from tests.web.proxy import Proxy
 
 T = TypeVar("T")
@@ -44,9 +46,9 @@ def launch(playwright: Playwright, *flags: str) -> Browser:
 class Consortium(Testnet):
     """A running test network. `program` is the command line."""
 
-    def __init__(self, path: Path, program: Path) -> None:
+    def __init__(self, path: Path, program: Path | None = None) -> None:
         super().__init__(path)
-        self._program = program
+        self._program = program or zygote.program()
 
     @property
     def passphrase(self) -> str:
@@ -68,7 +70,7 @@ class Consortium(Testnet):
             capture_output=True,
             text=True,
             check=False,
-            timeout=2 * WAIT_S,
+            timeout=2 * TIMEOUT_S,
         )
         assert done.returncode == 0, done.stdout + done.stderr
         return json.loads(done.stdout)

@@ -15,9 +15,9 @@ from tests.web.patients import REQUEST, Patient, shows
 
 
 @pytest.fixture(scope="module")
-def consortium(program: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Consortium]:
+def consortium(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Consortium]:
     """With its samples, as a newcomer starts it."""
-    network = Consortium(tmp_path_factory.mktemp("samples") / "testnet", program)
+    network = Consortium(tmp_path_factory.mktemp("samples") / "testnet")
     network.testnet("up", "--detach")
     yield network
     network.down()

@@ -25,9 +25,9 @@ MAKER = "manufacturer-administrator"
 
 
 @pytest.fixture(scope="module")
-def consortium(program: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Consortium]:
+def consortium(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Consortium]:
     """A network of their own, with the samples."""
-    network = Consortium(tmp_path_factory.mktemp("goods") / "testnet", program)
+    network = Consortium(tmp_path_factory.mktemp("goods") / "testnet")
     network.testnet("up", "--detach")
     yield network
     network.down()

@@ -22,9 +22,9 @@ HALVES = [["hospital-a", "hospital-b"], ["manufacturer", "wholesaler"]]
 
 
 @pytest.fixture(scope="module")
-def consortium(program: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Consortium]:
+def consortium(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Consortium]:
     """A network of their own: they cut it, and change its validators."""
-    network = Consortium(tmp_path_factory.mktemp("network") / "testnet", program)
+    network = Consortium(tmp_path_factory.mktemp("network") / "testnet")
     network.up()
     yield network
     network.down()

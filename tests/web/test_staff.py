@@ -29,9 +29,9 @@ ADMINISTRATOR = "hospital-b-administrator"
 
 
 @pytest.fixture(scope="module")
-def consortium(program: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Consortium]:
+def consortium(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Consortium]:
     """One of its own: hospital A gets a provider, and hospital B new keys."""
-    own = Consortium(tmp_path_factory.mktemp("staff") / "testnet", program)
+    own = Consortium(tmp_path_factory.mktemp("staff") / "testnet")
     own.up()
     yield own
     own.down()

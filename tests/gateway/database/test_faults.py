@@ -19,7 +19,8 @@ from gateway.database.encrypted_map import EncryptedMap
 from gateway.database.engines import open_database
 from gateway.database.keys import Keys
 from gateway.database.overwriting import PAGE_BYTES
-from tests.support.databases import KEY, TIMEOUT_S, new_database, server, url_of
+from tests.support.databases import KEY, new_database, server, url_of
+from tests.support.waiting import TIMEOUT_S
 
 KEPT = [(b"kept", bytes(20_000))]
 

@@ -2,7 +2,6 @@
 
 import asyncio
 import contextlib
-import os
 import signal
 import subprocess
 import sys
@@ -24,16 +23,10 @@ from node.operator.keys import ADMINISTRATOR_WALLET, find_passphrase
 from testnet import creation
 from testnet.plan import plan_members
 from tests.ledger.harness import ENCRYPTION, key
-from tests.network.harness import (
-    ASK_S,
-    NODES,
-    WAIT_S,
-    CommandResult,
-    Testnet,
-    in_half_an_hour_ms,
-    run,
-    until,
-)
+from tests.network.harness import NODES, CommandResult, Testnet, in_half_an_hour_ms, run
+from tests.support import zygote
+from tests.support.randomness import random_bytes
+from tests.support.waiting import TIMEOUT_S, async_until
 
 A, B, MAKER, SELLER = NODES
 NEW = "clinic"
@@ -72,7 +65,7 @@ class Consortium:
         process = self.processes.pop(name)
         if by is not None:
             process.send_signal(by)
-        _, stderr = await asyncio.to_thread(process.communicate, timeout=WAIT_S)
+        _, stderr = await asyncio.to_thread(process.communicate, timeout=TIMEOUT_S)
         return process.returncode, stderr.decode()
 
     def kill(self) -> None:
@@ -89,7 +82,7 @@ class Consortium:
         async def is_ready() -> bool:
             return not any([(await self.status(name))["reasons"] for name in names])
 
-        await until(is_ready)
+        await async_until(is_ready)
 
     def log(self, name: str) -> str:
         return "".join(path.read_text() for path in sorted((self.paths[name] / "log").iterdir()))
@@ -97,7 +90,10 @@ class Consortium:
     async def medlock(
         self, *arguments: object, release: str = OLD_RELEASE, exit_code: int = 0
     ) -> CommandResult:
-        command = [sys.executable, "-m", release, *map(str, arguments)]
+        program = (
+            [str(zygote.program())] if release == OLD_RELEASE else [sys.executable, "-m", release]
+        )
+        command = [*program, *map(str, arguments)]
         output = await asyncio.to_thread(run, command, {"PYTHONPATH": str(ROOT)})
         assert output.exit_code == exit_code, (
             f"{arguments} ended with {output.exit_code}: {output.err}"
@@ -119,7 +115,7 @@ class Consortium:
 
     @asynccontextmanager
     async def api(
-        self, node: str, member: str = B, deadline_s: float = ASK_S
+        self, node: str, member: str = B, deadline_s: float = TIMEOUT_S
     ) -> AsyncIterator[Client]:
         wallet = self.administrator(member)
         retry_policy = RetryPolicy(deadline_s=deadline_s, attempt_s=deadline_s)
@@ -136,17 +132,19 @@ class Consortium:
         async def have_it() -> bool:
             return all([(await self.status(name))["height"] >= height for name in names])
 
-        await until(have_it)
+        await async_until(have_it)
 
     def signed(self, member: str, *actions: Any) -> bytes:
         wallet, encoded = self.administrator(member), tuple(map(ACTION.encode, actions))
-        body = Transaction(wallet.principal, os.urandom(16), in_half_an_hour_ms(), encoded, (), ())
+        body = Transaction(
+            wallet.principal, random_bytes(16), in_half_an_hour_ms(), encoded, (), ()
+        )
         genesis_hash = self.testnet.network.genesis_hash
         return SIGNED.encode(sign_transaction(body, wallet.signing_key, genesis_hash))
 
     async def submit(self, node: str, member: str, *actions: Any) -> int:
         """Has `actions` committed; the height."""
-        async with self.api(node, member, WAIT_S) as api:
+        async with self.api(node, member, TIMEOUT_S) as api:
             done = await api.submit(self.signed(member, *actions))
         assert done.result.ok
         return done.height
@@ -192,8 +190,8 @@ class Consortium:
             is_idle = not any(each["mempool"]["transactions"] for each in seen)
             return seen[0] if len(tips) == 1 and is_idle else None
 
-        return await until(agreed)
+        return await async_until(agreed)
 
 
 def enrolment() -> PrincipalEnrol:
-    return PrincipalEnrol(os.urandom(16), "clinician", key("anybody").public, ENCRYPTION)
+    return PrincipalEnrol(random_bytes(16), "clinician", key("anybody").public, ENCRYPTION)

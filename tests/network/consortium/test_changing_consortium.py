@@ -30,11 +30,9 @@ from tests.network.consortium.harness import (
     Consortium,
     enrolment,
 )
-from tests.network.harness import (
-    NODES,
-    until,
-)
+from tests.network.harness import NODES
 from tests.support.next_release import NoticePost
+from tests.support.waiting import async_until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 AFTER_BLOCKS = 20
@@ -43,8 +41,10 @@ AFTER_BLOCKS = 20
 async def failing_routes(consortium: Consortium, node: str) -> list[str]:
     """Of the documents that a node serves, those for which it meets an unexpected error."""
     failing = []
+    async with consortium.api(node) as api:
+        paths = (await api.get_json("/openapi.json"))["paths"]
     async with consortium.api(node, deadline_s=1) as api:
-        for path, methods in (await api.get_json("/openapi.json"))["paths"].items():
+        for path, methods in paths.items():
             if "get" in methods and "{" not in path and path not in {"/v1/events", "/readyz"}:
                 try:
                     await api._transport.call(Request("GET", path))
@@ -79,7 +79,7 @@ async def test_a_fifth_member_is_admitted_gets_a_seat_and_reads_what_is_shared_w
         *("--api-listen", api_at, "--p2p-listen", p2p_at),
     )
     consortium.start(NEW)
-    (waiting,) = (await until(lambda: consortium.status(NEW)))["reasons"]
+    (waiting,) = (await async_until(lambda: consortium.status(NEW)))["reasons"]
     assert waiting["code"] == "member.not_admitted"
     assert "waiting to be admitted" in consortium.log(NEW)
     assert await failing_routes(consortium, NEW) == []
@@ -162,7 +162,7 @@ async def test_half_an_upgrade_activates_nothing_and_a_node_can_go_back(
         async def is_connected() -> bool:
             return len((await consortium.status(MAKER))["peers"]) == len(NODES)
 
-        await until(is_connected)
+        await async_until(is_connected)
         shown = await consortium.by(MAKER, "consortium", "rules", "show")
         highest = {each["member"]: each["rules_version"] for each in shown["nodes"]}
         assert highest == {A: 2, B: 2, MAKER: 1, SELLER: 1, NEW: 1}
@@ -212,10 +212,7 @@ async def test_the_rules_are_activated_and_a_node_that_went_back_stops_in_order(
     await consortium.restart(SELLER, OLD_RELEASE)
     needs = f"this chain needs Medlock 0.2.0 or later from height {first}"
 
-    async def warns() -> bool:
-        return needs in consortium.log(SELLER)
-
-    await until(warns)
+    await async_until(lambda: needs in consortium.log(SELLER))
     assert needs in (await consortium.status(SELLER))["warnings"][0]["cause"]
     async with consortium.load():
         for again in (OLD_RELEASE, NEXT_RELEASE):

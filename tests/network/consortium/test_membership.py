@@ -4,7 +4,6 @@ One story, told by one network: each test goes on where the one before ended.
 """
 
 import asyncio
-import os
 import signal
 import subprocess
 import sys
@@ -20,7 +19,9 @@ from client.api import Client, connect
 from client.builder import TransactionBuilder
 from client.transport import RetryPolicy
 from testnet.plan import free_ports
-from tests.network.harness import ASK_S, WAIT_S, Testnet, in_half_an_hour_ms, load, medlock, until
+from tests.network.harness import Testnet, in_half_an_hour_ms, load, medlock, running
+from tests.support.randomness import random_bytes
+from tests.support.waiting import TIMEOUT_S, async_until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 A, B, MAKER, SELLER, NEW = "hospital-a", "hospital-b", "manufacturer", "wholesaler", "pharmacy"
@@ -43,14 +44,14 @@ class Newcomer:
     def kill(self, number: signal.Signals = signal.SIGKILL) -> None:
         if self._process is not None:
             self._process.send_signal(number)
-            self._process.wait(WAIT_S)
+            self._process.wait(TIMEOUT_S)
             self._process = None
 
     @asynccontextmanager
     async def api(self) -> AsyncIterator[Client]:
         wallet = self.network.wallet(NEW)
         identity = (wallet.principal, wallet.signing_key)
-        async with connect(self.base, identity, RetryPolicy(deadline_s=ASK_S)) as api:
+        async with connect(self.base, identity, RetryPolicy(deadline_s=TIMEOUT_S)) as api:
             yield api
 
     async def status(self) -> dict[str, Any]:
@@ -67,10 +68,8 @@ class Newcomer:
 
 @pytest.fixture(scope="module")
 def network(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Testnet]:
-    made = Testnet(tmp_path_factory.mktemp("membership") / "testnet")
-    made.up()
-    yield made
-    made.down()
+    with running(tmp_path_factory.mktemp("membership") / "testnet") as made:
+        yield made
 
 
 @pytest.fixture(scope="module")
@@ -102,7 +101,7 @@ async def vote_quietly(network: Testnet, proposal: str, *voters: str) -> None:
     """The votes that do not decide, without a process for each."""
     for voter in voters:
         name = f"{voter}-administrator"
-        builder = TransactionBuilder(network.network, network.wallet(name), os.urandom)
+        builder = TransactionBuilder(network.network, network.wallet(name), random_bytes)
         builder.vote(bytes.fromhex(proposal), "for")
         async with network.api(A, name) as api:
             done = await api.submit(builder.sign(in_half_an_hour_ms()).raw)
@@ -136,17 +135,17 @@ async def test_a_member_makes_a_node_announces_it_and_its_node_follows(
     listening = ("--api-listen", newcomer.api_at, "--p2p-listen", newcomer.p2p_at)
     medlock("init", "--org", NEW, "--genesis", genesis, "--dir", newcomer.path, *listening)
     newcomer.start()
-    await until(lambda: newcomer.stands_at(0, "observing"))
+    await async_until(lambda: newcomer.stands_at(0, "observing"))
     assert "the consortium knows no node of pharmacy with this key yet" in newcomer.log()
     announce = ("node", "announce", "--dir", newcomer.path, "--json")
     alone = medlock(*announce, exit_code=2)
     assert "give --api URL" in alone.err
     made = medlock(*announce, "--api", network.base(A)).document
     assert (made["announced"], made["validator"]) == (True, False)
-    await until(lambda: newcomer.stands_at(made["height"], "observing"))
+    await async_until(lambda: newcomer.stands_at(made["height"], "observing"))
     assert medlock(*announce).document["announced"] is False, "its own API knows it by now"
     height = await network.commit(B)
-    await until(lambda: newcomer.stands_at(height, "observing"))
+    await async_until(lambda: newcomer.stands_at(height, "observing"))
     assert NEW not in await validators(network)
 
 
@@ -155,20 +154,21 @@ async def test_it_is_admitted_while_it_is_killed_and_votes_when_it_is_back(
 ) -> None:
     proposal = propose(network, "admit", NEW)
     await vote_quietly(network, proposal, A, B, MAKER)
+    await network.wait_for_agreement()
     decides = partial(vote, network, proposal, SELLER, newcomer.base)
     deciding = asyncio.create_task(asyncio.to_thread(decides))
 
     async def changed() -> bool:
         return NEW in await validators(network)
 
-    await until(changed)
+    await async_until(changed)
     newcomer.kill()
     assert (await deciding)["status"] == "enacted"
     height = await network.commit(A)
     assert NEW not in await seals(network, A, height)
 
     newcomer.start()
-    await until(lambda: newcomer.stands_at(height))
+    await async_until(lambda: newcomer.stands_at(height))
     network.kill_and_wait(SELLER)
     height = await network.commit(A)
     assert await seals(network, A, height) == sorted([A, B, MAKER, NEW]), "four of five decide"
@@ -192,6 +192,9 @@ async def test_a_dead_validator_is_removed_and_follows_when_it_is_back(
 ) -> None:
     proposal = propose(network, "remove", SELLER)
     await vote_quietly(network, proposal, A, B, MAKER)
+    height = (await network.get(A))["height"]
+    await network.wait_for_height(B, height)
+    await async_until(lambda: newcomer.stands_at(height))
     ready = (network.base(A), network.base(B), newcomer.base)
     voting = ("vote", proposal, "for", "--as", f"{NEW}-administrator")
     rejected = network.run("consortium", "proposal", *voting, "--ask", ready[0], exit_code=1)
@@ -207,7 +210,7 @@ async def test_a_dead_validator_is_removed_and_follows_when_it_is_back(
         status = await network.get(SELLER)
         return status["height"] >= height and status["phase"] == "observing"
 
-    await until(follows)
+    await async_until(follows)
     assert SELLER not in await seals(network, A, height)
 
 
@@ -224,12 +227,8 @@ async def test_a_key_is_rotated_under_load(network: Testnet) -> None:
         announced = medlock("node", "announce", "--dir", path, "--json").document
         assert (announced["validator"], announced["consensus_key"]) == (True, made["consensus_key"])
         held = len(acknowledged)
-        await until(lambda: _more_than(acknowledged, held + 5))
+        await async_until(lambda: len(acknowledged) > held + 5)
     network.kill_and_wait(MAKER)
     height = await network.commit(A)
     assert B in await seals(network, A, height), "without it there is no quorum"
     assert await network.equivocation_count(A) == 0
-
-
-async def _more_than(acknowledged: list[bytes], count: int) -> bool:
-    return len(acknowledged) > count

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from chain.text import fingerprint
 from client.genesis_file import load_genesis, save_genesis
 from tests.network.consortium.harness import A, B, Consortium
-from tests.network.harness import until
+from tests.support.waiting import async_until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 
@@ -24,7 +24,7 @@ async def test_both_sides_warn_with_both_fingerprints(tmp_path: Path) -> None:
         for name in (A, B):
             consortium.start(name)
         for name in (A, B):
-            await until(lambda: asyncio.to_thread(has_logged, consortium, name, prints))  # noqa: B023
+            await async_until(lambda: asyncio.to_thread(has_logged, consortium, name, prints))  # noqa: B023
             output = await consortium.medlock("status", "--dir", consortium.paths[name])
             (line,) = (each for each in output.out.decode().splitlines() if "other_genesis" in each)
             assert all(each in line for each in prints)

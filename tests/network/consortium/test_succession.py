@@ -13,7 +13,8 @@ from ledger.schema.consortium import ProposalVote, ValidatorRemove
 from ledger.schema.succession import HANDOVER
 from tests.gateway.http.harness import observation, patient, transaction
 from tests.network.gateways import A, B, Gateways
-from tests.network.harness import CommandResult, Testnet, until
+from tests.network.harness import CommandResult, Testnet, running
+from tests.support.waiting import async_until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 VOTERS = (B, "manufacturer", "regulator", "wholesaler")
@@ -21,10 +22,8 @@ VOTERS = (B, "manufacturer", "regulator", "wholesaler")
 
 @pytest.fixture
 def network(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Testnet]:
-    own = Testnet(tmp_path_factory.mktemp("succession") / "testnet")
-    own.up()
-    yield own
-    own.down()
+    with running(tmp_path_factory.mktemp("succession") / "testnet") as own:
+        yield own
 
 
 async def test_records_of_a_former_member_stay_readable_through_its_successor(
@@ -42,7 +41,7 @@ async def test_records_of_a_former_member_stay_readable_through_its_successor(
             await network.wait_for_height(A, (await network.get(B))["height"])
             builder = gateways.builder(network.wallet(f"{each}-administrator"))
             builder.add(ProposalVote(proposal, "for"))
-            await gateways.commit(B, builder)
+            await gateways.commit(B, builder, read_at=())
 
     _, path = await gateways.load(A, transaction(patient("Liz"), observation()))
     liz, administrator = bytes.fromhex(path.partition("/")[2])[:16], f"{B}-administrator"
@@ -65,14 +64,14 @@ async def test_records_of_a_former_member_stay_readable_through_its_successor(
             entry = await api.value(HANDOVER.key(bytes.fromhex(proposal)), HANDOVER)
         return entry is not None and entry.accepted
 
-    await until(is_accepted)
+    await async_until(is_accepted)
     await agree(bytes.fromhex(proposal))
 
     async def knows_it() -> Any:
         async with aiohttp.request("GET", f"{network.base(A)}/readyz") as response:
             return "member.former" in await response.text()
 
-    await until(knows_it)
+    await async_until(knows_it)
     logs = "".join(each.read_text() for each in (network.path / A / "log").iterdir())
     assert "a vote has released this organization" in logs
     assert A not in (await network.get(B))["peers"]
@@ -86,5 +85,5 @@ async def test_records_of_a_former_member_stay_readable_through_its_successor(
     assert (await gateways.get(B, f"/{path}")).status == 403
     builder = gateways.builder(gateways.patient(liz))
     builder.grant_consent(liz, network.wallet(B).author, Provision())
-    await gateways.commit(B, builder)
+    await gateways.commit(B, builder, read_at=())
     assert (await gateways.get(B, f"/{path}")).document["resourceType"] == "Observation"

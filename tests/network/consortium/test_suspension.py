@@ -2,7 +2,7 @@
 node can still do, and that all of it comes back."""
 
 import asyncio
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 
 import pytest
 
@@ -12,8 +12,6 @@ from ledger.schema.care import ATTESTATION
 from ledger.schema.consortium import (
     OrganizationReinstate,
     OrganizationSuspend,
-    ProposalVote,
-    Subject,
 )
 from tests.gateway.fhir.http.test_ledger_types import proposed
 from tests.gateway.http.harness import observation, patient, transaction
@@ -21,8 +19,6 @@ from tests.network.gateways import A, B, Gateways
 from tests.network.harness import Testnet
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
-VOTERS = (A, "manufacturer", "wholesaler", "pharmacy")
-"""Four of the five others: more than two thirds. The pharmacy has no node, and a vote."""
 
 
 @pytest.fixture(scope="module")
@@ -43,19 +39,6 @@ async def suspended_members(gateways: Gateways) -> list[str]:
     return found
 
 
-async def decide(gateways: Gateways, subject: Subject, voters: Sequence[str]) -> bytes:
-    """The first of `voters` opens; every node has the outcome at return. The proposal."""
-    builder = gateways.builder(gateways.network.wallet(f"{voters[0]}-administrator"))
-    proposal = builder.open_proposal(subject)
-    await gateways.commit(A, builder)
-    for voter in voters:
-        builder = gateways.builder(gateways.network.wallet(f"{voter}-administrator"))
-        builder.add(ProposalVote(proposal, "for"))
-        height = await gateways.commit(A, builder)
-    await gateways.network.wait_for_agreement(height)
-    return proposal
-
-
 async def test_a_suspended_hospital_reads_and_writes_nothing_until_it_is_let_back_in(
     gateways: Gateways,
 ) -> None:
@@ -72,7 +55,7 @@ async def test_a_suspended_hospital_reads_and_writes_nothing_until_it_is_let_bac
         return builder
 
     assert (await gateways.get(B, path, "doctor-b")).status == 200
-    proposal = await decide(gateways, OrganizationSuspend(B), VOTERS)
+    proposal = await gateways.decide(OrganizationSuspend(B))
     for node in (A, B):
         async with network.api(node) as api:
             found = await api.get_json(f"/v1/proposals/{proposal.hex()}")
@@ -97,7 +80,7 @@ async def test_a_suspended_hospital_reads_and_writes_nothing_until_it_is_let_bac
     assert (await gateways.wait_for_entry(A, key, ATTESTATION)).organization == B
     await network.wait_for_agreement(await network.commit(A))
 
-    await decide(gateways, OrganizationReinstate(B), VOTERS)
+    await gateways.decide(OrganizationReinstate(B))
     assert await suspended_members(gateways) == []
     assert (await gateways.get(B, path, "doctor-b")).status == 200
     await gateways.commit(B, log())
@@ -118,7 +101,7 @@ async def test_its_patients_decide_on_and_what_it_wrote_waits_for_its_return(
         await gateways.commit(A, builder)
         return consent
 
-    await decide(gateways, OrganizationSuspend(B), VOTERS)
+    await gateways.decide(OrganizationSuspend(B))
     await gateways.revoke(pseudonym, await permitted())
     denied = await gateways.get(A, path, "doctor-a")
     assert (denied.status, denied.reason) == (403, "access.denied.nothing_permits")
@@ -126,5 +109,5 @@ async def test_its_patients_decide_on_and_what_it_wrote_waits_for_its_return(
     waiting = await gateways.get(A, path, "doctor-a")
     assert (waiting.status, waiting.reason) == (503, "key.not_released")
     assert await gateways.key_grants(pseudonym) == []
-    await decide(gateways, OrganizationReinstate(B), VOTERS)
+    await gateways.decide(OrganizationReinstate(B))
     assert (await gateways.get(A, path, "doctor-a")).status == 200

@@ -9,12 +9,12 @@ root, loop devices and ext4.
 import os
 import shutil
 import subprocess
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 
-from tests.network.harness import POLL_S, WAIT_S
+from tests.support.waiting import until
 
 IMAGE_BYTES = 96 << 20
 COMMIT_S = 3_600
@@ -62,16 +62,8 @@ class Disk:
 
     def unmount(self) -> None:
         """Waits for processes that are about to end."""
-        deadline_s = time.monotonic() + WAIT_S
-        while True:
-            try:
-                command("umount", self.mounted)
-            except AssertionError:
-                if time.monotonic() >= deadline_s:
-                    raise
-                time.sleep(POLL_S)
-            else:
-                return
+        unmount = partial(subprocess.run, ["umount", self.mounted], capture_output=True)
+        until(lambda: unmount(check=False).returncode == 0, f"{self.mounted} to be unmounted")
 
     def _mount(self) -> None:
         command("mount", "-o", f"loop,commit={COMMIT_S}", self.image, self.mounted)

@@ -2,7 +2,6 @@
 replaces again and again while others read it. What they saw is a `History`."""
 
 import asyncio
-import os
 import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -17,9 +16,12 @@ from client.wire import from_base64url
 from ledger.schema.identity import PRINCIPAL
 from tests.network.faults.history import History, OnChain, Read, Write
 from tests.network.harness import NODES, Testnet, in_half_an_hour_ms
+from tests.support.randomness import random_bytes
+from tests.support.waiting import async_until
 
 ADMINISTRATOR = "hospital-a-administrator"
-TIMEOUT_S = 3.0
+PROGRESS_WRITES = 6
+GIVE_UP_S = 3.0
 """After this a client calls the outcome of a write unknown, and goes on."""
 
 
@@ -33,16 +35,16 @@ class Register:
 
     def write(self) -> tuple[bytes, BuiltTransaction]:
         """A value that nobody else writes, and the transaction that writes it."""
-        value = os.urandom(32)
+        value = random_bytes(32)
         builder = TransactionBuilder(
-            self.network.network, self.network.wallet(ADMINISTRATOR), os.urandom
+            self.network.network, self.network.wallet(ADMINISTRATOR), random_bytes
         )
         builder.rotate_keys(self.clinician, None, EncryptionKey(Suite.X25519, value), 0)
         return value, builder.sign(in_half_an_hour_ms())
 
     async def keep_writing(self, node: str) -> None:
         """One write after the other at `node`, for ever."""
-        async with self.network.api(node, ADMINISTRATOR, TIMEOUT_S) as api:
+        async with self.network.api(node, ADMINISTRATOR, GIVE_UP_S) as api:
             while True:
                 value, built = self.write()
                 begun_s = time.monotonic()
@@ -60,12 +62,17 @@ class Register:
                     raise
                 self._wrote(Write(node, built.id, value, begun_s, time.monotonic(), place))
 
+    async def wait_for_progress(self) -> None:
+        """Waits until a few more writes have been acknowledged."""
+        wanted = len(self.history.acknowledged) + PROGRESS_WRITES
+        await async_until(lambda: len(self.history.acknowledged) >= wanted, "more writes")
+
     def _wrote(self, write: Write) -> None:
         self.history.writes.append(write)
 
     async def keep_reading(self, node: str) -> None:
         """One read after the other at `node`, for ever."""
-        async with self.network.api(node, ADMINISTRATOR, TIMEOUT_S) as api:
+        async with self.network.api(node, ADMINISTRATOR, GIVE_UP_S) as api:
             while True:
                 begun_s = time.monotonic()
                 try:
@@ -111,8 +118,8 @@ class Register:
 @asynccontextmanager
 async def register(network: Testnet) -> AsyncIterator[Register]:
     """A register with a writer and a reader at every node, until the block ends."""
-    clinician = new_wallet("clinician", "hospital-a", os.urandom, suite=Suite.X25519)
-    builder = TransactionBuilder(network.network, network.wallet(ADMINISTRATOR), os.urandom)
+    clinician = new_wallet("clinician", "hospital-a", random_bytes, suite=Suite.X25519)
+    builder = TransactionBuilder(network.network, network.wallet(ADMINISTRATOR), random_bytes)
     builder.enrol(card(clinician))
     async with network.api("hospital-a", ADMINISTRATOR) as api:
         enrolled = await api.submit(builder.sign(in_half_an_hour_ms()).raw)

@@ -14,8 +14,9 @@ from client.errors import ApiError
 from client.transport import RetryPolicy
 from node.operator.directory import Directory
 from testnet import processes
-from tests.network.harness import Testnet, until
+from tests.network.harness import Testnet, running
 from tests.node.api.test_listener import certificate_for
+from tests.support.waiting import async_until
 
 pytestmark = pytest.mark.long
 
@@ -27,10 +28,12 @@ JUMPY = "wholesaler"
 @pytest.fixture(scope="module")
 def askew(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Testnet]:
     """Hospital A, the first primary, is ahead by more than the parameter of genesis allows."""
-    made = Testnet(tmp_path_factory.mktemp("clock") / "testnet")
-    made.up("--set", f"hospital-a:clock_offset_ms={AHEAD_MS}")
-    yield made
-    made.down()
+    with running(
+        tmp_path_factory.mktemp("clock") / "testnet",
+        "--set",
+        f"hospital-a:clock_offset_ms={AHEAD_MS}",
+    ) as made:
+        yield made
 
 
 @pytest.mark.network
@@ -56,7 +59,7 @@ async def test_a_node_is_told_that_its_clock_differs(askew: Testnet) -> None:
         reasons = (await askew.get("hospital-a"))["reasons"]
         return "clock.differs" in [each["code"] for each in reasons]
 
-    await until(is_told)
+    await async_until(is_told)
     url = f"{askew.base('hospital-a')}/readyz"
     async with aiohttp.ClientSession() as session, session.get(url) as response:
         document = await response.json(content_type=None)
@@ -86,7 +89,7 @@ async def test_a_clock_that_jumps_an_hour_is_named_and_stops_nobody_else(
             await faulty_network.commit("hospital-a")
             return "block.time_off" in (directory.log_path / "node.log").read_text()
 
-        await until(named)
+        await async_until(named)
     finally:
         toml.write_text(right)
         process.kill()
@@ -119,7 +122,7 @@ async def test_an_expired_certificate_keeps_clients_away_and_the_vote_goes_on(
                     await api.get_json("/healthz")
             return caught.value.code == "api.tls"
 
-        await until(rejected)
+        await async_until(rejected)
         assert "certificate of the API has expired" in (directory.log_path / "node.log").read_text()
         faulty_network.testnet("kill", "hospital-b")
         await faulty_network.commit("hospital-a")

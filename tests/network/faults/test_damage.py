@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.network.harness import Testnet, medlock, until
+from tests.network.harness import Testnet, medlock
+from tests.support.waiting import async_until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 DAMAGED = "wholesaler"
@@ -104,7 +105,7 @@ async def test_a_node_with_a_damaged_vote_record_keeps_silent(faulty_network: Te
         stalled = await faulty_network.why_stalled("hospital-b")
         return stalled["waiting_for"] == "view-changes" and DAMAGED in stalled["missing"]
 
-    await until(given_up)
+    await async_until(given_up)
     output = faulty_network.run("why-stalled", "--node", DAMAGED).out.decode()
     assert "does not know all its votes, and casts none until that is safe" in output
     assert (await faulty_network.get("hospital-b"))["height"] == before["height"]
@@ -114,4 +115,4 @@ async def test_a_node_with_a_damaged_vote_record_keeps_silent(faulty_network: Te
     async def committed() -> bool:
         return await faulty_network.is_committed_on_all([signed.id])
 
-    await until(committed)
+    await async_until(committed)

@@ -13,11 +13,10 @@ from client.errors import ApiError
 from ledger.schema.consortium import OrganizationSuspend
 from node.disk_space import disk_capacity
 from node.operator.directory import Directory
-from testnet.processes import wait_until
-from tests.network.consortium.test_suspension import VOTERS, decide
 from tests.network.gateways import Gateways
-from tests.network.harness import NODES, WAIT_S, Testnet, medlock
+from tests.network.harness import NODES, Testnet, medlock, running
 from tests.network.reconfigured import log, restart
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 QUOTA_BYTES = 1 << 30
@@ -27,13 +26,12 @@ AT = "wholesaler"
 
 @pytest.fixture
 def network(tmp_path: Path) -> Iterator[Testnet]:
-    made = Testnet(tmp_path / "testnet")
-    made.up(
+    with running(
+        tmp_path / "testnet",
         *("--set", f"storage.quota_bytes={QUOTA_BYTES}"),
         *("--set", f"storage.reserve_bytes={RESERVE_BYTES}"),
-    )
-    yield made
-    made.down()
+    ) as made:
+        yield made
 
 
 def leave(directory: Directory, percent: float) -> None:
@@ -46,7 +44,7 @@ def leave(directory: Directory, percent: float) -> None:
 
 
 def await_words(directories: list[Directory], words: str, count: int = 1) -> None:
-    assert wait_until(lambda: all(log(each).count(words) >= count for each in directories), WAIT_S)
+    until(lambda: all(log(each).count(words) >= count for each in directories))
 
 
 def await_reports(directory: Directory, room: str) -> None:
@@ -56,7 +54,7 @@ def await_reports(directory: Directory, room: str) -> None:
         peers = medlock("peers", "--json", "--dir", directory.path).document["peers"]
         return {each["disk"] and each["disk"]["level"] for each in peers}
 
-    assert wait_until(lambda: rooms() == {room}, WAIT_S)
+    until(lambda: rooms() == {room})
     assert medlock("status", "--json", "--dir", directory.path).document["disk"]["level"] == room
 
 
@@ -79,7 +77,7 @@ async def test_members_decide_with_full_disks_and_go_on_when_there_is_room(
         with pytest.raises(ApiError) as rejected:
             await network.commit(name, deadline_s=3.0)
         assert (rejected.value.status, rejected.value.code) == (503, "storage.low")
-    await decide(Gateways(network), OrganizationSuspend("hospital-b"), VOTERS)
+    await Gateways(network).decide(OrganizationSuspend("hospital-b"))
 
     for each in directories:
         (each.path / "ballast").unlink()
@@ -89,7 +87,7 @@ async def test_members_decide_with_full_disks_and_go_on_when_there_is_room(
 
     full = Directory(network.path / AT)
     leave(full, 0.5)
-    assert wait_until(lambda: full.running() is None, WAIT_S)
+    until(lambda: full.running() is None)
     output = medlock("run", "--dir", full.path, exit_code=3).err
     assert "error[E028]" in output
     assert f"rm {full.reserve_path}" in output

@@ -7,22 +7,11 @@ from collections.abc import Awaitable, Callable
 import pytest
 
 from tests.network.faults.register import Register, register
-from tests.network.harness import NODES, Testnet, until
+from tests.network.harness import NODES, Testnet
 from tests.support import campaign
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
-PROGRESS = 6
-"""Acknowledged writes between two faults."""
 Fault = Callable[[Register, random.Random], Awaitable[None]]
-
-
-async def progress(seen: Register) -> None:
-    wanted = len(seen.history.acknowledged) + PROGRESS
-
-    async def made() -> bool:
-        return len(seen.history.acknowledged) >= wanted
-
-    await until(made)
 
 
 async def order(network: Testnet, command: str, *arguments: str) -> None:
@@ -34,7 +23,7 @@ async def kill_the_primary(seen: Register, rng: random.Random) -> None:
     """SIGKILL; it comes back once the others have gone on."""
     primary = str((await seen.network.get(rng.choice(NODES)))["primary"])
     await order(seen.network, "kill", primary)
-    await progress(seen)
+    await seen.wait_for_progress()
     await order(seen.network, "restart", primary)
 
 
@@ -42,7 +31,7 @@ async def pause_the_primary(seen: Register, rng: random.Random) -> None:
     """SIGSTOP: its links stay open, and it wakes up in the belief that no time has passed."""
     primary = str((await seen.network.get(rng.choice(NODES)))["primary"])
     await order(seen.network, "pause", primary)
-    await progress(seen)
+    await seen.wait_for_progress()
     await order(seen.network, "resume", primary)
 
 
@@ -50,7 +39,7 @@ async def pause_a_backup(seen: Register, rng: random.Random) -> None:
     primary = (await seen.network.get(rng.choice(NODES)))["primary"]
     backup = rng.choice([name for name in NODES if name != primary])
     await order(seen.network, "pause", backup)
-    await progress(seen)
+    await seen.wait_for_progress()
     await order(seen.network, "resume", backup)
 
 
@@ -58,7 +47,7 @@ async def isolate_one(seen: Register, rng: random.Random) -> None:
     alone = rng.choice(NODES)
     others = ",".join(name for name in NODES if name != alone)
     await order(seen.network, "partition", f"{alone}/{others}")
-    await progress(seen)
+    await seen.wait_for_progress()
     await order(seen.network, "heal")
 
 
@@ -66,12 +55,7 @@ async def cut_in_halves(seen: Register, rng: random.Random) -> None:
     """No quorum anywhere, until both sides have given their primary up."""
     names = rng.sample(NODES, len(NODES))
     await order(seen.network, "partition", f"{','.join(names[:2])}/{','.join(names[2:])}")
-
-    async def given_up() -> bool:
-        stalls = [await seen.network.why_stalled(name) for name in NODES]
-        return all(each["waiting_for"] == "view-changes" for each in stalls)
-
-    await until(given_up)
+    await seen.network.wait_for_view_change(*NODES)
     await order(seen.network, "heal")
 
 
@@ -95,9 +79,9 @@ async def test_a_register_stays_linearizable_through_faults(faulty_network: Test
     async with register(faulty_network) as seen:
         for _ in range(campaign.rounds(1)):
             for fault in rng.sample(FAULTS, len(FAULTS)):
-                await progress(seen)
+                await seen.wait_for_progress()
                 await fault(seen, rng)
-        await progress(seen)
+        await seen.wait_for_progress()
     await seen.check()
     assert {each.node for each in seen.history.reads} == set(NODES)
     assert {each.node for each in seen.history.acknowledged} == set(NODES)

@@ -6,8 +6,7 @@ import pytest
 
 from tests.network.faults.namespaces import Switch, apart, unavailable
 from tests.network.faults.register import register
-from tests.network.faults.test_linearizability import progress
-from tests.network.harness import NODES, Testnet, until
+from tests.network.harness import NODES, Testnet
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 Joined = tuple[Testnet, Switch]
@@ -24,20 +23,15 @@ def joined(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Joined]:
 async def test_a_cable_is_cut_and_mended_while_clients_watch(joined: Joined) -> None:
     network, switch = joined
     async with register(network) as seen:
-        await progress(seen)
+        await seen.wait_for_progress()
         primary = str((await network.get("hospital-a"))["primary"])
         rest = [name for name in NODES if name != primary]
         switch.split(rest)
-        await progress(seen)
+        await seen.wait_for_progress()
         switch.split(NODES[:2], NODES[2:])
-
-        async def given_up() -> bool:
-            stalls = [await network.why_stalled(name) for name in NODES]
-            return all(each["waiting_for"] == "view-changes" for each in stalls)
-
-        await until(given_up)
+        await network.wait_for_view_change(*NODES)
         switch.heal()
-        await progress(seen)
+        await seen.wait_for_progress()
     await seen.check()
 
 

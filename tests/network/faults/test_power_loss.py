@@ -5,25 +5,22 @@ missing from a copy of it.
 """
 
 import asyncio
-import os
 import shutil
 from collections.abc import Iterator
-from contextlib import contextmanager
 from hashlib import sha256
 from pathlib import Path
 
 import pytest
 
-from client.builder import BuiltTransaction, TransactionBuilder
-from client.crypto.category import Recipient
+from client.builder import BuiltTransaction
 from consensus.votes import VOTE_RECORD, VoteRecord
-from ledger.ids import organization_owner
 from storage.votes import VoteStore
 from tests.network.faults.disks import Disk, command, disk, no_mounts
 from tests.network.faults.register import register
-from tests.network.faults.test_linearizability import progress
-from tests.network.harness import NODES, Testnet, in_half_an_hour_ms, load, medlock, until
+from tests.network.faults.writers import keep_putting
+from tests.network.harness import NODES, Testnet, load, medlock, running
 from tests.support import campaign
+from tests.support.waiting import async_until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 CUT = ("hospital-a", "manufacturer")
@@ -38,36 +35,6 @@ def mounted(tmp_path: Path) -> Iterator[Disk]:
         yield made
 
 
-@contextmanager
-def running(path: Path, *options: str) -> Iterator[Testnet]:
-    """A network in `path`; down at the end."""
-    network = Testnet(path)
-    network.up(*options)
-    try:
-        yield network
-    finally:
-        network.down()
-
-
-def record(network: Testnet) -> BuiltTransaction:
-    """A record of hospital A's own: sealed content and sealed keys travel as attachments."""
-    wallet = network.wallet("hospital-a")
-    owner = organization_owner("hospital-a")
-    builder = TransactionBuilder(network.network, wallet, os.urandom)
-    recipients = (Recipient(owner, wallet.organization_keys[0].public),)
-    builder.put(os.urandom(2_000), builder.open_category(owner, recipients))
-    return builder.sign(in_half_an_hour_ms())
-
-
-async def keep_putting(network: Testnet, node: str, acknowledged: list[BuiltTransaction]) -> None:
-    """One record after the other at `node`, until the node dies."""
-    async with network.api(node, "hospital-a", 3.0) as api:
-        while True:
-            built = record(network)
-            await api.submit(built.raw, built.attachments)
-            acknowledged.append(built)
-
-
 @pytest.mark.parametrize("cut", range(campaign.rounds(1)))
 async def test_what_was_acknowledged_survives_the_power_loss_of_all_nodes(
     mounted: Disk, cut: int
@@ -77,7 +44,7 @@ async def test_what_was_acknowledged_survives_the_power_loss_of_all_nodes(
         async with register(network) as seen:
             putting = asyncio.create_task(keep_putting(network, "hospital-b", records))
             for _ in range(3 + cut):
-                await progress(seen)
+                await seen.wait_for_progress()
             await asyncio.to_thread(network.pause, *NODES)
             put, written = list(records), seen.history.acknowledged
             copy = await asyncio.to_thread(mounted.copy)
@@ -108,12 +75,8 @@ async def test_no_vote_that_was_heard_is_forgotten(mounted: Disk, tmp_path: Path
     made.make()
     move_to(mounted, made)
     with running(made.path) as network:
-
-        async def busy() -> bool:
-            return len(acknowledged) >= 40 + cut
-
         async with load(network, WITNESSES) as acknowledged:
-            await until(busy)
+            await async_until(lambda: len(acknowledged) >= 40 + cut)
             await asyncio.to_thread(network.pause, *NODES)
             certain = list(acknowledged)
             copy = await asyncio.to_thread(mounted.copy)
@@ -133,7 +96,7 @@ async def test_no_vote_that_was_heard_is_forgotten(mounted: Disk, tmp_path: Path
         async def committed() -> bool:
             return await network.is_committed_on_all(certain)
 
-        await until(committed)
+        await async_until(committed)
         await network.wait_for_agreement(await network.commit("hospital-b"))
         assert [await network.equivocation_count(name) for name in NODES] == [0] * len(NODES)
 

@@ -15,9 +15,10 @@ import pytest
 from client.errors import ApiError
 from client.transport import Request
 from tests.network.faults.disks import no_mounts, small_memory_disk
-from tests.network.faults.test_power_loss import keep_putting, running
-from tests.network.harness import NODES, Testnet, has_files, load, medlock, until
+from tests.network.faults.writers import keep_putting
+from tests.network.harness import NODES, Testnet, has_files, load, medlock, running
 from tests.support import campaign
+from tests.support.waiting import async_until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 CROWDED = "hospital-b"
@@ -51,11 +52,7 @@ async def test_a_node_with_64_descriptors_goes_on_voting_in_a_crowd(tmp_path: Pa
         others = [name for name in NODES if name != CROWDED]
         network.testnet("kill", others[0])
         async with load(network, (CROWDED, others[1])) as acknowledged:
-
-            async def served() -> bool:
-                return len(acknowledged) >= 40
-
-            await until(served)
+            await async_until(lambda: len(acknowledged) >= 40)
         network.testnet("restart", others[0])
         await network.wait_for_agreement(await network.commit(CROWDED))
 
@@ -106,7 +103,7 @@ async def fill(network: Testnet, full: Path, filled_by: str) -> None:
         heights = (await network.get(FULL))["gateway"]["consumers"]
         return min(heights.values(), default=0) > 0
 
-    await until(has_its_tables)  # Else the gateway takes room while the ballast is written.
+    await async_until(has_its_tables)  # Else the gateway takes room while the ballast is written.
     ballast = full / "ballast"
     ballast.write_bytes(bytes(shutil.disk_usage(full).free - (64 << 10)))
 
@@ -115,11 +112,11 @@ async def fill(network: Testnet, full: Path, filled_by: str) -> None:
 
     if filled_by == "blocks":
         async with load(network, ("hospital-a",)) as acknowledged:
-            await until(ended)
+            await async_until(ended)
         assert acknowledged
     else:
         putting = asyncio.create_task(keep_putting(network, "hospital-a", []))
-        await until(ended)
+        await async_until(ended)
         putting.cancel()
         await asyncio.gather(putting, return_exceptions=True)
     assert "No space left on device" in network.testnet("logs", FULL).out.decode()

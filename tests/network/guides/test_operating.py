@@ -20,8 +20,9 @@ from cli.connection import own_address
 from client.errors import ApiError
 from node.operator.directory import Directory
 from testnet.plan import free_ports
-from testnet.processes import stop, wait_until
-from tests.network.transcript import ROOT, TIMEOUT_S, Shell, console_blocks
+from testnet.processes import stop
+from tests.network.transcript import ROOT, Shell, console_blocks
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 GUIDE = (ROOT / "docs" / "operating.md").read_text("utf-8")
@@ -34,7 +35,7 @@ class OperatorShell(Shell):
     """Keeps its variables and its working directory from one command to the next."""
 
     def run(self, command: str) -> str:
-        assert wait_until(self._has_settled, TIMEOUT_S)
+        until(self._has_settled)
         kept = self.folder / "shell"
         keep = f"unset {' '.join(self.variables)}; {{ export -p; echo cd $PWD; }} > {kept}"
         return super().run(f"source {kept}\n{command}\n{keep}")

@@ -1,5 +1,6 @@
 """The command line against real processes: up, asked, read, proven, stopped."""
 
+import asyncio
 import json
 import os
 import signal
@@ -53,6 +54,7 @@ def test_a_running_nodes_store_is_not_inspected(network: Testnet) -> None:
 
 def test_a_record_goes_in_and_comes_out_for_its_patient_only(network: Testnet) -> None:
     put = network.run("record", "put", SAMPLE, "--as", "hospital-a", "--json").document
+    asyncio.run(network.wait_for_height("hospital-b", put["height"]))
     patient = put["records"][0]["patient"]
     record = next(each["id"] for each in put["records"] if each["type"] == "Observation")
     read = network.run(

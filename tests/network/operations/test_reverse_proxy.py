@@ -2,7 +2,6 @@
 
 import asyncio
 import json
-import os
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
@@ -14,6 +13,7 @@ from testnet.plan import free_ports
 from tests.network.gateways import Gateways
 from tests.network.harness import Testnet, medlock
 from tests.network.reconfigured import AT, reconfigured
+from tests.support.randomness import random_bytes
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 HOP = frozenset(("connection", "host", "keep-alive", "transfer-encoding", "content-length"))
@@ -86,7 +86,7 @@ async def fhir_pages(gateways: Gateways) -> None:
     """Three patients, one a page."""
     made = set()
     for _ in range(3):
-        family = os.urandom(8).hex()
+        family = random_bytes(8).hex()
         resource = {"resourceType": "Patient", "name": [{"family": family}]}
         made.add((await gateways.create(AT, resource)).hex())
     found: set[str] = set()
@@ -105,7 +105,7 @@ async def fhir_pages(gateways: Gateways) -> None:
 async def epcis_links(gateways: Gateways) -> None:
     """A named query is found where the answer to its making says."""
     base = gateways.network.base(AT)
-    name = os.urandom(4).hex()
+    name = random_bytes(4).hex()
     body = json.dumps({"name": name, "query": {"eventType": ["ObjectEvent"]}}).encode()
     headers = {"Content-Type": "application/json"}
     made = await gateways.request(AT, "POST", f"{base}/epcis/queries", data=body, headers=headers)

@@ -9,20 +9,22 @@ import select
 import signal
 import socket
 import ssl
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Final
+from unittest.mock import patch
 
 import aiohttp
 import pytest
 
 from client.transport import Request, Response, RetryPolicy, Transport
 from node.operator.directory import Directory
-from testnet.processes import wait_until
-from tests.network.harness import NODES, WAIT_S, Testnet, load, medlock, until
+from testnet import creation
+from tests.network.harness import NODES, Testnet, load, medlock, running
 from tests.network.reconfigured import AT, log, reconfigured, restart, write
 from tests.node.api.test_listener import certificate_for
+from tests.support.waiting import TIMEOUT_S, async_until, until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 OTHERS: Final = tuple(name for name in NODES if name != AT)
@@ -55,7 +57,7 @@ async def client(network: Testnet, base: str, trusted: str) -> AsyncIterator[Wat
             base,
             session,
             (wallet.principal, wallet.signing_key),
-            RetryPolicy(deadline_s=WAIT_S, attempt_s=WAIT_S),
+            RetryPolicy(deadline_s=TIMEOUT_S, attempt_s=TIMEOUT_S),
             tls=ssl.create_default_context(cadata=trusted),
         )
 
@@ -73,22 +75,31 @@ async def view_changes(network: Testnet) -> list[bytes]:
     return counted
 
 
-@pytest.mark.timed  # On a busy machine, views change by themselves.
+@pytest.fixture
+def steady(tmp_path: Path) -> Iterator[Testnet]:
+    """A network whose consensus timeout is too long for a busy machine to cause a view change."""
+    with patch.dict(creation.PARAMETERS, timeout_base_ms=10_000):
+        Testnet(tmp_path / "testnet").make()
+    with running(tmp_path / "testnet") as network:
+        yield network
+
+
 async def test_a_new_certificate_is_shown_without_a_failed_request_or_a_view_change(
-    faulty_network: Testnet, tmp_path: Path
+    steady: Testnet, tmp_path: Path
 ) -> None:
     (tmp_path / "next").mkdir()
     files, renewed = (certificate_for(each, "127.0.0.1") for each in (tmp_path, tmp_path / "next"))
     both = files.certificate.read_text() + renewed.certificate.read_text()
     lines = f'\ntls_certificate = "{files.certificate}"\ntls_key = "{files.key}"\n'
-    base = faulty_network.base(AT).replace("http:", "https:")
-    with reconfigured(faulty_network, "api", lines) as directory:
+    base = steady.base(AT).replace("http:", "https:")
+    with reconfigured(steady, "api", lines) as directory:
         async with (
-            client(faulty_network, base, both) as watched,
-            load(faulty_network, OTHERS[:1]) as acknowledged,
+            client(steady, base, both) as watched,
+            load(steady, OTHERS[:1]) as acknowledged,
         ):
-            await until(lambda: answered(watched, acknowledged, 5))
-            before = await view_changes(faulty_network)
+            await async_until(lambda: answered(watched, acknowledged, 5))
+            process = directory.running()
+            before = await view_changes(steady)
             first = await asyncio.to_thread(shown, base)
             renewed.certificate.replace(files.certificate)
             renewed.key.replace(files.key)
@@ -97,9 +108,10 @@ async def test_a_new_certificate_is_shown_without_a_failed_request_or_a_view_cha
             assert (outcome["changed"], outcome["restart"]) == ([], [])
             second = await asyncio.to_thread(shown, base)
             more = len(acknowledged) + 5
-            await until(lambda: answered(watched, acknowledged, more))
+            await async_until(lambda: answered(watched, acknowledged, more))
             assert watched.attempts_max == 1, "a request had to be made again"
-            assert await view_changes(faulty_network) == before
+            assert await view_changes(steady) == before
+            assert directory.running() == process
     assert first != second
     assert second.strip() in both
 
@@ -143,7 +155,7 @@ def test_a_reload_changes_the_address_of_a_peer(faulty_network: Testnet) -> None
         outcome = medlock("node", "reload", "--dir", directory.path, "--json").document
         assert outcome["changed"] == ["p2p.peers"]
         medlock("stop", "--dir", peer.path)
-        dialled, _, _ = select.select([moved], [], [], WAIT_S)
+        dialled, _, _ = select.select([moved], [], [], TIMEOUT_S)
         restart(peer)
     assert dialled
 
@@ -157,7 +169,7 @@ def test_signals_of_log_rotation_and_closed_terminals_reload(
     assert process is not None
     before = log(directory).count("configuration was reloaded")
     os.kill(process.pid, getattr(signal, name))
-    assert wait_until(lambda: log(directory).count("configuration was reloaded") > before, WAIT_S)
+    until(lambda: log(directory).count("configuration was reloaded") > before)
     assert directory.running() == process
 
 
@@ -168,6 +180,6 @@ def test_signals_that_end_a_node_stop_it_in_order(faulty_network: Testnet, name:
     assert process is not None
     before = log(directory).count('"stopping"')
     os.kill(process.pid, getattr(signal, name))
-    assert wait_until(lambda: directory.running() is None, WAIT_S)
+    until(lambda: directory.running() is None)
     assert log(directory).count('"stopping"') == before + 1
     restart(directory)

@@ -6,8 +6,6 @@ peers, which it fills until the next line.
 """
 
 import asyncio
-import os
-import random
 import sys
 import time
 from collections.abc import Awaitable, Callable, Iterable
@@ -27,12 +25,13 @@ from p2p.wire import (
     BulkMessage,
     encode,
 )
+from tests.support.randomness import random_bytes, rng
 
 PAUSE_S = 1 / 12
 
 
 def hashes(count: int = ANNOUNCED_IDS_MAX) -> tuple[bytes, ...]:
-    return tuple(os.urandom(32) for _ in range(count))
+    return tuple(random_bytes(32) for _ in range(count))
 
 
 WORDS: dict[str, Callable[[], Iterable[BulkMessage]]] = {
@@ -68,7 +67,7 @@ async def talk(path: Path) -> None:
         split_address(config.p2p_listen),
         time.monotonic,
         lambda: time.time_ns() // 1_000_000,
-        random.Random(),
+        rng,
         Limits(),
         Deaf(),
     )

@@ -2,8 +2,6 @@
 asks for meanwhile that needs room in the same table."""
 
 import asyncio
-import os
-import secrets
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable
 from contextlib import asynccontextmanager
@@ -23,9 +21,10 @@ from ledger.ids import organization_owner
 from ledger.schema.record import CategoryOpen
 from tests.gateway.epcis.epcis_client import document, event
 from tests.gateway.http.harness import patient, transaction
+from tests.network.delays import health
 from tests.network.gateways import B, Gateways
 from tests.network.harness import in_half_an_hour_ms
-from tests.network.overload.test_crowd import health
+from tests.support.randomness import random_bytes
 
 AT: Final = B
 GREEDY: Final = "doctor-b"
@@ -139,7 +138,7 @@ async def unfinished(
     ) as session:
 
         async def begin() -> None:
-            url = path.format(secrets.token_hex(32))
+            url = path.format(random_bytes(32).hex())
             async with session.request(method, url, data=body()) as answer:
                 await answer.read()
 
@@ -201,7 +200,7 @@ async def sign_ins(callers: Callers, _: Table) -> None:
         status = 200
         while status == 200:
             assertion = make_assertion(
-                wallet.principal, wallet.signing_key, audience, time.time(), secrets.token_hex(16)
+                wallet.principal, wallet.signing_key, audience, time.time(), random_bytes(16).hex()
             )
             form = {
                 "grant_type": "client_credentials",
@@ -347,8 +346,8 @@ def query(number: int) -> Any:
 def opened_category(callers: Callers, who: str, size: int) -> tuple[bytes, tuple[bytes, ...]]:
     """A transaction with an attachment of `size` bytes, and that."""
     builder = callers.gateways.builder(callers.network.wallet(who))
-    seals = builder._attach(os.urandom(size))
-    builder.add(CategoryOpen(organization_owner(AT), os.urandom(CATEGORY_BYTES), seals))
+    seals = builder._attach(random_bytes(size))
+    builder.add(CategoryOpen(organization_owner(AT), random_bytes(CATEGORY_BYTES), seals))
     built = builder.sign(in_half_an_hour_ms())
     return built.raw, built.attachments
 

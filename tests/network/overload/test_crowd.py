@@ -10,22 +10,22 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-import aiohttp
 import pytest
 
 from client.api import Client, connect
 from client.transport import Request
+from tests.network.delays import AT, DELAY_MAX, Meter, health
 from tests.network.harness import Testnet
 from tests.network.overload.crowd import FORWARDED, STATES, get, start_tls
 from tests.network.reconfigured import reconfigured
 from tests.node.api.test_listener import certificate_for
+from tests.support.waiting import TIMEOUT_S
 
-pytestmark = [pytest.mark.network, pytest.mark.long, pytest.mark.timed]
-AT = "hospital-b"
-ANSWER_S_MAX = 1.0
+pytestmark = [pytest.mark.network, pytest.mark.long]
 PROXY = "127.8.0.1"
 ROUNDS = 10
 PAUSE_S = 0.2
+"""Spreads the samples over the crowd's cycle of connecting and being dropped."""
 
 
 @contextmanager
@@ -41,18 +41,6 @@ def crowd(base: str, *arguments: str) -> Iterator[None]:
             process.kill()
 
 
-def assert_prompt(waited_s: dict[str, list[float]]) -> None:
-    assert max(map(max, waited_s.values())) < ANSWER_S_MAX, waited_s
-
-
-async def health(network: Testnet, monitor: int) -> None:
-    """Each of the monitors asks once, as it would within some seconds."""
-    connector = aiohttp.TCPConnector(local_addr=(f"127.9.0.{monitor + 1}", 0))
-    async with aiohttp.ClientSession(connector=connector) as session:
-        answer = await session.get(network.base(AT) + "/healthz")
-        assert answer.status == 200
-
-
 async def newcomer(network: Testnet) -> None:
     """Signs in, however long it takes."""
     async with network.api(AT) as api:
@@ -66,18 +54,16 @@ async def call(api: Client) -> None:
 
 @pytest.mark.parametrize("state", STATES)
 async def test_a_crowd_keeps_nobody_with_a_token_waiting(network: Testnet, state: str) -> None:
-    waited_s: dict[str, list[float]] = {"health": [], "caller": []}
+    meter, delays = Meter(network), []
     async with network.api(AT) as api:
         await call(api)
         with crowd(network.base(AT), state):
             await newcomer(network)
             for number in range(ROUNDS):
-                for who, signed in (("health", health(network, number)), ("caller", call(api))):
-                    began_s = time.monotonic()
-                    await signed
-                    waited_s[who].append(time.monotonic() - began_s)
+                delays.append(await meter.delay(health(network, number)))
+                delays.append(await meter.delay(call(api)))
                 await asyncio.sleep(PAUSE_S)
-    assert_prompt(waited_s)
+    assert max(delays) < DELAY_MAX, delays
 
 
 async def forward(base: str, request: bytes, caller: str, context: ssl.SSLContext | None) -> None:
@@ -99,7 +85,6 @@ async def test_nor_does_a_crowd_behind_the_same_proxy(
     faulty_network: Testnet, tmp_path: Path, state: str, scheme: str
 ) -> None:
     """Each request comes on a new connection, from the same address as those of the crowd."""
-    waited_s: dict[str, list[float]] = {"/healthz": [], "/v1/status": []}
     settings, arguments, context = f'trusted_proxies = ["{PROXY}"]', [state, PROXY], None
     if scheme == "https":
         files = certificate_for(tmp_path, "127.0.0.1")
@@ -110,15 +95,14 @@ async def test_nor_does_a_crowd_behind_the_same_proxy(
     with reconfigured(faulty_network, "api", settings):
         identity = (wallet.principal, wallet.signing_key)
         async with connect(base.replace("http", scheme), identity, tls=context) as api:
-            token = await api._transport._authorization(time.monotonic() + 10)
+            token = await api._transport._authorization(time.monotonic() + TIMEOUT_S)
         authorization = f"Authorization: {token['Authorization']}\r\n"
+        meter, delays = Meter(faulty_network), []
         with crowd(base, *arguments):
             for number in range(ROUNDS):
                 caller = f"127.9.0.{number + 1}"
                 for path, more in (("/healthz", ""), ("/v1/status", authorization)):
                     request = get(path, f"X-Forwarded-For: {caller}\r\n{more}".encode())
-                    began_s = time.monotonic()
-                    await forward(base, request, caller, context)
-                    waited_s[path].append(time.monotonic() - began_s)
+                    delays.append(await meter.delay(forward(base, request, caller, context)))
                 await asyncio.sleep(PAUSE_S)
-    assert_prompt(waited_s)
+    assert max(delays) < DELAY_MAX, delays

@@ -2,32 +2,28 @@
 
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from pathlib import Path
-from statistics import median
 
 import pytest
 
 from client.api import Client
-from tests.network.harness import Testnet, until
+from tests.network.delays import NOISE, Meter
+from tests.network.harness import Testnet, running
 from tests.network.overload.flooding_peer import WORDS
+from tests.support.waiting import async_until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 TALKER = "wholesaler"
 PEERS = 3
 COMMITS = 15
-NOISE_S = 0.2
-"""What a busy machine adds to a commit now and then."""
 
 
 @pytest.fixture
 def own(tmp_path: Path) -> Iterator[Testnet]:
     """A network of its own: a ban would outlast the test."""
-    network = Testnet(tmp_path / "testnet")
-    network.up()
-    yield network
-    network.down()
+    with running(tmp_path / "testnet") as network:
+        yield network
 
 
 @pytest.fixture
@@ -44,24 +40,17 @@ def talker(own: Testnet) -> Iterator[subprocess.Popen[str]]:
         process.kill()
 
 
-async def commit_s(network: Testnet) -> float:
-    """How long a commit takes, typically."""
-    took_s = []
-    async with network.api("hospital-a", "hospital-a-administrator") as api:
-        for _ in range(COMMITS):
-            raw, begun_s = network.new_transaction().raw, time.monotonic()
-            submitted = await api.submit(raw)
-            assert submitted.height is not None
-            took_s.append(time.monotonic() - begun_s)
-    return median(took_s)
-
-
-@pytest.mark.timed
 async def test_who_talks_without_end_fills_their_own_share_and_delays_nobody(
     own: Testnet, talker: subprocess.Popen[str]
 ) -> None:
     """And who says more than any node has to say is banned for a while."""
-    quiet_s = await commit_s(own)
+    meter = Meter(own, "hospital-a")
+
+    async def commit_delay() -> float:
+        async with own.api("hospital-a", "hospital-a-administrator") as api:
+            return await meter.commit_delay(api, COMMITS)
+
+    quiet = await commit_delay()
     assert talker.stdin is not None
     for table in WORDS:
         talker.stdin.write(f"{table}\n")
@@ -73,12 +62,12 @@ async def test_who_talks_without_end_fills_their_own_share_and_delays_nobody(
                 (row,) = [each for each in tables if each["name"] == table]
                 return bool(row["used"] >= 0.9 * row["limit"] / PEERS)
 
-            await until(is_full)
-        assert await commit_s(own) <= 2 * quiet_s + NOISE_S
+            await async_until(is_full)
+        assert await commit_delay() <= 2 * quiet + NOISE
     async with own.api("hospital-a") as api:
 
         async def is_banned() -> bool:
             peers = (await api.get_json("/v1/peers"))["peers"]
             return any(each["member"] == TALKER and each["banned_s"] for each in peers)
 
-        await until(is_banned)
+        await async_until(is_banned)

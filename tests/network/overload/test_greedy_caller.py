@@ -11,17 +11,17 @@ import aiohttp
 import pytest
 
 from client.api import Client
+from tests.network.delays import DELAY_MAX, NOISE, Meter
 from tests.network.gateways import Gateways
-from tests.network.harness import Testnet, until
+from tests.network.harness import Testnet
 from tests.network.overload.producers import FILLERS, PATIENTS, Callers, Table, asks_for_health
+from tests.support.waiting import TIMEOUT_S, async_until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 AT, GREEDY, HONEST = "hospital-b", "hospital-b-administrator", "hospital-b"
 UPLOADS, UPLOAD_BYTES = 250, 4 << 20
 STREAMS = 8
-ANSWER_S_MAX = 1.0
 COMMITS = 5
-NOISE_S = 0.2
 ROUNDS = 5
 FILL_S = 300.0
 """Patience with a busy machine, for tens of thousands of requests."""
@@ -74,7 +74,7 @@ async def greedy_caller(network: Testnet) -> AsyncIterator[None]:
         network.api(AT, GREEDY) as api,
         aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=0)) as session,
     ):
-        token = (await api._transport._authorization(time.monotonic() + 10))["Authorization"]
+        token = (await api._transport._authorization(time.monotonic() + TIMEOUT_S))["Authorization"]
         base = network.base(AT)
         works = [begin_upload(session, base, token, number) for number in range(UPLOADS)]
         works += [listen(session, base, token) for _ in range(STREAMS)]
@@ -87,26 +87,10 @@ async def greedy_caller(network: Testnet) -> AsyncIterator[None]:
             await asyncio.gather(*tasks, return_exceptions=True)
 
 
-async def answer_s(api: Client) -> float:
-    began_s = time.monotonic()
-    await api.get_json("/v1/status")
-    return time.monotonic() - began_s
-
-
-async def commit_s(network: Testnet, api: Client) -> float:
-    """How long a commit takes, typically."""
-    took_s = []
-    for _ in range(COMMITS):
-        raw, began_s = network.new_transaction().raw, time.monotonic()
-        assert (await api.submit(raw)).height is not None
-        took_s.append(time.monotonic() - began_s)
-    return sorted(took_s)[COMMITS // 2]
-
-
-@pytest.mark.timed
 async def test_who_takes_all_that_one_caller_can_get_keeps_nobody_waiting(network: Testnet) -> None:
     async with network.api(AT, HONEST) as api:
-        usual_s = await commit_s(network, api)
+        meter = Meter(network)
+        usual = await meter.commit_delay(api, COMMITS)
         async with greedy_caller(network):
 
             async def is_full() -> bool:
@@ -115,9 +99,10 @@ async def test_who_takes_all_that_one_caller_can_get_keeps_nobody_waiting(networ
                     each["used"] >= SHARES.get(each["name"], 0.0) * each["limit"] for each in rows
                 )
 
-            await until(is_full)
-            assert sorted([await answer_s(api) for _ in range(9)])[4] < ANSWER_S_MAX
-            assert await commit_s(network, api) <= 2 * usual_s + NOISE_S
+            await async_until(is_full)
+            delays = [await meter.delay(api.get_json("/v1/status")) for _ in range(9)]
+            assert median(delays) < DELAY_MAX
+            assert await meter.commit_delay(api, COMMITS) <= 2 * usual + NOISE
             content = bytes(range(256)) * 1_200
             await api.put_attachment(content)
 
@@ -150,7 +135,6 @@ async def tables(api: Client) -> dict[str, Table]:
     return found
 
 
-@pytest.mark.timed
 @pytest.mark.parametrize("name", FILLERS)
 async def test_who_fills_their_share_of_a_table_keeps_nobody_waiting(
     callers: Callers, name: str
@@ -173,14 +157,11 @@ async def test_who_fills_their_share_of_a_table_keeps_nobody_waiting(
             return FULL * table.share <= table.held <= before.held
 
         try:
-            await until(is_full, FILL_S)
-            took_s = []
-            for number in range(1, ROUNDS + 1):
-                for request in (filler.request, asks_for_health):
-                    began_s = time.monotonic()
-                    await request(callers, number)
-                    took_s.append(time.monotonic() - began_s)
-            assert max(median(took_s[::2]), median(took_s[1::2])) < ANSWER_S_MAX, took_s
+            await async_until(is_full, timeout_s=FILL_S)
+            meter = Meter(network)
+            for request in (filler.request, asks_for_health):
+                delays = [await meter.delay(request(callers, n)) for n in range(1, ROUNDS + 1)]
+                assert median(delays) < DELAY_MAX, delays
         finally:
             filling.cancel()
             await asyncio.gather(filling, return_exceptions=True)

@@ -15,7 +15,8 @@ from testnet.creation import PATIENT_SYSTEMS
 from tests.gateway.epcis.epcis_client import document, event, event_id, receiving
 from tests.gateway.http.harness import observation, patient, synthea, transaction
 from tests.network.gateways import A, Gateways
-from tests.network.harness import Testnet, until
+from tests.network.harness import running
+from tests.support.waiting import async_until
 
 pytestmark = [
     pytest.mark.network,
@@ -26,10 +27,14 @@ pytestmark = [
 
 @pytest.fixture(scope="module")
 def gateways(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Gateways]:
-    network = Testnet(tmp_path_factory.mktemp("transactions") / "testnet")
-    network.up("--set", "gateway.epcis_policy=recording", "--set", "gateway.epcis_hosts=127.0.0.1")
-    yield Gateways(network)
-    network.down()
+    with running(
+        tmp_path_factory.mktemp("transactions") / "testnet",
+        "--set",
+        "gateway.epcis_policy=recording",
+        "--set",
+        "gateway.epcis_hosts=127.0.0.1",
+    ) as network:
+        yield Gateways(network)
 
 
 async def count(gateways: Gateways, kind: str) -> int:
@@ -120,5 +125,5 @@ async def test_a_subscriber_hears_every_event_although_the_node_is_killed(
             await post("/capture", document(event(number)))
         network.kill_and_wait(A)
         await asyncio.to_thread(network.up)
-        await until(lambda: heard(11))
+        await async_until(lambda: heard(11))
     assert list(dict.fromkeys(receiver.ids)) == list(map(event_id, range(12)))

@@ -13,35 +13,34 @@ from client import endpoints
 from client.errors import NotARecipient
 from client.reading import RecordReader
 from ledger.ids import organization_owner
-from testnet.creation import PATIENT_SYSTEMS
-from tests.network.harness import NODES, ORGANIZATIONS, Testnet
+from tests.network.harness import NODES, ORGANIZATIONS, Testnet, running
+from tests.network.plaintext import LENGTH_MIN, bytes_below, found_in, personal_words
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 OF_A_PATIENT = ("Buster_Hoeger", "Clemente_Kreiger", "Liz_Conn")
 OF_AN_ORGANIZATION = ("hospitalInformation", "practitionerInformation")
-PERSONAL_TYPES = frozenset({"Patient", "Practitioner", "Organization"})
-READABLE = re.compile(rb"[\x20-\x7e]{8,}")
-LENGTH_MIN = 8
 
 
 @pytest.fixture(scope="module")
 def uncompressed(fhir: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Testnet]:
     """A network whose files hold what was written, byte for byte."""
-    made = Testnet(tmp_path_factory.mktemp("bundles") / "testnet")
-    made.up("--set", "storage.leveldb_compression=none")
-    yield made
-    made.down()
+    with running(
+        tmp_path_factory.mktemp("bundles") / "testnet", "--set", "storage.leveldb_compression=none"
+    ) as made:
+        yield made
 
 
 @pytest.fixture(scope="module")
 def put(uncompressed: Testnet, fhir: Path) -> dict[str, Any]:
     """What `record put` printed for every bundle."""
-    return {
+    printed = {
         name: uncompressed.run(
             "record", "put", fhir / f"{name}.json", "--as", "hospital-a", "--json"
         ).document
         for name in (*OF_A_PATIENT, *OF_AN_ORGANIZATION)
     }
+    asyncio.run(uncompressed.wait_for_agreement(max(each["height"] for each in printed.values())))
+    return printed
 
 
 def test_a_bundle_is_one_transaction_and_every_resource_a_record(
@@ -54,7 +53,6 @@ def test_a_bundle_is_one_transaction_and_every_resource_a_record(
 
 
 async def test_every_node_has_every_record(uncompressed: Testnet, put: dict[str, Any]) -> None:
-    await uncompressed.wait_for_agreement(max(each["height"] for each in put.values()))
     for node in NODES:
         async with uncompressed.api(node) as api:
             for printed in put.values():
@@ -160,55 +158,3 @@ def spelled(resource: Any) -> bytes:
     """Canonical JSON, made without a line of ours: keys sorted, no spaces, numbers as written."""
     text = json.dumps(resource, sort_keys=True, separators=(",", ":"), ensure_ascii=False)
     return re.sub(r'"\\u0000([^"]*?)\\u0000"', r"\1", text).encode()
-
-
-def personal_words(bundle: Any) -> Iterator[bytes]:
-    """Every string of eight bytes or more in a resource about a person or a place, and every name
-    by which another resource calls one; but not who issues record numbers, which node.toml says,
-    nor the names of resource types, by which searches are logged."""
-    for entry in bundle["entry"]:
-        resource = entry["resource"]
-        for value in walk(resource, everything=resource["resourceType"] in PERSONAL_TYPES):
-            if len(value.encode()) >= LENGTH_MIN and value not in {
-                *PATIENT_SYSTEMS,
-                *PERSONAL_TYPES,
-            }:
-                yield value.encode()
-        for name in resource.get("name", []) if resource["resourceType"] == "Patient" else []:
-            yield f"{name['given'][0]} {name['family']}".encode()
-
-
-def walk(value: Any, *, everything: bool) -> Iterator[str]:
-    match value:
-        case dict():
-            for name, each in value.items():
-                yield from walk(
-                    each, everything=everything or (name == "display" and "reference" in value)
-                )
-        case list():
-            for each in value:
-                yield from walk(each, everything=everything)
-        case str() | float() if everything:
-            yield str(value)
-
-
-def bytes_below(directory: Path) -> bytes:
-    """All files below `directory`, one after the other."""
-    chunks: list[bytes] = []
-    for path in sorted(directory.rglob("*")):
-        try:
-            chunks.append(path.read_bytes() if path.is_file() else b"")
-        except FileNotFoundError:
-            continue  # LevelDB has merged it into another
-    return b"\n".join(chunks)
-
-
-def found_in(directory: Path, words: set[bytes]) -> list[bytes]:
-    """Those of `words` that stand in a file below `directory`.
-
-    Most are plain ASCII and can only stand where eight and more such bytes follow each other, which
-    is rare in ciphertext: that makes a thousand searches quick.
-    """
-    raw = bytes_below(directory)
-    text = b"\n".join(READABLE.findall(raw))
-    return [word for word in words if word in (text if READABLE.fullmatch(word) else raw)]

@@ -1,6 +1,5 @@
 """Keys over real node processes: nodes release, rotate, delete and attest by themselves."""
 
-import os
 from contextlib import suppress
 from http import HTTPStatus
 from pathlib import Path
@@ -21,7 +20,9 @@ from ledger.ids import access_id, organization_owner
 from ledger.schema.care import ATTESTATION, ErasureApprove, ErasureRequest
 from ledger.schema.consent import ConsentRevoke
 from ledger.schema.record import EPOCH, RELEASE
-from tests.network.harness import NODES, Testnet, in_half_an_hour_ms, until
+from tests.network.harness import NODES, Testnet, in_half_an_hour_ms
+from tests.support.randomness import random_bytes
+from tests.support.waiting import async_until
 
 T = TypeVar("T")
 pytestmark = pytest.mark.network
@@ -34,12 +35,12 @@ class Case:
 
     def __init__(self, network: Testnet) -> None:
         self.network = network
-        self.patient = new_wallet("patient", None, os.urandom, suite=Suite.X25519)
+        self.patient = new_wallet("patient", None, random_bytes, suite=Suite.X25519)
         self.attachments: list[bytes] = []
         self.general = CategoryName(self.patient.principal, bytes(16), bytes(16), 0)
 
     def builder(self, sender: Wallet) -> TransactionBuilder:
-        return TransactionBuilder(self.network.network, sender, os.urandom)
+        return TransactionBuilder(self.network.network, sender, random_bytes)
 
     async def commit(self, node: str, builder: TransactionBuilder, wallet: str = "") -> int:
         """Submitted by the node's own service, whoever signed; the height, once all have it."""
@@ -95,7 +96,7 @@ class Case:
 
     async def wait_for_entry(self, node: str, key: bytes, codec: Codec[T]) -> T:
         """The entry, as soon as there is one."""
-        found = await until(lambda: self.entry(node, key, codec))
+        found = await async_until(lambda: self.entry(node, key, codec))
         assert found is not None
         return found
 

@@ -1,7 +1,6 @@
 """FHIR client libraries against a real node, each with the requests that it makes by itself."""
 
 import os
-import secrets
 import shutil
 import subprocess
 import sys
@@ -18,7 +17,9 @@ from fhirpy.base.exceptions import ResourceNotFound
 from client.assertion import make_assertion
 from client.wire import ASSERTION_TYPE, DISCOVERY_PATH
 from gateway.fhir.http.context import BASE
-from tests.network.harness import WAIT_S, Testnet
+from tests.network.harness import Testnet
+from tests.support.randomness import random_bytes
+from tests.support.waiting import TIMEOUT_S
 from web.libraries import WEB
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
@@ -32,14 +33,14 @@ def base(network: Testnet) -> str:
 
 @pytest.fixture
 def endpoint(base: str) -> str:
-    return str(requests.get(base + DISCOVERY_PATH, timeout=WAIT_S).json()["token_endpoint"])
+    return str(requests.get(base + DISCOVERY_PATH, timeout=TIMEOUT_S).json()["token_endpoint"])
 
 
 @pytest.fixture
 def assertion(network: Testnet, endpoint: str) -> str:
     wallet = network.wallet(AT)
     return make_assertion(
-        wallet.principal, wallet.signing_key, endpoint, time.time(), secrets.token_hex(16)
+        wallet.principal, wallet.signing_key, endpoint, time.time(), random_bytes(16).hex()
     )
 
 
@@ -50,7 +51,7 @@ def token(endpoint: str, assertion: str) -> str:
         "client_assertion_type": ASSERTION_TYPE,
         "client_assertion": assertion,
     }
-    return str(requests.post(endpoint, data=form, timeout=WAIT_S).json()["access_token"])
+    return str(requests.post(endpoint, data=form, timeout=TIMEOUT_S).json()["access_token"])
 
 
 def test_fhirpy(base: str, token: str) -> None:

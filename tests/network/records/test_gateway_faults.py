@@ -2,7 +2,6 @@
 nobody logged nobody opens, and what has to wait says why."""
 
 import asyncio
-import os
 import re
 import time
 from collections.abc import Iterator
@@ -15,16 +14,17 @@ import pytest
 from client import endpoints
 from client.builder import AccessClaim, Provision, ProxyScope, TransactionBuilder
 from client.crypto.category import CategoryName
+from client.errors import ApiError
 from client.wallets.wallet import card, new_wallet
 from ledger.ids import organization_owner
 from tests.gateway.http.harness import Reply, observation, patient, transaction
 from tests.network.gateways import DAY_MS, A, B, Gateways, StolenNode
-from tests.network.harness import Testnet, medlock, until
+from tests.network.harness import Testnet, medlock
 from tests.support.databases import server
+from tests.support.randomness import random_bytes
+from tests.support.waiting import async_until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
-SOON_MS = 5_000
-"""Time for a busy machine to commit a consent before it ends."""
 LOCAL_LOG = Path("gateway") / "local.log"
 
 
@@ -56,6 +56,22 @@ async def registered(gateways: Gateways, number: str) -> Case:
     return Case(owner[:16], record, await gateways.general_key(owner[:16]))
 
 
+async def grant_briefly(gateways: Gateways, case: Case) -> tuple[bytes, int]:
+    """Grants a consent that expires soon, and returns its id and its expiry time.
+
+    On a busy machine the consent may expire before it is committed, so each retry doubles the time.
+    """
+    valid_ms = 2_000
+    while True:
+        end_ms = time.time_ns() // 1_000_000 + valid_ms
+        try:
+            return await gateways.grant(case.pseudonym, Provision(valid_until_ms=end_ms)), end_ms
+        except ApiError:
+            if time.time_ns() // 1_000_000 < end_ms:
+                raise
+        valid_ms *= 2
+
+
 async def test_a_gateway_that_never_logged_opens_nothing(
     gateways: Gateways, tmp_path: Path
 ) -> None:
@@ -77,11 +93,10 @@ async def test_a_gateway_that_never_logged_opens_nothing(
 async def test_a_right_that_ended_or_fits_not_is_refused_by_every_node(gateways: Gateways) -> None:
     case = await registered(gateways, "expired")
     other = await gateways.grant(case.pseudonym, Provision(purposes=("HRESCH",)))
-    elsewhere = await gateways.grant(case.pseudonym, Provision(categories=(os.urandom(16),)))
+    elsewhere = await gateways.grant(case.pseudonym, Provision(categories=(random_bytes(16),)))
     gone = await gateways.grant(case.pseudonym, Provision())
     await gateways.revoke(case.pseudonym, gone)
-    soon_ms = time.time_ns() // 1_000_000 + SOON_MS
-    short = await gateways.grant(case.pseudonym, Provision(valid_until_ms=soon_ms))
+    short, soon_ms = await grant_briefly(gateways, case)
     service = gateways.network.wallet(B)
     async with gateways.network.api(B) as api:
 
@@ -91,7 +106,7 @@ async def test_a_right_that_ended_or_fits_not_is_refused_by_every_node(gateways:
             )
             return found.at_ms >= soon_ms
 
-        await until(is_over)
+        await async_until(is_over)
     for consent in (short, other, elsewhere, gone):
         claim = AccessClaim(
             case.pseudonym, service.principal, "TREAT", "consent", consent, (case.record,)
@@ -144,11 +159,11 @@ async def test_the_more_specific_consent_decides_and_where_none_is_it_is_a_denia
 async def test_a_proxy_rules_within_his_powers_and_categories_only(gateways: Gateways) -> None:
     case = await registered(gateways, "represented")
     patient_wallet = gateways.patient(case.pseudonym)
-    daughter = new_wallet("proxy", None, os.urandom)
+    daughter = new_wallet("proxy", None, random_bytes)
     builder = gateways.builder(patient_wallet)
     scope = ProxyScope(("consent",), (case.general.category,))
     builder.appoint_proxy(card(daughter), daughter.signing_key, scope, new=True)
-    await gateways.network.wait_for_height(B, await gateways.commit(A, builder))
+    await gateways.commit(A, builder)
     owner = organization_owner(B)
 
     def granting(provision: Provision) -> TransactionBuilder:
@@ -180,7 +195,7 @@ async def test_an_index_made_anew_finds_what_the_old_one_found(gateways: Gateway
     async def again() -> bool:
         return await found() == 1
 
-    await until(again)
+    await async_until(again)
 
 
 async def test_without_the_authors_node_a_standing_consent_serves_and_another_says_why_not(
@@ -212,7 +227,7 @@ async def test_without_the_authors_node_a_standing_consent_serves_and_another_sa
     async def is_served() -> bool:
         return (await gateways.get(B, ordinary.path, "doctor-b")).status == 200
 
-    await until(is_served)
+    await async_until(is_served)
 
 
 async def test_without_a_quorum_own_records_are_read_and_the_accesses_come_later(
@@ -241,7 +256,7 @@ async def test_without_a_quorum_own_records_are_read_and_the_accesses_come_later
             marks = [each.entry.deferred is not None for each in found]
             return marks if len(marks) == before + 2 else []
 
-        assert (await until(deferred))[before:] == [True, True]
+        assert (await async_until(deferred))[before:] == [True, True]
     await gateways.network.wait_for_agreement()
     found = await gateways.get(A, f"/AuditEvent?patient={case.pseudonym.hex()}&_sort=date")
     urls = [{one["url"] for one in each.get("extension", ())} for each in found.resources]
@@ -268,7 +283,7 @@ async def test_a_local_log_that_was_changed_is_found_and_nothing_is_skipped(
     async def problem() -> str:
         return str((await gateways.network.get(A))["gateway"]["local_log"] or "")
 
-    output = await until(problem)
+    output = await async_until(problem)
     assert "line" in output
     status = (await gateways.network.get(A))["gateway"]["deferred"]
     assert "changed" in status["problem"]
@@ -300,7 +315,7 @@ async def test_a_gateway_survives_a_kill_and_the_loss_of_its_database(gateways: 
         return reply if reply.status == 200 else None
 
     async def is_whole() -> bool:
-        reply = await until(lambda: answer(A, search))
+        reply = await async_until(lambda: answer(A, search))
         return acknowledged <= {each["id"] for each in reply.resources}
 
     await asyncio.gather(write(), write(), write())
@@ -311,12 +326,12 @@ async def test_a_gateway_survives_a_kill_and_the_loss_of_its_database(gateways: 
     network.kill_and_wait(A)
     for each in database.parent.glob("gateway.db*"):
         each.unlink()
-    database.write_bytes(os.urandom(16_384))
+    database.write_bytes(random_bytes(16_384))
     network.up()
     assert (await gateways.get(A, search)).reason == "database.wrong_key"
     assert b"[database.wrong_key]" in medlock("status", "--dir", network.path / A).out
     await network.commit(A)
-    await until(lambda: answer(B, case.path))
+    await async_until(lambda: answer(B, case.path))
     database.unlink()
     assert await is_whole()
 

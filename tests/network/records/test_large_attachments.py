@@ -1,6 +1,5 @@
 """A large attachment, from the upload at one member's API to the disk of every member."""
 
-import os
 from collections.abc import Awaitable, Callable
 
 import pytest
@@ -9,7 +8,9 @@ from chain.transaction import BODY, AttachmentRef
 from client.builder import BuiltTransaction, TransactionBuilder
 from client.submission import organization_recipient
 from ledger.ids import organization_owner
-from tests.network.harness import NODES, Testnet, in_half_an_hour_ms, until
+from tests.network.harness import NODES, Testnet, in_half_an_hour_ms
+from tests.support.randomness import random_bytes
+from tests.support.waiting import async_until
 
 pytestmark = pytest.mark.network
 AT = "hospital-a"
@@ -21,10 +22,10 @@ async def imaging(network: Testnet) -> BuiltTransaction:
     """A record of the hospital's own that is too large to travel along."""
     async with network.api(AT) as api:
         members = await api.members()
-    builder = TransactionBuilder(network.network, network.wallet(AT), os.urandom)
+    builder = TransactionBuilder(network.network, network.wallet(AT), random_bytes)
     own = next(each for each in members if each.id == AT)
     key = builder.open_category(organization_owner(AT), (organization_recipient(own),))
-    builder.put(os.urandom(CONTENT_BYTES), key)
+    builder.put(random_bytes(CONTENT_BYTES), key)
     return builder.sign(in_half_an_hour_ms())
 
 
@@ -56,7 +57,7 @@ async def test_it_is_copied_at_once_committed_and_on_every_nodes_disk(network: T
             for name in NODES
         )
 
-    await until(copied)
+    await async_until(copied)
     assert (await network.get(AT))["height"] == height, "no transaction has named it yet"
     async with network.api(AT) as api:
         done = await api.submit(built.raw, built.attachments)
@@ -65,7 +66,7 @@ async def test_it_is_copied_at_once_committed_and_on_every_nodes_disk(network: T
     assert done.height is not None
     await network.wait_for_agreement(done.height)
     digests = [ref.hash for ref in _refs(built)]
-    await until(held_by_all(network, digests))
+    await async_until(held_by_all(network, digests))
 
 
 async def test_it_is_committed_while_a_member_is_away_who_gets_it_later(
@@ -84,7 +85,7 @@ async def test_it_is_committed_while_a_member_is_away_who_gets_it_later(
     async def fetched() -> bool:
         return not (await faulty_network.get("wholesaler"))["attachments_missing"]
 
-    await until(fetched)
+    await async_until(fetched)
     async with faulty_network.api("wholesaler") as api:
         for ref in _refs(built):
             assert len(await api.attachment(ref.hash)) == ref.size

@@ -3,7 +3,6 @@ what she decides is what happens, and everybody can see that it did."""
 
 import asyncio
 import json
-import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -28,9 +27,11 @@ from ledger.schema.record import EPOCH
 from tests.gateway.fhir.http.test_ledger_types import proposed
 from tests.gateway.fhir.http.test_transactions import bare
 from tests.gateway.http.harness import Reply, observation
+from tests.network.delays import DELAY_MAX, Meter
 from tests.network.gateways import A, B, Gateways, StolenNode
-from tests.network.harness import NODES, Testnet, medlock, until
-from tests.network.records.test_bundles import found_in, personal_words
+from tests.network.harness import NODES, Testnet, medlock, running
+from tests.network.plaintext import found_in, personal_words
+from tests.support.waiting import async_until
 
 pytestmark = pytest.mark.network
 OF_AN_ORGANIZATION = ("hospitalInformation", "practitionerInformation")
@@ -86,12 +87,10 @@ class Story:
 @pytest.fixture(scope="module")
 def story(fhir: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Story]:
     """Hospital A has loaded all bundles through its gateway."""
-    network = Testnet(tmp_path_factory.mktemp("story") / "testnet")
-    network.up("--set", "storage.leveldb_compression=none")
-    try:
+    with running(
+        tmp_path_factory.mktemp("story") / "testnet", "--set", "storage.leveldb_compression=none"
+    ) as network:
         yield asyncio.run(told(Gateways(network), fhir))
-    finally:
-        network.down()
 
 
 async def told(gateways: Gateways, fhir: Path) -> Story:
@@ -132,6 +131,7 @@ async def test_what_the_patient_permits_is_read_and_what_she_revokes_is_not(
     assert denied.issue["diagnostics"]
     asked = await gateways.post(B, "/Consent", proposed(liz.pseudonym), "doctor-b")
     assert asked.status == 201, asked.body
+    await network.wait_for_agreement()
     seen = network.run("access", "requests", "--as", wallet, "--json").document["requests"]
     assert [(each["organization"], each["purposes"]) for each in seen] == [(B, ["TREAT"])]
     decided = network.run(
@@ -194,6 +194,7 @@ async def test_an_emergency_opens_the_summary_and_nothing_else(
     everything = f"/Patient/{pseudonym.hex()}/$everything"
     assert (await gateways.get(B, everything, "doctor-b", purpose="ETREAT")).status == 403
 
+    await network.wait_for_agreement()
     height = (await network.get(A))["height"]
     reason = tmp_path / "reason"
     reason.write_text("unconscious after an accident", "utf-8")
@@ -206,13 +207,14 @@ async def test_an_emergency_opens_the_summary_and_nothing_else(
         if alert["kind"] == "emergency.open":
             assert alert["subject"] == emergency.hex()
             break
-    took_s = []
     async with network.api(B, "doctor-b") as api:
-        for _ in range(3):
-            started_s = time.monotonic()
+
+        async def read_summary() -> None:
             assert b"amoxicillin" in await api.content(summary, None, "ETREAT")
-            took_s.append(time.monotonic() - started_s)
-    assert min(took_s) < 1, "what the clinician's own wallet asks for"
+
+        meter = Meter(network, B)
+        delays = [await meter.delay(read_summary()) for _ in range(3)]
+    assert min(delays) < DELAY_MAX, "an emergency read with the clinician's wallet must be prompt"
     read = await gateways.get(B, everything, "doctor-b", purpose="ETREAT")
     assert read.status == 200, read.body
     assert [each["id"] for each in read.resources] == [summary.hex()]
@@ -257,7 +259,7 @@ async def test_a_care_plan_shows_what_the_patient_answered(story: Story) -> None
                     return {part["url"]: part for part in extension["extension"]}
         return None
 
-    assert "answer" not in (await until(shown) or {})
+    assert "answer" not in (await async_until(shown) or {})
     builder = gateways.builder(network.wallet(f"patient-{pseudonym}"))
     builder.add(CarePlanRespond(bytes.fromhex(proposed_plan["plan"]), 1, "accept", None))
     await gateways.commit(A, builder)
@@ -315,9 +317,9 @@ async def test_an_erasure_leaves_nothing_but_the_chain_and_four_attestations(
     everything = f"/Patient/{pseudonym.hex()}/$everything"
     assert (await gateways.get(B, everything, "doctor-b")).status == 200
     await network.wait_for_agreement()
-    random_bytes = await sealed_about(gateways, pseudonym)
+    fragments = await sealed_about(gateways, pseudonym)
     for name in NODES:
-        assert blocks_below(network.path / name) & random_bytes, name
+        assert blocks_below(network.path / name) & fragments, name
 
     controller = network.wallet(f"{A}-administrator")
     builder = gateways.builder(controller)
@@ -336,7 +338,7 @@ async def test_an_erasure_leaves_nothing_but_the_chain_and_four_attestations(
         assert (await gateways.wait_for_entry(A, place, ATTESTATION)).organization == name
     await network.wait_for_agreement()
     for name in NODES:
-        assert not blocks_below(network.path / name) & random_bytes, name
+        assert not blocks_below(network.path / name) & fragments, name
     for node in (A, B):
         assert (await gateways.get(node, everything)).status in {404, 410}
     exported = tmp_path / "chain"

@@ -10,7 +10,8 @@ from chain.keys import EncryptionKey
 from client.builder import Provision
 from tests.gateway.http.harness import observation, patient, transaction
 from tests.network.gateways import A, Gateways
-from tests.network.harness import Testnet, until
+from tests.network.harness import running
+from tests.support.waiting import async_until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 UNCHECKED = """
@@ -23,10 +24,8 @@ chain.keys._is_x25519 = lambda public: True
 @pytest.fixture
 def gateways(tmp_path: Path) -> Iterator[Gateways]:
     (tmp_path / "sitecustomize.py").write_text(UNCHECKED)
-    network = Testnet(tmp_path / "testnet")
-    network.up("--launcher", f"env PYTHONPATH={tmp_path}")
-    yield Gateways(network)
-    network.down()
+    with running(tmp_path / "testnet", "--launcher", f"env PYTHONPATH={tmp_path}") as network:
+        yield Gateways(network)
 
 
 async def test_an_unusable_key_on_the_chain_stops_no_node(gateways: Gateways) -> None:
@@ -52,8 +51,8 @@ async def test_an_unusable_key_on_the_chain_stops_no_node(gateways: Gateways) ->
         epochs = [(await gateways.general_key(each)).epoch for each in (odd, usual)]
         return epochs in ([1, 1], [2, 1])
 
-    await until(rotated)
-    for shown in await until(failures):
+    await async_until(rotated)
+    for shown in await async_until(failures):
         assert shown["consumer"] in {"rotation", "reseal"}
         assert shown["error"] == "InvalidMessage key.invalid_point"
     await network.wait_for_agreement()
@@ -63,5 +62,5 @@ async def test_an_unusable_key_on_the_chain_stops_no_node(gateways: Gateways) ->
     async def retried() -> bool:
         return any(each["attempts"] > 1 for each in await failures() or ())
 
-    await until(retried)
+    await async_until(retried)
     await network.wait_for_agreement(await network.commit(A))

@@ -15,9 +15,10 @@ from testnet.goods import events as made
 from testnet.goods import names
 from tests.gateway.http.harness import Reply
 from tests.network.gateways import A, B, Gateways
-from tests.network.harness import NODES, Testnet, until
-from tests.network.records.test_bundles import bytes_below, found_in
+from tests.network.harness import NODES, Testnet, running
+from tests.network.plaintext import bytes_below, found_in
 from tests.support.samples import EPCIS
+from tests.support.waiting import async_until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 OURS = frozenset({"recordTime", "eventID", "@context"})
@@ -50,7 +51,7 @@ class Warehouse:
             job = (await self.request("GET", reply.headers["Location"])).document
             return None if job["running"] else job
 
-        return await until(finished)
+        return await async_until(finished)
 
     async def events(self, path: str) -> list[Any]:
         """All pages of what is there."""
@@ -66,22 +67,13 @@ class Warehouse:
 
 
 @pytest.fixture(scope="module")
-def gateways(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Gateways]:
-    if not EPCIS.is_dir():
-        pytest.skip("the standard's documents are not beside the checkout")
-    network = Testnet(tmp_path_factory.mktemp("epcis") / "testnet")
-    network.up(
+def gateways(epcis: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Gateways]:
+    with running(
+        tmp_path_factory.mktemp("epcis") / "testnet",
         *("--set", "gateway.epcis_policy=recording"),
         *("--set", "storage.leveldb_compression=none"),
-    )
-    yield Gateways(network)
-    network.down()
-
-
-@pytest.fixture(scope="module")
-def standards() -> None:
-    if not EPCIS.is_dir():
-        pytest.skip("the standard's documents are not beside the checkout")
+    ) as network:
+        yield Gateways(network)
 
 
 def documents() -> list[Path]:
@@ -97,7 +89,6 @@ def without_ours(event: Any) -> Any:
     return {name: value for name, value in event.items() if name not in OURS}
 
 
-@pytest.mark.usefixtures("standards")
 async def test_the_standards_documents(gateways: Gateways) -> None:
     here, there = Warehouse(gateways, A), Warehouse(gateways, B)
     sent = []
@@ -117,7 +108,7 @@ async def test_the_standards_documents(gateways: Gateways) -> None:
     async def arrived() -> bool:
         return len(await there.events("/events")) == len(distinct)
 
-    await until(arrived)
+    await async_until(arrived)
     for warehouse in (here, there):
         for event in sent:
             for path in _ways_to(event):
@@ -151,7 +142,6 @@ def _encoded(text: str) -> str:
     return quote(text, safe="")
 
 
-@pytest.mark.usefixtures("standards")
 async def test_what_the_standard_forbids(gateways: Gateways) -> None:
     here = Warehouse(gateways, A)
     before = len(await here.events("/events"))
@@ -217,7 +207,7 @@ async def test_a_hidden_pack_is_followed_by_its_parties_and_its_serial_number_is
     async def indexed() -> bool:
         return len(await Warehouse(gateways, "wholesaler").events(_way_to(PACK))) == 2
 
-    await until(indexed)
+    await async_until(indexed)
     assert await Warehouse(gateways, B).events(_way_to(PACK)) == []
     (tmp_path / "spilled").write_bytes(b"\0\1" + SERIAL.encode() + b"\xff")
     assert found_in(tmp_path, {SERIAL.encode()}), "else this test would find nothing anywhere"
@@ -248,7 +238,7 @@ async def test_what_is_for_its_parties_is_read_at_the_receiver_and_not_at_a_thir
     async def arrived() -> bool:
         return len(await seen(receiver)) == 2 and bool(await seen(third))
 
-    await until(arrived)
+    await async_until(arrived)
     assert await seen(receiver) == ["shipping", "receiving"]
     assert await seen(third) == ["receiving"], "what came later is there"
     log = (Directory(hidden.path / B).log_path / "node.log").read_text()

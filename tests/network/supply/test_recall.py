@@ -2,7 +2,6 @@
 the next block on nobody dispenses any. `--packs` says how large the lot is; how soon is for
 `scripts/bench` to say."""
 
-import os
 import time
 from collections.abc import Iterator
 
@@ -19,7 +18,8 @@ from testnet.bench.supply import MANUFACTURER, Goods
 from testnet.goods import events, names
 from testnet.network import await_agreement, operating
 from testnet.state import load_testnet
-from tests.network.harness import NODES, Testnet
+from tests.network.harness import NODES, Testnet, running
+from tests.support.randomness import random_bytes
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 PALLETS, PACKS_CASE = 5, 1_000
@@ -28,12 +28,8 @@ LOT, EXPIRY = "RECALLED", "2031-12-31"
 
 @pytest.fixture(scope="module")
 def network(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Testnet]:
-    made = Testnet(tmp_path_factory.mktemp("recall") / "testnet")
-    made.up()
-    try:
+    with running(tmp_path_factory.mktemp("recall") / "testnet") as made:
         yield made
-    finally:
-        made.down()
 
 
 class Shipments:
@@ -89,7 +85,7 @@ class Shipments:
     async def dispense(self, pack: str, at: str) -> str:
         """What the node `at` answers when hospital B dispenses `pack`."""
         event = events.dispensing("hospital-b", [pack], now_ms())
-        built = self.goods.capture("hospital-b", event, os.urandom(16)).sign(now_ms() + 600_000)
+        built = self.goods.capture("hospital-b", event, random_bytes(16)).sign(now_ms() + 600_000)
         async with operating(self.goods.testnet, at) as transport:
             try:
                 submitted = await Client(transport).submit(built.raw, built.attachments)
@@ -112,9 +108,9 @@ async def test_all_holders_of_a_large_lot_are_named_and_no_pack_is_dispensed(
     loose = shipments.packs[-1]
     assert await shipments.dispense(loose[0], "hospital-b") == "ok"
 
-    recall, lot = os.urandom(16), names.lot(goods.product, LOT)
+    recall, lot = random_bytes(16), names.lot(goods.product, LOT)
     officer = network.wallet(f"{MANUFACTURER}-administrator")
-    builder = TransactionBuilder(goods.authors[MANUFACTURER].network, officer, os.urandom)
+    builder = TransactionBuilder(goods.authors[MANUFACTURER].network, officer, random_bytes)
     builder.add(RecallOpen(recall, (lot,), True, "I", None))
     await goods.commit(MANUFACTURER, builder.sign(now_ms() + 600_000))
     async with operating(goods.testnet, MANUFACTURER) as transport:

@@ -3,8 +3,7 @@
 Frames that no honest peer sends are for the peer network's own tests.
 """
 
-import os
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Iterator
 from dataclasses import dataclass
 from hashlib import sha256
 from typing import Any
@@ -25,12 +24,20 @@ from ledger.actions import ACTION
 from ledger.ids import organization_owner
 from ledger.schema.record import RecordPut, RecordRetract
 from node.operator.founding import NEW_NETWORK
-from tests.network.harness import Testnet, in_half_an_hour_ms
+from tests.network.harness import Testnet, in_half_an_hour_ms, running
+from tests.support.randomness import random_bytes
 
 pytestmark = pytest.mark.network
 AT = "hospital-a"
 JSON = "application/json"
 CHUNK_BYTES = 1 << 16
+
+
+@pytest.fixture(scope="module")
+def network(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Testnet]:
+    """A single node, whose state no other test changes in the background."""
+    with running(tmp_path_factory.mktemp("input") / "testnet", names=(AT,)) as single:
+        yield single
 
 
 @dataclass(frozen=True)
@@ -53,15 +60,15 @@ class Forger:
         self.wallet = network.wallet(AT)
 
     def builder(self) -> TransactionBuilder:
-        return TransactionBuilder(self.network.network, self.wallet, os.urandom)
+        return TransactionBuilder(self.network.network, self.wallet, random_bytes)
 
     def bare(self, *actions: bytes, **changes: Any) -> bytes:
         """A signed transaction of encoded actions, none of which the builder would make."""
         parts: dict[str, Any] = {
             "sender": self.wallet.principal,
-            "nonce": os.urandom(16),
+            "nonce": random_bytes(16),
             "valid_until_ms": in_half_an_hour_ms(),
-            "actions": actions or (ACTION.encode(RecordRetract(os.urandom(32), 2)),),
+            "actions": actions or (ACTION.encode(RecordRetract(random_bytes(32), 2)),),
             "attachments": (),
             "approvals": (),
         }
@@ -87,7 +94,7 @@ def submission(raw: bytes, *attachments: bytes) -> bytes:
 
 def of_senders(forge: Forger) -> list[Case]:
     honest = SIGNED.decode(forge.network.new_transaction().raw)
-    stranger = new_wallet("clinician", AT, os.urandom, suite=Suite.X25519)
+    stranger = new_wallet("clinician", AT, random_bytes, suite=Suite.X25519)
     other_chain = forge.bare(genesis_hash=sha256(b"another chain").digest())
     return [
         Case(
@@ -106,7 +113,7 @@ def of_senders(forge: Forger) -> list[Case]:
         ),
         Case(
             "somebody else's key",
-            forge.bare(key=SigningKey(os.urandom(32))),
+            forge.bare(key=SigningKey(random_bytes(32))),
             400,
             "transaction.wrong_signature",
             "signature",
@@ -139,7 +146,7 @@ def of_sizes(forge: Forger) -> list[Case]:
     retraction = ACTION.encode(RecordRetract(bytes(32), 2))
     large = forge.builder()
     for _ in range(NEW_NETWORK.transaction_bytes_max // 1_000):
-        large.enrol(card(new_wallet("clinician", AT, os.urandom)))
+        large.enrol(card(new_wallet("clinician", AT, random_bytes)))
     return [
         Case(
             "too large",

@@ -5,7 +5,6 @@ them, all nodes answer, and answer after a restart.
 """
 
 import asyncio
-import os
 import time
 from collections.abc import Iterator
 from contextlib import AsyncExitStack, suppress
@@ -43,7 +42,9 @@ from tests.ledger.edge_cases.trials import Case, Tried, try_all
 from tests.ledger.edge_cases.values import replaced, spots_of
 from tests.ledger.harness import ENCRYPTION, key, person
 from tests.network.gateways import Gateways
-from tests.network.harness import NODES, Testnet, in_half_an_hour_ms, until
+from tests.network.harness import NODES, Testnet, in_half_an_hour_ms, running
+from tests.support.randomness import random_bytes
+from tests.support.waiting import async_until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 UNDER_WAY_MAX = 200
@@ -70,10 +71,8 @@ OVERTAKEN = {
 @pytest.fixture
 def network(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Testnet]:
     """One of its own: what is committed here is in nobody else's way."""
-    own = Testnet(tmp_path_factory.mktemp("odd") / "testnet")
-    own.up()
-    yield own
-    own.down()
+    with running(tmp_path_factory.mktemp("odd") / "testnet") as own:
+        yield own
 
 
 class Teller:
@@ -96,7 +95,7 @@ class Teller:
         """The people of the stories join the members of the network."""
         for organization in ROLES:
             administrator = self._network.wallet(f"{organization}-administrator")
-            builder = TransactionBuilder(self._network.network, administrator, os.urandom)
+            builder = TransactionBuilder(self._network.network, administrator, random_bytes)
             for word, kind in KINDS.items():
                 name = f"{organization}-{word}"
                 builder.add(PrincipalEnrol(person(name), kind, key(name).public, ENCRYPTION))  # type: ignore[arg-type]
@@ -168,7 +167,7 @@ class Teller:
             case _:
                 raise AssertionError(action)
         reader = organization_owner(author)
-        key = new_category_key(CategoryName(owner, action.category, reader, epoch), os.urandom)
+        key = new_category_key(CategoryName(owner, action.category, reader, epoch), random_bytes)
         public = self._network.wallet(author).organization_keys[0].public
         recipient = Recipient(reader, public)
         return seal_category_key(key, self._network.network.chain_id, [recipient]).raw
@@ -281,4 +280,4 @@ async def everybody_answers(network: Testnet) -> None:
             for height in document["gateway"]["consumers"].values()
         )
 
-    await until(followed)
+    await async_until(followed)
