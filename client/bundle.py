@@ -115,8 +115,8 @@ class Bundle:
     def identity(self) -> dict[str, Value] | None:
         """Returns a Patient with only the identifying details, or None if the file has none."""
         if self.patient is not None:
-            said = self.patient.value
-            return {name: said[name] for name in _DISTINGUISHING if name in said}
+            members = self.patient.value
+            return {name: members[name] for name in _DISTINGUISHING if name in members}
         system, bar, value = (self.subject or "").rpartition("|")
         if not bar:
             return None

@@ -60,7 +60,7 @@ class _RepeatedKey:
     """Marks an object with a repeated key, until its position is known."""
 
 
-class _ConstantFound(Exception):  # noqa: N818 - a signal inside this module
+class _ConstantFound(Exception):  # noqa: N818 - internal control flow
     """Raised for NaN and Infinity, which are JavaScript but not JSON."""
 
 
@@ -75,9 +75,9 @@ def parse(raw: bytes, field: str = "") -> Value:
             "json.too_large", field, f"{len(raw)} bytes exceeds the limit of {DOCUMENT_BYTES_MAX}"
         )
     check_values(raw, field)
-    value, refusal = _load(raw)
-    if refusal is not None:
-        raise InvalidMessage(refusal[0], field, refusal[1])
+    value, failure = _load(raw)
+    if failure is not None:
+        raise InvalidMessage(failure[0], field, failure[1])
     _check(value, field, 0)
     return value
 
@@ -103,9 +103,9 @@ def values_at_most(raw: bytes) -> int:
 
 def canonical(value: Value) -> bytes:
     """Serializes `value` in canonical form."""
-    pieces: list[str] = []
-    _write(value, pieces)
-    return "".join(pieces).encode()
+    parts: list[str] = []
+    _write(value, parts)
+    return "".join(parts).encode()
 
 
 def below(field: str, key: str) -> str:
@@ -178,27 +178,27 @@ def _check_text(text: str, field: str) -> None:
         raise InvalidMessage("json.lone_surrogate", field, "the string has an unpaired surrogate")
 
 
-def _write(value: Value, pieces: list[str]) -> None:
+def _write(value: Value, parts: list[str]) -> None:
     match value:
         case dict():
             separator = "{"
             for key in sorted(value):
-                pieces += (separator, encode_basestring(key), ":")
-                _write(value[key], pieces)
+                parts += (separator, encode_basestring(key), ":")
+                _write(value[key], parts)
                 separator = ","
-            pieces.append("}" if value else "{}")
+            parts.append("}" if value else "{}")
         case list():
             separator = "["
             for item in value:
-                pieces.append(separator)
-                _write(item, pieces)
+                parts.append(separator)
+                _write(item, parts)
                 separator = ","
-            pieces.append("]" if value else "[]")
+            parts.append("]" if value else "[]")
         case str():
-            pieces.append(encode_basestring(value))
+            parts.append(encode_basestring(value))
         case Number():
-            pieces.append(value.text)
+            parts.append(value.text)
         case None:
-            pieces.append("null")
+            parts.append("null")
         case bool():
-            pieces.append("true" if value else "false")
+            parts.append("true" if value else "false")

@@ -76,10 +76,10 @@ class Connection(Rows):
 
     def check_deadline(self) -> None:
         """Raises `TooCostly` if the deadline has passed."""
-        if self.is_late():
+        if self.is_past_deadline():
             raise TooCostly
 
-    def is_late(self) -> bool:
+    def is_past_deadline(self) -> bool:
         return self.deadline_s is not None and time.monotonic() >= self.deadline_s
 
 
@@ -187,7 +187,7 @@ class Database(ABC):
             raise DatabaseProblem("database.unreachable")
         if self._prepared == len(self._schemas):
             return
-        with self._write_lock, self._watched():
+        with self._write_lock, self._reporting_problems():
             schemas = tuple(self._schemas.values())
             try:
                 with self._transaction(writes=True) as rows:
@@ -219,7 +219,7 @@ class Database(ABC):
 
     @contextmanager
     def _transaction(self, *, writes: bool) -> Iterator[Connection]:
-        with self._watched():
+        with self._reporting_problems():
             connection = self._begin(writes=writes)
             connection.changed = False
             try:
@@ -266,10 +266,10 @@ class Database(ABC):
             connection.begin(writes=writes)
             # Consumers keep their position in memory, so they would skip blocks if the database
             # were swapped for another one or for an older copy.
-            asked = "SELECT value FROM medlock WHERE name = ?"
+            query = "SELECT value FROM medlock WHERE name = ?"
             if self._instance is not None and (
-                connection.value(asked, ("instance",)) != self._instance
-                or (connection.value(asked, ("commits",)) or 0) < commits
+                connection.value(query, ("instance",)) != self._instance
+                or (connection.value(query, ("commits",)) or 0) < commits
             ):
                 raise DatabaseProblem("database.replaced")
         return connection
@@ -288,7 +288,7 @@ class Database(ABC):
             connection.close()
 
     @contextmanager
-    def _watched(self) -> Iterator[None]:
+    def _reporting_problems(self) -> Iterator[None]:
         """Records a `DatabaseProblem` for `status`, and logs it once."""
         try:
             yield

@@ -5,6 +5,7 @@ from typing import Final
 from gateway.database.database import Database
 from gateway.database.schema import Schema
 
+# The second column is the namespace. It keeps its name because existing databases use it.
 SCHEMA: Final = Schema(
     "items",
     1,
@@ -25,7 +26,7 @@ class EncryptedMap:
         self._namespace = namespace
 
     def get(self, name: bytes) -> bytes | None:
-        place = self._place(name)
+        place = self._row_key(name)
         with self._database.reading() as rows:
             row = rows.one("SELECT tag, sealed FROM item WHERE shelf = ? AND tag = ?", place)
             return None if row is None else self._opened(place[1], row[1])[1]
@@ -33,8 +34,8 @@ class EncryptedMap:
     def items(self) -> list[tuple[bytes, bytes]]:
         """Returns all (name, value) pairs in insertion order."""
         with self._database.reading() as rows:
-            asked = "SELECT tag, sealed FROM item WHERE shelf = ? ORDER BY number"
-            return [self._opened(*row) for row in rows.all(asked, (self._namespace,))]
+            query = "SELECT tag, sealed FROM item WHERE shelf = ? ORDER BY number"
+            return [self._opened(*row) for row in rows.all(query, (self._namespace,))]
 
     def __len__(self) -> int:
         with self._database.reading() as rows:
@@ -42,7 +43,7 @@ class EncryptedMap:
 
     def put(self, name: bytes, content: bytes) -> None:
         """Durably sets the value of `name`."""
-        place = self._place(name)
+        place = self._row_key(name)
         sealed = self._database.keys.seal(len(name).to_bytes(4) + name + content, "item", *place)
         with self._database.writing() as rows:
             rows.run(
@@ -60,9 +61,9 @@ class EncryptedMap:
     def remove(self, name: bytes) -> None:
         """Durably removes `name`."""
         with self._database.writing() as rows:
-            rows.run("DELETE FROM item WHERE shelf = ? AND tag = ?", self._place(name))
+            rows.run("DELETE FROM item WHERE shelf = ? AND tag = ?", self._row_key(name))
 
-    def _place(self, name: bytes) -> tuple[str, bytes]:
+    def _row_key(self, name: bytes) -> tuple[str, bytes]:
         return self._namespace, self._database.keys.tag("item", self._namespace, name)
 
     def _opened(self, tag: bytes, sealed: bytes) -> tuple[bytes, bytes]:

@@ -108,8 +108,8 @@ class PostgresqlConnection(Connection):
     def _set_timeout(self) -> None:
         self.check_deadline()
         deadline_s, now_s = self.deadline_s, time.monotonic()
-        known_s, told_s = self._timeout
-        if deadline_s == known_s and (deadline_s is None or now_s - told_s < _TIMEOUT_SLACK_S):
+        known_s, sent_s = self._timeout
+        if deadline_s == known_s and (deadline_s is None or now_s - sent_s < _TIMEOUT_SLACK_S):
             return
         left_ms = 0 if deadline_s is None else max(1, round(1_000 * (deadline_s - now_s)))
         self._timeout = (deadline_s, now_s)

@@ -6,7 +6,7 @@ from typing import Final, Literal, TypeAlias
 
 Engine: TypeAlias = Literal["sqlite", "postgresql"]
 
-_WORDS: Final = {
+_DIALECTS: Final = {
     "sqlite": {
         "id": "integer PRIMARY KEY",
         "bytes": "blob",
@@ -22,7 +22,7 @@ _WORDS: Final = {
         "include": "INCLUDE ({})",
     },
 }
-_WORD: Final = re.compile(r"\{(\w+)(?::([^}]*))?\}")
+_PLACEHOLDER: Final = re.compile(r"\{(\w+)(?::([^}]*))?\}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,9 +43,9 @@ class Schema:
 
     def statements_for(self, engine: Engine) -> list[str]:
         """Returns the statements in the SQL dialect of `engine`."""
-        words = _WORDS[engine]
+        dialect = _DIALECTS[engine]
         own = self.sqlite if engine == "sqlite" else self.postgresql
         return [
-            _WORD.sub(lambda found: words[found[1]].format(found[2]), statement)
+            _PLACEHOLDER.sub(lambda found: dialect[found[1]].format(found[2]), statement)
             for statement in (*self.statements, *own)
         ]

@@ -54,7 +54,7 @@ def _translated(error: Exception) -> Exception:
 class _Connection(Connection):
     def __init__(self, raw: apsw.Connection) -> None:
         self.raw = raw
-        raw.set_progress_handler(self.is_late, _STEPS)
+        raw.set_progress_handler(self.is_past_deadline, _STEPS)
 
     def all(self, sql: str, arguments: Sequence[Any] = ()) -> list[tuple[Any, ...]]:
         self.check_deadline()
@@ -144,7 +144,7 @@ class SqliteDatabase(Database):
     def purge(self) -> None:
         """Moves the write-ahead log into the database file, then overwrites the log."""
         self._prepare()
-        with self._write_lock, self._watched():
+        with self._write_lock, self._reporting_problems():
             self._empty_log(PURGE_WAIT_MS)
             # Cached pages still contain deleted data, which would be written to the log again.
             self._disconnect()

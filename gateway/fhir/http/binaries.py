@@ -18,17 +18,12 @@ from client.crypto.content import DEK_BYTES, ContentSealer, DataKey, content_id_
 from client.crypto.label import encode_label
 from client.fhir_json import canonical
 from gateway.fhir.http.binary_parts import BinaryParts, head_and_tail
-from gateway.fhir.http.composing import Composer
+from gateway.fhir.http.client_ids import resolve_references
 from gateway.fhir.http.context import RequestContext, Resource, resource_response, version_headers
 from gateway.fhir.http.limits import BINARY_BYTES_MAX, CHUNK_BYTES, CHUNK_S_MAX
-from gateway.fhir.http.negotiation import (
-    CONTENT_TYPE,
-    JSON_TYPES,
-    if_none_match,
-    wants_resource,
-)
-from gateway.fhir.http.own_ids import resolve_references
+from gateway.fhir.http.negotiation import CONTENT_TYPE, JSON_TYPES, if_none_match, wants_resource
 from gateway.fhir.http.reads import resolve_record, version_in_path
+from gateway.fhir.http.transactions import TransactionWriter
 from gateway.fhir.http.writes import check_query, check_valid
 from gateway.fhir.model.bundles import Request, SingleWrite, location
 from gateway.fhir.model.identity import record_id
@@ -53,13 +48,13 @@ COMMIT_S: Final = 60.0
 _MEDIA_TYPE: Final = re.compile(
     r"[\w.+-]{1,100}/[\w.+-]{1,100}(;\s?[\w-]{1,40}=[\w.:+-]{1,60}){0,4}\Z"
 )
-_INERT: Final = {
+_SANDBOX_HEADERS: Final = {
     "Content-Disposition": "attachment",
     "Content-Security-Policy": "sandbox; default-src 'none'; frame-ancestors 'none'",
 }
 """Headers that disable active content: any member can upload HTML or SVG, and it is served from the
 same origin as the web app."""
-_GROUP: Final = 3 << 14
+_BASE64_GROUP_BYTES: Final = 3 << 14
 """The number of bytes encoded at a time. A multiple of three needs no base64 padding."""
 
 
@@ -131,7 +126,7 @@ async def _create_raw(context: RequestContext, media_type: str) -> web.Response:
     except FhirProblem:
         raise _no_owner(422) from None
     owner = destination.owner
-    size = await _announced(context)
+    size = await _declared_size(context)
     head, tail = head_and_tail(media_type, rest)
     record = new_record_id(owner, context.gateway.submitter.random(16))
     key = await context.gateway.writer.key_for(owner, destination.category)
@@ -148,7 +143,7 @@ async def _create_raw(context: RequestContext, media_type: str) -> web.Response:
         return await _created(context, record, written.committed.height, key, described)
 
 
-async def _announced(context: RequestContext) -> int:
+async def _declared_size(context: RequestContext) -> int:
     size = context.request.content_length
     if not size:
         raise problem(
@@ -177,7 +172,7 @@ async def _resolved(context: RequestContext, resource: Resource) -> Resource:
 async def _destination(context: RequestContext, resource: Resource) -> Destination:
     """Returns the patient and category of a Binary, using the rules for transactions."""
     entry = SingleWrite(0, None, resource, Request("POST", "Binary"))
-    return await Composer(context, [entry]).destination()
+    return await TransactionWriter(context, [entry]).destination()
 
 
 def _no_owner(status: int) -> FhirProblem:
@@ -212,18 +207,18 @@ async def _upload(
         raise Busy("attachment.quota", QUOTA_EXCEEDED) from None
     try:
         await context.in_thread(lambda: writer.write(sealer.update(head)))
-        await _pump(context, sealer, writer, body_size)
-        digest = await context.in_thread(lambda: _finished(sealer, writer, tail))
+        await _copy_body(context, sealer, writer, body_size)
+        digest = await context.in_thread(lambda: _finish_upload(sealer, writer, tail))
     finally:
         await context.in_thread(writer.close)
     backend.uploaded(digest, size)
     return _Uploaded(data_key, key, digest, size)
 
 
-async def _pump(
+async def _copy_body(
     context: RequestContext, sealer: ContentSealer, writer: AttachmentWriter, size: int
 ) -> None:
-    content, kept, seen = context.request.content, bytearray(), 0
+    content, buffer, seen = context.request.content, bytearray(), 0
 
     def step(raw: bytes) -> None:
         writer.write(sealer.update(base64.b64encode(raw)))
@@ -231,31 +226,31 @@ async def _pump(
     while not content.at_eof():
         try:
             async with asyncio.timeout(CHUNK_S_MAX):
-                piece = await content.readany()
+                chunk = await content.readany()
         except TimeoutError:
             raise too_slow() from None
-        kept += piece
-        seen += len(piece)
+        buffer += chunk
+        seen += len(chunk)
         if seen > size:
-            raise _cut()
-        whole = len(kept) // _GROUP * _GROUP
+            raise _size_mismatch()
+        whole = len(buffer) // _BASE64_GROUP_BYTES * _BASE64_GROUP_BYTES
         if whole:
-            ready = bytes(kept[:whole])
-            del kept[:whole]
+            ready = bytes(buffer[:whole])
+            del buffer[:whole]
             await context.in_thread(lambda ready=ready: step(ready))  # type: ignore[misc]
     if seen != size:
-        raise _cut()
-    await context.in_thread(lambda: step(bytes(kept)))
+        raise _size_mismatch()
+    await context.in_thread(lambda: step(bytes(buffer)))
 
 
-def _cut() -> FhirProblem:
+def _size_mismatch() -> FhirProblem:
     return problem(400, "http.cut_body", "the body size does not match Content-Length", "http.body")
 
 
-def _finished(sealer: ContentSealer, writer: AttachmentWriter, tail: bytes) -> bytes:
+def _finish_upload(sealer: ContentSealer, writer: AttachmentWriter, tail: bytes) -> bytes:
     writer.write(sealer.update(tail))
-    for piece in sealer.finish():
-        writer.write(piece)
+    for chunk in sealer.finish():
+        writer.write(chunk)
     return writer.finish()
 
 
@@ -267,14 +262,14 @@ async def _created(
     at_ms = block.header.timestamp_ms
     shown = {name: value for name, value in described.items() if name != "data"}
     name = key.name
-    learnt = IndexItem(record, 1, name.category, name.author, at_ms, shown)
-    await context.in_thread(lambda: context.gateway.record_index.add([learnt]))
+    item = IndexItem(record, 1, name.category, name.author, at_ms, shown)
+    await context.in_thread(lambda: context.gateway.record_index.add([item]))
     fhir_id = record_id(record)
     headers = {
         **version_headers(1, at_ms),
         "Location": f"{context.base}/{location('Binary', fhir_id, 1)}",
     }
-    if context.prefer.back == "minimal":
+    if context.prefer.returns == "minimal":
         return web.Response(status=201, headers=headers)
     return resource_response(with_server_elements(shown, fhir_id, 1, at_ms), 201, headers)
 
@@ -292,12 +287,12 @@ async def read(context: RequestContext) -> web.StreamResponse:
     await parts.open()
     if wants_resource(context.request, parts.media_type):
         pieces = parts.as_fhir(record_id(stream.record), entry.version, entry.timestamp_ms)
-        return await _sent(context, {**headers, "Content-Type": CONTENT_TYPE}, pieces)
-    headers |= {**_INERT, "Content-Type": parts.media_type}
-    return await _sent(context, headers, parts.as_bytes())
+        return await _stream(context, {**headers, "Content-Type": CONTENT_TYPE}, pieces)
+    headers |= {**_SANDBOX_HEADERS, "Content-Type": parts.media_type}
+    return await _stream(context, headers, parts.as_bytes())
 
 
-async def _sent(
+async def _stream(
     context: RequestContext, headers: dict[str, str], pieces: AsyncIterator[bytes]
 ) -> web.StreamResponse:
     first = await anext(pieces, b"")
@@ -308,10 +303,10 @@ async def _sent(
     try:
         async with asyncio.timeout(CHUNK_S_MAX):
             await response.write(first)
-        async for piece in pieces:
-            for start in range(0, len(piece), CHUNK_BYTES):
+        async for chunk in pieces:
+            for start in range(0, len(chunk), CHUNK_BYTES):
                 async with asyncio.timeout(CHUNK_S_MAX):
-                    await response.write(piece[start : start + CHUNK_BYTES])
+                    await response.write(chunk[start : start + CHUNK_BYTES])
     except Exception as error:
         # Resetting the connection tells the client that the response is incomplete.
         raise ConnectionResetError("the download was interrupted") from error

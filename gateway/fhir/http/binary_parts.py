@@ -39,22 +39,22 @@ def head_and_tail(media_type: str, rest: Resource) -> tuple[bytes, bytes]:
 class BinaryParts:
     """A reader for one Binary. Call `open`, then either `as_bytes` or `as_fhir` once."""
 
-    def __init__(self, pieces: AsyncIterator[bytes], backend: Backend) -> None:
-        self._pieces = pieces
+    def __init__(self, chunks: AsyncIterator[bytes], backend: Backend) -> None:
+        self._chunks = chunks
         self._backend = backend
         self._members: Resource = {}
         """The members read so far, excluding streamed data."""
-        self._begun: bytes | None = None
+        self._first_data: bytes | None = None
         """The first chunk of the data, or None if the whole Binary was read into memory."""
 
     async def open(self) -> None:
         """Reads up to the start of the data. Raises `Unreadable` if this is not a Binary."""
-        first = await anext(self._pieces, b"")
+        first = await anext(self._chunks, b"")
         head = _HEAD.match(first)
         if head is None:
             await self._read_members(first)
         else:
-            self._members, self._begun = {"contentType": head[1].decode()}, first[head.end() :]
+            self._members, self._first_data = {"contentType": head[1].decode()}, first[head.end() :]
 
     @property
     def media_type(self) -> str:
@@ -63,17 +63,17 @@ class BinaryParts:
 
     async def as_bytes(self) -> AsyncIterator[bytes]:
         """Yields the decoded data in chunks."""
-        kept = b""
+        remainder = b""
         async for text in self._data():
-            decoded, kept = await self._backend.in_thread(partial(_decoded, kept + text))
+            decoded, remainder = await self._backend.in_thread(partial(_decoded, remainder + text))
             yield decoded
-        if kept:
+        if remainder:
             raise Unreadable("fhir.not_base64")
 
     async def as_fhir(self, fhir_id: str, version: int, at_ms: int) -> AsyncIterator[bytes]:
         """Yields the resource's JSON in chunks, with the server's id, version and timestamp."""
         opening = b"{"
-        if self._begun is not None:
+        if self._first_data is not None:
             yield canonical(self._members)[:-1] + b"," + _DATA
             async for text in self._data():
                 yield text
@@ -83,24 +83,24 @@ class BinaryParts:
 
     async def _data(self) -> AsyncIterator[bytes]:
         """Yields the JSON-escaped base64 text, then reads the remaining members."""
-        piece = self._begun
-        if piece is None:
+        chunk = self._first_data
+        if chunk is None:
             data = self._members.get("data")
             yield canonical(data)[1:-1] if isinstance(data, str) else b""
             return
-        while piece is not None:
-            text, quote, after = piece.partition(b'"')
+        while chunk is not None:
+            text, quote, after = chunk.partition(b'"')
             yield text
             if quote:
-                after = after or await anext(self._pieces, b"")
+                after = after or await anext(self._chunks, b"")
                 await self._read_members(b"{" + after.removeprefix(b","))
                 return
-            piece = await anext(self._pieces, None)
+            chunk = await anext(self._chunks, None)
         raise Unreadable("fhir.not_a_binary")
 
     async def _read_members(self, beginning: bytes) -> None:
         text = bytearray(beginning)
-        async for more in self._pieces:
+        async for more in self._chunks:
             text += more
             if len(text) > DOCUMENT_BYTES_MAX:
                 raise Unreadable("fhir.not_a_binary")

@@ -10,11 +10,11 @@ from dataclasses import replace
 from typing import Final
 
 from gateway.fhir.http import errors, reads
-from gateway.fhir.http.composing import StepResult
 from gateway.fhir.http.context import RequestContext, Resource
 from gateway.fhir.http.negotiation import version_in
-from gateway.fhir.http.readings import READINGS, Reading
-from gateway.fhir.http.writes import carry_out, check_query, representation
+from gateway.fhir.http.read_interactions import READ_INTERACTIONS, ReadInteraction
+from gateway.fhir.http.transactions import StepResult
+from gateway.fhir.http.writes import check_query, execute, representation
 from gateway.fhir.model.bundles import (
     BundleRequest,
     Entry,
@@ -26,7 +26,7 @@ from gateway.fhir.model.bundles import (
 from gateway.fhir.model.outcome import FhirProblem, Issue, outcome, problem
 from gateway.fhir.model.supported import Interaction
 
-BATCH_AT_ONCE_MAX: Final = 8
+BATCH_CONCURRENCY: Final = 8
 """The number of batch entries processed concurrently."""
 _LETTERS: Final = {"POST": "c", "PUT": "u", "PATCH": "ru", "DELETE": "d"}
 _INTERACTIONS: Final[dict[str, Interaction]] = {
@@ -41,20 +41,20 @@ async def bundle(context: RequestContext) -> Resource:
     """Handles `POST` to the base URL."""
     check_query(context)
     value = await context.resource("Bundle")
-    asked = await context.in_thread(lambda: read_bundle(value))
-    if asked.kind == "transaction":
-        responses = await _transaction(context, asked)
+    parsed = await context.in_thread(lambda: read_bundle(value))
+    if parsed.kind == "transaction":
+        responses = await _transaction(context, parsed)
     else:
-        responses = await _batch(context, asked)
-    return await context.in_thread(lambda: response_bundle(asked.kind, responses))
+        responses = await _batch(context, parsed)
+    return await context.in_thread(lambda: response_bundle(parsed.kind, responses))
 
 
-async def _transaction(context: RequestContext, asked: BundleRequest) -> list[EntryResponse]:
-    await context.in_thread(lambda: _check_allowed(context, asked.entries))
+async def _transaction(context: RequestContext, parsed: BundleRequest) -> list[EntryResponse]:
+    await context.in_thread(lambda: _check_allowed(context, parsed.entries))
     read_entries = [
-        each for each in asked.entries if each.request is not None and each.request.is_read
+        each for each in parsed.entries if each.request is not None and each.request.is_read
     ]
-    if read_entries and len(read_entries) < len(asked.entries):
+    if read_entries and len(read_entries) < len(parsed.entries):
         raise FhirProblem(
             400,
             *(
@@ -70,21 +70,21 @@ async def _transaction(context: RequestContext, asked: BundleRequest) -> list[En
         )
     if read_entries:
         return await _read_all(context, read_entries)
-    if not asked.entries:
+    if not parsed.entries:
         return []
     try:
-        done = await carry_out(context, asked.entries)
+        done = await execute(context, parsed.entries)
     except FhirProblem:
         raise
     except Exception as error:
-        raise _whole(errors.to_problem(error)) from error
+        raise _for_bundle(errors.to_problem(error)) from error
     return [_response(context, each) for each in done]
 
 
-def _whole(refusal: FhirProblem) -> FhirProblem:
+def _for_bundle(error: FhirProblem) -> FhirProblem:
     """Points the issues of a ledger or network error at the whole bundle."""
-    issues = (replace(each, expression=("Bundle",)) for each in refusal.issues)
-    return FhirProblem(refusal.status, *issues, headers=refusal.headers)
+    issues = (replace(each, expression=("Bundle",)) for each in error.issues)
+    return FhirProblem(error.status, *issues, headers=error.headers)
 
 
 def _check_allowed(context: RequestContext, entries: Sequence[Entry]) -> None:
@@ -92,7 +92,7 @@ def _check_allowed(context: RequestContext, entries: Sequence[Entry]) -> None:
         request = each.request
         assert request is not None, "entries without a request are rejected earlier"
         if request.is_read:
-            _reading(context, each)
+            _interaction(context, each)
         else:
             _check_type(each)
             context.require(_LETTERS[request.method], request.type, each.request_expression("url"))
@@ -103,41 +103,41 @@ def _check_type(entry: Entry) -> None:
     try:
         reads.known_type(entry.request.type)
         reads.check_interaction(entry.request.type, _INTERACTIONS[entry.request.method], "http.url")
-    except FhirProblem as refusal:
-        raise refusal.inside(entry.request_expression("url")) from None
+    except FhirProblem as error:
+        raise error.inside(entry.request_expression("url")) from None
 
 
-async def _batch(context: RequestContext, asked: BundleRequest) -> list[EntryResponse]:
-    places = asyncio.Semaphore(BATCH_AT_ONCE_MAX)
+async def _batch(context: RequestContext, parsed: BundleRequest) -> list[EntryResponse]:
+    slots = asyncio.Semaphore(BATCH_CONCURRENCY)
 
     async def one(entry: Entry) -> EntryResponse:
-        async with places:
-            return await _alone(context, entry)
+        async with slots:
+            return await _batch_entry(context, entry)
 
-    return list(await asyncio.gather(*(one(each) for each in asked.entries)))
+    return list(await asyncio.gather(*(one(each) for each in parsed.entries)))
 
 
-async def _alone(context: RequestContext, entry: Entry) -> EntryResponse:
+async def _batch_entry(context: RequestContext, entry: Entry) -> EntryResponse:
     """Executes one batch entry. A failure becomes its response and does not affect the others."""
     try:
         if entry.problem is not None:
-            raise entry.problem  # noqa: TRY301 - it is reported like every other refusal
+            raise entry.problem  # noqa: TRY301 - handled below like any other error
         assert entry.request is not None, "an entry without a request has a problem"
         _check_allowed(context, [entry])
         if entry.request.is_read:
             return await _read(context, entry)
-        (done,) = await carry_out(context, [entry])
+        (done,) = await execute(context, [entry])
         return _response(context, done)
     except Exception as error:  # noqa: BLE001 - every failure becomes the entry's response
-        refusal = errors.to_problem(error)
-        return EntryResponse(refusal.status, outcome=refusal.document())
+        failure = errors.to_problem(error)
+        return EntryResponse(failure.status, outcome=failure.document())
 
 
 async def _read_all(context: RequestContext, entries: Sequence[Entry]) -> list[EntryResponse]:
     """Runs reads concurrently, so that their log entries share blocks. Raises the first error."""
     responses = []
-    for start in range(0, len(entries), BATCH_AT_ONCE_MAX):
-        some = [_read(context, each) for each in entries[start : start + BATCH_AT_ONCE_MAX]]
+    for start in range(0, len(entries), BATCH_CONCURRENCY):
+        some = [_read(context, each) for each in entries[start : start + BATCH_CONCURRENCY]]
         for result in await asyncio.gather(*some, return_exceptions=True):
             if isinstance(result, BaseException):
                 raise result
@@ -148,8 +148,8 @@ async def _read_all(context: RequestContext, entries: Sequence[Entry]) -> list[E
 async def _read(context: RequestContext, entry: Entry) -> EntryResponse:
     request = entry.request
     assert request is not None, "entries without a request are rejected earlier"
-    reading, arguments = _reading(context, entry)
-    found = await reading.work(context.for_entry(entry, arguments))
+    interaction, arguments = _interaction(context, entry)
+    found = await interaction.work(context.for_entry(entry, arguments))
     if isinstance(found, reads.FoundVersion):
         response = EntryResponse(200, None, found.version, found.updated_ms, found.resource)
         known, place = request.if_none_match, entry.request_expression("ifNoneMatch")
@@ -160,19 +160,21 @@ async def _read(context: RequestContext, entry: Entry) -> EntryResponse:
     return replace(response, resource=None) if request.method == "HEAD" else response
 
 
-def _reading(context: RequestContext, entry: Entry) -> tuple[Reading, Mapping[str, str]]:
+def _interaction(
+    context: RequestContext, entry: Entry
+) -> tuple[ReadInteraction, Mapping[str, str]]:
     """Returns the interaction and path arguments for the entry's URL, after checking scopes."""
     assert entry.request is not None, "entries without a request are rejected earlier"
     place, path = entry.request_expression("url"), entry.request.path
     method = "POST" if entry.request.method == "POST" else "GET"
-    for reading in READINGS:
-        arguments = reading.arguments(path) if reading.method == method else None
+    for interaction in READ_INTERACTIONS:
+        arguments = interaction.arguments(path) if interaction.method == method else None
         if arguments is None:
             continue
-        if reading.permissions:
-            resource_type = reading.resource_type or reads.known_type(arguments["type"], place)
-            context.require(reading.permissions, resource_type, place)
-        return reading, arguments
+        if interaction.permissions:
+            resource_type = interaction.resource_type or reads.known_type(arguments["type"], place)
+            context.require(interaction.permissions, resource_type, place)
+        return interaction, arguments
     raise problem(
         400,
         "bundle.unsupported_read",
@@ -189,15 +191,13 @@ def _response(context: RequestContext, done: StepResult) -> EntryResponse:
         place = location(done.step.type, done.fhir_id, done.version)
     elif done.fhir_id is not None and done.status == 200:
         place = f"{done.step.type}/{done.fhir_id}"
-    whole = context.prefer.back == "representation" and written and done.resource is not None
-    said = None
-    if context.prefer.back == "OperationOutcome":
-        said = outcome(())
+    with_body = context.prefer.returns == "representation" and written and done.resource is not None
+    report = outcome(()) if context.prefer.returns == "OperationOutcome" else None
     return EntryResponse(
         done.status,
         place,
         done.version,
         done.updated_ms,
-        representation(done) if whole else None,
-        said,
+        representation(done) if with_body else None,
+        report,
     )

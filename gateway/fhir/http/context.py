@@ -1,7 +1,8 @@
 """The context of a FHIR request, and helpers for building responses."""
 
 import gzip
-from collections.abc import Awaitable, Callable, Iterator, Mapping
+from collections import Counter
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from email.utils import formatdate
@@ -11,7 +12,8 @@ from typing import Final, TypeVar
 from aiohttp import web
 
 from client.fhir_json import Value, canonical, parse
-from gateway.fhir.http.left_out import OmittedRecords
+from gateway.errors import ReadError, TooLarge, Unavailable, Unreadable
+from gateway.fhir.http import errors
 from gateway.fhir.http.limits import DOCUMENT_BYTES_MAX, GZIP_BYTES_MIN, SEARCH_FORM_BYTES_MAX
 from gateway.fhir.http.negotiation import (
     CONTENT_TYPE,
@@ -24,11 +26,12 @@ from gateway.fhir.http.negotiation import (
 )
 from gateway.fhir.model.bundles import Entry
 from gateway.fhir.model.identity import etag
-from gateway.fhir.model.outcome import problem
+from gateway.fhir.model.outcome import Issue, problem
 from gateway.fhir.model.search.query import decode_pairs
 from gateway.gateway import Gateway
 from gateway.http.app_key import gateway_of
 from gateway.records.permissions import Requester
+from gateway.records.reading import Opened
 from gateway.records.record_index_view import View
 from node.api.server.bodies import read_bounded, read_pairs
 from node.api.server.calls import Call
@@ -36,6 +39,58 @@ from node.api.server.calls import Call
 T = TypeVar("T")
 BASE: Final = "/fhir/R4"
 Resource = dict[str, Value]
+
+
+class OmittedRecords:
+    """The records that the caller may see but that failed to open during one search.
+
+    Any member can write an unreadable record, and any author's node can be down. Neither may hide
+    the patient's other records or look like an empty result. `undecided` mirrors
+    `RowFilter.incomplete`.
+    """
+
+    def __init__(self) -> None:
+        self.undecided = False
+        self._errors: dict[bytes, ReadError] = {}
+
+    def __contains__(self, record: bytes) -> bool:
+        return record in self._errors
+
+    def keep_opened(
+        self, outcomes: Iterable[tuple[bytes, Opened | ReadError]]
+    ) -> dict[bytes, Opened]:
+        """Returns the records that opened, and remembers those that should have but did not."""
+        opened = {}
+        for record, outcome in outcomes:
+            self._errors.pop(record, None)
+            if isinstance(outcome, Opened):
+                opened[record] = outcome
+            elif isinstance(outcome, Unavailable | Unreadable | TooLarge):
+                self._errors[record] = outcome
+        return opened
+
+    def raise_if_unavailable(self) -> None:
+        """Raises `Unavailable` if a record may open later. Call this instead of returning
+        nothing."""
+        for error in self._errors.values():
+            if isinstance(error, Unavailable):
+                raise error
+
+    def warnings(self) -> Iterator[Issue]:
+        """Yields one warning for each reason why records were omitted."""
+        if self.undecided:
+            text = (
+                "some patients' records were not searched because their consents are not "
+                "evaluated yet"
+            )
+            fix = "search again; if this persists, read by id and contact the operator"
+            yield Issue("incomplete", "search.incomplete", text, ("http.request",), fix, "warning")
+        causes = Counter(errors.to_problem(each).issues[0] for each in self._errors.values())
+        for cause, count in causes.items():
+            text = f"{count} record(s) omitted: {cause.text}"
+            yield Issue(
+                "incomplete", "search.incomplete", text, ("http.request",), cause.fix, "warning"
+            )
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,14 +116,22 @@ class RequestContext:
     @property
     def path(self) -> str:
         """The URL path relative to the FHIR base."""
-        asked = None if self.entry is None else self.entry.request
-        return self.request.path.removeprefix(BASE).rstrip("/") if asked is None else asked.path
+        entry_request = None if self.entry is None else self.entry.request
+        return (
+            self.request.path.removeprefix(BASE).rstrip("/")
+            if entry_request is None
+            else entry_request.path
+        )
 
     @property
     def query(self) -> list[tuple[str, str]]:
         """The query parameters in order, excluding `_format` and `_pretty`."""
-        asked = None if self.entry is None else self.entry.request
-        pairs = self.request.query.items() if asked is None else decode_pairs(asked.query or "")
+        entry_request = None if self.entry is None else self.entry.request
+        pairs = (
+            self.request.query.items()
+            if entry_request is None
+            else decode_pairs(entry_request.query or "")
+        )
         return [pair for pair in pairs if pair[0] not in {"_format", "_pretty"}]
 
     @property

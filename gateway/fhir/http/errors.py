@@ -49,15 +49,12 @@ _CONSIDERED_MAX: Final = 16
 
 def respond(error: Exception) -> web.Response:
     """Returns the OperationOutcome response for `error`."""
-    refusal = to_problem(error)
-    return web.Response(
-        status=refusal.status,
-        body=canonical(refusal.document()),
-        headers={**refusal.headers, "Content-Type": CONTENT_TYPE},
-    )
+    failure = to_problem(error)
+    headers = {**failure.headers, "Content-Type": CONTENT_TYPE}
+    return web.Response(status=failure.status, body=canonical(failure.document()), headers=headers)
 
 
-def to_problem(error: Exception) -> FhirProblem:  # noqa: PLR0911 - one visible match
+def to_problem(error: Exception) -> FhirProblem:  # noqa: PLR0911 - one branch per error type
     """Converts any exception to a `FhirProblem` in which every issue has an expression."""
     match error:
         case FhirProblem():
@@ -126,7 +123,7 @@ def unknown(expression: str = "http.id") -> FhirProblem:
 
 def denied(decision: Decision, expression: str = "http.id") -> FhirProblem:
     """Returns the error for a denied read, listing the consents considered, deciding one first."""
-    refusal = from_denial(decision, expression)
+    error = from_denial(decision, expression)
     considered = tuple(
         Issue(
             "suppressed",
@@ -137,7 +134,7 @@ def denied(decision: Decision, expression: str = "http.id") -> FhirProblem:
         )
         for each in decision.considered[:_CONSIDERED_MAX]
     )
-    return FhirProblem(refusal.status, *refusal.issues, *considered, headers=refusal.headers)
+    return FhirProblem(error.status, *error.issues, *considered, headers=error.headers)
 
 
 def _unavailable(code: str, cause: str, retry_s: int = RETRY_S) -> FhirProblem:
@@ -164,12 +161,12 @@ def _place(found: Problem) -> str:
     return f"http.{found.field or 'request'}"
 
 
-def _with_expression(refusal: FhirProblem) -> FhirProblem:
+def _with_expression(error: FhirProblem) -> FhirProblem:
     """Sets "http.body" as the expression of each issue that has none."""
-    if all(each.expression for each in refusal.issues):
-        return refusal
+    if all(each.expression for each in error.issues):
+        return error
     issues = (
         each if each.expression else replace(each, expression=("http.body",))
-        for each in refusal.issues
+        for each in error.issues
     )
-    return FhirProblem(refusal.status, *issues, headers=refusal.headers)
+    return FhirProblem(error.status, *issues, headers=error.headers)

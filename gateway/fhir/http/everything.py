@@ -10,14 +10,14 @@ from typing import Final
 
 from client.fhir_json import Number, Value
 from gateway.errors import Denied, TooLarge, Unavailable, Unknown
+from gateway.fhir.http.client_ids import parse_search
 from gateway.fhir.http.context import RequestContext, Resource
 from gateway.fhir.http.errors import unknown
-from gateway.fhir.http.finding import TRIES_MAX, index_opened, pseudonyms, read_page
 from gateway.fhir.http.inputs import Inputs
 from gateway.fhir.http.limits import EVERYTHING_RECORDS_MAX
-from gateway.fhir.http.own_ids import parse_search
 from gateway.fhir.http.reads import known_type, resolved_id
 from gateway.fhir.http.resources import to_response_resource
+from gateway.fhir.http.search_results import ATTEMPTS_MAX, index_opened, pseudonyms, read_page
 from gateway.fhir.http.searches import search_entry, warning_entries
 from gateway.fhir.model.identity import to_pseudonym, to_record
 from gateway.fhir.model.search.index import Position
@@ -74,22 +74,24 @@ async def everything(context: RequestContext) -> Resource:
     inputs = await Inputs.of(context, _PARAMETERS)
     values = inputs.values
     ends = (("start", "eb"), ("end", "sa"))
-    asked = _Parameters(
+    parameters = _Parameters(
         owner,
         inputs.instant("_since"),
         tuple(map(known_type, values["_type"].split(","))) if "_type" in values else (),
         inputs.count(COUNT_MAX) or 0,
         ",".join(prefix + values[name] for name, prefix in ends if inputs.date(name)),
     )
-    page = await _page(context, asked, inputs.position())
+    page = await _page(context, parameters, inputs.position())
     return await context.in_thread(lambda: _bundle(context, page, inputs.links(page.following)))
 
 
-async def _page(context: RequestContext, asked: _Parameters, position: Position | None) -> _Page:
-    for _ in range(TRIES_MAX):
-        opened = await _opened(context, asked.owner) if position is None else {}
-        records = await context.in_search_thread(lambda: _records(context, asked))
-        page, following = _cut(records, asked.count, position)
+async def _page(
+    context: RequestContext, parameters: _Parameters, position: Position | None
+) -> _Page:
+    for _ in range(ATTEMPTS_MAX):
+        opened = await _opened(context, parameters.owner) if position is None else {}
+        records = await context.in_search_thread(lambda: _records(context, parameters))
+        page, following = _paginate(records, parameters.count, position)
         read = await read_page(context, page, opened)
         if read is not None:
             page = tuple(each for each in page if each in read)
@@ -108,41 +110,41 @@ async def _opened(context: RequestContext, owner: bytes) -> dict[bytes, Opened]:
     for each in persons:
         try:
             outcomes = await context.gateway.reader.open_groups(context.requester, each)
-            opened += context.omitted.sift(outcomes.items()).values()
+            opened += context.omitted.keep_opened(outcomes.items()).values()
         except Unknown:
             raise unknown() from None
-        except Denied as refusal:
-            denied.append(refusal)
+        except Denied as error:
+            denied.append(error)
     if len(denied) == len(persons):
         raise denied[0]
     await index_opened(context, opened)
     return {each.record: each for each in opened}
 
 
-def _records(context: RequestContext, asked: _Parameters) -> tuple[bytes, ...]:
+def _records(context: RequestContext, parameters: _Parameters) -> tuple[bytes, ...]:
     with context.view() as view:
         found = [
             record
-            for owner in same_person(view.state, asked.owner)
-            for record in view.everything(owner, asked.since_ms, asked.types)
+            for owner in same_person(view.state, parameters.owner)
+            for record in view.everything(owner, parameters.since_ms, parameters.types)
         ]
         seen = tuple(each for each in found if _may_read(context, view.visible_type(each)))
-        if asked.outside:
-            outside = set(_outside(context, view, asked))
+        if parameters.outside:
+            outside = set(_outside(context, view, parameters))
             seen = tuple(each for each in seen if each not in outside)
     if len(seen) > EVERYTHING_RECORDS_MAX:
         raise TooLarge
     return seen
 
 
-def _outside(context: RequestContext, view: View, asked: _Parameters) -> Iterator[bytes]:
+def _outside(context: RequestContext, view: View, parameters: _Parameters) -> Iterator[bytes]:
     """Yields the records of care that ended before `start` or began after `end`."""
-    for each in set(asked.types or SUPPORTED) - LASTING_TYPES:
+    for each in set(parameters.types or SUPPORTED) - LASTING_TYPES:
         known = parameters_of(each)
         name = next((name for name in _CARE_DATES if name in known), None)
         if name is not None and "patient" in known:
-            patient = ("patient", f"Patient/{asked.owner.hex()}")
-            query = parse_search(context, each, [patient, (name, asked.outside)])
+            patient = ("patient", f"Patient/{parameters.owner.hex()}")
+            query = parse_search(context, each, [patient, (name, parameters.outside)])
             query = replace(query, count=COUNT_MAX, total="none")
             found = view.find(query)
             yield from found.matches
@@ -155,7 +157,7 @@ def _may_read(context: RequestContext, resource_type: str | None) -> bool:
     return resource_type is not None and context.may("r", resource_type)
 
 
-def _cut(
+def _paginate(
     records: tuple[bytes, ...], count: int, position: Position | None
 ) -> tuple[tuple[bytes, ...], Position | None]:
     """Returns `count` records (0 for all) after `position`, and the next page's position."""

@@ -36,7 +36,7 @@ _PARAMETERS: Final = ("_at", "_count", "_since", "_page")
 
 
 @dataclass(frozen=True, slots=True)
-class _Wanted:
+class _Selection:
     """Selects `count` versions written since `since_ms` that were current at some point in `at`."""
 
     count: int
@@ -44,8 +44,8 @@ class _Wanted:
     at: DateRange
 
     @staticmethod
-    def of(inputs: Inputs) -> "_Wanted":
-        return _Wanted(
+    def of(inputs: Inputs) -> "_Selection":
+        return _Selection(
             inputs.count(HISTORY_VERSIONS_MAX) or HISTORY_VERSIONS_MAX,
             inputs.instant("_since"),
             inputs.date("_at") or DateRange(OPEN_LOW_MS, OPEN_HIGH_MS),
@@ -68,27 +68,27 @@ async def instance_history(context: RequestContext) -> Resource:
     resource_type, fhir_id = type_and_id(context)
     check_interaction(resource_type, "history-instance", "http.type")
     inputs = await Inputs.of(context, _PARAMETERS)
-    wanted, position = _Wanted.of(inputs), inputs.position()
+    wanted, position = _Selection.of(inputs), inputs.position()
     record = await resolve_record(context, resource_type, fhir_id)
     reader = context.gateway.reader
 
-    def look() -> tuple[range, int]:
+    def fetch() -> tuple[range, int]:
         with context.call.backend.store.snapshot() as state:
             current = queries.record(state, record)
             if current is None:
                 raise errors.unknown()
-            last_whole = current.version - 1 if current.retracted else current.version
-            return wanted.numbers(state, record), last_whole
+            last_readable = current.version - 1 if current.retracted else current.version
+            return wanted.numbers(state, record), last_readable
 
-    numbers, last_whole = await context.in_thread(look)
+    numbers, last_readable = await context.in_thread(fetch)
     rest = range(numbers.start, numbers.stop if position is None else position.offset)[::-1]
     page = [
-        Version(record, each, resource_type, each > last_whole) for each in rest[: wanted.count]
+        Version(record, each, resource_type, each > last_readable) for each in rest[: wanted.count]
     ]
     outcomes = await _opened(context, page)
     if not outcomes:
         # Only a caller who may read a version may learn that the history exists.
-        last = await reader.open_version(context.requester, record, last_whole)
+        last = await reader.open_version(context.requester, record, last_readable)
         await opened_resource(context, resource_type, last)
     for each in outcomes.values():
         if isinstance(each, ReadError):
@@ -108,9 +108,9 @@ async def type_history(context: RequestContext) -> Resource:
         types = searchable_types(context)
     patients = patient_searches.lists_patients(context, types)
     inputs = await Inputs.of(context, _PARAMETERS)
-    wanted, position = _Wanted.of(inputs), inputs.position()
+    wanted, position = _Selection.of(inputs), inputs.position()
 
-    def look() -> tuple[list[Version], Position | None]:
+    def fetch() -> tuple[list[Version], Position | None]:
         with context.view() as view:
             found = view.history(types, wanted.since_ms, wanted.count, position, patients=patients)
         with context.call.backend.store.snapshot() as state:
@@ -121,7 +121,7 @@ async def type_history(context: RequestContext) -> Resource:
             ]
         return page, found.next
 
-    page, following = await context.in_search_thread(look)
+    page, following = await context.in_search_thread(fetch)
     outcomes = await _opened(context, page)
     bundle = await context.in_thread(lambda: _bundle(context, page, outcomes))
     return {**bundle, "link": inputs.links(following)}
@@ -130,10 +130,14 @@ async def type_history(context: RequestContext) -> Resource:
 async def _opened(
     context: RequestContext, page: Sequence[Version]
 ) -> dict[Version, Opened | ReadError]:
-    whole = [each for each in page if not each.deleted]
-    asked = [(each.record, each.version) for each in whole]
+    readable = [each for each in page if not each.deleted]
+    versions = [(each.record, each.version) for each in readable]
     return dict(
-        zip(whole, await context.gateway.reader.versions(context.requester, asked), strict=True)
+        zip(
+            readable,
+            await context.gateway.reader.versions(context.requester, versions),
+            strict=True,
+        )
     )
 
 
@@ -144,9 +148,7 @@ def _time(state: StateReader, record: bytes, version: int) -> int:
 
 
 def _bundle(
-    context: RequestContext,
-    page: Sequence[Version],
-    outcomes: Mapping[Version, Opened | ReadError],
+    context: RequestContext, page: Sequence[Version], outcomes: Mapping[Version, Opened | ReadError]
 ) -> Resource:
     entries: list[Value] = [
         entry for each in page if (entry := _entry(context, each, outcomes.get(each)))
@@ -187,8 +189,8 @@ def _entry(
     if isinstance(outcome, Opened):
         try:
             resource = to_response_resource(context.gateway, outcome)
-        except Unreadable as refusal:
-            outcome = refusal
+        except Unreadable as error:
+            outcome = error
         else:
             # An earlier version may have a different type, which the token might not cover.
             return (

@@ -108,10 +108,10 @@ def _pair(parameter: Value) -> tuple[str, str]:
     values = [value for key, value in members.items() if key.startswith("value")]
     if not isinstance(name, str) or len(values) != 1:
         raise _wrong_parameter("each parameter needs a name and exactly one value")
-    return name, _spelled(values[0])
+    return name, _as_query_value(values[0])
 
 
-def _spelled(value: Value) -> str:
+def _as_query_value(value: Value) -> str:
     match value:
         case str(text) | {"reference": str(text)}:
             return text
@@ -120,7 +120,7 @@ def _spelled(value: Value) -> str:
         case {"system": str(system), "code": str(code)}:
             return f"{system}|{code}"
         case {"coding": list(codings)}:
-            return ",".join(map(_spelled, codings))
+            return ",".join(map(_as_query_value, codings))
     raise _wrong_parameter("expected a primitive value, a reference, or codes with a system")
 
 

@@ -15,11 +15,10 @@ from typing import Final
 from gateway.errors import Denied, Erased, ReadError
 from gateway.fhir.http.context import RequestContext, Resource
 from gateway.fhir.http.errors import unknown
-from gateway.fhir.http.finding import Page, index_opened, open_missing, scope_of
 from gateway.fhir.http.limits import LEDGER_SCAN_MAX
-from gateway.fhir.http.parties import Parties
 from gateway.fhir.http.patient_searches import check_names_patient
-from gateway.fhir.http.resources import resource_of
+from gateway.fhir.http.resources import Parties, resource_of
+from gateway.fhir.http.search_results import Page, index_opened, open_missing, scope_of
 from gateway.fhir.index.search import find_among
 from gateway.fhir.model.audit import audit_event
 from gateway.fhir.model.consents import consent_resource, request_resource, to_draft
@@ -68,7 +67,7 @@ from ledger.state import DecodedState, EntryReader
 from node.api.auth.access import Scope
 
 LEDGER_TYPES: Final = frozenset({"AuditEvent", "Consent", "Provenance"})
-_NOBODY: Final = bytes(16)
+_NO_OWNER: Final = bytes(16)
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -168,14 +167,14 @@ async def read(context: RequestContext, resource_type: str, fhir_id: str) -> Led
     if resource_type == "Provenance":
         return await _read_provenance(context, fhir_id)
 
-    def look() -> Resource | None:
+    def fetch() -> Resource | None:
         with context.gateway.record_index.view(context.requester) as view:
             builder = _ResourceBuilder(context, view.state, view)
             for each in _named(builder, view.state, resource_type, fhir_id):
                 return each.resource
         return None
 
-    found = await context.in_search_thread(look)
+    found = await context.in_search_thread(fetch)
     if found is None:
         raise unknown()
     return _ledger_resource(found)
@@ -197,9 +196,9 @@ def _named(
         if granted is not None and builder.may_see_consent(consent):
             yield _Candidate(consent, builder.consent(consent, granted))
     if request is not None:
-        asked = ACCESS_REQUEST.get(state, request)
-        if asked is not None and builder.may_see_request(request, asked):
-            yield _Candidate(request, builder.request(request, asked))
+        pending = ACCESS_REQUEST.get(state, request)
+        if pending is not None and builder.may_see_request(request, pending):
+            yield _Candidate(request, builder.request(request, pending))
 
 
 def _ledger_resource(resource: Resource) -> LedgerResource:
@@ -249,14 +248,14 @@ def to_access_request(context: RequestContext, step: Step) -> AccessRequest:
             fix="set the status to proposed to request the patient's consent",
         )
     try:
-        asked = to_draft(step.resource, submitter.member, context.gateway.time_zone)
-    except FhirProblem as refusal:
-        raise refusal.inside(expression) from None
+        pending = to_draft(step.resource, submitter.member, context.gateway.time_zone)
+    except FhirProblem as error:
+        raise error.inside(expression) from None
     return AccessRequest(
-        new_case_id(asked.patient, submitter.random(16)),
-        asked.purposes,
-        asked.categories,
-        asked.valid_until_ms,
+        new_case_id(pending.patient, submitter.random(16)),
+        pending.purposes,
+        pending.categories,
+        pending.valid_until_ms,
         None,
     )
 
@@ -277,7 +276,7 @@ async def find(context: RequestContext, query: Query, position: Position | None)
     if query.type == "Provenance":
         return await _find_provenance(context, query, position)
 
-    def look() -> LedgerFound:
+    def fetch() -> LedgerFound:
         with context.gateway.record_index.view(context.requester) as view:
             if query.type == "Consent":
                 check_names_patient(context, view, query)
@@ -286,16 +285,16 @@ async def find(context: RequestContext, query: Query, position: Position | None)
         _check_bounded(candidates)
         return _page(candidates, query, position)
 
-    return await context.in_search_thread(look)
+    return await context.in_search_thread(fetch)
 
 
 def _check_simple(query: Query) -> None:
     """Raises `FhirProblem` for chains and includes that ledger resources do not support."""
-    for name, refused in (
+    for name, unsupported in (
         ("_include:iterate", any(each.iterate for each in query.includes)),
         ("_revinclude", bool(query.revincludes)),
     ):
-        if refused:
+        if unsupported:
             raise problem(
                 400,
                 "search.unsupported",
@@ -353,9 +352,9 @@ def _consents(builder: _ResourceBuilder, view: View, owner: bytes) -> Iterator[_
         if builder.may_see_consent(consent):
             yield _Candidate(consent, builder.consent(consent, CONSENT.decode(raw)))
     for key, raw in view.state.scan(ACCESS_REQUEST.prefix + owner):
-        request, asked = key.removeprefix(ACCESS_REQUEST.prefix), ACCESS_REQUEST.decode(raw)
-        if builder.may_see_request(request, asked):
-            yield _Candidate(request, builder.request(request, asked))
+        request, pending = key.removeprefix(ACCESS_REQUEST.prefix), ACCESS_REQUEST.decode(raw)
+        if builder.may_see_request(request, pending):
+            yield _Candidate(request, builder.request(request, pending))
 
 
 def _check_audit(context: RequestContext, query: Query) -> None:
@@ -415,14 +414,14 @@ def _page(candidates: Sequence[_Candidate], query: Query, position: Position | N
     by_key: dict[bytes, Resource] = {}
     for each in candidates:
         by_key[each.key] = each.resource
-        kept = _ledger_resource(each.resource)
+        built = _ledger_resource(each.resource)
         listings.append(
             SearchItem(
                 each.key,
-                kept.version,
-                _NOBODY,
-                _NOBODY,
-                kept.updated_ms,
+                built.version,
+                _NO_OWNER,
+                _NO_OWNER,
+                built.updated_ms,
                 extract_bytes(each.resource),
                 str(each.resource["id"]),
             )
@@ -446,12 +445,12 @@ async def _read_provenance(context: RequestContext, fhir_id: str) -> LedgerResou
         raise unknown()
     resource_type = await _type_for(context, record)
     receipt = await context.call.backend.receipt(entry.transaction)
-    made = await context.in_thread(
+    built_resource = await context.in_thread(
         lambda: _build(
             context, lambda builder: builder.provenance(record, entry, resource_type, receipt)
         )
     )
-    return _ledger_resource(made)
+    return _ledger_resource(built_resource)
 
 
 async def _type_for(context: RequestContext, record: bytes) -> str:
@@ -494,8 +493,10 @@ async def _find_provenance(
     candidates = [each for each in candidates if not ids or each.resource["id"] in ids]
     _check_bounded(candidates)
     page = await context.in_search_thread(lambda: _page(candidates, query, position))
-    whole = [(await _read_provenance(context, str(each["id"]))).resource for each in page.resources]
-    return LedgerFound(page.found, tuple(whole))
+    with_receipts = [
+        (await _read_provenance(context, str(each["id"]))).resource for each in page.resources
+    ]
+    return LedgerFound(page.found, tuple(with_receipts))
 
 
 async def _targets(context: RequestContext, query: Query) -> list[bytes]:
@@ -531,11 +532,13 @@ async def _targets(context: RequestContext, query: Query) -> list[bytes]:
             await open_missing(context, owner)
         except ReadError:
             continue
-        named += await context.in_search_thread(lambda owner=owner: _seen_of(context, owner))  # type: ignore[misc]
+        named += await context.in_search_thread(
+            lambda owner=owner: _visible_records(context, owner)
+        )  # type: ignore[misc]
     return list(dict.fromkeys(named))
 
 
-def _seen_of(context: RequestContext, owner: bytes) -> tuple[bytes, ...]:
+def _visible_records(context: RequestContext, owner: bytes) -> tuple[bytes, ...]:
     with context.gateway.record_index.view(context.requester) as view:
         return view.everything(owner, None, ())
 
@@ -552,8 +555,8 @@ def _provenances(context: RequestContext, records: Sequence[bytes]) -> list[_Can
                 continue
             for entry in queries.record_versions(view.state, record, LEDGER_SCAN_MAX):
                 key = record + entry.version.to_bytes(4, "big")
-                made = builder.provenance(record, entry, resource_type)
-                found.append(_Candidate(key, made))
+                built_resource = builder.provenance(record, entry, resource_type)
+                found.append(_Candidate(key, built_resource))
     return found
 
 

@@ -23,7 +23,7 @@ DEFAULT_PURPOSE: Final[Purpose] = "TREAT"
 FORMATS: Final = frozenset({"json", "application/json", FHIR_JSON, "application/fhir json"})
 """Values of `_format`. Many clients do not escape "+", which a query string decodes as a space."""
 _ACCEPTED: Final = frozenset({*JSON_TYPES, "application/*", "*/*"})
-Back = Literal["minimal", "representation", "OperationOutcome"]
+ReturnPreference = Literal["minimal", "representation", "OperationOutcome"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,16 +32,16 @@ class Prefer:
     search parameters. If `demo_wallet` is false, even a test network creates no keys for patients.
     """
 
-    back: Back | None
+    returns: ReturnPreference | None
     lenient: bool
     demo_wallet: bool
 
 
 def check_format(request: web.Request) -> None:
     """Raises `FhirProblem` (406) unless the client accepts JSON."""
-    asked = request.query.get("_format")
-    if asked is not None:
-        if asked.partition(";")[0].strip().lower() not in FORMATS:
+    requested = request.query.get("_format")
+    if requested is not None:
+        if requested.partition(";")[0].strip().lower() not in FORMATS:
             raise _not_acceptable("http._format")
         return
     if not accepts(request, _ACCEPTED):
@@ -93,11 +93,11 @@ def prefer_of(request: web.Request) -> Prefer:
         for each in re.split("[,;]", line):
             name, _, value = each.partition("=")
             named.setdefault(name.strip().lower(), value.strip().strip('"'))
-    back = named.get("return")
-    known = {word.lower(): word for word in get_args(Back)}
-    chosen = None if back is None else known.get(back.lower())
+    returns = named.get("return")
+    known = {word.lower(): word for word in get_args(ReturnPreference)}
+    chosen = None if returns is None else known.get(returns.lower())
     return Prefer(
-        cast("Back | None", chosen),
+        cast("ReturnPreference | None", chosen),
         named.get("handling", "").lower() == "lenient",
         "no-demo-wallet" not in named,
     )
@@ -105,11 +105,11 @@ def prefer_of(request: web.Request) -> Prefer:
 
 def purpose_of(request: web.Request) -> Purpose:
     """Returns the request's purpose of use. Raises `FhirProblem` (400) if it is unknown."""
-    asked = request.headers.getall(PURPOSE_HEADER, [])
-    if not asked:
+    requested = request.headers.getall(PURPOSE_HEADER, [])
+    if not requested:
         return DEFAULT_PURPOSE
     purposes: Mapping[str, Purpose] = {each: each for each in get_args(Purpose)}
-    if len(asked) > 1 or asked[0].strip() not in purposes:
+    if len(requested) > 1 or requested[0].strip() not in purposes:
         raise problem(
             400,
             "http.purpose",
@@ -118,7 +118,7 @@ def purpose_of(request: web.Request) -> Purpose:
             code="value",
             fix=f"send exactly one of {', '.join(purposes)}",
         )
-    return purposes[asked[0].strip()]
+    return purposes[requested[0].strip()]
 
 
 def if_match(request: web.Request) -> int | None:

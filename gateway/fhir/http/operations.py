@@ -6,10 +6,12 @@ from typing import Final
 
 from aiohttp import web
 
-from client.fhir_json import Value, canonical
+from client.fhir_json import Number, Value, canonical
 from gateway.fhir.http.context import RequestContext, Resource, base_of, compressed, raw_response
+from gateway.fhir.http.inputs import Inputs
 from gateway.fhir.http.negotiation import accepts_gzip, check_format
 from gateway.fhir.http.reads import known_type
+from gateway.fhir.http.searches import search
 from gateway.fhir.model.capability import capability_statement
 from gateway.fhir.model.outcome import ISSUES_MAX, FhirProblem, Issue, outcome, problem
 from gateway.fhir.model.search.parameters import ID, LAST_UPDATED, TYPES, Parameter, parameters_of
@@ -20,6 +22,8 @@ from node.api.server.calls import Call
 STATEMENT_DATE: Final = "2026-12-25"
 """The date on which the capability statement last changed."""
 _MODES: Final = frozenset({"create", "update", "delete"})
+_SUMMARY_OF_CARE: Final = "http://loinc.org|34133-9"
+"""The default document type for `$docref`."""
 
 
 async def metadata(call: Call) -> web.Response:
@@ -67,7 +71,7 @@ async def validate(context: RequestContext) -> Resource:
     sent = await context.resource(resource_type, "Parameters")
     resource = sent
     if sent["resourceType"] == "Parameters" and resource_type != "Parameters":
-        resource, mode = _inside(sent, mode)
+        resource, mode = _from_parameters(sent, mode)
     if resource.get("resourceType") != resource_type:
         wrong = Issue(
             "structure",
@@ -76,8 +80,8 @@ async def validate(context: RequestContext) -> Resource:
             ("resourceType",),
         )
         return outcome([wrong])
-    refusal = await context.in_thread(lambda: fault_of(resource))
-    issues = list(refusal.issues) if refusal is not None else []
+    error = await context.in_thread(lambda: fault_of(resource))
+    issues = list(error.issues) if error is not None else []
     if mode == "update" and "id" not in resource:
         issues.append(
             Issue("required", "fhir.no_id", "an update needs an id", (f"{resource_type}.id",))
@@ -102,7 +106,7 @@ def _mode(context: RequestContext) -> str:
     return mode
 
 
-def _inside(parameters: Resource, mode: str) -> tuple[Resource, str]:
+def _from_parameters(parameters: Resource, mode: str) -> tuple[Resource, str]:
     """Returns the resource and mode from the Parameters of `$validate`."""
     found: Value = None
     members = parameters.get("parameter")
@@ -141,3 +145,38 @@ def _unsupported_profile() -> FhirProblem:
         "http.profile",
         code="not-supported",
     )
+
+
+async def docref(context: RequestContext) -> Resource:
+    """Handles `DocumentReference/$docref` (US Core 6.1), which finds a patient's documents by type
+    and date. Without `start` and `end`, returns the most recent current document."""
+    inputs = await Inputs.of(context, ("patient", "start", "end", "type", "on-demand", "profile"))
+    values = inputs.values
+    if "patient" not in values:
+        text = "the patient parameter is required"
+        raise problem(400, "fhir.wrong_parameter", text, "http.patient", code="required")
+    if values.get("on-demand", "false") != "false" or "profile" in values:
+        raise problem(
+            400,
+            "search.unsupported",
+            "documents cannot be generated on demand or selected by profile",
+            "http.query",
+            code="not-supported",
+            fix="remove the on-demand and profile parameters",
+        )
+    pairs = [
+        ("patient", values["patient"]),
+        ("type", values.get("type", _SUMMARY_OF_CARE)),
+        ("status", "current"),
+        ("_sort", "-date"),
+    ]
+    period = [
+        ("period", prefix + values[name])
+        for name, prefix in (("start", "ge"), ("end", "le"))
+        if inputs.date(name) is not None
+    ]
+    if period:
+        return await search(context, ["DocumentReference"], pairs + period)
+    latest = await search(context, ["DocumentReference"], [*pairs, ("_count", "1")])
+    total = Number("0" if latest.get("total") == Number("0") else "1")
+    return {**latest, "total": total, "link": inputs.links(None)}

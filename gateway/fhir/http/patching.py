@@ -9,12 +9,12 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from client.fhir_json import canonical
-from gateway.fhir.http.conditions import matching
 from gateway.fhir.http.context import RequestContext
 from gateway.fhir.http.errors import unknown
 from gateway.fhir.http.limits import DOCUMENT_BYTES_MAX
 from gateway.fhir.http.reads import resolve_record
 from gateway.fhir.http.resources import resource_of
+from gateway.fhir.http.search_results import match_conditions
 from gateway.fhir.model.bundles import Entry, Request
 from gateway.fhir.model.fhirpath_patch import too_costly
 from gateway.fhir.model.outcome import FhirProblem, problem
@@ -32,7 +32,7 @@ async def as_updates(context: RequestContext, entries: Sequence[Entry]) -> Seque
     if not patches:
         return entries
     conditions = [Lookup(each.type, each.query) for _, each in patches if each.query is not None]
-    found = await matching(context, conditions)
+    found = await match_conditions(context, conditions)
     records = [
         await resolve_record(context, request.type, _target(entry, request, found))
         for entry, request in patches
@@ -40,11 +40,11 @@ async def as_updates(context: RequestContext, entries: Sequence[Entry]) -> Seque
     opened = await context.gateway.reader.open(context.requester, records)
 
     def apply() -> list[Entry]:
-        updates, room = {}, DOCUMENT_BYTES_MAX
+        updates, bytes_left = {}, DOCUMENT_BYTES_MAX
         for (entry, request), current in zip(patches, opened, strict=True):
             updates[entry.index] = update = _update(entry, request, current)
-            room -= max(len(current.content), len(canonical(update.resource)))
-            if room < 0:
+            bytes_left -= max(len(current.content), len(canonical(update.resource)))
+            if bytes_left < 0:
                 raise too_costly(f"one request may patch at most {DOCUMENT_BYTES_MAX} bytes")
         return [updates.get(each.index, each) for each in entries]
 
@@ -71,8 +71,8 @@ def _update(entry: Entry, request: Request, current: Opened) -> Entry:
     try:
         patch = entry.patch if entry.resource is None else patch_in(entry.resource)
         after = patched({**before, "id": request.own_id or before["id"]}, patch)
-    except FhirProblem as refusal:
-        raise refusal.inside(entry.resource_expression) from None
+    except FhirProblem as error:
+        raise error.inside(entry.resource_expression) from None
     if (invalid := validate(after)) is not None:
         raise invalid.inside(entry.resource_expression)
     update = replace(

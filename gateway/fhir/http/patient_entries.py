@@ -41,7 +41,7 @@ _OVERWRITTEN: Final = (
     "this update would turn the Patient into a different person",
     "read the Patient, then send one correction at a time with If-Match",
 )
-_FOUND_ANOTHER: Final = (
+_MATCHED_ANOTHER: Final = (
     "the condition matches a different person, who differs in the listed elements",
     "use a patient number that identifies this patient as the condition, or omit the condition",
 )
@@ -63,11 +63,11 @@ class PatientEntries:
             if each.resource is not None
             and (found := demographics_of(each.resource, self._at_ms)) is not None
         }
-        self._bringing: dict[str, list[int]] = {}
+        self._entries_by_number: dict[str, list[int]] = {}
         for index, person in self._people.items():
             for number in person.numbers:
-                self._bringing.setdefault(number, []).append(index)
-        self._sent_again: dict[bytes, Demographics] = {}
+                self._entries_by_number.setdefault(number, []).append(index)
+        self._duplicates: dict[bytes, Demographics] = {}
         self._pseudonyms: dict[int, bytes] = {}
         self._new: set[bytes] = set()
         self._numbered: dict[Hashable, dict[tuple[bytes, Demographics], None]] = {}
@@ -88,9 +88,9 @@ class PatientEntries:
         known = self._gateway.known_patients.holders(number)
         if known is None:
             return None
-        return (*known, *self._bringing.get(number, ()))
+        return (*known, *self._entries_by_number.get(number, ()))
 
-    def sent_again(self, entry: Entry) -> tuple[str, bool] | None:
+    def duplicate_of(self, entry: Entry) -> tuple[str, bool] | None:
         """Implements `People`. A Patient tagged for another category is not a duplicate."""
         person = self._people[entry.index]
         try:
@@ -105,7 +105,7 @@ class PatientEntries:
             usual = wanted is None and target.category != emergency_summary(patient)
             if usual or wanted == target.category:
                 # A stored Patient with few details can match two different people in one bundle.
-                if differing := contradictions(self._sent_again.setdefault(record, person), person):
+                if differing := contradictions(self._duplicates.setdefault(record, person), person):
                     raise _conflict(entry, AnotherPerson(differing), *_KNOWN_NUMBER)
                 return record_id(record), self._may_update
         return None
@@ -165,15 +165,15 @@ class PatientEntries:
         try:
             self._gateway.known_patients.check_matches_record(record, person)
         except AnotherPerson as other:
-            raise _conflict(step.entry, other, *_FOUND_ANOTHER) from None
+            raise _conflict(step.entry, other, *_MATCHED_ANOTHER) from None
 
     def check_references(self, entry: Entry, found: Mapping[Lookup, Sequence[str]]) -> None:
         """Checks that a conditional reference to the subject uses an identifying patient number."""
         for each in subjects(entry.resource or {}):
-            asked = conditional(each.reference)
-            answers = () if asked is None else found.get(Lookup(*asked), ())
-            record = to_record(answers[0]) if len(answers) == 1 else None
-            if asked is None or record is None or self._proves(asked[1], record):
+            condition = conditional(each.reference)
+            matches = () if condition is None else found.get(Lookup(*condition), ())
+            record = to_record(matches[0]) if len(matches) == 1 else None
+            if condition is None or record is None or self._proves(condition[1], record):
                 continue
             raise problem(
                 412,

@@ -45,7 +45,7 @@ _NAMING: Final[Mapping[str, frozenset[str]]] = MappingProxyType(
 )
 """The parameters that identify a person. For other clinical types, only `identifier` does."""
 _NAMING_MODIFIERS: Final = frozenset({"", "exact"})
-_ASKING: Final = ("_has:", ID.name)
+_SELECTING: Final = ("_has:", ID.name)
 """The parameters starting with an underscore that select results, and so are logged."""
 _DAY_MS_MAX: Final = 2 * 86_400_000
 """The widest range that counts as one day, which can exceed 24 hours when clocks go back."""
@@ -114,8 +114,8 @@ def log_search(context: RequestContext, query: Query, found: int) -> None:
 
 
 def _log(context: RequestContext, query: Query, outcome: str) -> None:
-    asked = {name for name, _ in query.used}
-    names = sorted(each for each in asked if each[0] != "_" or each.startswith(_ASKING))
+    used = {name for name, _ in query.used}
+    names = sorted(each for each in used if each[0] != "_" or each.startswith(_SELECTING))
     reader = context.requester.principal.hex()
     _LOG.info(
         "%s searched for %s by %s: %s",
@@ -180,7 +180,7 @@ def _filters(resource_type: str, criterion: Criterion) -> Iterator[tuple[str, Fi
         case Filter():
             yield resource_type, criterion
         case Chain():
-            for branch in _leading(criterion):
+            for branch in _relevant_branches(criterion):
                 yield from _filters(*branch)
         case Has(type=source, criterion=inner):
             yield from _filters(source, inner)
@@ -188,7 +188,7 @@ def _filters(resource_type: str, criterion: Criterion) -> Iterator[tuple[str, Fi
             return
 
 
-def _leading(chain: Chain) -> list[tuple[str, Criterion]]:
+def _relevant_branches(chain: Chain) -> list[tuple[str, Criterion]]:
     """Returns the relevant branches. For a compartment parameter, only Patient is relevant."""
     return [
         each for each in chain.branches if each[0] == "Patient" or not chain.parameter.compartment
@@ -201,11 +201,11 @@ def _names(state: DecodedState, resource_type: str, criterion: Criterion) -> boo
         case Filter():
             return _filter_names(state, resource_type, criterion)
         case Chain():
-            leading = _leading(criterion)
+            branches = _relevant_branches(criterion)
             # A single ward or device can lead back to any number of patients.
-            return bool(leading) and all(
+            return bool(branches) and all(
                 target not in SHAREABLE_TYPES and _names(state, target, inner)
-                for target, inner in leading
+                for target, inner in branches
             )
         case Has(type=source, criterion=inner):
             return _names(state, source, inner)

@@ -11,19 +11,14 @@ from aiohttp import web
 
 from gateway.database import DatabaseProblem
 from gateway.fhir.http import ledger_resources
+from gateway.fhir.http.client_ids import is_client_id, ledger_id
 from gateway.fhir.http.context import RequestContext, Resource, resource_response, version_headers
 from gateway.fhir.http.errors import unknown
-from gateway.fhir.http.finding import index_opened, open_missing
 from gateway.fhir.http.ledger_resources import LEDGER_TYPES
 from gateway.fhir.http.negotiation import if_none_match
-from gateway.fhir.http.own_ids import is_client_id, ledger_id
 from gateway.fhir.http.resources import to_response_resource
-from gateway.fhir.model.identity import (
-    ID,
-    to_pseudonym,
-    to_record,
-    to_version,
-)
+from gateway.fhir.http.search_results import index_opened, open_missing
+from gateway.fhir.model.identity import ID, to_pseudonym, to_record, to_version
 from gateway.fhir.model.outcome import FhirProblem, problem
 from gateway.fhir.model.search.query import Query, parse_query
 from gateway.fhir.model.search.summary import subset
@@ -76,21 +71,21 @@ class FoundVersion:
     updated_ms: int
 
 
-def version_response(context: RequestContext, what: FoundVersion) -> web.Response:
+def version_response(context: RequestContext, found: FoundVersion) -> web.Response:
     """Returns the response to a read, or 304 if the client already has this version."""
-    headers = version_headers(what.version, what.updated_ms)
-    if what.version in if_none_match(context.request):
+    headers = version_headers(found.version, found.updated_ms)
+    if found.version in if_none_match(context.request):
         return web.Response(status=304, headers=headers)
-    return resource_response(what.resource, headers=headers)
+    return resource_response(found.resource, headers=headers)
 
 
 async def read(context: RequestContext) -> FoundVersion:
     """Handles `GET Type/id` and `GET Type/id/_history/version`."""
     resource_type, fhir_id = type_and_id(context)
     wanted = _wanted(context, resource_type)
-    what = await read_version(context, resource_type, fhir_id, version_in_path(context))
-    resource = {**what.resource, "id": fhir_id} if is_client_id(fhir_id) else what.resource
-    return replace(what, resource=subset(resource, wanted.summary, wanted.elements))
+    found = await read_version(context, resource_type, fhir_id, version_in_path(context))
+    resource = {**found.resource, "id": fhir_id} if is_client_id(fhir_id) else found.resource
+    return replace(found, resource=subset(resource, wanted.summary, wanted.elements))
 
 
 def version_in_path(context: RequestContext) -> int | None:
@@ -108,10 +103,10 @@ async def read_version(
 ) -> FoundVersion:
     """Reads version `number`, or the current version if it is None. May raise `ReadError`."""
     if resource_type in LEDGER_TYPES:
-        kept = await ledger_resources.read(context, resource_type, fhir_id)
-        if number is not None and number != kept.version:
+        built = await ledger_resources.read(context, resource_type, fhir_id)
+        if number is not None and number != built.version:
             raise unknown("http.version")
-        return FoundVersion(kept.resource, kept.version, kept.updated_ms)
+        return FoundVersion(built.resource, built.version, built.updated_ms)
     record = await resolve_record(context, resource_type, fhir_id)
     reader = context.gateway.reader
     if number is not None:
@@ -159,11 +154,11 @@ async def patient_record(context: RequestContext, owner: bytes) -> bytes:
     await open_missing(context, owner)
     record_index = context.gateway.record_index
 
-    def look() -> tuple[bytes, ...]:
+    def fetch() -> tuple[bytes, ...]:
         with record_index.view(context.requester) as view:
             return view.everything(owner, None, ("Patient",))
 
-    read_version = await context.in_search_thread(look)
+    read_version = await context.in_search_thread(fetch)
     if not read_version:
         context.omitted.raise_if_unavailable()
         raise unknown()

@@ -4,30 +4,65 @@ A CarePlan includes the patient's response from the ledger. Only a reader who ca
 work out which response belongs to it.
 """
 
-from typing import Final
+from typing import Final, Literal
 
 from chain.errors import InvalidMessage
 from client.crypto.content import HEADER_BYTES, content_id_of, reference_of
 from client.errors import ClientError
 from client.fhir_json import Value, parse
 from gateway.errors import Unreadable
-from gateway.fhir.http.parties import Parties
 from gateway.fhir.model.careplans import with_answer, without_ledger_extensions
 from gateway.fhir.model.identity import record_id
 from gateway.fhir.model.meta import with_server_elements
+from gateway.fhir.model.names import Member, Party, Principal
 from gateway.fhir.model.narrative import sanitize
 from gateway.fhir.model.patient_links import with_links
 from gateway.gateway import Gateway
 from gateway.records.reading import Opened
+from ledger import queries
 from ledger.access import patient_queries
 from ledger.identity.persons import links_of
 from ledger.ids import owner_of
-from ledger.state import decoded
+from ledger.state import StateReader, decoded
 from storage.errors import AttachmentDamaged, AttachmentErased, AttachmentMissing
 
 Resource = dict[str, Value]
 CARE_PLANS_MAX: Final = 256
 """The most care plans per patient that are scanned for the patient's response."""
+
+
+_Kind = Literal["clinician", "patient", "proxy", "device", "service", "other"]
+_KINDS: Final[dict[str, _Kind]] = {
+    "clinician": "clinician",
+    "patient": "patient",
+    "proxy": "proxy",
+    "device": "device",
+    "service": "service",
+}
+
+
+class Parties:
+    """Looks up and caches the members and principals that resources refer to, in one state."""
+
+    def __init__(self, state: StateReader) -> None:
+        self._state = state
+        self._known: dict[bytes, Party] = {}
+
+    def party(self, named: bytes) -> Party:
+        """Returns the principal with this id, or the organization with this owner id."""
+        if named not in self._known:
+            member = queries.organization_of_owner(self._state, named)
+            if member is not None:
+                self._known[named] = self.member(member)
+            else:
+                found = queries.principal(self._state, named)
+                kind = "other" if found is None else _KINDS.get(found.kind, "other")
+                self._known[named] = Principal(named, kind)
+        return self._known[named]
+
+    def member(self, member: str) -> Member:
+        found = queries.organization(self._state, member)
+        return Member(member, "" if found is None else found.name)
 
 
 def resource_of(opened: Opened) -> Resource:

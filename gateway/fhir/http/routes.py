@@ -9,7 +9,7 @@ from client.wire import DISCOVERY_PATH
 from gateway.fhir.http import binaries, bundles, operations, reads, writes
 from gateway.fhir.http.context import BASE, RequestContext, Resource, as_handler
 from gateway.fhir.http.negotiation import JSON_TYPES, check_binary_format
-from gateway.fhir.http.readings import READINGS, Reading
+from gateway.fhir.http.read_interactions import READ_INTERACTIONS, ReadInteraction
 from gateway.fhir.model.patches import JSON_PATCH
 from node.api.auth.access import PUBLIC, Access, fhir
 from node.api.routes.operations import smart_configuration
@@ -19,7 +19,7 @@ from node.api.server.openapi import FHIR_JSON, OPERATION_OUTCOME
 from node.api.server.parameters import Parameter
 from node.api.server.routing import Media, Respond, ResponseSpec, Route
 
-REFUSALS: Final = (400, 404, 405, 406, 408, 409, 410, 411, 412, 413, 415, 422, 503)
+ERROR_STATUSES: Final = (400, 404, 405, 406, 408, 409, 410, 411, 412, 413, 415, 422, 503)
 """The error statuses of FHIR routes. Their body is always an OperationOutcome."""
 _RESOURCE: Final[dict[str, Any]] = {
     "type": "object",
@@ -27,14 +27,8 @@ _RESOURCE: Final[dict[str, Any]] = {
     "required": ["resourceType"],
 }
 _OBJECT: Final[dict[str, Any]] = {"type": "object"}
-_OCTETS: Final[dict[str, Any]] = {
-    "type": "string",
-    "contentMediaType": "application/octet-stream",
-}
-_SEARCH_FORM: Final[dict[str, Any]] = {
-    "type": "object",
-    "additionalProperties": {"type": "string"},
-}
+_OCTETS: Final[dict[str, Any]] = {"type": "string", "contentMediaType": "application/octet-stream"}
+_SEARCH_FORM: Final[dict[str, Any]] = {"type": "object", "additionalProperties": {"type": "string"}}
 
 
 def _path(name: str, pattern: str, description: str) -> Parameter:
@@ -54,7 +48,7 @@ _FOUND: Final = ResponseSpec(
 )
 _UNCHANGED: Final = ResponseSpec(304, "the client already has this version")
 _CREATED: Final = ResponseSpec(201, "created", (Media(FHIR_JSON, _RESOURCE),))
-_THERE: Final = ResponseSpec(
+_EXISTING: Final = ResponseSpec(
     200, "the resource already existed or was updated", (Media(FHIR_JSON, _RESOURCE),)
 )
 _DELETED: Final = ResponseSpec(200, "deleted", (Media(FHIR_JSON, OPERATION_OUTCOME),))
@@ -69,7 +63,7 @@ _PATCH_BODY: Final = tuple(
 )
 
 
-def _route(  # noqa: PLR0913, PLR0917 - one line of a table
+def _route(  # noqa: PLR0913, PLR0917 - one row of the route table
     method: str,
     path: str,
     name: str,
@@ -92,33 +86,33 @@ def _route(  # noqa: PLR0913, PLR0917 - one line of a table
         responses,
         parameters,
         body,
-        REFUSALS,
+        ERROR_STATUSES,
         interface="fhir",
         aliases=(f"{BASE}{path}/",),
         head=method == "GET",
     )
 
 
-def _reading(reading: Reading) -> Route:
+def _read_route(interaction: ReadInteraction) -> Route:
     async def work(context: RequestContext) -> web.Response | Resource:
-        found = await reading.work(context)
+        found = await interaction.work(context)
         return found if isinstance(found, dict) else reads.version_response(context, found)
 
-    body = (Media(FORM, _SEARCH_FORM),) if reading.path.endswith("_search") else _JSON_BODY
+    body = (Media(FORM, _SEARCH_FORM),) if interaction.path.endswith("_search") else _JSON_BODY
     route = _route(
-        reading.method,
-        reading.path,
-        reading.name,
-        reading.summary,
+        interaction.method,
+        interaction.path,
+        interaction.name,
+        interaction.summary,
         as_handler(work),
-        fhir(reading.permissions, reading.resource_type),
-        (_FOUND, _UNCHANGED) if reading.work is reads.read else (_FOUND,),
-        body if reading.method == "POST" else (),
+        fhir(interaction.permissions, interaction.resource_type),
+        (_FOUND, _UNCHANGED) if interaction.work is reads.read else (_FOUND,),
+        body if interaction.method == "POST" else (),
     )
-    return replace(route, aliases=(*route.aliases, *(BASE + each for each in reading.aliases)))
+    return replace(route, aliases=(*route.aliases, *(BASE + each for each in interaction.aliases)))
 
 
-def _changing(route: Route) -> tuple[Route, Route]:
+def _with_conditional(route: Route) -> tuple[Route, Route]:
     """Returns `route` and its conditional variant, which selects the resource by a search."""
     path = route.path.removesuffix("/{id}")
     return route, replace(
@@ -183,7 +177,7 @@ FHIR_ROUTES: Final = (
             ("/Binary/{id}/_history/{version}", "readBinaryVersion"),
         )
     ),
-    *map(_reading, READINGS),
+    *map(_read_route, READ_INTERACTIONS),
     _route(
         "POST",
         "/{type}",
@@ -191,10 +185,10 @@ FHIR_ROUTES: Final = (
         "Create a resource, conditionally with If-None-Exist",
         as_handler(writes.create),
         fhir("c"),
-        (_CREATED, _THERE),
+        (_CREATED, _EXISTING),
         _JSON_BODY,
     ),
-    *_changing(
+    *_with_conditional(
         _route(
             "PUT",
             "/{type}/{id}",
@@ -202,11 +196,11 @@ FHIR_ROUTES: Final = (
             "Update or create a resource",
             as_handler(writes.update),
             fhir("u"),
-            (_THERE, _CREATED),
+            (_EXISTING, _CREATED),
             _JSON_BODY,
         )
     ),
-    *_changing(
+    *_with_conditional(
         _route(
             "PATCH",
             "/{type}/{id}",
@@ -214,11 +208,11 @@ FHIR_ROUTES: Final = (
             "Patch a resource",
             as_handler(writes.patch),
             fhir("ru"),
-            (_THERE,),
+            (_EXISTING,),
             _PATCH_BODY,
         )
     ),
-    *_changing(
+    *_with_conditional(
         _route(
             "DELETE",
             "/{type}/{id}",

@@ -1,37 +1,39 @@
 """The search interactions (FHIR R4 §3.1.1), by URL or form, with paging and includes."""
 
-from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import replace
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
 from typing import Final
 from urllib.parse import quote, urlencode
 
 from client.fhir_json import Number, Value
 from gateway.fhir.http import errors, ledger_resources
+from gateway.fhir.http.client_ids import parse_search
 from gateway.fhir.http.context import RequestContext, Resource
-from gateway.fhir.http.finding import Page, check_scopes, find
-from gateway.fhir.http.joining import joined
 from gateway.fhir.http.ledger_resources import LEDGER_TYPES
-from gateway.fhir.http.own_ids import parse_search
 from gateway.fhir.http.patient_searches import log_search
 from gateway.fhir.http.reads import check_interaction, known_type
 from gateway.fhir.http.resources import to_response_resource, url_of
-from gateway.fhir.model.identity import ID
+from gateway.fhir.http.search_results import Page, check_scopes, find
+from gateway.fhir.model.identity import ID, to_pseudonym, to_record
 from gateway.fhir.model.outcome import Issue, outcome, problem
 from gateway.fhir.model.r4 import R4
-from gateway.fhir.model.search.index import Position
+from gateway.fhir.model.search.criteria import Include
+from gateway.fhir.model.search.extract import extract
+from gateway.fhir.model.search.index import INCLUDED_MAX, Position
 from gateway.fhir.model.search.paging import open_position, seal_position
 from gateway.fhir.model.search.parameters import find_parameter
-from gateway.fhir.model.search.query import PAGE, Query
-from gateway.fhir.model.search.several_types import combined
+from gateway.fhir.model.search.query import PAGE, Query, combined
 from gateway.fhir.model.search.summary import subset
 from gateway.fhir.model.supported import SUPPORTED
 from gateway.records.reading import Opened
+from gateway.records.record_index_view import View
 from ledger.access.decision import Decision
 
 PAGE_KEY: Final = b"pages"
 _ACCURATE: Final = ("_total", "accurate")
 _TOTAL_METHOD: Final = ("_totalMethod", "count")
 """The nonstandard parameter with which fhirpy requests an accurate total."""
+_PATIENT: Final = "Patient"
 
 
 async def search_type(context: RequestContext) -> Resource:
@@ -99,11 +101,11 @@ def _query(
     if len(types) > 1 and not LEDGER_TYPES.isdisjoint(types):
         text = f"{', '.join(sorted(LEDGER_TYPES))} must each be searched separately"
         raise problem(400, "search.unsupported", text, "http._type", code="not-supported")
-    asked = [_ACCURATE if each == _TOTAL_METHOD else each for each in pairs]
+    normalized = [_ACCURATE if each == _TOTAL_METHOD else each for each in pairs]
     queries = []
     for each in types:
         check_interaction(each, "search-type", "http.type")
-        queries.append(parse_search(context, each, asked, lenient=context.prefer.lenient))
+        queries.append(parse_search(context, each, normalized, lenient=context.prefer.lenient))
         check_scopes(context, queries[-1])
     return combined(queries)
 
@@ -169,11 +171,11 @@ async def _of_ledger(
 ) -> Resource:
     found = await ledger_resources.find(context, query, position)
     log_search(context, query, found.found.at_least)
-    along = await joined(context, query, found.resources)
-    page = Page(replace(found.found, truncated=along.truncated), {}, ())
+    includes = await ledger_includes(context, query, found.resources)
+    page = Page(replace(found.found, truncated=includes.truncated), {}, ())
 
     def make() -> Resource:
-        included = [to_response_resource(context.gateway, each) for each in along.opened]
+        included = [to_response_resource(context.gateway, each) for each in includes.opened]
         entries = [
             search_entry(context, subset(each, query.summary, query.elements), mode)
             for mode, resources in (("match", found.resources), ("include", included))
@@ -196,9 +198,9 @@ def _bundle(
     if page.found.total is not None and (query.total != "none" or query.summary == "count"):
         bundle["total"] = Number(str(page.found.total))
     bundle["link"] = list(_links(context, query, page.found.next, now_ms))
-    beside = [search_entry(context, each, "include") for each in provenance]
+    provenance_entries = [search_entry(context, each, "include") for each in provenance]
     issues = [*_ignored(query), *_truncated(page), *_denied(page.denials)]
-    all_entries = [*entries, *beside, *warning_entries(context, *issues)]
+    all_entries = [*entries, *provenance_entries, *warning_entries(context, *issues)]
     if all_entries:
         bundle["entry"] = all_entries
     return bundle
@@ -255,6 +257,59 @@ def _denied(denials: Sequence[Decision]) -> Iterable[Issue]:
     """Yields warnings that explain why access to a patient's records was denied."""
     for decision in denials:
         for issue in errors.denied(decision, "http.patient").issues:
-            yield Issue(
-                issue.code, issue.reason, issue.text, issue.expression, issue.fix, "warning"
+            yield replace(issue, severity="warning")
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class Included:
+    """The records added by `_include`. `truncated` is true if some were left out."""
+
+    opened: tuple[Opened, ...]
+    truncated: bool
+
+
+async def ledger_includes(
+    context: RequestContext, query: Query, resources: Sequence[Resource]
+) -> Included:
+    """Resolves `_include` for a page of ledger resources. As in any search, only records that the
+    requester may see are included, and each is logged before it is opened."""
+    includes = [each for each in query.includes if each.source == query.type]
+    if not includes or not resources:
+        return Included((), truncated=False)
+
+    def fetch() -> list[bytes]:
+        with context.view() as view:
+            named = dict.fromkeys(
+                record for each in resources for record in _named(context, view, includes, each)
             )
+        return list(named)
+
+    records = await context.in_search_thread(fetch)
+    outcomes = await context.gateway.reader.outcomes(context.requester, records[:INCLUDED_MAX])
+    opened = tuple(context.omitted.keep_opened(zip(records, outcomes, strict=False)).values())
+    return Included(opened, truncated=len(records) > INCLUDED_MAX)
+
+
+def _named(
+    context: RequestContext, view: View, includes: Sequence[Include], resource: Resource
+) -> Iterator[bytes]:
+    """Yields the referenced records that are indexed, visible, and covered by the token's
+    scopes."""
+    references = extract(resource).references
+    for include in includes:
+        names = references if include.parameter is None else (include.parameter.name,)
+        for name in names:
+            for kind, fhir_id in references.get(name, ()):
+                if include.target not in {"", kind} or not context.may("r", kind):
+                    continue
+                record = _record(view, kind, fhir_id)
+                if record is not None and view.visible_type(record) == kind:
+                    yield record
+
+
+def _record(view: View, kind: str, fhir_id: str) -> bytes | None:
+    """Returns the record with this id. A Patient may also be identified by pseudonym."""
+    owner = to_pseudonym(fhir_id) if kind == _PATIENT else None
+    if owner is None:
+        return to_record(fhir_id)
+    return next(iter(view.everything(owner, None, (_PATIENT,))), None)

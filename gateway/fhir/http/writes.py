@@ -9,11 +9,9 @@ from aiohttp import web
 from chain.errors import Rejected
 from client.fhir_json import Value
 from gateway.fhir.http import reads
-from gateway.fhir.http.composing import OVERTAKEN, Composer, StepResult
+from gateway.fhir.http.client_ids import resolve_references, resolve_urls
 from gateway.fhir.http.context import RequestContext, Resource, resource_response, version_headers
-from gateway.fhir.http.finding import TRIES_MAX
 from gateway.fhir.http.negotiation import JSON_TYPES, if_match
-from gateway.fhir.http.own_ids import resolve_references, resolve_urls
 from gateway.fhir.http.patching import as_updates
 from gateway.fhir.http.reads import (
     check_interaction,
@@ -22,6 +20,8 @@ from gateway.fhir.http.reads import (
     resolve_record,
     type_and_id,
 )
+from gateway.fhir.http.search_results import ATTEMPTS_MAX
+from gateway.fhir.http.transactions import VERSION_CONFLICT, StepResult, TransactionWriter
 from gateway.fhir.model.bundles import Entry, Method, Request, SingleWrite, condition_in, location
 from gateway.fhir.model.fhirpath_patch import malformed
 from gateway.fhir.model.meta import with_server_elements
@@ -92,7 +92,7 @@ def _request(context: RequestContext, method: Method, interaction: Interaction) 
     return Request(method, resource_type, query=urlencode(context.query), if_match=version)
 
 
-async def carry_out(context: RequestContext, entries: Sequence[Entry]) -> list[StepResult]:
+async def execute(context: RequestContext, entries: Sequence[Entry]) -> list[StepResult]:
     """Commits `entries` as one transaction. Raises the errors of `TransactionWriter.execute`.
 
     If a concurrent write wins, the transaction is retried, and a patch applies to the new version.
@@ -101,16 +101,16 @@ async def carry_out(context: RequestContext, entries: Sequence[Entry]) -> list[S
     async def attempt() -> list[StepResult]:
         found = await context.in_thread(lambda: resolve_urls(context.gateway, entries))
         ready = await as_updates(context, found)
-        composer = await context.in_thread(
-            lambda: Composer(context, resolve_references(context, ready))
+        writer = await context.in_thread(
+            lambda: TransactionWriter(context, resolve_references(context, ready))
         )
-        return await composer.carry_out()
+        return await writer.execute()
 
-    for _ in range(TRIES_MAX - 1):
+    for _ in range(ATTEMPTS_MAX - 1):
         try:
             return await attempt()
         except Rejected as rejection:
-            if rejection.code != OVERTAKEN:
+            if rejection.code != VERSION_CONFLICT:
                 raise
     return await attempt()
 
@@ -123,15 +123,15 @@ def check_query(context: RequestContext) -> None:
 
 async def check_valid(context: RequestContext, resource: Resource) -> None:
     """Raises `FhirProblem` (422) with all issues if `resource` is invalid."""
-    refusal = await context.in_thread(lambda: validate(resource))
-    if refusal is not None:
-        raise refusal
+    error = await context.in_thread(lambda: validate(resource))
+    if error is not None:
+        raise error
 
 
 async def _commit(
     context: RequestContext, request: Request, resource: Resource | None, changes: Value = None
 ) -> web.Response:
-    (result,) = await carry_out(context, [SingleWrite(0, None, resource, request, patch=changes)])
+    (result,) = await execute(context, [SingleWrite(0, None, resource, request, patch=changes)])
     return await _answer(context, result)
 
 
@@ -141,7 +141,7 @@ async def _answer(context: RequestContext, result: StepResult) -> web.Response:
     if result.version is not None and result.updated_ms is not None:
         headers |= version_headers(result.version, result.updated_ms)
     if result.step.action == "delete":
-        if context.prefer.back == "OperationOutcome":
+        if context.prefer.returns == "OperationOutcome":
             return resource_response(
                 _outcome("deleted", "the resource was marked as entered in error"), headers=headers
             )
@@ -152,7 +152,7 @@ async def _answer(context: RequestContext, result: StepResult) -> web.Response:
         place = location(result.step.type, result.fhir_id, result.version)
         headers["Location"] = f"{context.base}/{place}"
     status = result.status if result.status == 201 else 200
-    match context.prefer.back:
+    match context.prefer.returns:
         case "minimal":
             return web.Response(status=status, headers=headers)
         case "OperationOutcome":
@@ -179,7 +179,7 @@ async def _existing(context: RequestContext, result: StepResult) -> web.Response
     has the existing resource only if the token may read or search its type."""
     assert result.fhir_id is not None, "a match has an id"
     may_see = any(context.may(each, result.step.type) for each in "rs")
-    if context.prefer.back == "minimal" or not may_see:
+    if context.prefer.returns == "minimal" or not may_see:
         url = f"{context.base}/{result.step.type}/{result.fhir_id}"
         return web.Response(status=200, headers={"Location": url})
     record = await resolve_record(context, result.step.type, result.fhir_id)

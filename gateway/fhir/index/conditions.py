@@ -62,7 +62,7 @@ class Conditions:
         self._keys = statements.keys
         self._named: dict[str, list[tuple[int, str]]] = {}
 
-    def holds(self, resource_type: str, criterion: Criterion, number: str) -> str:
+    def condition_for(self, resource_type: str, criterion: Criterion, number: str) -> str:
         """Returns SQL that is true if the resource whose `id` is in column `number` matches."""
         match criterion:
             case Missing(parameter=parameter, absent=absent):
@@ -71,7 +71,7 @@ class Conditions:
                 return exists("resource v", f"v.id = {number} AND {digit}")
             case Composite(alternatives=alternatives):
                 return any_of(
-                    all_of(self.holds(resource_type, each, number) for each in filters)
+                    all_of(self.condition_for(resource_type, each, number) for each in filters)
                     for filters in alternatives
                 )
             case Chain():
@@ -79,7 +79,7 @@ class Conditions:
             case Has():
                 return self._is_referred_to(criterion, number)
             case Filter():
-                return self._fits(resource_type, criterion, number)
+                return self._filter_condition(resource_type, criterion, number)
 
     def _leads_to(self, resource_type: str, chain: Chain, number: str) -> str:
         sql, param = self._sql, self._keys.parameter(resource_type, chain.parameter.name)
@@ -91,7 +91,7 @@ class Conditions:
         return exists(
             f"refers {refers}" + sql.join("names", target, f"{target}.key = {refers}.key"),
             f"{refers}.id = {number} AND {refers}.param + 0 = {param}"
-            f" AND {sql.sees(target)} AND {fits}",
+            f" AND {sql.permits(target)} AND {fits}",
         )
 
     def _is_referred_to(self, has: Has, number: str) -> str:
@@ -100,11 +100,11 @@ class Conditions:
         return exists(
             f"names {name}"
             + sql.join("refers", refers, f"{refers}.param = {param} AND {refers}.key = {name}.key"),
-            f"{name}.id = {number} AND {sql.sees(refers)}"
+            f"{name}.id = {number} AND {sql.permits(refers)}"
             f" AND {self.holds(has.type, has.criterion, f'{refers}.id')}",
         )
 
-    def _fits(self, resource_type: str, wanted: Filter, number: str) -> str:
+    def _filter_condition(self, resource_type: str, wanted: Filter, number: str) -> str:
         if wanted.parameter is LAST_UPDATED:
             operands = _operands(wanted, DateOperand)
             self._sql.spend(len(operands))
@@ -147,7 +147,7 @@ class Conditions:
     def _list(self, table: str, condition: str, *, ordered: bool) -> Source:
         self._sql.spend(PARTS_OF_TABLE)
         select = f"SELECT v.id FROM {table} v WHERE {condition}"
-        return Source(f"{select} AND {self._sql.sees('v')}", select, ordered)
+        return Source(f"{select} AND {self._sql.permits('v')}", select, ordered)
 
     def _referrers(self, resource_type: str, chain: Chain) -> Source | None:
         targets = [self.source(*each) for each in chain.branches]
@@ -159,7 +159,7 @@ class Conditions:
             + sql.join("names", "n", "n.id = target.id")
             + sql.join("refers", "f", f"f.param = {param} AND f.key = n.key")
         )
-        return Source(f"{select} WHERE {sql.sees('f')}", select)
+        return Source(f"{select} WHERE {sql.permits('f')}", select)
 
     def _targets(self, resource_type: str, has: Has) -> Source | None:
         referrers = self.source(has.type, has.criterion)
@@ -170,7 +170,7 @@ class Conditions:
             f"SELECT n.id FROM ({referrers.select}) referrer"
             + sql.join("refers", "f", f"f.id = referrer.id AND f.param + 0 = {param}")
             + sql.join("names", "n", "n.key = f.key")
-            + f" WHERE n.type = {sql.bind(resource_type)} AND {sql.sees('n')}"
+            + f" WHERE n.type = {sql.bind(resource_type)} AND {sql.permits('n')}"
         )
         return Source(select, referrers.probe)
 
@@ -199,7 +199,7 @@ class Conditions:
             numbers = list(map(self._quantity, _operands(wanted, NumberOperand)))
             return _Lookup("numbers", numbers, param, listed=False)
         if kind == "reference" and not modifier:
-            keys = self._spellings(wanted)
+            keys = self._reference_keys(wanted)
             named = f"v.param = {param} AND {one_of('v.key', keys)}"
             return _Lookup("refers", [named], ordered=len(keys) == 1)
         return _Lookup(
@@ -280,17 +280,19 @@ class Conditions:
             sql, keys = self._sql, [self._keys.fhir_id(name)]
             if OWNER_HEX.match(name):
                 keys.append(self._keys.compartment(bytes.fromhex(name)))
-            select = f"SELECT id, type FROM names v WHERE {one_of('key', keys)} AND {sql.sees('v')}"
+            select = (
+                f"SELECT id, type FROM names v WHERE {one_of('key', keys)} AND {sql.permits('v')}"
+            )
             if RECORD_HEX.match(name):
                 select += (
                     " UNION ALL SELECT id, type FROM resource v"
                     f" WHERE record = {sql.bind(bytes.fromhex(name))} AND fhir_id IS NULL"
-                    f" AND has IS NOT NULL AND {sql.sees('v')}"
+                    f" AND has IS NOT NULL AND {sql.permits('v')}"
                 )
             self._named[name] = sql.all(select)
         return self._named[name]
 
-    def _spellings(self, wanted: Filter) -> set[int]:
+    def _reference_keys(self, wanted: Filter) -> set[int]:
         """Returns the reference keys that match a filter: its literal values, and every name of the
         visible resources that they point to."""
         parameter, keys, targets = wanted.parameter, set[int](), list[int]()

@@ -30,7 +30,7 @@ from gateway.fhir.model.search.entry import Entry, decode_entry, decode_trusted
 from gateway.fhir.model.search.index import Group, SearchItem
 
 TABLES: Final = ("resource", "history", *LISTS, *DETAILS)
-_AT_ONCE: Final = 500
+_RECORDS_PER_STATEMENT: Final = 500
 """The most records in one statement."""
 _PLACE: Final = (1 << TIME_SHIFT) - 1
 _SEALED: Final = b"index entry"
@@ -72,8 +72,8 @@ class Index:
     def known(self, rows: Rows, records: Sequence[bytes]) -> dict[bytes, IndexedRecord]:
         """Returns those of `records` that are in the index."""
         found = {}
-        for start in range(0, len(records), _AT_ONCE):
-            part = records[start : start + _AT_ONCE]
+        for start in range(0, len(records), _RECORDS_PER_STATEMENT):
+            part = records[start : start + _RECORDS_PER_STATEMENT]
             for record, number, version, resource_type, category, digits in rows.all(
                 "SELECT record, id, version, type, category, has FROM resource"
                 f" WHERE record IN ({_marks(part)})",
@@ -153,7 +153,7 @@ class Index:
         numbered: dict[int, SearchItem] = {}
         wanted = [(self.keys.place(each.record, each.updated_ms), each) for each in listings]
         while wanted:
-            part, wanted = wanted[:_AT_ONCE], wanted[_AT_ONCE:]
+            part, wanted = wanted[:_RECORDS_PER_STATEMENT], wanted[_RECORDS_PER_STATEMENT:]
             select = f"SELECT id FROM resource WHERE id IN ({_marks(part)})"
             taken = {number for (number,) in rows.all(select, [number for number, _ in part])}
             for number, listing in part:

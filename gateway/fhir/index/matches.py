@@ -27,7 +27,7 @@ SHORT_ROWS: Final = 200
 """A list this short is used without looking for a shorter one."""
 SORTED_ENTRIES_MAX: Final = 10_000
 """The most matches that can be sorted by values that the tables store only as hashes."""
-_ENTRIES_AT_ONCE: Final = 200
+_ENTRIES_PER_STATEMENT: Final = 200
 
 
 class _Plan(NamedTuple):
@@ -80,7 +80,7 @@ class Matches:
     def _plan(self, resource_type: str, listed: Criterion | None, source: Source) -> _Plan:
         number = "m.id" if source.ordered else "(m.id + 0)"
         conditions = [
-            self._conditions.holds(resource_type, each, number)
+            self._conditions.condition_for(resource_type, each, number)
             for each in self._criteria
             if each is not listed
         ]
@@ -200,14 +200,14 @@ class Matches:
                     choose = max if key.descending else min
                     keys[number][place] = choose(_values(entry, key), default=None)
         for place, key in reversed(list(enumerate(self._sort))):
-            there = {each: keys[each][place] for each in ordered if keys[each][place] is not None}
-            without = [each for each in ordered if each not in there]
-            ordered = sorted(there, key=there.__getitem__, reverse=key.descending) + without
+            present = {each: keys[each][place] for each in ordered if keys[each][place] is not None}
+            without = [each for each in ordered if each not in present]
+            ordered = sorted(present, key=present.__getitem__, reverse=key.descending) + without
         return ordered
 
     def _entries(self, numbers: Sequence[int]) -> Iterator[tuple[int, Entry]]:
-        for start in range(0, len(numbers), _ENTRIES_AT_ONCE):
-            chosen = one_of("id", numbers[start : start + _ENTRIES_AT_ONCE])
+        for start in range(0, len(numbers), _ENTRIES_PER_STATEMENT):
+            chosen = one_of("id", numbers[start : start + _ENTRIES_PER_STATEMENT])
             for number, stored in self._sql.all(f"SELECT id, entry FROM entries WHERE {chosen}"):
                 yield number, self._sql.index.unpack(stored)
 

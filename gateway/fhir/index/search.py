@@ -88,7 +88,7 @@ class Search:
         low, high = map(sql.bind, records_of(owner))
         found = sql.all(
             f"SELECT record FROM resource r WHERE record BETWEEN {low} AND {high}"
-            f" AND public = 0 AND has IS NOT NULL AND {sql.sees('r')}"
+            f" AND public = 0 AND has IS NOT NULL AND {sql.permits('r')}"
             f" AND id + 0 >= {first_id(since_ms or 0)}"
             + (f" AND type {sql.among(set(types))}" if types else "")
             + f" ORDER BY type <> 'Patient' OR author = {sql.bind(owner)}, id DESC"
@@ -112,18 +112,18 @@ class Search:
             current = (
                 "SELECT v.id, r.record, r.version, 0 AS deleted FROM terms v"
                 + sql.join("resource", "r", "r.id = v.id")
-                + f" WHERE v.key = {sql.keys.type(each)} AND {sql.sees('v')}"
+                + f" WHERE v.key = {sql.keys.type(each)} AND {sql.permits('v')}"
             )
             # Visibility depends on a record's last version, which may be its deletion.
-            judged = (
+            last_version = (
                 "SELECT r.grp, CASE WHEN r.has IS NULL THEN (SELECT max(h.id + 0) FROM history h"
                 " WHERE h.record = r.record) ELSE r.id END AS id"
             )
             earlier = (
                 "SELECT v.id, v.record, v.version, v.deleted FROM history v"
                 + sql.join("resource", "r", "r.record = v.record")
-                + f" WHERE v.type = {sql.bind(each)} AND {sql.sees('r')} AND EXISTS"
-                f" (SELECT 1 FROM ({judged}) judged WHERE {sql.visible.condition('judged')})"
+                + f" WHERE v.type = {sql.bind(each)} AND {sql.permits('r')} AND EXISTS"
+                f" (SELECT 1 FROM ({last_version}) l WHERE {sql.visible.condition('l')})"
             )
             for select in (current, earlier):
                 versions = f"({select} AND {within}) versions WHERE ({rest})"
@@ -250,7 +250,7 @@ def _targets(sql: Statements, include: Include, resource_type: str) -> str | Non
     )
     return (
         f"SELECT n.id FROM refers f{sql.join('names', 'n', 'n.key = f.key')}"
-        f" WHERE {leads} AND {sql.sees('n')} AND f.id = ? {_by_parameter('n.id', parameters)}"
+        f" WHERE {leads} AND {sql.permits('n')} AND f.id = ? {_by_parameter('n.id', parameters)}"
     )
 
 
@@ -261,7 +261,7 @@ def _referrers(sql: Statements, include: Include, resource_type: str) -> str | N
         return None
     refers = sql.join("refers", "f", f"{one_of('f.param', parameters)} AND f.key = n.key")
     return (
-        f"SELECT f.id FROM names n{refers} WHERE {sql.sees('f')} AND n.id = ?"
+        f"SELECT f.id FROM names n{refers} WHERE {sql.permits('f')} AND n.id = ?"
         f" {_by_parameter('f.id', parameters)}"
     )
 

@@ -82,7 +82,7 @@ class Statements:
             cause = "too many values and chains; split the query into several searches"
             raise SearchProblem("search.too_complex", "query", cause, "too-costly")
 
-    def sees(self, alias: str) -> str:
+    def permits(self, alias: str) -> str:
         """Returns SQL that is true if the reader may see the row of a list or `resource` table."""
         condition = f"({self.visible.condition(alias)})"
         if self.visible.patients:

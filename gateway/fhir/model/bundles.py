@@ -5,7 +5,7 @@ its own issues.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from http import HTTPStatus
 from typing import Final, Literal, get_args
 
@@ -13,7 +13,7 @@ from client.fhir_json import Value
 from gateway.fhir.model.identity import ID, etag, instant, to_etag
 from gateway.fhir.model.outcome import FhirProblem, Issue, IssueType, problem, problem_for
 from gateway.fhir.model.references import Form, form_of
-from gateway.fhir.model.validation import validate, validate_frame
+from gateway.fhir.model.validation import validate, validate_envelope
 
 ENTRIES_MAX: Final = 1_000
 URL_LENGTH_MAX: Final = 4_096
@@ -55,7 +55,7 @@ class Request:
         return "".join(f"/{each}" for each in (self.type, self.id, self.rest) if each)
 
     @property
-    def new_name(self) -> str | None:
+    def new_client_id(self) -> str | None:
         """The client-assigned id, if no resource has it yet and this PUT therefore creates one."""
         return self.own_id if self.id is None else None
 
@@ -63,8 +63,8 @@ class Request:
     def is_read(self) -> bool:
         """Whether the request is read-only, as searches and operations are even by POST."""
         last = self.path.rpartition("/")[2]
-        asks = self.method == "POST" and (last == "_search" or last.startswith("$"))
-        return asks or self.method in _READING
+        is_query = self.method == "POST" and (last == "_search" or last.startswith("$"))
+        return is_query or self.method in _READING
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -174,9 +174,9 @@ def read_bundle(value: Resource) -> BundleRequest:
     entries = value.get("entry", [])
     if isinstance(entries, list) and len(entries) > ENTRIES_MAX:
         raise problem(413, "bundle.too_many", f"the limit is {ENTRIES_MAX} entries", "Bundle.entry")
-    frame = list(validate_frame(value))
-    if frame or not isinstance(entries, list):
-        raise FhirProblem(400, *frame)
+    envelope_issues = list(validate_envelope(value))
+    if envelope_issues or not isinstance(entries, list):
+        raise FhirProblem(400, *envelope_issues)
     read = tuple(_entry(each, index) for index, each in enumerate(entries))
     if kind == "batch":
         return BundleRequest("batch", _without_repeats(read))
@@ -206,9 +206,9 @@ def _check_transaction(entries: Sequence[Entry]) -> None:
     issues = [issue for each in entries if each.problem for issue in each.problem.issues]
     issues += _repeated_urls(entries)
     statuses = {each.problem.status for each in entries if each.problem is not None}
-    refusal = problem_for(422 if statuses == {422} else 400, issues)
-    if refusal is not None:
-        raise refusal
+    error = problem_for(422 if statuses == {422} else 400, issues)
+    if error is not None:
+        raise error
 
 
 def _without_repeats(entries: Sequence[Entry]) -> tuple[Entry, ...]:
@@ -217,13 +217,7 @@ def _without_repeats(entries: Sequence[Entry]) -> tuple[Entry, ...]:
     return tuple(
         each
         if each.problem is not None or f"{each.expression}.fullUrl" not in repeated
-        else Entry(
-            each.index,
-            each.full_url,
-            each.resource,
-            each.request,
-            FhirProblem(400, repeated[f"{each.expression}.fullUrl"]),
-        )
+        else replace(each, problem=FhirProblem(400, repeated[f"{each.expression}.fullUrl"]))
         for each in entries
     )
 
@@ -248,14 +242,14 @@ def _entry(value: Value, index: int) -> Entry:
     place = f"Bundle.entry[{index}]"
     full_url = value.get("fullUrl")
     resource = value.get("resource")
-    issues = list(_frame_issues(value, place))
+    issues = list(_envelope_issues(value, place))
     request: Request | None = None
-    asked = value.get("request")
-    if isinstance(asked, dict) and not issues:
-        read = _request(asked, f"{place}.request")
+    given = value.get("request")
+    if isinstance(given, dict) and not issues:
+        read = _request(given, f"{place}.request")
         if isinstance(read, Request):
             request = read
-            issues += _fitting(read, resource, place)
+            issues += _resource_issues(read, resource, place)
         else:
             issues.append(read)
     status = 400
@@ -273,7 +267,7 @@ def _entry(value: Value, index: int) -> Entry:
     )
 
 
-def _frame_issues(entry: Resource, place: str) -> Iterator[Issue]:
+def _envelope_issues(entry: Resource, place: str) -> Iterator[Issue]:
     if "request" not in entry:
         yield _issue("required", "bundle.no_request", "missing (bdl-3)", f"{place}.request")
     for name in ("response", "search"):
@@ -317,20 +311,20 @@ def _request(value: Resource, place: str) -> Request | Issue:
         _text(value, "ifNoneMatch"),
         _text(value, "ifModifiedSince"),
     )
-    return _unfitting(request, place) or request
+    return _request_issue(request, place) or request
 
 
 _METHODS: Final[dict[str, Method]] = {name: name for name in get_args(Method)}
 
 
-def _unfitting(request: Request, place: str) -> Issue | None:
+def _request_issue(request: Request, place: str) -> Issue | None:
     """Returns an issue if the URL or a condition does not suit the method (FHIR R4 §3.1.0.11)."""
-    named, asked = request.id is not None, request.query is not None
+    named, given = request.id is not None, request.query is not None
     plain = (
         request.type.isalpha() and not request.rest and (not named or ID.match(request.id or ""))
     )
     targets = 0 if request.method == "POST" else 1
-    if not request.is_read and (not plain or named + asked != targets or request.query == ""):
+    if not request.is_read and (not plain or named + given != targets or request.query == ""):
         return _wrong_url(place)
     if request.if_none_exist is not None and request.method != "POST":
         return _unexpected(f"{place}.ifNoneExist")
@@ -341,7 +335,7 @@ def _unfitting(request: Request, place: str) -> Issue | None:
     return None
 
 
-def _fitting(request: Request, resource: Value, place: str) -> Iterator[Issue]:
+def _resource_issues(request: Request, resource: Value, place: str) -> Iterator[Issue]:
     """Yields an issue for each way in which the resource contradicts the request."""
     here = f"{place}.resource"
     if request.method not in _WITH_RESOURCE:

@@ -27,7 +27,7 @@ class SearchParameter(Protocol):
     def kind(self) -> str: ...
 
 
-def capability_statement(  # noqa: PLR0913 - all that the statement says of its node
+def capability_statement(  # noqa: PLR0913 - one argument per fact about the node
     search: Mapping[str, Sequence[SearchParameter]],
     *,
     base: str,

@@ -11,19 +11,12 @@ from typing import Final
 
 from client.fhir_json import Number, Value
 from gateway.fhir.model.identity import case_id, instant
-from gateway.fhir.model.names import (
-    EXTENSION,
-    Party,
-    Resource,
-    extensions,
-    part,
-    reference_to,
-)
+from gateway.fhir.model.names import EXTENSION, Party, Resource, extensions, part, reference_to
 from ledger.schema.care import CarePlanEntry, GoalReportEntry
 
 PLAN: Final = "care-plan"
 REPORT: Final = "goal-report"
-_OURS: Final = (EXTENSION + PLAN, EXTENSION + REPORT)
+_SERVER_MANAGED: Final = (EXTENSION + PLAN, EXTENSION + REPORT)
 """A tuple, not a set, because another member may have sealed an unhashable list as a URL."""
 
 
@@ -64,7 +57,11 @@ def without_ledger_extensions(resource: Resource) -> Resource:
     found = resource.get("extension")
     if not isinstance(found, list):
         return resource
-    kept = [each for each in found if not (isinstance(each, dict) and each.get("url") in _OURS)]
+    kept = [
+        each
+        for each in found
+        if not (isinstance(each, dict) and each.get("url") in _SERVER_MANAGED)
+    ]
     if len(kept) == len(found):
         return resource
     bare = {name: value for name, value in resource.items() if name != "extension"}
@@ -86,6 +83,6 @@ def _extended(resource: Resource, *added: Resource) -> Resource:
     bare = without_ledger_extensions(resource)
     if not added:
         return bare
-    there = bare.get("extension")
-    theirs: list[Value] = list(there) if isinstance(there, list) else []
+    present = bare.get("extension")
+    theirs: list[Value] = list(present) if isinstance(present, list) else []
     return {**bare, "extension": [*theirs, *added]}

@@ -40,8 +40,8 @@ from gateway.fhir.model.names import (
     reference_to,
 )
 from gateway.fhir.model.outcome import FhirProblem, Issue, problem
-from gateway.fhir.model.periods import end_of, period, start_of
 from gateway.fhir.model.references import relative
+from gateway.fhir.model.search.ranges import DateRange, parse_date
 from ledger.ids import organization_owner, owner_of
 from ledger.schema.consent import ConsentEntry, RequestEntry
 from ledger.schema.fields import CATEGORIES_MAX, Effect, Period, Purpose
@@ -53,7 +53,7 @@ _DIRECTIVES: Final = {"OPTIN": "permit", "OPTOUT": "deny"}
 _MEMBER_ID: Final = re.compile(r"[a-z][a-z0-9-]{0,31}\Z")
 _CATEGORY: Final = re.compile(r"[0-9a-f]{32}\Z")
 
-_EXPRESSED: Final = frozenset(
+_ACCEPTED: Final = frozenset(
     {
         "category",
         "dateTime",
@@ -74,7 +74,7 @@ _EXPRESSED: Final = frozenset(
     }
 )
 """The accepted Consent elements. The chain itself records the performer, verifier and date."""
-_PROVISION_EXPRESSED: Final = frozenset(
+_PROVISION_ACCEPTED: Final = frozenset(
     {"actor", "dataPeriod", "id", "period", "purpose", "securityLabel", "type"}
 )
 
@@ -164,7 +164,7 @@ def to_grant(resource: Resource, zone: tzinfo = UTC) -> Grant:
     grantee = reader.grantee()
     provision = reader.provision()
     patient = reader.patient()
-    reader.refuse()
+    reader.raise_issues()
     assert patient is not None
     assert grantee is not None
     return Grant(patient, grantee, provision)
@@ -188,7 +188,7 @@ def to_draft(resource: Resource, organization: str, zone: tzinfo = UTC) -> Draft
         reader.add_issue("Consent.provision.dataPeriod", "a request cannot have a data period")
     if provision.valid_from_ms is not None:
         reader.add_issue("Consent.provision.period.start", "a request cannot have a start date")
-    reader.refuse()
+    reader.raise_issues()
     assert patient is not None
     return Draft(patient, provision.purposes, provision.categories, provision.valid_until_ms)
 
@@ -206,7 +206,7 @@ class _ConsentReader:
     def add_issue(self, place: str, text: str) -> None:
         self._issues.append(Issue("business-rule", "consent.not_expressible", text, (place,)))
 
-    def refuse(self) -> None:
+    def raise_issues(self) -> None:
         if self._issues:
             raise FhirProblem(422, *self._issues)
 
@@ -224,12 +224,12 @@ class _ConsentReader:
     def frame(self) -> None:
         """Checks the Consent's element names, narrative, scope and policy."""
         for name in self._resource:
-            if name.removeprefix("_") not in _EXPRESSED:
+            if name.removeprefix("_") not in _ACCEPTED:
                 self.add_issue(
                     f"Consent.{name.removeprefix('_')}", "the ledger cannot store this element"
                 )
         for name in self.terms:
-            if name.removeprefix("_") not in _PROVISION_EXPRESSED:
+            if name.removeprefix("_") not in _PROVISION_ACCEPTED:
                 place = f"Consent.provision.{name.removeprefix('_')}"
                 self.add_issue(place, "the ledger cannot store this element")
         text = self._resource.get("text")
@@ -248,7 +248,7 @@ class _ConsentReader:
         if rule is None:
             return
         effect = self.terms.get("type", "permit")
-        fitting = {code for code, meant in _DIRECTIVES.items() if meant == effect}
+        fitting = {code for code, resolved in _DIRECTIVES.items() if resolved == effect}
         if not _has_code(rule, ACT_CODE, fitting):
             self.add_issue(
                 "Consent.policyRule",
@@ -406,3 +406,33 @@ def _has_code(value: Value, system: str, codes: set[str]) -> bool:
 def _text(value: Value, name: str) -> str | None:
     found = value.get(name) if isinstance(value, dict) else None
     return found if isinstance(found, str) else None
+
+
+def period(start_ms: int | None, end_ms: int | None) -> Resource:
+    """Returns the Period for [`start_ms`, `end_ms`). A bound that is None or extreme is open."""
+    found: Resource = {}
+    if start_ms:
+        found["start"] = instant(start_ms)
+    if end_ms is not None and end_ms < FOREVER_MS:
+        found["end"] = instant(end_ms - 1)
+    return found
+
+
+def start_of(value: Value, zone: tzinfo = UTC) -> int | None:
+    """Returns the first millisecond of a valid Period, or None if it has no start."""
+    text = value.get("start") if isinstance(value, dict) else None
+    return _range(text, zone).low if isinstance(text, str) else None
+
+
+def end_of(value: Value, zone: tzinfo = UTC) -> int | None:
+    """Returns the first millisecond after a valid Period, or None if it has no end."""
+    text = value.get("end") if isinstance(value, dict) else None
+    if not isinstance(text, str) or text.startswith("9999"):
+        return None
+    return _range(text, zone).high
+
+
+def _range(text: str, zone: tzinfo) -> DateRange:
+    found = parse_date(text, zone)
+    assert found is not None, "the resource was validated"
+    return found

@@ -73,10 +73,10 @@ def _on_text(test: Callable[[str, str], bool]) -> Callable[[Items, Items], Items
     return lambda left, right: [test(each, str(right[0])) for each in left if isinstance(each, str)]
 
 
-def _ordered(*signs: int) -> Callable[[Items, Items], Items]:
+def _ordered(*evidence: int) -> Callable[[Items, Items], Items]:
     def compare(left: Items, right: Items) -> Items:
         sign = _sign(left[0], right[0]) if left and right else None
-        return [] if sign is None else [sign in signs]
+        return [] if sign is None else [sign in evidence]
 
     return compare
 

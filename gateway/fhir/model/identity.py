@@ -49,43 +49,43 @@ def to_pseudonym(text: str) -> bytes | None:
 def consent_id(consent: bytes) -> str:
     """Returns the 64-character FHIR id of a 48-byte consent id."""
     assert len(consent) == CONSENT_BYTES
-    return _spell(consent)
+    return _to_base64(consent)
 
 
 def to_consent(text: str) -> bytes | None:
-    return _unspell(text, CONSENT_BYTES)
+    return _from_base64(text, CONSENT_BYTES)
 
 
 def case_id(case: bytes) -> str:
     """Returns the 43-character FHIR id of a request, care plan, emergency or erasure."""
     assert len(case) == CASE_BYTES
-    return _spell(case)
+    return _to_base64(case)
 
 
 def to_case(text: str) -> bytes | None:
-    return _unspell(text, CASE_BYTES)
+    return _from_base64(text, CASE_BYTES)
 
 
 def access_id(access: bytes) -> str:
     """Returns the 54-character AuditEvent id of a 40-byte access id."""
     assert len(access) == ACCESS_BYTES
-    return _spell(access)
+    return _to_base64(access)
 
 
 def to_access(text: str) -> bytes | None:
-    return _unspell(text, ACCESS_BYTES)
+    return _from_base64(text, ACCESS_BYTES)
 
 
 def provenance_id(record: bytes, version: int) -> str:
     """Returns the Provenance id for a record's version: 43 characters, ".", then the version."""
     assert len(record) == RECORD_BYTES
-    return f"{_spell(record)}.{version}"
+    return f"{_to_base64(record)}.{version}"
 
 
 def to_provenance(text: str) -> tuple[bytes, int] | None:
     """Parses a Provenance id into its record and version."""
     width = _width(RECORD_BYTES)
-    record, version = _unspell(text[:width], RECORD_BYTES), to_version(text[width + 1 :])
+    record, version = _from_base64(text[:width], RECORD_BYTES), to_version(text[width + 1 :])
     if record is None or version is None or text[width : width + 1] != ".":
         return None
     return record, version
@@ -119,8 +119,8 @@ def to_etag(text: str) -> int | None:
 def instant(at_ms: int) -> str:
     """Formats UTC milliseconds as a FHIR `instant` (FHIR R4 §2.24.0.1), capped at the year 9999."""
     seconds, milliseconds = divmod(min(at_ms, FOREVER_MS - 1), 1_000)
-    moment = datetime.fromtimestamp(seconds, UTC)
-    return f"{moment:%Y-%m-%dT%H:%M:%S}.{milliseconds:03d}Z"
+    timestamp = datetime.fromtimestamp(seconds, UTC)
+    return f"{timestamp:%Y-%m-%dT%H:%M:%S}.{milliseconds:03d}Z"
 
 
 def to_milliseconds(text: str) -> int | None:
@@ -129,12 +129,12 @@ def to_milliseconds(text: str) -> int | None:
     if "T" not in text:
         return None
     try:
-        moment = datetime.fromisoformat(text)
+        timestamp = datetime.fromisoformat(text)
     except ValueError:
         return None
-    if moment.tzinfo is None:
+    if timestamp.tzinfo is None:
         return None
-    since = moment - datetime(1970, 1, 1, tzinfo=UTC)
+    since = timestamp - datetime(1970, 1, 1, tzinfo=UTC)
     return (since.days * 86_400 + since.seconds) * 1_000 + since.microseconds // 1_000
 
 
@@ -144,18 +144,18 @@ def _unhex(text: str, width: int) -> bytes | None:
     return bytes.fromhex(text)
 
 
-def _spell(raw: bytes) -> str:
+def _to_base64(raw: bytes) -> str:
     return b64encode(raw, b"-.").decode().rstrip("=")
 
 
-def _unspell(text: str, width: int) -> bytes | None:
+def _from_base64(text: str, width: int) -> bytes | None:
     if len(text) != _width(width) or not ID.match(text):
         return None
     try:
         raw = b64decode(text + "=" * (-len(text) % 4), b"-.", validate=True)
     except Error:
         return None
-    return raw if _spell(raw) == text else None
+    return raw if _to_base64(raw) == text else None
 
 
 def _width(raw_bytes: int) -> int:

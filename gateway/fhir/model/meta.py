@@ -12,7 +12,7 @@ from gateway.fhir.model.identity import instant, version_id
 
 Resource = dict[str, Value]
 
-_OURS: Final = ("versionId", "lastUpdated", "_versionId", "_lastUpdated")
+_SERVER_MANAGED: Final = ("versionId", "lastUpdated", "_versionId", "_lastUpdated")
 
 
 def without_server_elements(resource: Resource) -> Resource:
@@ -20,7 +20,7 @@ def without_server_elements(resource: Resource) -> Resource:
     kept = {name: value for name, value in resource.items() if name not in {"id", "_id"}}
     meta = kept.get("meta")
     if isinstance(meta, dict):
-        theirs = {name: value for name, value in meta.items() if name not in _OURS}
+        theirs = {name: value for name, value in meta.items() if name not in _SERVER_MANAGED}
         if theirs:
             kept["meta"] = theirs
         else:

@@ -38,7 +38,7 @@ _LINK: Final = re.compile(r"(?:(?:https?|mailto|tel|urn):|[^:]*\Z|[^:/?#]*[/?#])
 _AMBIGUOUS: Final = re.compile(r"[\x80-\x9f\u2329\u232a]")
 """Characters whose references (`&#128;`, `&lang;`) mean something else in HTML than in XHTML."""
 _IMAGE: Final = re.compile(r"data:image/", re.IGNORECASE)
-_RUNNING_STYLE: Final = re.compile(
+_ACTIVE_STYLE: Final = re.compile(
     # Escapes and comments are rejected too, because they could disguise these keywords.
     r"expression|script|behavior|binding|@|\\|/\*",
     re.IGNORECASE,
@@ -50,39 +50,39 @@ _HIDDEN: Final = (
 )
 
 
-class _Refused(Exception):  # noqa: N818 - a signal inside this module
+class _Forbidden(Exception):  # noqa: N818 - internal control flow
     """Raised for forbidden markup. The message describes it without quoting any content."""
 
 
 class _Reader:
     def __init__(self) -> None:
-        self.says_something = False
+        self.has_content = False
         self._depth = 0
 
     def start(self, name: str, attributes: dict[str, str]) -> None:
         if self._depth == 0 and name != "div":
-            raise _Refused("the root element must be a div")
+            raise _Forbidden("the root element must be a div")
         if name not in _ELEMENTS:
-            raise _Refused("the narrative contains a forbidden element")
+            raise _Forbidden("the narrative contains a forbidden element")
         for attribute, value in attributes.items():
             _check_attribute(attribute, value)
         self._depth += 1
         if self._depth > DEPTH_MAX:
-            raise _Refused(f"the narrative is nested more than {DEPTH_MAX} levels deep")
-        self.says_something = self.says_something or name == "img"
+            raise _Forbidden(f"the narrative is nested more than {DEPTH_MAX} levels deep")
+        self.has_content = self.has_content or name == "img"
 
     def end(self, _: str) -> None:
         self._depth -= 1
 
     def text(self, text: str) -> None:
-        self.says_something = self.says_something or not text.isspace()
+        self.has_content = self.has_content or not text.isspace()
 
     def comment(self, text: str) -> None:
         if text.startswith((">", "->")):
-            raise _Refused("the narrative contains a comment that HTML would close early")
+            raise _Forbidden("the narrative contains a comment that HTML would close early")
 
-    def refuse(self, *_: object) -> None:
-        raise _Refused("declarations, processing instructions and CDATA sections are not allowed")
+    def forbid(self, *_: object) -> None:
+        raise _Forbidden("declarations, processing instructions and CDATA sections are not allowed")
 
 
 def fault(div: str) -> tuple[str, str] | None:
@@ -92,19 +92,19 @@ def fault(div: str) -> tuple[str, str] | None:
     parser.StartElementHandler = reader.start
     parser.EndElementHandler = reader.end
     parser.CharacterDataHandler = reader.text
-    parser.StartDoctypeDeclHandler = reader.refuse
-    parser.EntityDeclHandler = reader.refuse
-    parser.ProcessingInstructionHandler = reader.refuse
-    parser.XmlDeclHandler = reader.refuse
-    parser.StartCdataSectionHandler = reader.refuse
+    parser.StartDoctypeDeclHandler = reader.forbid
+    parser.EntityDeclHandler = reader.forbid
+    parser.ProcessingInstructionHandler = reader.forbid
+    parser.XmlDeclHandler = reader.forbid
+    parser.StartCdataSectionHandler = reader.forbid
     parser.CommentHandler = reader.comment
     try:
         parser.Parse(_ENTITY.sub(_character, div.strip()), True)
-    except _Refused as refused:
-        return "txt-1", str(refused)
+    except _Forbidden as error:
+        return "txt-1", str(error)
     except (expat.ExpatError, ValueError):
         return "txt-1", "expected well-formed XHTML"
-    return None if reader.says_something else ("txt-2", "the narrative has no content")
+    return None if reader.has_content else ("txt-2", "the narrative has no content")
 
 
 def sanitize(value: Value) -> Value:
@@ -129,13 +129,13 @@ def _character(entity: re.Match[str]) -> str:
 
 def _check_attribute(name: str, value: str) -> None:
     if name not in _ATTRIBUTES:
-        raise _Refused("the narrative contains a forbidden attribute")
+        raise _Forbidden("the narrative contains a forbidden attribute")
     if name == "xmlns" and value != _XHTML:
-        raise _Refused("expected the XHTML namespace")
+        raise _Forbidden("expected the XHTML namespace")
     is_image = name == "src" and _IMAGE.match(value)
     if name in _LINKS and not is_image and not _LINK.match(value.strip()):
-        raise _Refused("the narrative contains a forbidden kind of link")
+        raise _Forbidden("the narrative contains a forbidden kind of link")
     if name in _LINKS and _AMBIGUOUS.search(value):
-        raise _Refused("the narrative contains a link that browsers may interpret differently")
-    if name == "style" and _RUNNING_STYLE.search(value):
-        raise _Refused("the narrative contains a style that could run code")
+        raise _Forbidden("the narrative contains a link that browsers may interpret differently")
+    if name == "style" and _ACTIVE_STYLE.search(value):
+        raise _Forbidden("the narrative contains a style that could run code")

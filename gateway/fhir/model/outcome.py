@@ -6,7 +6,7 @@ never values.
 """
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from types import MappingProxyType
 from typing import Final, Literal
 
@@ -151,7 +151,7 @@ class Issue:
         return issue
 
 
-class FhirProblem(Exception):  # noqa: N818 - says what is the matter
+class FhirProblem(Exception):  # noqa: N818 - named like the API's `Problem`
     """An error response with all issues found. `headers` are added to the HTTP response."""
 
     def __init__(
@@ -175,21 +175,11 @@ class FhirProblem(Exception):  # noqa: N818 - says what is the matter
     def inside(self, place: str) -> "FhirProblem":
         """Returns a copy in which each expression starts with `place`, such as
         "Bundle.entry[3].resource", instead of the resource type."""
-        return FhirProblem(
-            self.status,
-            *(
-                Issue(
-                    each.code,
-                    each.reason,
-                    each.text,
-                    tuple(_moved(one, place) for one in each.expression) or (place,),
-                    each.fix,
-                    each.severity,
-                )
-                for each in self.issues
-            ),
-            headers=self.headers,
+        issues = (
+            replace(each, expression=tuple(_moved(x, place) for x in each.expression) or (place,))
+            for each in self.issues
         )
+        return FhirProblem(self.status, *issues, headers=self.headers)
 
 
 def problem(
@@ -238,12 +228,7 @@ def from_invalid(error: InvalidMessage, root: str = "") -> FhirProblem:
         # The rule names the network parameter, and the cause gives its value.
         text = f"{explained.rule.removesuffix('.')}: {error.cause}"
     return problem(
-        status,
-        error.code,
-        text,
-        *expression,
-        code=code,
-        fix=explained.fix if explained else "",
+        status, error.code, text, *expression, code=code, fix=explained.fix if explained else ""
     )
 
 
@@ -272,10 +257,10 @@ def from_denial_reason(why: Why, *expression: str) -> FhirProblem:
     """Like `from_denial`, given only the reason for the denial."""
     if why == "scope.erased":
         return problem(410, why, WHY[why], *expression)
-    return problem(403, f"access.denied.{why}", WHY[why], *expression, fix=_way_out(why))
+    return problem(403, f"access.denied.{why}", WHY[why], *expression, fix=_fix_for(why))
 
 
-def _way_out(why: Why) -> str:
+def _fix_for(why: Why) -> str:
     if why == "reader.suspended":
         return REJECTIONS["access.reader_suspended"].fix
     return "ask the patient for access (POST a Consent with status proposed)"

@@ -18,7 +18,7 @@ from gateway.fhir.model.references import references, type_of
 
 SHAREABLE_TYPES: Final = ADMINISTRATIVE_TYPES | {"Device", "Group"}
 """The types that can belong to an organization, whose records every member can read."""
-_TELLING_TYPES: Final = frozenset({"Device", "Medication"})
+_REVEALING_TYPES: Final = frozenset({"Device", "Medication"})
 """Shareable types that reveal something about a patient when written for just that patient."""
 
 
@@ -56,7 +56,7 @@ class People(Protocol):
         `system` does not identify patients."""
         ...
 
-    def sent_again(self, entry: Entry) -> tuple[str, bool] | None:
+    def duplicate_of(self, entry: Entry) -> tuple[str, bool] | None:
         """Returns the id of the stored Patient that `entry` would duplicate, if any, and whether
         the caller may update it."""
         ...
@@ -105,7 +105,7 @@ def attachment_urls(value: Value) -> Iterator[str]:
 
 
 @dataclass(slots=True)
-class _Signs:
+class _Evidence:
     """The evidence in one resource about its patient. `binding` references, with their FHIRPaths,
     point to the patient or their records. `hints` decide nothing, but rule out a guess that they
     contradict. `unclear` means that the resource mentions someone who could be any patient."""
@@ -129,7 +129,7 @@ class Ownership:
         already exist, both by index. `locate` resolves a reference in an entry."""
         self._written, self._stored, self._locate, self._people = written, stored, locate, people
         self._owners = {index: self._stored_owner(owner) for index, owner in stored.items()}
-        self._signs: dict[int, _Signs] = {}
+        self._evidence: dict[int, _Evidence] = {}
         self._problems: dict[int, FhirProblem] = {}
 
     def owners(self, arriving: Collection[int]) -> dict[int, Owner]:
@@ -143,7 +143,7 @@ class Ownership:
         persons = {self._person(each) for each in self._owners.values()} - {OwnOrganization()}
         only = self._owners[min(arriving)] if arriving and len(persons) == 1 else None
         self._each(lambda index: self._guess(index, only), self._open())
-        self._each(self._check, [each for each in self._signs if each in self._owners])
+        self._each(self._check, [each for each in self._evidence if each in self._owners])
         if self._problems:
             found = [each for _, each in sorted(self._problems.items())]
             raise FhirProblem(found[0].status, *(issue for each in found for issue in each.issues))
@@ -153,44 +153,44 @@ class Ownership:
         for index in indexes:
             try:
                 work(index)
-            except FhirProblem as refusal:
-                self._problems[index] = refusal
+            except FhirProblem as error:
+                self._problems[index] = error
 
     def _open(self) -> list[int]:
-        return [each for each in self._signs if each not in self._owners]
+        return [each for each in self._evidence if each not in self._owners]
 
     def _read(self, index: int) -> None:
-        entry, signs = self._written[index], _Signs()
+        entry, evidence = self._written[index], _Evidence()
         assert entry.resource is not None, "a written entry has a resource"
         for path, mention, is_subject in _mentions(entry.resource):
             where = f"{entry.resource_expression}.{path}"
             found = self._mentioned(entry, mention, where)
             if self._is_personal(found):
                 by = "reference" if "reference" in mention else "identifier"
-                signs.binding.append((found, f"{where}.{by}"))
+                evidence.binding.append((found, f"{where}.{by}"))
             elif is_subject or found.type == "Patient":
                 raise _no_patient(where)
             elif found.type not in SHAREABLE_TYPES or _type(entry) == "Binary":
-                signs.unclear = True
-        if not signs.binding:
-            self._read_references(entry, entry.resource, signs)
-        self._signs[index] = signs
+                evidence.unclear = True
+        if not evidence.binding:
+            self._read_references(entry, entry.resource, evidence)
+        self._evidence[index] = evidence
 
-    def _read_references(self, entry: Entry, resource: Resource, signs: _Signs) -> None:
+    def _read_references(self, entry: Entry, resource: Resource, evidence: _Evidence) -> None:
         for path, text in references(resource):
             found = self._locate(text, entry)
             if found.type in ADMINISTRATIVE_TYPES or text.startswith("#"):
                 continue
             if found.entry is None and found.stored is None:
-                signs.unclear |= found.type not in SHAREABLE_TYPES
+                evidence.unclear |= found.type not in SHAREABLE_TYPES
             elif found.type != "Patient" and self._is_personal(found):
-                signs.binding.append((found, f"{entry.resource_expression}.{path}"))
+                evidence.binding.append((found, f"{entry.resource_expression}.{path}"))
             else:
                 # Only a hint: the performer may be a parent, and a pump serves many patients in
                 # turn.
-                signs.hints.append(found)
+                evidence.hints.append(found)
         for _, each in objects_at(resource, ("contained",)):
-            signs.unclear |= each.get("resourceType") not in SHAREABLE_TYPES
+            evidence.unclear |= each.get("resourceType") not in SHAREABLE_TYPES
 
     def _mentioned(self, entry: Entry, mention: Resource, where: str) -> Referent:
         """Resolves a Reference, using both its literal reference and its identifier."""
@@ -240,13 +240,13 @@ class Ownership:
         waiting: defaultdict[int | None, list[int]] = defaultdict(list)
         ready = self._open()
         for index in ready:
-            for found, _ in self._signs[index].binding:
+            for found, _ in self._evidence[index].binding:
                 waiting[found.entry].append(index)
         while ready:
             index = ready.pop()
             if index in self._owners:
                 continue
-            owners = (self._owner(found) for found, _ in self._signs[index].binding)
+            owners = (self._owner(found) for found, _ in self._evidence[index].binding)
             if (owner := next(filter(None, owners), None)) is not None:
                 self._owners[index] = owner
                 ready += waiting.pop(index, ())
@@ -256,9 +256,9 @@ class Ownership:
         wanting = {
             index
             for index in self._open()
-            if _type(self._written[index]) not in SHAREABLE_TYPES - _TELLING_TYPES
+            if _type(self._written[index]) not in SHAREABLE_TYPES - _REVEALING_TYPES
             and not _is_shared(self._written[index])
-            and not self._signs[index].unclear
+            and not self._evidence[index].unclear
         }
         if not wanting:
             return
@@ -278,7 +278,7 @@ class Ownership:
         """Assigns an undecided resource to the bundle's `only` patient, so that one key opens
         everything sent together, or else to the organization if its type allows that."""
         entry = self._written[index]
-        if self._signs[index].unclear:
+        if self._evidence[index].unclear:
             raise _no_patient(entry.resource_expression)
         if only is not None and not _is_shared(entry):
             self._owners[index] = only
@@ -288,22 +288,22 @@ class Ownership:
             raise _no_patient(entry.resource_expression)
 
     def _check(self, index: int) -> None:
-        signs, person = self._signs[index], self._person(self._owners[index])
+        evidence, person = self._evidence[index], self._person(self._owners[index])
         here, is_update = self._written[index].resource_expression, index in self._stored
-        for found, where in signs.binding:
+        for found, where in evidence.binding:
             if self._person(self._owner(found)) not in {person, None}:
                 raise _owner_changed(where) if is_update else _several(where)
-        hinted = {self._person(self._owner(each)) for each in signs.hints}
+        hinted = {self._person(self._owner(each)) for each in evidence.hints}
         others = hinted - {person, None, OwnOrganization()}
         if not is_update and others:
             raise _no_patient(here)
-        if is_update and person == OwnOrganization() and (others or signs.unclear):
+        if is_update and person == OwnOrganization() and (others or evidence.unclear):
             raise _owner_changed(here)
 
     def _is_personal(self, found: Referent) -> bool:
         """Returns whether the target is a stored or bundled Patient, or a record about one."""
-        there = found.entry is not None or isinstance(self._owner(found), KnownPatient)
-        return there and found.type not in SHAREABLE_TYPES
+        present = found.entry is not None or isinstance(self._owner(found), KnownPatient)
+        return present and found.type not in SHAREABLE_TYPES
 
     def _owner(self, found: Referent) -> Owner | None:
         if found.entry is not None:

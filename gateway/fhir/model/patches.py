@@ -85,14 +85,14 @@ def _operations(value: Value) -> list[Value]:
 def _json_patch(document: Any, operations: list[Any]) -> Value:
     """Applies a JSON Patch. The library's errors quote the document, so they are never passed
     on."""
-    room = COPIED_BYTES_MAX
+    bytes_left = COPIED_BYTES_MAX
     for number, each in enumerate(operations):
         if not _is_operation(each):
             raise malformed(f"operation {number} is not a valid RFC 6902 operation")
         try:
             if each["op"] == "copy":
-                room -= len(canonical(jsonpointer.resolve_pointer(document, each["from"])))
-                if room < 0:
+                bytes_left -= len(canonical(jsonpointer.resolve_pointer(document, each["from"])))
+                if bytes_left < 0:
                     raise too_costly(f"a patch may copy at most {COPIED_BYTES_MAX} bytes")
             document = jsonpatch.apply_patch(document, [each], in_place=True)
         except jsonpatch.JsonPatchTestFailed:

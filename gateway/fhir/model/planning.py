@@ -136,18 +136,18 @@ class _Planning:
             self.by_index[entry.index] = entry
             self.name(entry)
         self.check_overlaps()
-        self.refuse()
+        self.raise_issues()
         arriving = [each for each in self.created() if _is_patient(each)]
         self.recognize(arriving)
         owners = self.owners(arriving)
         ids = self.assigned(owners)
         self.publish(ids)
         steps = [self.step(each, ids, owners) for each in self.entries]
-        self.refuse()
+        self.raise_issues()
         steps.sort(key=lambda each: (_ORDER[_method(each.entry)], each.entry.index))
         return Plan(tuple(steps), tuple(self.external))
 
-    def refuse(self) -> None:
+    def raise_issues(self) -> None:
         if self.issues or self.conflicts:
             raise FhirProblem(400 if self.issues else 412, *self.issues, *self.conflicts)
 
@@ -156,22 +156,24 @@ class _Planning:
         assert request is not None, "entries without a request are rejected earlier"
         if request.is_read:
             return "read", request.id
-        if request.method == "POST" or (request.new_name is not None and request.query is None):
+        if request.method == "POST" or (
+            request.new_client_id is not None and request.query is None
+        ):
             if request.if_none_exist is None:
                 return "create", None
-            there = self.one(
+            existing_id = self.one(
                 request.type, request.if_none_exist, entry.request_expression("ifNoneExist")
             )
-            return ("create", None) if there is None else ("keep", there)
+            return ("create", None) if existing_id is None else ("keep", existing_id)
         action: Action = "update" if request.method == "PUT" else "delete"
         if request.id is not None:
             return action, request.id
         assert request.query is not None, "a request has an id or a condition"
-        there = self.one(request.type, request.query, entry.request_expression("url"))
-        if there is None and action == "update":
+        existing_id = self.one(request.type, request.query, entry.request_expression("url"))
+        if existing_id is None and action == "update":
             return "create", None
         own_id = request.claimed_id or (entry.resource or {}).get("id")
-        if action == "update" and own_id is not None and own_id != there:
+        if action == "update" and own_id is not None and own_id != existing_id:
             self.issues.append(
                 Issue(
                     "value",
@@ -180,12 +182,12 @@ class _Planning:
                     (f"{entry.resource_expression}.id",),
                 )
             )
-        return action, there
+        return action, existing_id
 
     def one(self, resource_type: str, query: str, place: str) -> str | None:
         """Returns the id that matches a condition, or None. Several matches are a conflict."""
-        answers = self.found[Lookup(resource_type, query)]
-        if len(answers) > 1:
+        matches = self.found[Lookup(resource_type, query)]
+        if len(matches) > 1:
             self.conflicts.append(
                 Issue(
                     "multiple-matches",
@@ -194,20 +196,20 @@ class _Planning:
                     (place,),
                 )
             )
-        return answers[0] if answers else None
+        return matches[0] if matches else None
 
     def check_overlaps(self) -> None:
         """Checks that no resource is changed twice in one transaction (FHIR R4 §3.1.0.11.2)."""
         seen: set[tuple[str, str]] = set()
         conditions: set[Lookup] = set()
         for entry in self.entries:
-            action, there = self.actions[entry.index]
+            action, existing_id = self.actions[entry.index]
             request = entry.request
             assert request is not None
-            if action in {"update", "delete"} and there is not None:
-                if (request.type, there) in seen:
+            if action in {"update", "delete"} and existing_id is not None:
+                if (request.type, existing_id) in seen:
                     self.issues.append(_repeated(entry.request_expression("url")))
-                seen.add((request.type, there))
+                seen.add((request.type, existing_id))
             condition = request.if_none_exist or request.query
             if action == "create" and condition is not None:
                 lookup = Lookup(request.type, condition)
@@ -240,7 +242,7 @@ class _Planning:
 
     def entry_of(self, reference: str, source: Entry) -> int | None:
         """Returns the index of the entry that `reference` points to (FHIR R4 §2.36.4.1)."""
-        for name in _spellings(reference, source):
+        for name in _candidate_names(reference, source):
             if name in self.names:
                 return self.names[name]
         return None
@@ -255,19 +257,19 @@ class _Planning:
         planned = set(self.actions.values())
         for entry in arriving:
             assert entry.request is not None
-            again = self.people.sent_again(entry)
+            again = self.people.duplicate_of(entry)
             if again is None or ("delete", again[0]) in planned:
                 continue
-            there, may_update = again
-            first = ("update", there) not in planned
+            existing_id, may_update = again
+            first = ("update", existing_id) not in planned
             updates = may_update and first and entry.request.if_none_exist is None
-            self.actions[entry.index] = ("update" if updates else "keep", there)
+            self.actions[entry.index] = ("update" if updates else "keep", existing_id)
             planned.add(self.actions[entry.index])
 
     def owners(self, arriving: Sequence[Entry]) -> dict[int, Owner]:
         written, stored = {}, {}
-        for index, (action, there) in self.actions.items():
-            owner = None if there is None else _owner_of(there)
+        for index, (action, existing_id) in self.actions.items():
+            owner = None if existing_id is None else _owner_of(existing_id)
             if owner is not None and action in {"update", "keep"}:
                 stored[index] = owner
             if action == "create" or (action == "update" and owner is not None):
@@ -280,8 +282,8 @@ class _Planning:
         index = self.entry_of(reference, source)
         if index is not None:
             return Referent(str((self.by_index[index].resource or {})["resourceType"]), index)
-        if (asked := conditional(reference)) is not None:
-            ids = self.found.get(Lookup(*asked), ())
+        if (condition := conditional(reference)) is not None:
+            ids = self.found.get(Lookup(*condition), ())
         else:
             local = relative(reference, self.base)
             ids = () if local is None else (local[1],)
@@ -292,10 +294,10 @@ class _Planning:
         return {each.index: self.assign(each, owners[each.index]) for each in created}
 
     def step(self, entry: Entry, ids: Mapping[int, str], owners: Mapping[int, Owner]) -> Step:
-        action, there = self.actions[entry.index]
+        action, existing_id = self.actions[entry.index]
         request = entry.request
         assert request is not None
-        fhir_id = ids.get(entry.index, there)
+        fhir_id = ids.get(entry.index, existing_id)
         if action not in {"create", "update"}:
             return Step(entry, action, request.type, fhir_id)
         assert entry.resource is not None
@@ -314,19 +316,19 @@ class _Planning:
         if use != "reference":
             found = by_table(self.targets, text)
             return found if found is not None and _is_full_url(text) else None
-        for name in _spellings(text, source):
+        for name in _candidate_names(text, source):
             if name in self.targets:
                 target = self.targets[name]
                 return Target(target.text + _fragment(text), target.type)
         return self.replace_outward(text, path)
 
     def replace_outward(self, text: str, path: str) -> Target | Issue | None:
-        asked = conditional(text)
-        if asked is not None:
-            there = self.one(*asked, path)
-            if there is None:
+        condition = conditional(text)
+        if condition is not None:
+            existing_id = self.one(*condition, path)
+            if existing_id is None:
                 return Issue("not-found", _NO_MATCH, "no resource matches the condition", (path,))
-            return Target(f"{asked[0]}/{there}", asked[0])
+            return Target(f"{condition[0]}/{existing_id}", condition[0])
         local = relative(text, self.base)
         if local is not None:
             kind, fhir_id, version = local
@@ -352,12 +354,12 @@ def _conditions(entry: Entry) -> Iterator[Lookup]:
     if request.query is not None:
         yield Lookup(request.type, request.query)
     for _, reference in references(entry.resource):
-        asked = conditional(reference)
-        if asked is not None:
-            yield Lookup(*asked)
+        condition = conditional(reference)
+        if condition is not None:
+            yield Lookup(*condition)
 
 
-def _spellings(reference: str, source: Entry) -> Iterator[str]:
+def _candidate_names(reference: str, source: Entry) -> Iterator[str]:
     """Yields the entry names that `reference` can match when it occurs in `source`."""
     bare = split_suffix(reference)[0].partition("/_history/")[0]
     if form_of(bare) is not Form.RELATIVE:

@@ -12,12 +12,7 @@ from dataclasses import dataclass, field
 from typing import Final, Literal
 
 from client.fhir_json import Value
-from gateway.fhir.model.definitions import (
-    Definition,
-    Element,
-    resource_definition,
-    type_definition,
-)
+from gateway.fhir.model.definitions import Definition, Element, resource_definition, type_definition
 from gateway.fhir.model.outcome import Issue
 
 Resource = dict[str, Value]
@@ -90,12 +85,12 @@ class _Rewriting:
 
     def text(self, member: str, element: Element, path: str) -> str:
         if element.kind in _URIS:
-            return self.ask(member, "uri", path)
+            return self.replacement(member, "uri", path)
         if element.kind == "xhtml":
             return _LINK.sub(
                 lambda found: (
                     f"{found.group(1)}{found.group(2)}"
-                    f"{self.ask(found.group(3), 'link', path)}{found.group(2)}"
+                    f"{self.replacement(found.group(3), 'link', path)}{found.group(2)}"
                 ),
                 member,
             )
@@ -106,15 +101,15 @@ class _Rewriting:
         if not isinstance(value, dict) or not isinstance(literal, str):
             return value
         here = f"{path}.reference"
-        answer = self.replace(literal, "reference", here)
-        match answer:
+        result = self.replace(literal, "reference", here)
+        match result:
             case None:
                 return value
             case Issue():
-                self.issues.append(answer)
+                self.issues.append(result)
                 return value
             case Target():
-                if element.targets and answer.type not in element.targets:
+                if element.targets and result.type not in element.targets:
                     self.issues.append(
                         Issue(
                             "value",
@@ -123,11 +118,11 @@ class _Rewriting:
                             (here,),
                         )
                     )
-                return value if answer.text == literal else {**value, "reference": answer.text}
+                return value if result.text == literal else {**value, "reference": result.text}
 
-    def ask(self, text: str, use: Use, path: str) -> str:
-        answer = self.replace(text, use, path)
-        return answer.text if isinstance(answer, Target) else text
+    def replacement(self, text: str, use: Use, path: str) -> str:
+        result = self.replace(text, use, path)
+        return result.text if isinstance(result, Target) else text
 
 
 def rewrite(resource: Resource, path: str, replace: Replace) -> tuple[Resource, list[Issue]]:

@@ -42,48 +42,48 @@ class Separation:
     unclear: tuple[bytes, ...]
 
 
-def separate_records(held: Sequence[StoredRecord], chosen: Collection[bytes]) -> Separation:
+def separate_records(records: Sequence[StoredRecord], chosen: Collection[bytes]) -> Separation:
     """Determines which records belong to the other person, given that `chosen` do.
 
     A resource follows the Patient that it is about. If it names neither, it follows the Patient
     written in the same transaction, or else the resources that refer to it.
     """
-    patients = [each for each in held if _is_patient(each)]
+    patients = [each for each in records if _is_patient(each)]
     sides: dict[bytes, bool] = {each.record: each.record in chosen for each in patients}
     sides |= dict.fromkeys(chosen, True)
     by_name = _sides((name, sides[each.record]) for each in patients for name in each.names())
     by_transaction = _sides((each.transaction, sides[each.record]) for each in patients)
-    _decide(sides, held, by_name, _subjects)
-    _decide(sides, held, by_transaction, lambda each: (each.transaction,))
+    _decide(sides, records, by_name, _subjects)
+    _decide(sides, records, by_transaction, lambda each: (each.transaction,))
     by_reference = _sides(
         (_bare(text), sides[each.record])
-        for each in held
+        for each in records
         if each.record in sides
         for _, text in references(each.resource)
     )
-    _decide(sides, held, by_reference, StoredRecord.names)
-    moving = sorted((each for each in held if sides.get(each.record)), key=_is_patient)
-    unclear = [each.record for each in held if each.record not in sides]
+    _decide(sides, records, by_reference, StoredRecord.names)
+    moving = sorted((each for each in records if sides.get(each.record)), key=_is_patient)
+    unclear = [each.record for each in records if each.record not in sides]
     divided = any(sides[each.record] for each in patients)
     return Separation(tuple(each.record for each in moving), tuple(unclear) if divided else ())
 
 
-def _sides(told: Iterable[tuple[str | bytes, bool]]) -> dict[str | bytes, set[bool]]:
+def _sides(pairs: Iterable[tuple[str | bytes, bool]]) -> dict[str | bytes, set[bool]]:
     """Returns the sides on which each name occurs."""
     found: dict[str | bytes, set[bool]] = {}
-    for name, side in told:
+    for name, side in pairs:
         found.setdefault(name, set()).add(side)
     return found
 
 
 def _decide(
     sides: dict[bytes, bool],
-    held: Iterable[StoredRecord],
+    records: Iterable[StoredRecord],
     known: Mapping[str | bytes, set[bool]],
     names: Callable[[StoredRecord], Iterable[str | bytes]],
 ) -> None:
     """Assigns a side to each undecided record whose `names` occur on only one side."""
-    for each in held:
+    for each in records:
         found = {side for name in names(each) for side in known.get(name, ())}
         if len(found) == 1:
             sides.setdefault(each.record, *found)
@@ -97,12 +97,12 @@ def with_new_ids(content: bytes, moved: Mapping[bytes, bytes]) -> bytes:
     return _ID.sub(lambda found: ids.get(found.group(), found.group()), content)
 
 
-def _is_patient(held: StoredRecord) -> bool:
-    return held.resource.get("resourceType") == "Patient"
+def _is_patient(records: StoredRecord) -> bool:
+    return records.resource.get("resourceType") == "Patient"
 
 
-def _subjects(held: StoredRecord) -> Iterator[str]:
-    for each in subjects(held.resource):
+def _subjects(records: StoredRecord) -> Iterator[str]:
+    for each in subjects(records.resource):
         yield _bare(each.reference)
 
 

@@ -38,17 +38,7 @@ class Support:
         return self.allows("update") and self.allows("search-type")
 
 
-_RECORD: Final[tuple[Interaction, ...]] = (
-    "read",
-    "vread",
-    "update",
-    "patch",
-    "delete",
-    "history-instance",
-    "history-type",
-    "create",
-    "search-type",
-)
+_RECORD: Final[tuple[Interaction, ...]] = get_args(Interaction)
 _LEDGER: Final[tuple[Interaction, ...]] = ("read", "search-type")
 
 _RECORDS: Final = (
@@ -96,10 +86,7 @@ _RECORDS: Final = (
 SUPPORTED: Final[Mapping[str, Support]] = MappingProxyType(
     {
         **{name: Support(_RECORD) for name in _RECORDS},
-        "AuditEvent": Support(
-            _LEDGER,
-            "The ledger's access log. Read-only.",
-        ),
+        "AuditEvent": Support(_LEDGER, "The ledger's access log. Read-only."),
         "Binary": Support(
             ("read", "vread", "delete", "history-instance", "create"),
             "Streamed to and from encrypted attachments. Not searchable.",

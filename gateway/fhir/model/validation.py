@@ -12,12 +12,7 @@ from typing import Final
 from chain.errors import InvalidMessage
 from client.fhir_json import Value, below, parse
 from gateway.fhir.model.bindings import CODES, CODINGS, SYSTEMS
-from gateway.fhir.model.definitions import (
-    Definition,
-    Element,
-    resource_definition,
-    type_definition,
-)
+from gateway.fhir.model.definitions import Definition, Element, resource_definition, type_definition
 from gateway.fhir.model.invariants import unused_contained, violations
 from gateway.fhir.model.outcome import (
     ISSUES_MAX,
@@ -75,23 +70,23 @@ def validate(resource: Resource) -> FhirProblem | None:
     return problem_for(422, walk.issues)
 
 
-def validate_frame(bundle: Resource) -> tuple[Issue, ...]:
+def validate_envelope(bundle: Resource) -> tuple[Issue, ...]:
     """Returns the issues of a Bundle, ignoring the resources in its entries (FHIR R4 §2.36)."""
     entries = bundle.get("entry")
-    frame = dict(bundle)
+    envelope = dict(bundle)
     if isinstance(entries, list):
-        frame["entry"] = [
-            {**each, "resource": _NOTHING}
+        envelope["entry"] = [
+            {**each, "resource": _PLACEHOLDER}
             if isinstance(each, dict) and isinstance(each.get("resource"), dict)
             else each
             for each in entries
         ]
     walk = _Walk()
-    walk.resource(frame, type_definition("Bundle"), "Bundle", 0)
+    walk.resource(envelope, type_definition("Bundle"), "Bundle", 0)
     return tuple(walk.issues)
 
 
-_NOTHING: Final[Value] = {"resourceType": "Basic", "code": {"text": "the resource"}}
+_PLACEHOLDER: Final[Value] = {"resourceType": "Basic", "code": {"text": "the resource"}}
 """A valid placeholder for an entry's resource, which is validated separately."""
 
 
@@ -109,7 +104,7 @@ def wrong_type(resource: Resource, expected: str | None) -> Issue | None:
     return None
 
 
-class _Full(Exception):  # noqa: N818 - a signal inside this module
+class _LimitReached(Exception):  # noqa: N818 - internal control flow
     """Raised to stop validation once a limit is reached."""
 
 
@@ -124,23 +119,23 @@ class _Walk:
     def resource(self, value: Resource, definition: Definition, path: str, depth: int) -> None:
         """Validates a whole resource, including the resources that it contains."""
         self._contained = frozenset(_contained_ids(value))
-        with suppress(_Full):
+        with suppress(_LimitReached):
             self._object(value, definition, path, depth)
 
-    def _say(self, code: IssueType, reason: str, text: str, path: str) -> None:
+    def _report(self, code: IssueType, reason: str, text: str, path: str) -> None:
         self.issues.append(Issue(code, reason, text, (path,)))
         if len(self.issues) >= ISSUES_MAX:
-            raise _Full
+            raise _LimitReached
 
     def _object(self, value: Value, definition: Definition, path: str, depth: int) -> None:
         if not isinstance(value, dict):
-            self._say("structure", "fhir.wrong_json_type", "expected an object", path)
+            self._report("structure", "fhir.wrong_json_type", "expected an object", path)
             return
         if depth > DEPTH_MAX:
-            self._say("too-long", "fhir.too_deep", f"nested more than {DEPTH_MAX} levels", path)
+            self._report("too-long", "fhir.too_deep", f"nested more than {DEPTH_MAX} levels", path)
             return
         if not value:
-            self._say("structure", "fhir.empty", "empty objects are not allowed", path)
+            self._report("structure", "fhir.empty", "empty objects are not allowed", path)
             return
         before = len(self.issues)
         for name, member in value.items():
@@ -157,7 +152,7 @@ class _Walk:
         if definition.is_resource:
             found += unused_contained(value, path)
         for issue in found:
-            self._say(issue.code, issue.reason, issue.text, issue.expression[0])
+            self._report(issue.code, issue.reason, issue.text, issue.expression[0])
 
     def _member(
         self,
@@ -174,7 +169,7 @@ class _Walk:
         extends = name.startswith("_")
         element = definition.elements.get(name[1:] if extends else name)
         if element is None or (extends and not element.primitive):
-            self._say("structure", "fhir.unknown_element", "unknown element", below(path, name))
+            self._report("structure", "fhir.unknown_element", "unknown element", below(path, name))
             return
         here = f"{path}.{element.path}"
         if extends:
@@ -194,10 +189,10 @@ class _Walk:
         depth: int,
     ) -> None:
         if not isinstance(member, list):
-            self._say("structure", "fhir.wrong_json_type", "expected an array", path)
+            self._report("structure", "fhir.wrong_json_type", "expected an array", path)
             return
         if not member:
-            self._say("structure", "fhir.empty", "empty arrays are not allowed", path)
+            self._report("structure", "fhir.empty", "empty arrays are not allowed", path)
             return
         siblings = owner.get(f"_{element.name}") if element.primitive else None
         for index, item in enumerate(member):
@@ -211,7 +206,7 @@ class _Walk:
         self, member: Value, element: Element, definition: Definition, path: str, depth: int
     ) -> None:
         if member is None:
-            self._say("structure", "fhir.null", "null is not allowed; omit the element", path)
+            self._report("structure", "fhir.null", "null is not allowed; omit the element", path)
         elif element.primitive:
             self._primitive(member, element, definition, path)
         elif element.kind == "Resource":
@@ -223,19 +218,19 @@ class _Walk:
             elif binding := CODINGS.get((definition.name, element.name)):
                 self._concept(member, binding, path)
             if isinstance(member, dict) and len(member) == 1 and "id" in member:
-                self._say("invariant", "fhir.ele-1", "an element needs more than an id", path)
+                self._report("invariant", "fhir.ele-1", "an element needs more than an id", path)
 
     def _inner(self, member: Value, path: str, depth: int) -> None:
         """Validates a contained resource (FHIR R4 §2.20.3) or a resource in a bundle."""
         if not isinstance(member, dict):
-            self._say("structure", "fhir.wrong_json_type", "expected a resource", path)
+            self._report("structure", "fhir.wrong_json_type", "expected a resource", path)
             return
         wrong = wrong_type(member, None)
         if wrong is not None:
-            self._say(wrong.code, wrong.reason, wrong.text, f"{path}.resourceType")
+            self._report(wrong.code, wrong.reason, wrong.text, f"{path}.resourceType")
             return
         if "contained" in member:
-            self._say(
+            self._report(
                 "invariant",
                 "fhir.nested_contained",
                 "a contained resource cannot contain others (dom-2)",
@@ -252,13 +247,13 @@ class _Walk:
         wrong = fault(element.kind, member)
         if wrong is not None:
             if wrong.json_type:
-                self._say("structure", "fhir.wrong_json_type", wrong.text, path)
+                self._report("structure", "fhir.wrong_json_type", wrong.text, path)
             else:
-                self._say("value", f"fhir.wrong_{element.kind.lower()}", wrong.text, path)
+                self._report("value", f"fhir.wrong_{element.kind.lower()}", wrong.text, path)
             return
         codes = CODES.get((definition.name, element.name))
         if codes is not None and member not in codes:
-            self._say("code-invalid", "fhir.wrong_code", _expected(codes), path)
+            self._report("code-invalid", "fhir.wrong_code", _expected(codes), path)
 
     def _extended(
         self, member: Value, owner: Resource, element: Element, path: str, depth: int
@@ -268,11 +263,13 @@ class _Walk:
             self._extension(member, path, depth)
             return
         if not isinstance(member, list) or not member:
-            self._say("structure", "fhir.wrong_json_type", "expected an array", path)
+            self._report("structure", "fhir.wrong_json_type", "expected an array", path)
             return
         values = owner.get(element.name)
         if isinstance(values, list) and len(values) != len(member):
-            self._say("structure", "fhir.uneven_arrays", "must be as long as the value array", path)
+            self._report(
+                "structure", "fhir.uneven_arrays", "must be as long as the value array", path
+            )
         for index, item in enumerate(member):
             if item is not None:
                 self._extension(item, f"{path}[{index}]", depth)
@@ -287,19 +284,19 @@ class _Walk:
         form = form_of(target)
         here = f"{path}.reference"
         if form is Form.WRONG:
-            self._say(
+            self._report(
                 "value",
                 "fhir.wrong_reference",
                 "expected Type/id, an absolute URL, urn:uuid:…, urn:oid:… or #id",
                 here,
             )
         elif form is Form.CONTAINED and target[1:] not in self._contained and target != "#":
-            self._say(
+            self._report(
                 "invariant", "fhir.nothing_contained", "no contained resource has this id", here
             )
         named = type_of(target)
         if element.targets and named is not None and named not in element.targets:
-            self._say(
+            self._report(
                 "value",
                 "fhir.wrong_target",
                 f"expected a reference to {' or '.join(element.targets)}",
@@ -309,23 +306,23 @@ class _Walk:
     def _cardinality(self, value: Resource, definition: Definition, path: str) -> None:
         chosen: dict[str, int] = {}
         for element in definition.elements.values():
-            there = element.name in value
-            if element.primitive and not there:
-                there = f"_{element.name}" in value
-            if element.required and not there:
-                self._say("required", "fhir.missing", "missing", f"{path}.{element.path}")
-            if element.choice is not None and there:
+            present = element.name in value
+            if element.primitive and not present:
+                present = f"_{element.name}" in value
+            if element.required and not present:
+                self._report("required", "fhir.missing", "missing", f"{path}.{element.path}")
+            if element.choice is not None and present:
                 chosen[element.choice] = chosen.get(element.choice, 0) + 1
         for choice, count in chosen.items():
             if count > 1:
-                self._say(
+                self._report(
                     "structure",
                     "fhir.several_choices",
                     "only one type is allowed",
                     f"{path}.{choice}",
                 )
         for choice in sorted(definition.required_choices - chosen.keys()):
-            self._say("required", "fhir.missing", "missing", f"{path}.{choice}")
+            self._report("required", "fhir.missing", "missing", f"{path}.{choice}")
 
     def _codings(self, value: Resource, definition: Definition, path: str) -> None:
         binding = SYSTEMS.get((definition.name, "class"))
@@ -334,7 +331,7 @@ class _Walk:
             return
         system, codes = binding
         if coding.get("system") == system and not _is_one_of(coding, codes):
-            self._say("code-invalid", "fhir.wrong_code", _expected(codes), f"{path}.class.code")
+            self._report("code-invalid", "fhir.wrong_code", _expected(codes), f"{path}.class.code")
 
     def _concept(self, value: Value, binding: Mapping[str, frozenset[str]], path: str) -> None:
         codings = value.get("coding") if isinstance(value, dict) else None
@@ -347,7 +344,7 @@ class _Walk:
         text = ", or ".join(
             f"{_expected(codes)} from {system}" for system, codes in binding.items()
         )
-        self._say("code-invalid", "fhir.wrong_code", text, f"{path}.coding")
+        self._report("code-invalid", "fhir.wrong_code", text, f"{path}.coding")
 
     def _count(self, path: str) -> None:
         self._elements += 1
@@ -355,7 +352,7 @@ class _Walk:
             self.issues.append(
                 Issue("too-long", "fhir.too_large", f"the limit is {ELEMENTS_MAX} values", (path,))
             )
-            raise _Full
+            raise _LimitReached
 
 
 def _expected(codes: frozenset[str]) -> str:

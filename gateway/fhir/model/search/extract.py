@@ -47,15 +47,7 @@ CODE_CHARACTERS_MAX: Final = 512
 _VALUES_CUT: Final = (VALUES_MAX, 64, 16, 4, 1, 0)
 _NAME_CHARACTERS_MAX: Final = 64
 _NAME_PARTS: Final = ("family", "given", "prefix", "suffix", "text")
-_ADDRESS_PARTS: Final = (
-    "text",
-    "line",
-    "city",
-    "district",
-    "state",
-    "postalCode",
-    "country",
-)
+_ADDRESS_PARTS: Final = ("text", "line", "city", "district", "state", "postalCode", "country")
 
 
 def extract(resource: dict[str, Value], zone: tzinfo = UTC) -> Entry:
@@ -255,9 +247,9 @@ def _member(value: Value, name: str) -> Value:
 def _tokens(
     parameter: Parameter, resource: dict[str, Value], values: tuple[Value, ...]
 ) -> Iterator[Token]:
-    there = [each for each in parameter.paths if each.presence]
-    if there:
-        yes = any(_at(each, resource) for each in there) or any(each is True for each in values)
+    present = [each for each in parameter.paths if each.presence]
+    if present:
+        yes = any(_at(each, resource) for each in present) or any(each is True for each in values)
         yield "", "true" if yes else "false"
         return
     for value in values:

@@ -16,13 +16,7 @@ from gateway.fhir.model.search.criteria import (
 )
 from gateway.fhir.model.search.parameters import Kind
 from gateway.fhir.model.search.problem import SearchProblem
-from gateway.fhir.model.search.ranges import (
-    PREFIXES,
-    Prefix,
-    approximate,
-    parse_date,
-    parse_number,
-)
+from gateway.fhir.model.search.ranges import PREFIXES, Prefix, approximate, parse_date, parse_number
 from gateway.fhir.model.search.references import read_reference
 from gateway.fhir.model.search.text import fold, fold_code
 

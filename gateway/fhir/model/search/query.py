@@ -5,14 +5,15 @@ client asked for (FHIR R4 §3.1.1.3, Prefer: handling).
 """
 
 import re
-from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
 from datetime import UTC, tzinfo
 from hashlib import sha256
 from typing import Final, Literal, TypeAlias, cast
 from urllib.parse import parse_qsl
 
-from gateway.fhir.model.search.composites import composite, of_type, phonetic
+from msgspec import structs
+
 from gateway.fhir.model.search.criteria import (
     Chain,
     Composite,
@@ -25,19 +26,25 @@ from gateway.fhir.model.search.criteria import (
     Operand,
     ReferenceOperand,
     SortKey,
+    TextOperand,
+    TokenOperand,
     depth,
 )
-from gateway.fhir.model.search.operands import OperandReader, alternatives, split
+from gateway.fhir.model.search.operands import OperandReader, alternatives, split, unescape
 from gateway.fhir.model.search.parameters import (
     ID,
     LAST_UPDATED,
     TYPES,
     Kind,
     Parameter,
+    code_first,
     find_parameter,
+    parameters_of,
+    qualified,
     reference_types,
 )
 from gateway.fhir.model.search.problem import SearchProblem
+from gateway.fhir.model.search.text import fold_code, soundex_codes
 
 QUERY_CHARACTERS_MAX: Final = 32_768
 PARAMETERS_MAX: Final = 64
@@ -62,7 +69,7 @@ IdOf: TypeAlias = Callable[[str, str], str]
 
 _SUMMARIES: Final = ("true", "text", "data", "count", "false")
 _TOTALS: Final = ("none", "estimate", "accurate")
-_UNHEEDED: Final = frozenset({"_format", "_pretty"})
+_FORMAT_PARAMETERS: Final = frozenset({"_format", "_pretty"})
 """Parameters that affect only the response format, and are handled by the HTTP layer."""
 _ONCE: Final = frozenset({"_count", "_sort", "_summary", "_elements", "_total", PAGE})
 _REPEATED: Final = frozenset({"_include", "_revinclude"})
@@ -141,7 +148,7 @@ def parse_query(
     `lenient` (Prefer: handling=lenient) ignores unknown parameters and unsupported modifiers, but
     not invalid values. `base` is the gateway's URL and `zone` its time zone.
     """
-    pairs = tuple((name, value) for name, value in pairs if name not in _UNHEEDED)
+    pairs = tuple((name, value) for name, value in pairs if name not in _FORMAT_PARAMETERS)
     if len(pairs) > PARAMETERS_MAX:
         raise SearchProblem(
             "search.too_many_parameters",
@@ -191,104 +198,104 @@ class _Parser:
         assert depth(criterion) <= CHAIN_DEPTH_MAX
         return criterion
 
-    def _criterion(self, resource_type: str, name: str, value: str, whole: str) -> Criterion:
+    def _criterion(self, resource_type: str, name: str, value: str, full_name: str) -> Criterion:
         if name.startswith("_has:"):
-            return self._has(resource_type, name, value, whole)
+            return self._has(resource_type, name, value, full_name)
         head, dot, rest = name.partition(".")
         stem, _, modifier = head.partition(":")
         parameter = find_parameter(resource_type, stem)
         if parameter is None:
             raise SearchProblem(
                 "search.unknown_parameter",
-                whole,
+                full_name,
                 "unknown or unsupported search parameter",
                 "not-supported",
             )
         if dot:
-            return self._chain(parameter, modifier, rest, value, whole)
-        found = self._comparison(resource_type, parameter, modifier, value, whole)
+            return self._chain(parameter, modifier, rest, value, full_name)
+        found = self._comparison(resource_type, parameter, modifier, value, full_name)
         self._filters += sum(map(len, found.alternatives)) if isinstance(found, Composite) else 1
         if self._filters > FILTERS_MAX:
             raise SearchProblem(
                 "search.too_many_values",
-                whole,
+                full_name,
                 f"the limit is {FILTERS_MAX} comparisons; use fewer values or give chains a type",
                 "too-costly",
             )
         return found
 
     def _comparison(
-        self, resource_type: str, parameter: Parameter, modifier: str, value: str, whole: str
+        self, resource_type: str, parameter: Parameter, modifier: str, value: str, full_name: str
     ) -> Criterion:
         if parameter is ID:
-            names = alternatives(whole, value)
+            names = alternatives(full_name, value)
             value = ",".join(self._id_of(resource_type, each) for each in names)
         if parameter.identifier and modifier == "of-type":
-            return of_type(parameter, whole, value)
+            return of_type(parameter, full_name, value)
         if not parameter.pairs and (not parameter.phonetic or modifier == "missing"):
-            return self._filter(parameter, modifier, value, whole)
+            return self._filter(parameter, modifier, value, full_name)
         if modifier:
-            raise _unsupported(whole, "this parameter does not support the modifier")
+            raise _unsupported(full_name, "this parameter does not support the modifier")
         if parameter.phonetic:
-            return phonetic(parameter, whole, value)
-        return composite(resource_type, parameter, whole, value, self._operands)
+            return phonetic(parameter, full_name, value)
+        return composite(resource_type, parameter, full_name, value, self._operands)
 
     def _chain(
-        self, parameter: Parameter, modifier: str, rest: str, value: str, whole: str
+        self, parameter: Parameter, modifier: str, rest: str, value: str, full_name: str
     ) -> Criterion:
         if parameter.kind != "reference":
-            raise _unsupported(whole, "only reference parameters can be chained")
+            raise _unsupported(full_name, "only reference parameters can be chained")
         types = reference_types(parameter)
         if modifier:
-            _check_target(parameter, modifier, whole)
+            _check_target(parameter, modifier, full_name)
             types = (modifier,)
         branches: list[tuple[str, Criterion]] = []
-        refusal: SearchProblem | None = None
+        error: SearchProblem | None = None
         for each in types:
             try:
-                branches.append((each, self._criterion(each, rest, value, whole)))
+                branches.append((each, self._criterion(each, rest, value, full_name)))
             except SearchProblem as problem:
                 if problem.issue != "not-supported":
                     raise
-                refusal = problem
+                error = problem
         if not branches:
-            raise refusal or _unsupported(
-                whole, "none of the reference's target types is supported"
+            raise error or _unsupported(
+                full_name, "none of the reference's target types is supported"
             )
         return Chain(parameter, tuple(branches))
 
-    def _has(self, resource_type: str, name: str, value: str, whole: str) -> Criterion:
+    def _has(self, resource_type: str, name: str, value: str, full_name: str) -> Criterion:
         parts = name.split(":", 3)
         if len(parts) < 4 or not _TYPE_NAME.match(parts[1]) or not parts[3]:
             raise SearchProblem(
-                "search.wrong_has", whole, "expected _has:Type:reference:parameter", "invalid"
+                "search.wrong_has", full_name, "expected _has:Type:reference:parameter", "invalid"
             )
         _, source, reference, rest = parts
         parameter = find_parameter(source, reference)
         if parameter is None or parameter.kind != "reference":
-            raise _unsupported(whole, "that type has no such reference parameter")
-        _check_target(parameter, resource_type, whole)
-        return Has(source, parameter, self._criterion(source, rest, value, whole))
+            raise _unsupported(full_name, "that type has no such reference parameter")
+        _check_target(parameter, resource_type, full_name)
+        return Has(source, parameter, self._criterion(source, rest, value, full_name))
 
     def _filter(
-        self, parameter: Parameter, modifier: str, value: str, whole: str
+        self, parameter: Parameter, modifier: str, value: str, full_name: str
     ) -> Filter | Missing:
         if modifier == "missing" and parameter not in {ID, LAST_UPDATED}:
             if value not in {"true", "false"}:
-                raise SearchProblem("search.wrong_missing", whole, "expected true or false")
+                raise SearchProblem("search.wrong_missing", full_name, "expected true or false")
             return Missing(parameter, absent=value == "true")
         target = ""
         if parameter.kind == "reference" and _TYPE_NAME.match(modifier):
-            _check_target(parameter, modifier, whole)
+            _check_target(parameter, modifier, full_name)
             target, modifier = modifier, ""
         if modifier and (parameter is ID or modifier not in _MODIFIERS[parameter.kind]):
-            raise _unsupported(whole, "this parameter does not support the modifier")
+            raise _unsupported(full_name, "this parameter does not support the modifier")
         checked = cast("Modifier", modifier)
-        written = self._operands.read(whole, parameter.kind, checked, target, value)
-        meant = (one for each in written for one in self._meant(parameter, each))
-        return Filter(parameter, checked, tuple(meant))
+        written = self._operands.read(full_name, parameter.kind, checked, target, value)
+        resolved = (one for each in written for one in self._resolve_aliases(parameter, each))
+        return Filter(parameter, checked, tuple(resolved))
 
-    def _meant(self, parameter: Parameter, operand: Operand) -> list[Operand]:
+    def _resolve_aliases(self, parameter: Parameter, operand: Operand) -> list[Operand]:
         """Resolves a client-assigned id in a reference. Without a type, it may match several."""
         if not isinstance(operand, ReferenceOperand):
             return [operand]
@@ -407,11 +414,11 @@ def _digest(resource_type: str, used: Pairs) -> bytes:
     return seen.digest()[:16]
 
 
-def _check_target(parameter: Parameter, resource_type: str, whole: str) -> None:
+def _check_target(parameter: Parameter, resource_type: str, full_name: str) -> None:
     if not _TYPE_NAME.match(resource_type) or (
         parameter.targets and resource_type not in parameter.targets
     ):
-        raise _unsupported(whole, "the reference cannot point to that type")
+        raise _unsupported(full_name, "the reference cannot point to that type")
 
 
 def _count(text: str | None) -> int:
@@ -450,3 +457,111 @@ def _too_deep(name: str) -> SearchProblem:
         f"a chain may follow at most {CHAIN_DEPTH_MAX} references",
         "too-costly",
     )
+
+
+def composite(
+    resource_type: str, parameter: Parameter, name: str, text: str, operands: OperandReader
+) -> Composite:
+    """Parses `code$value` into ordinary filters (FHIR R4 §3.1.1.4.17)."""
+    table = parameters_of(resource_type)
+    wrong = SearchProblem("search.wrong_composite", name, "expected a code and a value joined by $")
+
+    def read(alternative: str) -> Iterator[tuple[Filter, ...]]:
+        parts = split(alternative, "$")
+        if len(parts) != 2:
+            raise wrong
+        for pair in parameter.pairs:
+            filters = (
+                Filter(table[each], "", operands.read(name, table[each].kind, "", "", part))
+                for each, part in zip(pair.names, parts, strict=True)
+            )
+            coded, valued = sorted(filters, key=lambda each: code_first(each.parameter))
+            [token] = coded.operands
+            if not isinstance(token, TokenOperand) or token.code is None:
+                raise wrong
+            if pair.within:
+                derived = qualified(valued.parameter, token.system, token.code)
+                valued = Filter(derived, "", valued.operands)
+            yield coded, valued
+
+    return Composite(
+        parameter, tuple(one for each in alternatives(name, text) for one in read(each))
+    )
+
+
+def of_type(parameter: Parameter, name: str, text: str) -> Filter | Composite:
+    """Parses `system|code|value`, an identifier's type and value (FHIR R4 §3.1.1.4.10)."""
+    by_type: dict[Parameter, list[TokenOperand]] = {}
+    for alternative in alternatives(name, text):
+        parts = [unescape(each).strip() for each in split(alternative, "|")]
+        if len(parts) != 3 or not all(parts):
+            raise SearchProblem("search.wrong_token", name, "expected system|code|value")
+        system, code, value = parts
+        derived = qualified(parameter, system, fold_code(code))
+        by_type.setdefault(derived, []).append(TokenOperand(None, fold_code(value)))
+    filters = [Filter(derived, "", tuple(values)) for derived, values in by_type.items()]
+    if len(filters) == 1:
+        return filters[0]
+    return Composite(parameter, tuple((each,) for each in filters))
+
+
+def phonetic(parameter: Parameter, name: str, text: str) -> Composite:
+    """Parses words into filters that each require a similar-sounding word in a name."""
+    found = tuple(
+        tuple(
+            Filter(parameter, "", (TextOperand(one, one),)) for one in soundex_codes(unescape(each))
+        )
+        for each in alternatives(name, text)
+    )
+    if not all(found):
+        raise SearchProblem("search.empty_value", name, "the value has no letters to match")
+    return Composite(parameter, found)
+
+
+def combined(queries: Sequence[Query]) -> Query:
+    """Merges one search, parsed for each of several types, into one query (FHIR R4 §3.1.1.2).
+    Raises `SearchProblem` unless its parameters mean the same for all types."""
+    first, *others = queries
+    if not others:
+        return first
+    if any(each.used != first.used for each in others):
+        raise _not_common("query")
+    for keys in zip(*(each.sort for each in queries), strict=True):
+        _parameter([each.parameter for each in keys])
+    types = tuple(each.type for each in queries)
+    return replace(
+        first,
+        types=types,
+        criteria=tuple(map(_criterion, zip(*(each.criteria for each in queries), strict=True))),
+        includes=tuple(dict.fromkeys(one for each in queries for one in each.includes)),
+        used=(("_type", ",".join(types)), *first.used),
+    )
+
+
+def _criterion(criteria: Sequence[Criterion]) -> Criterion:
+    first = criteria[0]
+    if not isinstance(first, Filter | Missing):
+        raise _not_common(first.parameter.name)
+    if isinstance(first, Filter):
+        # A client-assigned id resolves to a different ledger id for each type.
+        operands = (one for each in criteria if isinstance(each, Filter) for one in each.operands)
+        others = dict.fromkeys(each for each in operands if each not in first.operands)
+        first = replace(first, operands=(*first.operands, *others))
+    return replace(first, parameter=_parameter([each.parameter for each in criteria]))
+
+
+def _parameter(parameters: Sequence[Parameter]) -> Parameter:
+    first = parameters[0]
+    if len({(each.kind, each.compartment) for each in parameters}) > 1:
+        raise _not_common(first.name)
+    targets = {each.targets for each in parameters}
+    if len(targets) == 1:
+        return first
+    return structs.replace(
+        first, targets=() if () in targets else tuple(sorted(set().union(*targets)))
+    )
+
+
+def _not_common(name: str) -> SearchProblem:
+    cause = "a search across types supports only simple shared parameters; search each type alone"
+    return SearchProblem("search.unsupported", name, cause, "not-supported")

@@ -24,7 +24,7 @@ EXPONENT_MAX: Final = 400
 _DAY_MS: Final = 86_400_000
 _EPOCH_DAYS: Final = date(1970, 1, 1).toordinal()
 _MILLISECOND: Final = timedelta(milliseconds=1)
-_LOCAL_EPOCH: Final = datetime(1970, 1, 1)  # noqa: DTZ001 - what a clock shows, in any zone
+_LOCAL_EPOCH: Final = datetime(1970, 1, 1)  # noqa: DTZ001 - a local time, in any zone
 _LAST_LOCAL_MS: Final = (date.max.toordinal() + 1 - _EPOCH_DAYS) * _DAY_MS - 1
 _EDITION_DAYS: Final = range(-70 * 365, 90 * 365)
 """The days from 1900 to 2060, counted from 1970."""
@@ -69,7 +69,7 @@ def parse_date(text: str, zone: tzinfo = UTC) -> DateRange | None:
         low, high = _utc_ms(low, zone), _utc_ms(low + _days(year, month, day) * _DAY_MS, zone)
         # Countries that moved across the date line have skipped whole days.
         return DateRange(low, max(high, low + 1))
-    return _moment(low, match, zone)
+    return _time_range(low, match, zone)
 
 
 @cache
@@ -98,7 +98,7 @@ def _days(year: int, month: int, day: int) -> int:
     return 366 if monthrange(year, 2)[1] == 29 else 365
 
 
-def _moment(low: int, match: re.Match[str], zone: tzinfo) -> DateRange | None:
+def _time_range(low: int, match: re.Match[str], zone: tzinfo) -> DateRange | None:
     hour, minute, second = (int(each) if each else 0 for each in match.group(4, 5, 6))
     if hour > 23 or minute > 59 or second > 60:
         return None

@@ -31,7 +31,7 @@ class Strangers:
     def numbered(self, system: str, value: str) -> None:
         return None
 
-    def sent_again(self, entry: Entry) -> None:
+    def duplicate_of(self, entry: Entry) -> None:
         return None
 
 

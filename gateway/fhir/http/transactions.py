@@ -11,13 +11,14 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from chain.errors import Rejected
+from client.crypto.content import sealed_size
 from client.fhir_json import canonical
-from gateway.fhir.http import ledger_resources, own_ids
-from gateway.fhir.http.conditions import matching
+from gateway.fhir.http import client_ids, ledger_resources
 from gateway.fhir.http.context import RequestContext, Resource
+from gateway.fhir.http.errors import unknown
 from gateway.fhir.http.ledger_resources import LEDGER_TYPES
 from gateway.fhir.http.patient_entries import PatientEntries
-from gateway.fhir.http.unchanged import unchanged
+from gateway.fhir.http.search_results import match_conditions
 from gateway.fhir.model.bundles import Entry
 from gateway.fhir.model.careplans import without_ledger_extensions
 from gateway.fhir.model.categories import categories
@@ -25,14 +26,9 @@ from gateway.fhir.model.identity import record_id, to_pseudonym, to_record
 from gateway.fhir.model.outcome import Issue, problem, problem_for
 from gateway.fhir.model.ownership import KnownPatient, NewPatient, Owner, OwnOrganization
 from gateway.fhir.model.patient_links import without_links
-from gateway.fhir.model.planning import (
-    ExternalReference,
-    Lookup,
-    Plan,
-    Step,
-    lookups,
-    plan,
-)
+from gateway.fhir.model.planning import ExternalReference, Lookup, Plan, Step, lookups, plan
+from gateway.records.contents import Contents
+from gateway.records.reading import Opened
 from gateway.records.record_index import IndexItem
 from gateway.records.writing import Destination, Draft
 from ledger import queries
@@ -44,7 +40,7 @@ from ledger.state import DecodedState
 from node.backend import Busy
 
 _LOG: Final = logging.getLogger("medlock.gateway")
-OVERTAKEN: Final = "record.version_out_of_order"
+VERSION_CONFLICT: Final = "record.version_out_of_order"
 """The ledger's rejection code for a write that lost a race with another write."""
 
 
@@ -71,30 +67,30 @@ class _Change:
     content: bytes
 
 
-class Composer:
+class TransactionWriter:
     """Builds and commits one transaction."""
 
     def __init__(self, context: RequestContext, entries: Sequence[Entry]) -> None:
         self._exchange = context
         self._gateway = context.gateway
-        self._entries = tuple(map(_without_ours, entries))
+        self._entries = tuple(map(_without_ledger_data, entries))
         self._patients = PatientEntries(context, self._entries)
 
     async def destination(self) -> Destination:
         """Returns the owner and category for the single resource being created, for callers that
         write it themselves. Raises `FhirProblem` like `execute`."""
-        found = await matching(self._exchange, lookups(self._entries))
+        found = await match_conditions(self._exchange, lookups(self._entries))
         _, (change,), _ = await self._exchange.in_thread(lambda: self._compose(found))
         assert change.destination is not None, "the entry creates a resource"
         return change.destination
 
-    async def carry_out(self) -> list[StepResult]:
+    async def execute(self) -> list[StepResult]:
         """Commits the entries and returns their results in bundle order.
 
         Raises `FhirProblem` (nothing written), `Rejected`, `InvalidMessage`, `Busy` or `NoQuorum`.
         """
         conditions = await self._exchange.in_thread(lambda: lookups(self._entries))
-        names = any(each.request and each.request.new_name for each in self._entries)
+        names = any(each.request and each.request.new_client_id for each in self._entries)
         async with AsyncExitStack() as held:
             if conditions or names:
                 # Serialize conditional writes, so that the second one finds what the first created.
@@ -104,26 +100,28 @@ class Composer:
             )
             if conditions or names or self._patients.people:
                 await self._gateway.index_status.wait_until_resumed()
-            found = await matching(self._exchange, conditions)
+            found = await match_conditions(self._exchange, conditions)
             steps, changes, drafts = await self._exchange.in_thread(lambda: self._compose(found))
-            done = await self._without_effect(changes)
+            done = await self._no_op_results(changes)
             changes = [each for each in changes if each.step.entry.index not in done]
             done |= await self._commit(changes, drafts)
         return [
-            done.get(each.entry.index) or _unchanged(each)
+            done.get(each.entry.index) or _unwritten_result(each)
             for each in sorted(steps, key=lambda each: each.entry.index)
         ]
 
-    async def _without_effect(self, changes: Sequence[_Change]) -> dict[int, StepResult]:
+    async def _no_op_results(self, changes: Sequence[_Change]) -> dict[int, StepResult]:
         """Returns the results of updates that change nothing and so need no new version."""
         updates = [each for each in changes if each.step.action == "update"]
-        same = await unchanged(
+        same = await unchanged_records(
             self._exchange, {each.record: (each.step.type, each.content) for each in updates}
         )
         return {
-            each.step.entry.index: _done(replace(each, version=kept.version), kept.timestamp_ms)
+            each.step.entry.index: _written_result(
+                replace(each, version=stored.version), stored.timestamp_ms
+            )
             for each in updates
-            if (kept := same.get(each.record)) is not None and kept.version == each.version - 1
+            if (stored := same.get(each.record)) is not None and stored.version == each.version - 1
         }
 
     def _compose(
@@ -140,9 +138,9 @@ class Composer:
     def _assign(self, entry: Entry, owner: Owner) -> str:
         """Returns the id for a new resource. It starts with the owner's id."""
         request, random = entry.request, self._gateway.submitter.random
-        if request is not None and request.new_name is not None:
-            name = (request.type, request.new_name)
-            return record_id(own_ids.new_record(self._gateway, self._owner(entry, owner), *name))
+        if request is not None and request.new_client_id is not None:
+            name = (request.type, request.new_client_id)
+            return record_id(client_ids.new_record(self._gateway, self._owner(entry, owner), *name))
         return record_id(new_record_id(self._owner(entry, owner), random(16)))
 
     def _owner(self, entry: Entry, owner: Owner) -> bytes:
@@ -166,13 +164,13 @@ class Composer:
                 (each.expression,),
             )
             for each in planned.external
-            if not self._is_there(state, each)
+            if not self._target_exists(state, each)
         ]
-        refusal = problem_for(422, issues)
-        if refusal is not None:
-            raise refusal
+        error = problem_for(422, issues)
+        if error is not None:
+            raise error
 
-    def _is_there(self, state: DecodedState, external: ExternalReference) -> bool:
+    def _target_exists(self, state: DecodedState, external: ExternalReference) -> bool:
         if external.type in LEDGER_TYPES:
             return ledger_resources.exists(state, external.type, external.id)
         owner = to_pseudonym(external.id)
@@ -216,9 +214,9 @@ class Composer:
         """Checks a PUT that found no resource to replace."""
         request, place = step.entry.request, step.entry.request_expression
         assert request is not None, "a step has a request"
-        if request.new_name is not None:
-            if own_ids.exists(self._gateway, step.type, request.new_name):
-                raise Rejected(OVERTAKEN, "record")
+        if request.new_client_id is not None:
+            if client_ids.exists(self._gateway, step.type, request.new_client_id):
+                raise Rejected(VERSION_CONFLICT, "record")
             if step.action != "create":
                 raise problem(
                     409,
@@ -241,7 +239,7 @@ class Composer:
 
     def _revision(self, state: DecodedState, step: Step) -> _Change | None:
         """Returns the change for an update or delete, or None if the record is already deleted."""
-        record, entry = self._revised(state, step)
+        record, entry = self._existing_record(state, step)
         if entry.retracted:
             if step.action == "update":
                 raise problem(
@@ -262,7 +260,7 @@ class Composer:
                 fix="read it again and apply your change to the current version",
             )
         if request.based_on not in {None, entry.version}:
-            raise Rejected(OVERTAKEN, "version")
+            raise Rejected(VERSION_CONFLICT, "version")
         if step.action == "delete":
             return _Change(step, record, entry.version + 1, None, b"")
         assert step.resource is not None, "an update has content"
@@ -272,7 +270,7 @@ class Composer:
         destination = Destination(owner_of(record), target.category)
         return _Change(step, record, entry.version + 1, destination, canonical(step.resource))
 
-    def _revised(self, state: DecodedState, step: Step) -> tuple[bytes, RecordEntry]:
+    def _existing_record(self, state: DecodedState, step: Step) -> tuple[bytes, RecordEntry]:
         """Returns the record to change. Raises `FhirProblem` unless our organization wrote it."""
         assert step.id is not None, "an update or delete has a target"
         record = self._record_of(step)
@@ -286,19 +284,9 @@ class Composer:
                     step.entry.request_expression("url"),
                     fix="create the resource with POST, or choose a different id",
                 )
-            raise problem(
-                404,
-                "resource.unknown",
-                "no resource of this type has this id",
-                step.entry.request_expression("url"),
-            )
+            raise unknown(step.entry.request_expression("url"))
         if self._gateway.record_index.type_of(record) not in {None, step.type}:
-            raise problem(
-                404,
-                "resource.unknown",
-                "no resource of this type has this id",
-                step.entry.request_expression("url"),
-            )
+            raise unknown(step.entry.request_expression("url"))
         if entry.organization != self._gateway.submitter.member:
             raise problem(
                 403,
@@ -340,24 +328,28 @@ class Composer:
             updated_ms = await self._exchange.in_thread(
                 lambda: _time_of(self._exchange, written.committed.height)
             )
-            await self._exchange.in_thread(lambda: self._keep(changes, updated_ms))
-        asked = {step.entry.index: await self._drafted(step, each) for step, each in drafts}
-        return {each.step.entry.index: _done(each, updated_ms) for each in changes} | asked
+            await self._exchange.in_thread(lambda: self._update_index(changes, updated_ms))
+        requests = {
+            step.entry.index: await self._request_result(step, each) for step, each in drafts
+        }
+        return {
+            each.step.entry.index: _written_result(each, updated_ms) for each in changes
+        } | requests
 
-    async def _drafted(self, step: Step, request: AccessRequest) -> StepResult:
-        kept = await self._exchange.in_thread(
+    async def _request_result(self, step: Step, request: AccessRequest) -> StepResult:
+        stored = await self._exchange.in_thread(
             lambda: ledger_resources.requested_consent(self._exchange, request)
         )
-        fhir_id = str(kept.resource["id"])
-        return StepResult(step, 201, fhir_id, kept.version, kept.updated_ms, kept.resource)
+        fhir_id = str(stored.resource["id"])
+        return StepResult(step, 201, fhir_id, stored.version, stored.updated_ms, stored.resource)
 
-    def _keep(self, changes: Sequence[_Change], updated_ms: int) -> None:
+    def _update_index(self, changes: Sequence[_Change], updated_ms: int) -> None:
         """Updates the vault and the record index. The transaction is already committed, so failures
         are only logged; the data can be recovered from the chain."""
         gateway = self._gateway
         try:
             deleted = [each.record for each in changes if each.step.action == "delete"]
-            gateway.record_index.add(self._learnt(changes, updated_ms), deleted)
+            gateway.record_index.add(self._index_items(changes, updated_ms), deleted)
         except (Busy, OSError) as failure:
             gateway.index_status.note_missed_write()
             _LOG.error(
@@ -365,29 +357,24 @@ class Composer:
                 extra={"exception": type(failure).__name__},
             )
 
-    def _learnt(self, changes: Sequence[_Change], updated_ms: int) -> list[IndexItem]:
+    def _index_items(self, changes: Sequence[_Change], updated_ms: int) -> list[IndexItem]:
         written = [each for each in changes if each.step.action != "delete"]
         with self._exchange.call.backend.store.snapshot() as state:
             targets = {each.record: target_of(DecodedState(state), each.record) for each in written}
-        learnt: list[IndexItem] = []
+        item: list[IndexItem] = []
         for each in written:
             target, resource = targets[each.record], each.step.resource
             assert target is not None, "the record was committed"
             assert resource is not None, "a written record has content"
-            learnt.append(
+            item.append(
                 IndexItem(
-                    each.record,
-                    each.version,
-                    target.category,
-                    target.author,
-                    updated_ms,
-                    resource,
+                    each.record, each.version, target.category, target.author, updated_ms, resource
                 )
             )
-        return learnt
+        return item
 
 
-def _without_ours(entry: Entry) -> Entry:
+def _without_ledger_data(entry: Entry) -> Entry:
     """Strips the ledger data that reads add to a Patient, CarePlan or Goal. Clients send it back
     with their updates, and it must not be sealed."""
     resource = entry.resource
@@ -416,14 +403,14 @@ def _time_of(context: RequestContext, height: int) -> int:
     return block.header.timestamp_ms
 
 
-def _done(change: _Change, updated_ms: int) -> StepResult:
+def _written_result(change: _Change, updated_ms: int) -> StepResult:
     status = {"create": 201, "update": 200}.get(change.step.action, 204)
     resource = None if change.step.action == "delete" else change.step.resource
     fhir_id = record_id(change.record)
     return StepResult(change.step, status, fhir_id, change.version, updated_ms, resource)
 
 
-def _unchanged(step: Step) -> StepResult:
+def _unwritten_result(step: Step) -> StepResult:
     """Returns the result of a step that writes nothing: a conditional create that found a match, a
     repeated delete, or a read, which is executed elsewhere."""
     return StepResult(step, 204 if step.action == "delete" else 200, step.id)
@@ -432,3 +419,34 @@ def _unchanged(step: Step) -> StepResult:
 def _stored_category(state: DecodedState, record: bytes) -> bytes | None:
     target = target_of(state, record)
     return None if target is None else target.category
+
+
+async def unchanged_records(
+    context: RequestContext, updates: Mapping[bytes, tuple[str, bytes]]
+) -> dict[bytes, RecordEntry]:
+    """Returns the current entry of each record whose content already equals its update.
+
+    `updates` maps records to (type, content). Learning that content is unchanged amounts to reading
+    it, so the read is checked and logged, and a caller who may not read always gets a new version.
+    """
+    backend = context.call.backend
+    contents = Contents(backend.attachments, context.gateway.submitter.network.chain_id)
+
+    def of_equal_size() -> list[bytes]:
+        with backend.store.snapshot() as state:
+            return [
+                record
+                for record, (resource_type, content) in updates.items()
+                if context.may("r", resource_type)
+                and (entry := queries.record(state, record)) is not None
+                and contents.size(entry) == sealed_size(len(content))
+            ]
+
+    candidates = await context.in_thread(of_equal_size) if updates else []
+    if not candidates:
+        return {}
+    return {
+        each.record: each.entry
+        for each in await context.gateway.reader.outcomes(context.requester, candidates)
+        if isinstance(each, Opened) and each.content == updates[each.record][1]
+    }

@@ -11,8 +11,11 @@ from typing import Final
 
 from gateway.errors import Denied, Erased, Retracted, TooLarge, Unavailable, Unknown
 from gateway.fhir.http import patient_searches
+from gateway.fhir.http.client_ids import parse_search
 from gateway.fhir.http.context import RequestContext
-from gateway.fhir.model.identity import to_pseudonym, to_record
+from gateway.fhir.model.identity import record_id, to_pseudonym, to_record
+from gateway.fhir.model.outcome import problem
+from gateway.fhir.model.planning import Lookup
 from gateway.fhir.model.search.criteria import (
     Criterion,
     Filter,
@@ -22,15 +25,17 @@ from gateway.fhir.model.search.criteria import (
 )
 from gateway.fhir.model.search.index import Position, SearchResult
 from gateway.fhir.model.search.parameters import ID
-from gateway.fhir.model.search.query import Query
+from gateway.fhir.model.search.query import Query, decode_pairs
 from gateway.records.reading import Opened
 from gateway.records.record_index import BATCH_RECORDS_MAX, index_item
+from gateway.records.record_index_view import View
 from ledger.access.decision import Decision
-from ledger.identity.persons import same_person
+from ledger.identity.persons import same_person, survivor
 from ledger.ids import owner_of
+from ledger.schema.person import LINKS_MAX
 from ledger.state import decoded
 
-TRIES_MAX: Final = 3
+ATTEMPTS_MAX: Final = 3
 """The number of attempts for a request whose consents or records keep changing."""
 
 
@@ -97,11 +102,11 @@ def check_scopes(context: RequestContext, query: Query) -> None:
 async def pseudonyms(context: RequestContext, owners: Sequence[bytes]) -> tuple[bytes, ...]:
     """Returns `owners` together with the patients who were merged with them."""
 
-    def look() -> tuple[bytes, ...]:
+    def fetch() -> tuple[bytes, ...]:
         state = decoded(context.call.backend.store.state)
         return tuple(dict.fromkeys(each for owner in owners for each in same_person(state, owner)))
 
-    return await context.in_thread(look) if owners else ()
+    return await context.in_thread(fetch) if owners else ()
 
 
 async def open_missing(context: RequestContext, owner: bytes) -> dict[bytes, Opened]:
@@ -111,11 +116,11 @@ async def open_missing(context: RequestContext, owner: bytes) -> dict[bytes, Ope
     """
     record_index = context.gateway.record_index
 
-    def lacking() -> tuple[bytes, ...]:
+    def missing() -> tuple[bytes, ...]:
         with record_index.view(context.requester) as view:
             return view.missing(owner)
 
-    return await open_and_index(context, await context.in_search_thread(lacking))
+    return await open_and_index(context, await context.in_search_thread(missing))
 
 
 async def open_and_index(context: RequestContext, records: Sequence[bytes]) -> dict[bytes, Opened]:
@@ -123,7 +128,7 @@ async def open_and_index(context: RequestContext, records: Sequence[bytes]) -> d
     found: dict[bytes, Opened] = {}
     while records:
         outcomes = await context.gateway.reader.outcomes(context.requester, records)
-        opened = context.omitted.sift(zip(records, outcomes, strict=True))
+        opened = context.omitted.keep_opened(zip(records, outcomes, strict=True))
         await index_opened(context, tuple(opened.values()))
         found |= opened
         if not opened:
@@ -158,7 +163,7 @@ async def index_opened(context: RequestContext, opened: Sequence[Opened]) -> boo
 async def find(context: RequestContext, query: Query, position: Position | None) -> Page:
     """Returns the page of `query` at `position`, with all of its records logged and opened."""
     scope = scope_of(query)
-    for _ in range(TRIES_MAX):
+    for _ in range(ATTEMPTS_MAX):
         opened, denials = await _opened_for(context, scope)
         found = await context.in_search_thread(lambda: _found(context, query, position))
         page = await read_page(context, (*found.matches, *found.included), opened)
@@ -185,11 +190,11 @@ async def _opened_for(
             denials.append(denied.decision)
         except (Unknown, Erased):
             continue
-    lacking = [record for record in scope.records if record not in opened]
-    if lacking:
+    missing = [record for record in scope.records if record not in opened]
+    if missing:
         known = await context.in_thread(lambda: context.gateway.record_index.known(scope.records))
-        lacking = [each for each in lacking if each not in known or not known[each].searchable]
-    opened |= await open_and_index(context, lacking)
+        missing = [each for each in missing if each not in known or not known[each].searchable]
+    opened |= await open_and_index(context, missing)
     return opened, tuple(denials)
 
 
@@ -216,7 +221,45 @@ async def read_page(
         return None
     if any(isinstance(each, TooLarge) for each in outcomes):
         raise TooLarge  # the client can request a smaller page
-    fresh = omitted.sift(zip(wanted, outcomes, strict=True))
+    fresh = omitted.keep_opened(zip(wanted, outcomes, strict=True))
     if await index_opened(context, tuple(fresh.values())):
         return None
     return {**opened, **fresh}
+
+
+async def match_conditions(
+    context: RequestContext, conditions: Sequence[Lookup]
+) -> dict[Lookup, tuple[str, ...]]:
+    """Returns the ids of up to two visible matches for each condition, under the usual search
+    rules. A Patient who was merged into another counts only if nothing else matches."""
+
+    def fetch() -> dict[Lookup, tuple[str, ...]]:
+        queries = {each: _query(context, each) for each in conditions}
+        with context.gateway.record_index.view(context.requester) as view:
+            return {each: _matches(context, view, query) for each, query in queries.items()}
+
+    # Other conditional writes are waiting, so do not queue behind the caller's own searches.
+    queue = b"conditions " + context.requester.principal
+    return await context.gateway.search_executor.run(queue, fetch, share=1) if conditions else {}
+
+
+def _query(context: RequestContext, lookup: Lookup) -> Query:
+    query = parse_search(context, lookup.type, decode_pairs(lookup.query))
+    if not query.criteria:
+        raise problem(
+            412,
+            "condition.empty",
+            "the condition has no criteria and would match every resource",
+            "http.condition",
+        )
+    check_scopes(context, query)
+    return replace(query, count=1 + LINKS_MAX, page=None, summary="false", total="none")
+
+
+def _matches(context: RequestContext, view: View, query: Query) -> tuple[str, ...]:
+    found = patient_searches.find(context, view, query).matches
+    if query.type == "Patient":
+        used = [each for each in found if survivor(view.state, owner_of(each)) == owner_of(each)]
+        found = tuple(used) or found
+    patient_searches.log_search(context, query, len(found[:2]))
+    return tuple(record_id(each) for each in found[:2])

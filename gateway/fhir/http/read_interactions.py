@@ -4,12 +4,12 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
 from typing import Final, Literal
 
-from gateway.fhir.http import docref, everything, history, operations, reads, searches
+from gateway.fhir.http import everything, history, operations, reads, searches
 from gateway.fhir.http.context import RequestContext, Resource
 
 
 @dataclass(frozen=True, slots=True)
-class Reading:
+class ReadInteraction:
     """A read-only interaction at `path`, relative to the FHIR base.
 
     It requires the scope letters in `permissions` for `resource_type`, which defaults to the type
@@ -27,15 +27,15 @@ class Reading:
 
     def arguments(self, path: str) -> dict[str, str] | None:
         """Returns the path parameters, or None if `path` does not match this interaction."""
-        for spelling in (self.path, *self.aliases):
-            if spelling.count("/") == path.count("/"):
-                parts = list(zip(spelling.split("/"), path.split("/"), strict=True))
+        for pattern in (self.path, *self.aliases):
+            if pattern.count("/") == path.count("/"):
+                parts = list(zip(pattern.split("/"), path.split("/"), strict=True))
                 if all(ours.startswith("{") or ours == theirs for ours, theirs in parts):
                     return {ours[1:-1]: theirs for ours, theirs in parts if ours.startswith("{")}
         return None
 
 
-def _search(search: Reading) -> tuple[Reading, Reading]:
+def _search(search: ReadInteraction) -> tuple[ReadInteraction, ReadInteraction]:
     """Returns the GET variant of a search, and the variant that posts a form to `_search`."""
     path = f"{search.path.removesuffix('/*')}/_search"
     return (
@@ -44,14 +44,14 @@ def _search(search: Reading) -> tuple[Reading, Reading]:
     )
 
 
-def _operation(operation: Reading) -> tuple[Reading, Reading]:
+def _operation(operation: ReadInteraction) -> tuple[ReadInteraction, ReadInteraction]:
     """Returns the GET variant of an operation, and the variant that posts Parameters."""
     return operation, replace(operation, name=f"{operation.name}ByPost", method="POST")
 
 
-READINGS: Final = (
+READ_INTERACTIONS: Final = (
     *_operation(
-        Reading(
+        ReadInteraction(
             "/Patient/{id}/$everything",
             "readEverything",
             "Get all of a patient's records that the caller may see",
@@ -61,36 +61,40 @@ READINGS: Final = (
         )
     ),
     *_operation(
-        Reading(
+        ReadInteraction(
             "/DocumentReference/$docref",
             "findDocuments",
             "Find a patient's documents (US Core)",
-            docref.docref,
+            operations.docref,
             "s",
             "DocumentReference",
         )
     ),
-    *_search(Reading("", "searchSystem", "Search across resource types", searches.search_system)),
     *_search(
-        Reading(
+        ReadInteraction("", "searchSystem", "Search across resource types", searches.search_system)
+    ),
+    *_search(
+        ReadInteraction(
             "/Patient/{id}/*",
             "searchPatient",
             "Search a patient's resources across types",
             searches.search_compartment,
         )
     ),
-    Reading(
+    ReadInteraction(
         "/_history", "readSystemHistory", "Get the history of all resources", history.type_history
     ),
-    Reading(
+    ReadInteraction(
         "/{type}/_history",
         "readTypeHistory",
         "Get the history of a type",
         history.type_history,
         "s",
     ),
-    *_search(Reading("/{type}", "search", "Search one resource type", searches.search_type, "s")),
-    Reading(
+    *_search(
+        ReadInteraction("/{type}", "search", "Search one resource type", searches.search_type, "s")
+    ),
+    ReadInteraction(
         "/{type}/$validate",
         "validateResource",
         "Validate a resource without storing it",
@@ -99,15 +103,15 @@ READINGS: Final = (
         method="POST",
         aliases=("/{type}/{id}/$validate",),
     ),
-    Reading("/{type}/{id}", "readResource", "Read a resource", reads.read, "r"),
-    Reading(
+    ReadInteraction("/{type}/{id}", "readResource", "Read a resource", reads.read, "r"),
+    ReadInteraction(
         "/{type}/{id}/_history",
         "readHistory",
         "Get the history of a resource, newest first",
         history.instance_history,
         "r",
     ),
-    Reading(
+    ReadInteraction(
         "/{type}/{id}/_history/{version}",
         "readVersion",
         "Read one version of a resource",
@@ -115,7 +119,7 @@ READINGS: Final = (
         "r",
     ),
     *_search(
-        Reading(
+        ReadInteraction(
             "/{compartment}/{id}/{type}",
             "searchCompartment",
             "Search a patient's resources of one type",
