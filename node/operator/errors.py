@@ -469,7 +469,7 @@ _STORE_ERRORS: Final[dict[str, type[OperatorError]]] = {
 
 def store_error(problem: StoreProblem, directory: str | Path = "DIR") -> OperatorError:
     """Converts a storage problem to an error with the exact command that repairs `directory`."""
-    cause = f"{problem.description} ({problem.code})"
+    cause = f"{problem.what} ({problem.code})"
     match problem:
         case StoreBusy():
             return DirectoryInUse(cause)

@@ -9,6 +9,7 @@ import base64
 import re
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 from aiohttp import web
@@ -237,7 +238,7 @@ async def _copy_body(
         if whole:
             ready = bytes(buffer[:whole])
             del buffer[:whole]
-            await context.in_thread(lambda ready=ready: step(ready))  # type: ignore[misc]
+            await context.in_thread(partial(step, ready))
     if seen != size:
         raise _size_mismatch()
     await context.in_thread(lambda: step(bytes(buffer)))

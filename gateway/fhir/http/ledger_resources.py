@@ -9,6 +9,7 @@ builds a small temporary index, and so behaves like any other search.
 
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from itertools import islice
 from typing import Final
 
@@ -532,9 +533,7 @@ async def _targets(context: RequestContext, query: Query) -> list[bytes]:
             await open_missing(context, owner)
         except ReadError:
             continue
-        named += await context.in_search_thread(
-            lambda owner=owner: _visible_records(context, owner)
-        )  # type: ignore[misc]
+        named += await context.in_search_thread(partial(_visible_records, context, owner))
     return list(dict.fromkeys(named))
 
 

@@ -85,7 +85,7 @@ class Conditions:
         sql, param = self._sql, self._keys.parameter(resource_type, chain.parameter.name)
         refers, target = sql.alias(), sql.alias()
         fits = any_of(
-            f"{target}.type = {sql.bind(each)} AND {self.holds(each, inner, f'{target}.id')}"
+            f"{target}.type = {sql.bind(each)} AND {self.condition_for(each, inner, f'{target}.id')}"
             for each, inner in chain.branches
         )
         return exists(
@@ -101,7 +101,7 @@ class Conditions:
             f"names {name}"
             + sql.join("refers", refers, f"{refers}.param = {param} AND {refers}.key = {name}.key"),
             f"{name}.id = {number} AND {sql.permits(refers)}"
-            f" AND {self.holds(has.type, has.criterion, f'{refers}.id')}",
+            f" AND {self.condition_for(has.type, has.criterion, f'{refers}.id')}",
         )
 
     def _filter_condition(self, resource_type: str, wanted: Filter, number: str) -> str:

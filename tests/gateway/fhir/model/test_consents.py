@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from client.builder import Provision
 from client.fhir_json import Value, canonical, parse
-from gateway.fhir.model import consents, periods
+from gateway.fhir.model import consents
 from gateway.fhir.model.identity import FOREVER_MS, consent_id
 from gateway.fhir.model.names import Member, Principal
 from gateway.fhir.model.outcome import FhirProblem
@@ -190,7 +190,7 @@ def test_far_times_of_other_clients_are_shown_all_the_same() -> None:
     ],
 )
 def test_periods_are_read_as_fhir_means_them(value: Any, start_ms: Any, end_ms: Any) -> None:
-    assert (periods.start_of(value), periods.end_of(value)) == (start_ms, end_ms)
+    assert (consents.start_of(value), consents.end_of(value)) == (start_ms, end_ms)
 
 
 # Requests.

@@ -6,7 +6,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from gateway.fhir.model import periods
+from gateway.fhir.model import consents
 from gateway.fhir.model.identity import to_milliseconds
 from gateway.fhir.model.search.ranges import parse_date, zone_edition
 from gateway.plugin import time_zone_of
@@ -35,8 +35,8 @@ WEST = "America/Los_Angeles"
 def test_dates_and_periods_follow_local_clocks(zone: str, text: str, start: str, end: str) -> None:
     local, expected = ZoneInfo(zone), (to_milliseconds(start), to_milliseconds(end))
     assert parse_date(text, local) == expected
-    assert periods.start_of({"start": text}, local) == expected[0]
-    assert periods.end_of({"end": text}, local) == expected[1]
+    assert consents.start_of({"start": text}, local) == expected[0]
+    assert consents.end_of({"end": text}, local) == expected[1]
 
 
 @pytest.mark.parametrize("zone", [WEST, "Asia/Tokyo"])
