@@ -1,4 +1,4 @@
-"""The rules of the consortium, as a deterministic state machine (docs/ledger.md).
+"""The consortium's rules, as a deterministic state machine (docs/ledger.md).
 
-No I/O, no clock, no randomness.
+This package does no I/O and uses no clock or randomness.
 """

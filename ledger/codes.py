@@ -1,6 +1,6 @@
-"""Every code that a transaction can be refused with: the rule in a sentence, and what to do.
+"""Explanations for every code with which a transaction can fail: the cause and the remedy.
 
-Results on the chain carry the code and the field only; these sentences are for people.
+Results on the chain contain only the code and the field path.
 """
 
 from collections.abc import Mapping
@@ -16,127 +16,150 @@ from ledger.supply.quality.codes import QUALITY_REJECTIONS
 _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
     {
         "access.basis_not_in_force": Explanation(
-            "The cited basis does not permit this access now.",
-            "GET /v1/patients/{id}/decision explains why. Cite a basis that is in force, or ask "
-            "the patient for consent.",
+            "The cited basis does not currently permit this access.",
+            (
+                "Cite an active basis, or ask the patient for consent. GET "
+                "/v1/patients/{id}/decision explains the decision."
+            ),
         ),
         "access.consent_not_fitting": Explanation(
-            "An answer that permits a request must name a consent of this patient for the "
-            "requester that is in force and permits; a denial names none.",
-            "Grant the consent first; the same transaction can do both.",
+            (
+                "An approval must cite an active permission from this patient for the requester, "
+                "and a denial must not cite one."
+            ),
+            "Grant the consent first, either earlier or in the same transaction.",
         ),
         "access.decided_already": Explanation(
-            "The patient has already answered this request.",
-            "To withdraw a permission, revoke the consent; to grant one, grant a consent.",
+            "The patient has already responded to this request.",
+            "To change the outcome, revoke the consent or grant a new one.",
         ),
         "access.disputed_already": Explanation(
             "This access is already disputed.",
-            "Wait for the privacy officer's answer.",
+            "Wait for the privacy officer to resolve the dispute.",
         ),
         "access.exists": Explanation(
             "A request or an access with this id already exists.",
             "Generate a new random id.",
         ),
         "access.local_log_broken": Explanation(
-            "A deferred access does not continue the organization's local log as the chain knows "
-            "it.",
-            "Check the local log for changes, and commit its lines in order without omitting any.",
+            (
+                "The deferred access does not continue the organization's local log as committed "
+                "on the chain."
+            ),
+            "Check whether the local log was modified, and commit all of its lines in order.",
         ),
         "access.not_deferrable": Explanation(
-            "Without a quorum, an organization can read only its own records and those opened by "
-            "an emergency.",
-            "Wait for a quorum and log the access before you read.",
+            (
+                "Without a quorum, an organization can read only its own records and those "
+                "covered by an emergency."
+            ),
+            "Wait for a quorum, then log the access before reading.",
         ),
         "access.not_disputed": Explanation(
             "This access is not disputed.",
             "Check the id of the access.",
         ),
         "access.not_reader": Explanation(
-            "Clinicians and services read for their organization, and a service can sign for its "
-            "colleagues; patients and proxies read for themselves.",
-            "Have the reader sign, or a service of the same organization.",
+            (
+                "The sender cannot log an access for this reader. Only clinicians, services, "
+                "patients and proxies can read, and only a service can sign for a colleague."
+            ),
+            "Send the transaction as the reader or as a service of the reader's organization.",
         ),
         "access.not_resolver": Explanation(
-            "A dispute is resolved by a privacy officer (an auditor) of the patient's hospital or "
-            "of a regulator. If that hospital made the access, an auditor of another one can "
-            "resolve it too.",
-            "Have one of them sign.",
+            (
+                "Only a privacy officer (an auditor) of the patient's hospital or of a regulator "
+                "can resolve a dispute. If that hospital made the access, an auditor of another "
+                "hospital can resolve it."
+            ),
+            "Send the transaction as one of these auditors.",
         ),
         "access.reader_suspended": Explanation(
-            "The reader, or the reader's organization, is suspended.",
+            "The reader or the reader's organization is suspended.",
             "Wait until the members lift the suspension.",
         ),
         "access.resolved_already": Explanation(
             "This dispute is already resolved.",
-            "Read the answer.",
+            "No action is needed. The resolution is shown with the access.",
         ),
         "access.unknown": Explanation(
-            "No request and no logged access has this id.",
-            "Check the id. A logged access has its final id only after it is committed.",
+            "No access request or logged access has this id.",
+            "Check the id. A logged access gets its final id only when it is committed.",
         ),
         "approval.key_not_valid": Explanation(
-            "An approval was made with a key that is not valid for its principal at this block.",
-            "Have the principal co-sign with a valid key.",
+            "An approval was signed with a key that is not currently valid for its principal.",
+            "Ask the principal to co-sign with a valid key.",
         ),
         "approval.missing": Explanation(
-            "The holder of a new key, and a proxy who is appointed, must co-sign the transaction.",
-            "Add an approval under that principal's id; for a new key, made with that key.",
+            (
+                "The transaction must be co-signed by the owner of a new key or by the proxy "
+                "being appointed."
+            ),
+            "Add an approval from that principal. For a new key, sign it with that key.",
         ),
         "approval.unknown_principal": Explanation(
             "An approval names a principal that is not enrolled.",
-            "Remove the approval, or enrol the principal first.",
+            "Remove the approval, or enroll the principal first.",
         ),
         "attachment.erased": Explanation(
             "The attachment was erased, and its hash cannot be used again.",
-            "If the content may still be written, seal it again.",
+            "If you are still allowed to store the content, encrypt it again to get a new hash.",
         ),
         "careplan.exists": Explanation(
             "A care plan with this id already exists.",
             "Revise that plan, or generate a new random id.",
         ),
         "careplan.not_accepted": Explanation(
-            "Goals can be reported only after the patient has accepted the current version of the "
-            "plan.",
-            "Wait for the patient's answer.",
+            (
+                "Progress can be reported only after the patient has accepted the current "
+                "version of the plan."
+            ),
+            "Wait for the patient to accept the plan.",
         ),
         "careplan.not_author": Explanation(
             "Only the organization that proposed a care plan can revise it.",
-            "Propose a plan of your own.",
+            "Propose a new plan instead.",
         ),
         "careplan.not_clinician": Explanation(
-            "Only clinicians propose and revise care plans.",
-            "Have a clinician sign.",
+            "Only clinicians can propose and revise care plans.",
+            "Send the transaction as a clinician.",
         ),
         "careplan.unknown": Explanation(
             "No care plan has this id.",
             "Check the id, or propose the plan first.",
         ),
         "careplan.version_out_of_order": Explanation(
-            "A revision must have the number of the current version plus one, and an answer must "
-            "name the current version.",
-            "Read the current version, check what changed, and submit again.",
+            (
+                "The version number is wrong. A revision must use the current version plus one, "
+                "and a response must use the current version."
+            ),
+            "Fetch the current version, review the changes, and submit again.",
         ),
         "category.already_open": Explanation(
             "The author has already opened this category for this owner.",
             "Use its current epoch, or a new category id.",
         ),
         "category.epoch_not_current": Explanation(
-            "The content is sealed under an epoch of the category key that has ended.",
-            "Read the current epoch, or start a new one if it has ended; seal the content "
-            "under its key and submit again.",
+            "The content is encrypted under an epoch of the category key that has ended.",
+            (
+                "Fetch the current epoch, or start a new one if it has ended. Then encrypt the "
+                "content with its key and submit again."
+            ),
         ),
         "category.epoch_out_of_order": Explanation(
-            "A new epoch must have the number of the current one plus one.",
-            "Read the current epoch and submit again.",
+            "A new epoch must be the current epoch plus one.",
+            "Fetch the current epoch and submit again.",
         ),
         "category.not_author": Explanation(
-            "Only staff of an organization, or patients for themselves, can open and rotate "
-            "categories.",
-            "Have one of them sign.",
+            (
+                "Only an organization's staff, or patients for their own data, can open and "
+                "rotate categories."
+            ),
+            "Send the transaction as a staff member or as the patient.",
         ),
         "category.not_open": Explanation(
             "The author has not opened this category for this owner.",
-            "Open it with category.open first; the same transaction can do both.",
+            "Open it with category.open first, either earlier or in the same transaction.",
         ),
         "consent.exists": Explanation(
             "A consent with this id already exists.",
@@ -148,16 +171,21 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "consent.revoked_already": Explanation(
             "This consent is already revoked.",
-            "Nothing to do: it is no longer in force.",
+            "No action is needed.",
         ),
         "consent.standing_not_covered": Explanation(
-            "A standing key can only be part of a consent that permits access to its category.",
+            (
+                "A standing key can be included only in a consent that permits access to its "
+                "category."
+            ),
             "Remove the key, or add its category to the consent.",
         ),
         "consent.too_many": Explanation(
-            "The patient has as many consents in force for this grantee as the policy "
-            "consents_in_force_max allows.",
-            "Revoke one that is no longer needed.",
+            (
+                "The patient has reached the limit of active consents for this grantee (policy "
+                "active_consents_max)."
+            ),
+            "Revoke a consent that is no longer needed.",
         ),
         "consent.unknown": Explanation(
             "No consent has this id.",
@@ -166,57 +194,65 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
         "emergency.beyond_summary": Explanation(
             "Break-glass access covers only the emergency summary, unless the policy "
             "emergency_beyond_summary allows more.",
-            "Name no categories.",
+            "Open the emergency without specifying categories.",
         ),
         "emergency.exists": Explanation(
             "An emergency with this id already exists.",
             "Generate a new random id.",
         ),
         "emergency.in_force": Explanation(
-            "An emergency can be reviewed only after its end.",
-            "Close it, or wait until it ends by itself.",
+            "An emergency can be reviewed only after it has ended.",
+            "Close the emergency, or wait until it expires.",
         ),
         "emergency.not_clinician": Explanation(
             "Only a clinician can open an emergency, and only a clinician of the same "
             "organization can close it.",
-            "Have a clinician sign.",
+            "Send the transaction as such a clinician.",
         ),
         "emergency.not_first": Explanation(
-            "A transaction opens one emergency, as its first action.",
-            "Open each emergency in a transaction of its own.",
+            "Opening an emergency must be the first action of its transaction.",
+            "Open each emergency in a separate transaction.",
         ),
         "emergency.not_open": Explanation(
             "The emergency has already ended.",
-            "Nothing to do: it gives no more access.",
+            "No action is needed.",
         ),
         "emergency.not_reviewer": Explanation(
-            "An emergency is reviewed by a privacy officer (an auditor) of the patient's hospital "
-            "or of a regulator. If that hospital opened it, an auditor of another one can review "
-            "it too.",
-            "Have one of them sign.",
+            (
+                "Only a privacy officer (an auditor) of the patient's hospital or of a regulator "
+                "can review an emergency. If that hospital opened it, an auditor of another "
+                "hospital can review it."
+            ),
+            "Send the transaction as one of these auditors.",
         ),
         "emergency.not_treating": Explanation(
-            "Only organizations that treat patients open emergencies; the policy treating_roles "
-            "says which roles these are.",
-            "Ask the patient's hospital, or the patient for consent.",
+            "Only organizations that treat patients can open emergencies (policy treating_roles).",
+            "Contact the patient's hospital, or ask the patient for consent.",
         ),
         "emergency.open_already": Explanation(
-            "The organization already has an emergency in force for this patient.",
-            "Use that one.",
+            "The organization already has an active emergency for this patient.",
+            "Use the existing emergency.",
         ),
         "emergency.review_overdue": Explanation(
-            "The organization owes the review of another organization's emergency, and cannot open "
-            "one of its own until the review is done.",
-            "Have the privacy officer review it: medlock emergency list --as AUDITOR names it.",
+            (
+                "The organization cannot open an emergency because its review of another "
+                "organization's emergency is overdue."
+            ),
+            (
+                "Ask your privacy officer to complete the review. To find it, run medlock "
+                "emergency list --as AUDITOR."
+            ),
         ),
         "emergency.reviewed_already": Explanation(
-            "This emergency is already reviewed.",
-            "Read the review.",
+            "This emergency has already been reviewed.",
+            "No action is needed. The review is shown with the emergency.",
         ),
         "emergency.too_many": Explanation(
-            "Too many emergencies of the organization are open or wait for their review.",
-            "Close those that are over, and ask the patients' hospitals or a regulator to review "
-            "them.",
+            "The organization has too many emergencies that are open or awaiting review.",
+            (
+                "Close those that are no longer needed, and ask the patients' hospitals or a "
+                "regulator to review them."
+            ),
         ),
         "emergency.unknown": Explanation(
             "No emergency has this id.",
@@ -224,41 +260,45 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "erasure.attested_already": Explanation(
             "The member has already attested this erasure.",
-            "Nothing to do.",
+            "No action is needed.",
         ),
         "erasure.exists": Explanation(
             "An erasure with this id already exists.",
             "Generate a new random id.",
         ),
         "erasure.not_approver": Explanation(
-            "An erasure is approved by an administrator or auditor of the patient's hospital or "
-            "of a regulator.",
-            "Have one of them sign.",
+            (
+                "Only an administrator or auditor of the patient's hospital or of a regulator "
+                "can approve an erasure."
+            ),
+            "Send the transaction as one of these principals.",
         ),
         "erasure.not_erased": Explanation(
             'An erasure can be attested only when its status is "erased".',
-            "Wait until it is approved completely.",
+            "Wait until all approval steps have completed.",
         ),
         "erasure.not_pending": Explanation(
-            "The erasure is complete, or was refused.",
-            "Read its status. After a refusal, request it again when the retention period is over.",
+            "The erasure has already been completed or refused.",
+            "Check its status. If it was refused, request it again after the retention period.",
         ),
         "erasure.not_storing": Explanation(
-            "An erasure is attested by an administrator or service of a member that runs a node.",
-            "Have one of them sign.",
+            "Only an administrator or service of a member that runs a node can attest an erasure.",
+            "Send the transaction as one of these principals.",
         ),
         "erasure.on_hold": Explanation(
-            "A legal hold protects this from erasure.",
-            "Wait until the hold is released.",
+            "A legal hold protects this data from erasure.",
+            "Wait until the legal hold is lifted.",
         ),
         "erasure.retention_unmet": Explanation(
-            "The scope has records whose retention period (policy retention_ms) is not over.",
-            "Request the erasure again when the retention period is over.",
+            "Some of the records are still within their retention period (policy retention_ms).",
+            "Request the erasure again after the retention period.",
         ),
         "erasure.too_many_categories": Explanation(
-            "Too many categories of this patient were revoked or erased to erase another one "
-            "separately.",
-            "Erase everything of the patient.",
+            (
+                "Too many of this patient's categories have been revoked or erased to erase "
+                "another one individually."
+            ),
+            "Request the erasure of all of the patient's data instead.",
         ),
         "erasure.unknown": Explanation(
             "No erasure has this id.",
@@ -273,119 +313,140 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Generate a new random id.",
         ),
         "hold.not_permitted": Explanation(
-            "Legal holds are placed by an administrator or auditor of the patient's hospital or "
-            "of a regulator, and released by the organization that placed them or by a regulator.",
-            "Have one of them sign.",
+            (
+                "Only an administrator or auditor of the patient's hospital or of a regulator "
+                "can place a legal hold. Only the organization that placed it or a regulator can "
+                "lift it."
+            ),
+            "Send the transaction as one of these principals.",
         ),
         "hold.released_already": Explanation(
-            "This legal hold is already released.",
-            "Nothing to do.",
+            "This legal hold has already been lifted.",
+            "No action is needed.",
         ),
         "hold.too_many": Explanation(
-            "The patient has the maximum number of legal holds in force.",
-            "Release one that is no longer needed.",
+            "The patient has the maximum number of active legal holds.",
+            "Lift a legal hold that is no longer needed.",
         ),
         "hold.unknown": Explanation(
             "No legal hold has this id.",
             "Check the id.",
         ),
         "key.in_use": Explanation(
-            "The new key is already a key of this principal or organization.",
+            "This principal or organization already uses the new key.",
             "Generate a new key.",
         ),
         "key.just_replaced": Explanation(
-            "An earlier transaction of the same block has ended a signing key of the sender.",
-            "Sign again, with a key that is still valid.",
+            (
+                "An earlier transaction in the same block invalidated one of the sender's "
+                "signing keys."
+            ),
+            "Sign again with a key that is still valid.",
         ),
         "key.leased": Explanation(
-            "This principal signs in with the organization's identity provider, and has no lasting "
-            "key that could be replaced.",
-            "End their sessions at the identity provider: their keys end within five minutes.",
+            (
+                "This principal signs in through the organization's identity provider and has no "
+                "permanent key to replace."
+            ),
+            (
+                "End their sessions at the identity provider. Their keys then expire within five "
+                "minutes."
+            ),
         ),
         "key.not_author": Explanation(
-            "Only the author releases a category key: an administrator, clinician or service of "
-            "the organization, or patients for self-reports.",
-            "Have the author sign.",
+            (
+                "Only the author can grant a category key: an administrator, clinician or "
+                "service of the organization, or the patient for self-reports."
+            ),
+            "Send the transaction as the author.",
         ),
         "key.not_logged": Explanation(
-            "The access does not cover this category of this author.",
-            "Release only keys that the access names.",
+            "The logged access does not cover this category and author.",
+            "Grant only the keys that the access covers.",
         ),
         "key.not_permitted": Explanation(
-            "Keys are replaced by their principal, and those of staff also by an administrator of "
-            "the organization. Only an administrator replaces the key of the organization.",
-            "Have one of them sign.",
+            (
+                "Principals can replace only their own keys. An administrator can also replace "
+                "the keys of the organization and its staff."
+            ),
+            "Send the transaction as the principal or as an administrator.",
         ),
         "key.overlap_too_long": Explanation(
             "The overlap is longer than the parameter key_overlap_ms_max.",
             "Choose a shorter overlap.",
         ),
         "key.released_already": Explanation(
-            "This epoch of the key was already released to this reader.",
-            "Use the seal that the state names.",
+            "This epoch of the key has already been granted to this reader.",
+            "Use the existing key grant.",
         ),
         "key.too_many_overlapping": Explanation(
-            "The principal has the maximum number of signing keys that are valid at the same time.",
-            "Wait until one has ended, or choose an overlap of 0.",
+            "The principal already has the maximum number of valid signing keys.",
+            "Wait until one expires, or choose an overlap of 0.",
         ),
         "key.unknown_epoch": Explanation(
             "The author has not opened this epoch of the category.",
-            "Read the current epoch.",
+            "Fetch the current epoch and submit again.",
         ),
         "lease.needs_wallet": Explanation(
-            "Only an administrator with a wallet enrols administrators, replaces their keys or "
-            "those of a service that signs staff in, and decides who may sign in that way.",
-            "Have an administrator sign with their wallet.",
+            (
+                "Only an administrator with a wallet can enroll administrators, replace the keys "
+                "of an administrator or a sign-in service, or change who may sign in."
+            ),
+            "Ask an administrator to sign with their wallet.",
         ),
         "lease.not_delegated": Explanation(
             "No administrator has allowed this service to sign in staff of this kind.",
-            "Have an administrator run `medlock gateway allow-sign-in` with this kind.",
+            "Ask an administrator to run `medlock gateway allow-sign-in` for this kind of staff.",
         ),
         "lease.not_own_service": Explanation(
             "Only a service of the administrator's organization can sign in its staff.",
-            "Name the service of the organization's gateway.",
+            "Specify the service that the organization's gateway uses.",
         ),
         "organization.rekey_too_soon": Explanation(
             "The organization replaced its key less than an hour ago.",
-            "Wait until the hour is over.",
+            "Try again when an hour has passed.",
         ),
         "owner.foreign": Explanation(
-            "Staff can write about patients and their own organization, and patients about "
-            "themselves.",
+            (
+                "Staff can write only about patients and their own organization, and patients "
+                "only about themselves."
+            ),
             "Check the owner in the id.",
         ),
         "owner.unknown": Explanation(
-            "No registered patient and no organization has this id.",
-            "Register the patient first; the same transaction can do both.",
+            "No registered patient or organization has this id.",
+            "Register the patient first, either earlier or in the same transaction.",
         ),
         "patient.merged_already": Explanation(
-            "One of the two is replaced by another patient already.",
-            "Name the patient who replaces them.",
+            "One of these patients has already been merged into another patient.",
+            "Use the id of the patient they were merged into.",
         ),
         "patient.not_registrar": Explanation(
-            "Patients are registered by clinicians, administrators and services of hospitals and "
-            "clinics.",
-            "Have one of them sign.",
+            (
+                "Only clinicians, administrators and services of hospitals and clinics can "
+                "register and manage patients."
+            ),
+            "Send the transaction as one of these principals.",
         ),
         "patient.not_sender": Explanation(
-            "Only the patient, or a proxy whom the patient has appointed, can do this.",
-            "Have one of them sign.",
+            "Only the patient or one of the patient's proxies can do this.",
+            "Send the transaction as the patient or a proxy.",
         ),
         "patient.other_hospital": Explanation(
-            "Only the hospital that registered both patients merges or separates them.",
-            "Have its staff sign.",
+            "Only the hospital that registered both patients can merge or separate them.",
+            "Ask that hospital to do it.",
         ),
         "patient.same": Explanation(
-            "A patient cannot be merged with themselves, or separated from themselves.",
-            "Name two patients.",
+            "A patient cannot be merged with or separated from themselves.",
+            "Specify two different patients.",
         ),
         "patient.separated_already": Explanation(
-            "A hospital has said that these are two people.",
-            "To correct that, merge these two directly.",
+            "A hospital has already recorded that these are two different people.",
+            "If that was a mistake, merge these two patients directly.",
         ),
         "patient.too_many_links": Explanation(
-            "A patient can have links to at most 16 others.",
-            "Check whether all of them are right.",
+            "A patient can be linked to at most 16 other patients.",
+            "Check whether the existing links are correct.",
         ),
         "patient.unknown": Explanation(
             "No registered patient has this id.",
@@ -396,74 +457,80 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Generate a new random id.",
         ),
         "principal.id_reserved": Explanation(
-            "This id is reserved: it is the owner id of an organization.",
+            "This id is reserved as the owner id of an organization.",
             "Generate a new random id.",
         ),
         "principal.not_administrator": Explanation(
-            "Only an administrator can enrol principals, and only in the same organization.",
-            "Have an administrator sign.",
+            "Only an administrator can enroll principals, and only in their own organization.",
+            "Send the transaction as an administrator.",
         ),
         "principal.unknown": Explanation(
             "No principal has this id.",
-            "Check the id, or enrol the principal first.",
+            "Check the id, or enroll the principal first.",
         ),
         "proxy.beyond_scope": Explanation(
-            "The proxy's appointment does not cover this action, or not all of its categories.",
-            "Name only categories that it covers, or have the patient sign.",
+            "The proxy's appointment does not cover this action or some of its categories.",
+            "Use only categories that the appointment covers, or ask the patient to do it.",
         ),
         "proxy.not_appointed": Explanation(
-            "The appointment of this proxy is not in force: it has ended, was revoked, has not "
-            "begun, or does not exist.",
-            "Have the patient appoint the proxy.",
+            (
+                "This proxy has no active appointment. It has expired, was revoked, has not "
+                "started, or never existed."
+            ),
+            "Ask the patient to appoint the proxy.",
         ),
         "proxy.not_party": Explanation(
-            "An appointment can be ended only by the patient or by the proxy.",
-            "Have one of them sign.",
+            "Only the patient or the proxy can end an appointment.",
+            "Send the transaction as the patient or the proxy.",
         ),
         "proxy.not_patient": Explanation(
             "Only patients can appoint proxies, and only for themselves.",
-            "Have the patient sign.",
+            "Send the transaction as the patient.",
         ),
         "proxy.self_appointed": Explanation(
             "Patients cannot appoint themselves as proxies.",
-            "Appoint somebody else.",
+            "Appoint someone else.",
         ),
         "proxy.unknown": Explanation(
-            "A proxy must be a patient, somebody's proxy already, or new and then named with keys.",
-            "Check the id, or add the keys of the new proxy.",
+            "The proxy is not an existing patient or proxy, and no keys were provided.",
+            "Check the id, or provide the new proxy's keys.",
         ),
         "reader.not_colleague": Explanation(
-            "Only the reader's own organization tells the patient the reader's name.",
-            "Have somebody of that organization sign.",
+            "Only the reader's own organization can disclose the reader's name to the patient.",
+            "Send the transaction as staff of that organization.",
         ),
         "record.exists": Explanation(
             "A record with this id already exists.",
             "Amend that record if it is yours, or generate a new random id.",
         ),
         "record.not_author": Explanation(
-            "Only the author's organization can amend or retract a record, and only the patient a "
-            "self-report.",
-            "Ask the author, or add a record of your own.",
+            (
+                "Only the organization that wrote a record, or the patient for a self-report, "
+                "can amend or retract it."
+            ),
+            "Ask the author, or add a new record.",
         ),
         "record.not_copied": Explanation(
-            "A record can be moved only after all of its versions were put again under the new id, "
-            "and no other record was moved to that id.",
-            "Put every version again under a new id, then move the record.",
+            (
+                "A record can be moved only after all of its versions have been rewritten under "
+                "a new id that no other record was moved to."
+            ),
+            "Write every version again under a new id, then move the record.",
         ),
         "record.not_mover": Explanation(
-            "Records are moved by administrators, clinicians and services.",
-            "Have one of them sign.",
+            "Only administrators, clinicians and services can move records.",
+            "Send the transaction as one of these principals.",
         ),
         "record.not_separated": Explanation(
-            "Records move only between two patients whom their hospital has separated.",
-            "Have the hospital separate them first.",
+            "Records can be moved only between two patients whom their hospital has separated.",
+            "Ask the hospital to separate the patients first.",
         ),
         "record.not_writer": Explanation(
-            "Records are written by clinicians, devices, services and patients.",
-            "Have one of them sign.",
+            "Only clinicians, devices, services and patients can write records.",
+            "Send the transaction as one of these principals.",
         ),
         "record.retracted": Explanation(
-            "The record was retracted as entered in error, and has no further versions.",
+            "The record was retracted as entered in error and cannot be changed.",
             "Add a new record.",
         ),
         "record.unknown": Explanation(
@@ -471,25 +538,27 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Check the id, or add the record first.",
         ),
         "record.version_out_of_order": Explanation(
-            "A new version must have the number of the current version plus one.",
-            "Read the current version, check what changed, and submit again.",
+            "A new version must be the current version plus one.",
+            "Fetch the current version, review the changes, and submit again.",
         ),
         "scope.erased": Explanation(
-            "This content is erased, or being erased: nothing can be written, granted, released "
-            "or read there.",
-            "Use another category, unless everything of the patient is erased.",
+            (
+                "This data has been erased or is being erased, so it cannot be written, shared "
+                "or read."
+            ),
+            "Use another category. If all of the patient's data was erased, nothing can be added.",
         ),
         "validity.ended": Explanation(
-            "The period is empty, or already over.",
-            "Choose a later end.",
+            "The validity period is empty or has already ended.",
+            "Choose a later end time.",
         ),
         "validity.retroactive": Explanation(
-            "The period begins before the block, and nothing is granted retroactively.",
-            "Leave out the start, so that the period begins with the block.",
+            "The validity period starts in the past, and access cannot be granted retroactively.",
+            "Omit the start time to start the period immediately.",
         ),
     }
 )
-"""Rules that need the state. A transaction that breaks one is committed with this result."""
+"""Rules that depend on the state. A transaction that breaks one is committed with this result."""
 
 REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
     dict(
@@ -508,29 +577,33 @@ REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
 INVALID: Final[Mapping[str, Explanation]] = MappingProxyType(
     {
         "access.foreign_record": Explanation(
-            "An access can name records of one patient only, whose id its own id begins with.",
+            (
+                "An access can cover only records of the patient whose id is the prefix of the "
+                "access id."
+            ),
             "Log a separate access for each patient.",
         ),
         "access.unclear_basis": Explanation(
-            "An access must cite a consent or an emergency if that is its basis, and nothing "
-            "otherwise.",
+            "An access must cite a consent or an emergency if, and only if, that is its basis.",
             "Add or remove the id of the consent or emergency.",
         ),
         "access.unclear_target": Explanation(
-            "An access must name either records, or one category and its author.",
-            "Name one or the other.",
+            "An access must specify either records, or one category and its author.",
+            "Specify exactly one of the two.",
         ),
         "action.empty_period": Explanation(
-            "A period or a range ends before it begins.",
-            "Correct its limits.",
+            "A period or range ends before it starts.",
+            "Correct the start or the end.",
         ),
         "action.not_in_order": Explanation(
             "A list that represents a set must have distinct values in ascending order.",
             "Sort the list and remove duplicates.",
         ),
         "address.malformed": Explanation(
-            "An address of a node is not HOST:PORT, with a DNS name, an IPv4 address or an IPv6 "
-            "address in brackets, and a port from 1 to 65535.",
+            (
+                "A node address must be HOST:PORT, where HOST is a DNS name, an IPv4 address or "
+                "an IPv6 address in brackets, and PORT is from 1 to 65535."
+            ),
             "Correct the address, for example node.example.org:7400 or [2001:db8::1]:7400.",
         ),
         "capture.no_parent": Explanation(
@@ -538,100 +611,110 @@ INVALID: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Add the parentID.",
         ),
         "capture.not_canonical": Explanation(
-            "An amount is not in canonical form: its mantissa ends with 0 although the exponent "
-            "is negative.",
+            (
+                "An amount is not in canonical form: its mantissa has a trailing zero and its "
+                "exponent is negative."
+            ),
             "Remove trailing zeros and increase the exponent.",
         ),
         "capture.too_many_items": Explanation(
-            "An event names too many items individually.",
-            "Split the event, or name their container.",
+            "The event lists too many individual items.",
+            "Split the event, or refer to the items' container instead.",
         ),
         "capture.unclear_action": Explanation(
-            "Transformation events have no action, and all other events must have one.",
+            "Transformation events must not have an action, and all other events must have one.",
             "Add or remove the action.",
         ),
         "capture.unclear_declaration": Explanation(
-            "An error declaration must have an id of its own.",
+            "An error declaration must have its own id.",
             "Generate a new id for the declaration.",
         ),
         "capture.unclear_item": Explanation(
-            "An item is not named in canonical form: packs are 01/GTIN/21/serial, lots "
-            "01/GTIN/10/lot, and a stem ends before the last slash.",
-            "Use the names that the client library makes.",
+            (
+                "An item name is not in canonical form. Packs are 01/GTIN/21/serial, lots are "
+                "01/GTIN/10/lot, and a stem ends before the last slash."
+            ),
+            "Use the client library to build item names.",
         ),
         "capture.unfit_field": Explanation(
-            "An event has a field that its kind of event cannot have.",
-            "Remove the field, or use another kind of event.",
+            "The event has a field that is not allowed for its type.",
+            "Remove the field, or use another event type.",
         ),
         "card.altered": Explanation(
-            "A signature of the member card is not valid: the card was changed after it was "
-            "signed.",
+            "The member card has an invalid signature, so it was modified after signing.",
             "Ask the organization for its card.json again, and compare the fingerprint with them.",
         ),
         "card.not_signed": Explanation(
             "The member card does not have a signature for each of its signing keys.",
-            "Use the card.json that medlock init made for the organization.",
+            "Use the card.json that medlock init created for the organization.",
         ),
         "card.not_staff": Explanation(
-            "The member card names a patient or a proxy.",
-            "Name only staff, devices and services; patients are registered later.",
+            "The member card lists a patient or a proxy.",
+            "List only staff, devices and services. Register patients after the admission.",
         ),
         "card.too_many_principals": Explanation(
-            "The member card names more than eight principals.",
-            "Enrol the others after the admission.",
+            "The member card lists more than eight principals.",
+            "Enroll the others after the admission.",
         ),
         "certificate.malformed": Explanation(
-            "The transport certificate of a node does not follow the template that all nodes use.",
-            "Announce the node with medlock node announce, which makes its certificate.",
+            "The node's transport certificate does not match the template that all nodes use.",
+            "Announce the node with medlock node announce, which creates a valid certificate.",
         ),
         "certificate.not_self_signed": Explanation(
-            "The transport certificate of a node is not signed with the key that it names.",
-            "Announce the node with medlock node announce, which makes its certificate.",
+            "The node's transport certificate is not signed by its own key.",
+            "Announce the node with medlock node announce, which creates a valid certificate.",
         ),
         "codec.malformed": Explanation(
-            "The bytes are not MessagePack after a format version.",
-            "Encode them with a Medlock client of the same format version.",
+            "The data is not a format version followed by valid MessagePack.",
+            "Encode it with a Medlock client that uses the same format version.",
         ),
         "codec.not_canonical": Explanation(
             "The value is not in its canonical encoding.",
-            "Use the shortest encodings, and no trailing bytes.",
+            "Use the shortest encoding for each value, and remove trailing bytes.",
         ),
         "codec.too_large": Explanation(
-            "The encoding is longer than the limit for its kind.",
+            "The encoded value exceeds the size limit for its type.",
             "Split it, and put large content into an attachment.",
         ),
         "codec.version_unsupported": Explanation(
-            "The format version is newer than this release supports.",
-            "Upgrade the node, or write the older format.",
+            "The format version is newer than this software version supports.",
+            "Upgrade the node, or use the older format.",
         ),
         "codec.wrong_type": Explanation(
-            "A field has a wrong type, length or number of elements.",
-            "Correct the named field.",
+            "A field has the wrong type, length or number of elements.",
+            "Correct the field named in the error.",
         ),
         "erasure.unclear_scope": Explanation(
-            "An erasure covers one category, one record of the patient or, with neither, "
-            "everything of the patient.",
-            "Name only one of them.",
+            (
+                "An erasure covers either one category, one of the patient's records, or all of "
+                "the patient's data."
+            ),
+            "Specify at most one category or one record.",
         ),
         "genesis.no_administrator": Explanation(
             "The member has no administrator.",
-            "Use the card.json that medlock init made for the organization.",
+            "Use the card.json that medlock init created for the organization.",
         ),
         "genesis.repeated_principal": Explanation(
             "Two principals have the same id.",
             "Generate a new random id for one of them.",
         ),
         "genesis.reserved_principal": Explanation(
-            "The id of a principal in genesis is reserved: it is the owner id of an organization.",
+            (
+                "A principal in the genesis file has an id that is reserved as the owner id of "
+                "an organization."
+            ),
             "Generate a new random id for the principal.",
         ),
         "handover.shared": Explanation(
-            "Another action names the attachment of a handover.",
-            "Give each action an attachment of its own.",
+            "The attachment of a handover is also used by another action.",
+            "Give each action its own attachment.",
         ),
         "key.invalid_point": Explanation(
-            "A signing key is not a canonical Ed25519 key of prime order, or nobody can seal to an "
-            "encryption key.",
+            (
+                "A signing key is not a canonical Ed25519 key of prime order, or an encryption "
+                "key is unusable."
+            ),
             "Generate the key with a library for its algorithm, and send its raw public bytes.",
         ),
         "key.nothing_new": Explanation(
@@ -639,7 +722,7 @@ INVALID: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Add at least one new key.",
         ),
         "key.unknown_suite": Explanation(
-            "An encryption key names an unknown suite.",
+            "An encryption key uses an unknown suite.",
             "Use suite 1 (X25519) or 2 (ML-KEM-768 with X25519).",
         ),
         "key.wrong_length": Explanation(
@@ -647,45 +730,51 @@ INVALID: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Send the raw public key of that suite.",
         ),
         "organization.unclear_succession": Explanation(
-            "A proposal to release a member names a successor or says what is lost, not both.",
-            "Give exactly one of them.",
+            "A proposal to remove a member must either name a successor or describe what is lost.",
+            "Provide exactly one of the two.",
         ),
         "readiness.wrong_signature": Explanation(
-            "The readiness of a node is not signed with the key that it names, for this network.",
+            (
+                "A node's readiness statement is not signed for this network with the key that "
+                "it names."
+            ),
             "Fetch it from the node again, and submit it unchanged.",
         ),
         "recall.unclear_counts": Explanation(
-            "The acknowledgement has more notified patients than identified ones.",
-            "Count as notified only patients who are among the identified ones.",
+            "The acknowledgement reports more notified patients than identified patients.",
+            "Count a patient as notified only if they are also counted as identified.",
         ),
         "rules.changed": Explanation(
-            "Another version of the rules became active while the transaction was checked.",
-            "Submit it again.",
+            "A new rules version became active while the transaction was being checked.",
+            "Submit the transaction again.",
         ),
         "rules.unknown_version": Explanation(
-            "The chain needs a version of the rules that this release does not have.",
-            "Install the release that the consortium agreed on.",
+            "The chain requires a rules version that this software version does not include.",
+            "Install the software version that the consortium agreed on.",
         ),
         "text.unclear": Explanation(
-            "A text has invisible characters or spaces at an end, or is not in Unicode's form NFC.",
-            "Type it again, without those characters.",
+            (
+                "The text has invisible characters or leading or trailing spaces, or is not in "
+                "Unicode normalization form NFC."
+            ),
+            "Enter the text again without those characters.",
         ),
         "transaction.attachment_too_large": Explanation(
             "An attachment is larger than the parameter attachment_bytes_max.",
             "Split the content.",
         ),
         "transaction.expired": Explanation(
-            "The block time has reached valid_until_ms.",
+            "The transaction has expired: block time has reached valid_until_ms.",
             "Sign again with a later valid_until_ms. The expired transaction can no longer be "
             "committed.",
         ),
         "transaction.missing_attachment": Explanation(
-            "An action names an attachment that the transaction does not list.",
-            "List every attachment that an action names.",
+            "An action references an attachment that the transaction does not list.",
+            "List every attachment that the actions reference.",
         ),
         "transaction.repeated": Explanation(
             "The block contains the transaction twice.",
-            "Nothing to do: the first copy counts.",
+            "No action is needed. The transaction is executed only once.",
         ),
         "transaction.repeated_approval": Explanation(
             "Two approvals name the same principal.",
@@ -713,11 +802,11 @@ INVALID: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Split the transaction.",
         ),
         "transaction.unknown_sender": Explanation(
-            "The sender is unknown, or has no valid key at this block.",
-            "Check the id, and enrol or register the sender first.",
+            "The sender is unknown or has no valid key.",
+            "Check the id, or enroll or register the sender first.",
         ),
         "transaction.unused_attachment": Explanation(
-            "The transaction lists an attachment that no action names.",
+            "The transaction lists an attachment that no action references.",
             "Remove the attachment.",
         ),
         "transaction.valid_too_long": Explanation(
@@ -731,4 +820,4 @@ INVALID: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
     }
 )
-"""What no block holds: malformed, beyond a limit, out of its time, or from a stranger."""
+"""Errors that keep a transaction out of blocks: it is malformed, too large, expired or unsigned."""

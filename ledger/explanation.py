@@ -1,10 +1,10 @@
-"""The explanation of a code for people."""
+"""Human-readable explanations of error codes."""
 
 from typing import NamedTuple
 
 
 class Explanation(NamedTuple):
-    """`rule` says what was wrong, `fix` what to do."""
+    """The explanation of a code: `rule` describes the cause and `fix` the remedy."""
 
     rule: str
     fix: str

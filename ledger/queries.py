@@ -1,4 +1,4 @@
-"""Queries about members, principals, categories and records. Each works on any `StateReader`."""
+"""Queries about parameters, members, principals, categories and records."""
 
 from itertools import islice
 from typing import Final
@@ -27,29 +27,29 @@ _ID_BYTES: Final = 16
 
 
 def parameters(state: StateReader) -> Parameters:
-    """The parameters of the block after `state`."""
+    """Returns the parameters for the block after `state`."""
     return parameters_in(decoded(state))
 
 
 def parameters_in(state: EntryReader) -> Parameters:
-    """`parameters`, also within a block."""
+    """Returns the parameters, including changes in the current block if `state` is an overlay."""
     found = PARAMETERS.get(state)
     assert found is not None, "genesis writes parameters"
     return found
 
 
 def highest_parameters_in(state: EntryReader) -> Parameters:
-    """The highest value that each parameter has had: what was committed under it is still there."""
+    """Returns each parameter's highest value so far, since data committed under it still exists."""
     return HIGHEST_PARAMETERS.get(state) or parameters_in(state)
 
 
 def latest_activation(state: EntryReader) -> ActivationEntry | None:
-    """The latest activation that was decided; None while the rules are those of genesis."""
+    """Returns the latest approved activation, or None if the rules have never changed."""
     return ACTIVATION.get(state)
 
 
 def pending_activation(state: EntryReader) -> ActivationEntry | None:
-    """The activation that is decided, and whose first block is later than the next one."""
+    """Returns the approved activation that takes effect after the next block, or None."""
     found = latest_activation(state)
     if found is None or found.version == parameters_in(state).rules_version:
         return None
@@ -57,25 +57,25 @@ def pending_activation(state: EntryReader) -> ActivationEntry | None:
 
 
 def validators(state: StateReader) -> ValidatorSet:
-    """Who votes on the next height."""
+    """Returns the validator set for the next height."""
     raw = state.get(VALIDATOR_SET.key())
     assert raw is not None, "genesis writes validators"
     return ValidatorSet.decode(raw)
 
 
 def organizations(state: StateReader) -> tuple[OrganizationEntry, ...]:
-    """All organizations that history may name, former members included, by id."""
+    """Returns all current and former members, sorted by id."""
     return tuple(ORGANIZATION.decode(raw) for _, raw in state.scan(ORGANIZATION.prefix))
 
 
 def members(state: StateReader) -> tuple[OrganizationEntry, ...]:
-    """The present members, by id."""
+    """Returns the current members, sorted by id."""
     former = {each.organization for each in former_members(state)}
     return tuple(each for each in organizations(state) if each.id not in former)
 
 
 def members_since(state: StateReader, at_ms: int) -> tuple[OrganizationEntry, ...]:
-    """The present members that were members at block time `at_ms` already, by id."""
+    """Returns the current members that had already joined at block time `at_ms`, sorted by id."""
     view = decoded(state)
 
     def admitted_ms(member: str) -> int:
@@ -86,43 +86,44 @@ def members_since(state: StateReader, at_ms: int) -> tuple[OrganizationEntry, ..
 
 
 def former_members(state: StateReader) -> tuple[FormerMemberEntry, ...]:
-    """How each former member has left, by id."""
+    """Returns the entries of all former members, sorted by id."""
     found = (FORMER_MEMBER.decode(raw) for _, raw in state.scan(FORMER_MEMBER.prefix))
     return tuple(sorted(found, key=lambda each: each.organization))
 
 
 def predecessors(state: StateReader, member: str | None) -> tuple[str, ...]:
-    """The former members for which `member` acts, by id; with None, those for which nobody does."""
+    """Returns the former members that `member` succeeded or, for None, those without a
+    successor."""
     view = decoded(state)
     former = (each.organization for each in former_members(state))
     return tuple(each for each in former if acting_for(view, each) == member)
 
 
 def organization(state: StateReader, member: str) -> OrganizationEntry | None:
-    """The organization with this id."""
+    """Returns a current or former member, or None."""
     return ORGANIZATION.get(decoded(state), member)
 
 
 def organization_of_owner(state: StateReader, owner: bytes) -> str | None:
-    """The organization with the owner id `owner`; None if there is none."""
+    """Returns the member id for an owner id, or None."""
     found = OWNER.get(decoded(state), owner)
     return None if found is None else found.organization
 
 
 def principal(state: StateReader, principal: bytes) -> PrincipalEntry | None:
-    """The person, device or service with this id."""
+    """Returns a person, device or service, or None."""
     return PRINCIPAL.get(decoded(state), principal)
 
 
 def staff_of(state: StateReader, member: str, limit: int, after: bytes = b"") -> list[bytes]:
-    """Up to `limit` of the staff of `member`, by id, above `after`."""
+    """Returns up to `limit` ids of the staff of `member`, sorted, after `after`."""
     prefix = STAFF.prefix_for(organization_owner(member))
     found = state.scan(prefix, prefix + after if after else b"")
     return [key[len(prefix) :] for key, _ in islice(found, limit)]
 
 
 def sender_keys(state: StateReader, sender: bytes, at_ms: int) -> tuple[bytes, ...]:
-    """The valid signing keys of `sender` at block time `at_ms`; none if it is unknown."""
+    """Returns the sender's valid signing keys at block time `at_ms`. An unknown sender has none."""
     entry = PRINCIPAL.get(decoded(state), sender)
     return () if entry is None else valid_keys(entry, at_ms)
 
@@ -130,9 +131,9 @@ def sender_keys(state: StateReader, sender: bytes, at_ms: int) -> tuple[bytes, .
 def category(
     state: StateReader, owner: bytes, category: bytes, author: bytes
 ) -> CategoryEntry | None:
-    """The current epoch of K(owner, category, author).
+    """Returns the current epoch of K(owner, category, author).
 
-    `author` is an `organization_owner`, or the patient for self-reports.
+    `author` is an organization's owner id, or the patient for self-reports.
     """
     return CATEGORY.get(decoded(state), owner, category, author)
 
@@ -140,7 +141,7 @@ def category(
 def categories_of(
     state: StateReader, owner: bytes, limit: int, after: tuple[bytes, bytes] | None = None
 ) -> tuple[tuple[bytes, bytes, CategoryEntry], ...]:
-    """Up to `limit` of (category, author, entry) of `owner`, sorted, above `after`."""
+    """Returns up to `limit` (category, author, entry) tuples of `owner`, sorted, after `after`."""
     prefix = CATEGORY.prefix_for(owner)
     start = b"" if after is None else CATEGORY.key(owner, *after)
     return tuple(
@@ -154,12 +155,12 @@ def categories_of(
 
 
 def record(state: StateReader, record: bytes) -> RecordEntry | None:
-    """The current version."""
+    """Returns the current version of a record, or None."""
     return RECORD.get(decoded(state), record)
 
 
 def record_version(state: StateReader, record: bytes, version: int) -> RecordEntry | None:
-    """Version number `version`, current or earlier."""
+    """Returns a current or earlier version of a record, or None."""
     current = RECORD.get(decoded(state), record)
     if current is None or not 1 <= version <= current.version:
         return None
@@ -171,7 +172,7 @@ def record_version(state: StateReader, record: bytes, version: int) -> RecordEnt
 def record_versions(
     state: StateReader, record: bytes, limit: int, after: int = 0
 ) -> tuple[RecordEntry, ...]:
-    """Up to `limit` versions, oldest first, above number `after`; none of an unknown record."""
+    """Returns up to `limit` versions of a record after version `after`, oldest first."""
     start = b"" if after == 0 else RECORD_VERSION.key(record, after)
     earlier = islice(state.scan(RECORD_VERSION.prefix_for(record), start), limit)
     versions = [RECORD.decode(raw) for _, raw in earlier]

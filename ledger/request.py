@@ -1,4 +1,4 @@
-"""A transaction as the rules see it: its sender and approvals, the block, and the state."""
+"""The context in which rules run: a transaction's sender and approvals, the block and the state."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -13,14 +13,14 @@ from ledger.state import Overlay
 
 @dataclass(frozen=True, slots=True)
 class BlockContext:
-    """The block that is executed; `timestamp_ms` is the only clock."""
+    """The block being executed. `timestamp_ms` is the only clock that rules may use."""
 
     height: int
     timestamp_ms: int
 
 
 class Request:
-    """One transaction during its execution."""
+    """One transaction while it is being executed."""
 
     __slots__ = (
         "_approvals",
@@ -54,20 +54,19 @@ class Request:
         self.sender = sender
         self.principal = principal
         self.action_index = 0
-        """The index of the action that is being executed."""
+        """The index of the action being executed."""
         self.checked_epoch: tuple[int, bytes, bytes, int] | None = None
-        """The index of the last action that wrote a version of a record, with the owner, category
-        and epoch of its key."""
+        """The (action index, owner, category, epoch) of the last record write, to skip rechecks."""
         self._approvals = approvals
         self._proven: set[bytes] = set()
         patient = principal.kind == "patient"
         self.organization = None if patient else principal.organization
-        """The organization for which the sender acts; None for patients, who act for themselves."""
+        """The organization that the sender acts for, or None for a patient."""
         self.author = sender if patient else organization_owner(principal.organization)
-        """The 16 bytes that name the sender as an author in keys: patient id, or owner id."""
+        """The sender's 16-byte author id: the patient's id or the organization's owner id."""
 
     def require_proof(self, principal: bytes, public_key: bytes, field: str) -> None:
-        """Requires an approval of `principal` by `public_key`, which is new to the state."""
+        """Requires an approval from `principal` that proves possession of the new `public_key`."""
         for approval in self._approvals:
             if approval.principal == principal and approval.public_key == public_key:
                 self._proven.add(principal)
@@ -75,14 +74,14 @@ class Request:
         raise Rejected("approval.missing", field)
 
     def require_approval(self, principal: bytes, field: str) -> None:
-        """Requires an approval of `principal`; `check_approvals` checks its key."""
+        """Requires an approval from `principal`. `check_approvals` checks its key later."""
         if all(approval.principal != principal for approval in self._approvals):
             raise Rejected("approval.missing", field)
 
     def check_approvals(self) -> None:
-        """Requires that every other approval was made with a valid key of its principal.
+        """Requires every remaining approval to be signed with a valid key of its principal.
 
-        Otherwise the chain would show approvals that nobody gave.
+        Otherwise the chain could show approvals that the principal never gave.
         """
         for index, approval in enumerate(self._approvals):
             if approval.principal in self._proven:
@@ -96,7 +95,7 @@ class Request:
 
 
 def valid_keys(entry: PrincipalEntry, at_ms: int) -> tuple[bytes, ...]:
-    """The signing keys that are valid at block time `at_ms`."""
+    """Returns the principal's signing keys that are valid at block time `at_ms`."""
     return tuple(
         key.public_key
         for key in entry.signing_keys

@@ -1,6 +1,6 @@
-"""How the rules read and change the state: decoded once, changed in memory, encoded once.
+"""State access for the rules. Entries are decoded once, changed in memory and encoded once.
 
-Knows keys and codecs, but no rule and no kind of entry. Storage implements `StateReader`.
+This module knows nothing about specific rules or entries. Storage implements `StateReader`.
 """
 
 from collections.abc import Iterator
@@ -13,38 +13,38 @@ DECODED_ENTRIES_MAX: Final = 65_536
 
 
 class StateReader(Protocol):
-    """The state after some block."""
+    """The state after a given block."""
 
     def get(self, key: bytes) -> bytes | None:
-        """The value under `key`."""
+        """Returns the value under `key`, or None."""
         ...
 
     def scan(self, prefix: bytes, after: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
-        """Keys that begin with `prefix`, and their values, sorted by key.
+        """Yields (key, value) for the keys that begin with `prefix`, in key order.
 
-        If `after` (a whole key) is given, only keys above it.
+        If `after` (a complete key) is given, only greater keys are included.
         """
         ...
 
 
 class EntryReader(Protocol):
-    """A state that is read entry by entry: a `DecodedState`, or the `Overlay` of a block."""
+    """A source of decoded entries: a `DecodedState` or a block's `Overlay`."""
 
     def read(self, key: bytes, codec: Codec[T]) -> T | None:
-        """The entry under `key`; None if there is none."""
+        """Returns the entry under `key`, or None."""
         ...
 
 
 class EntryScanner(Protocol):
-    """A state whose ranges can be read: the `Overlay` of a block, or a `ScannedState`."""
+    """A source of decoded key ranges: a `ScannedState` or a block's `Overlay`."""
 
     def scan(self, prefix: bytes, codec: Codec[T], after: bytes = b"") -> Iterator[tuple[bytes, T]]:
-        """As `Overlay.scan`."""
+        """Yields (key, entry) for the keys that begin with `prefix`, in order, after `after`."""
         ...
 
 
 class ScannedState:
-    """Ranges of a committed state, decoded."""
+    """An `EntryScanner` over a committed state."""
 
     __slots__ = ("_state",)
 
@@ -52,16 +52,16 @@ class ScannedState:
         self._state = state
 
     def scan(self, prefix: bytes, codec: Codec[T], after: bytes = b"") -> Iterator[tuple[bytes, T]]:
-        """Entries whose keys begin with `prefix`, in the order of keys, above `after`."""
+        """Yields (key, entry) for the keys that begin with `prefix`, in order, after `after`."""
         for key, raw in self._state.scan(prefix, after):
             yield key, codec.decode(raw)
 
 
 class DecodedState:
-    """A `StateReader` with a cache of decoded entries, absent ones included.
+    """A `StateReader` that caches decoded entries, including absent ones.
 
-    Valid for one state only. To check many transactions on the same state, make one and pass it
-    wherever a `StateReader` is expected.
+    The cache is valid for one state only. To check many transactions against the same state, create
+    one instance and pass it wherever a `StateReader` is expected.
     """
 
     __slots__ = ("_empty", "_entries", "_reader")
@@ -72,15 +72,15 @@ class DecodedState:
         self._empty: dict[bytes, bool] = {}
 
     def get(self, key: bytes) -> bytes | None:
-        """As `StateReader.get`."""
+        """Returns the encoded value under `key`, bypassing the cache."""
         return self._reader.get(key)
 
     def scan(self, prefix: bytes, after: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
-        """As `StateReader.scan`."""
+        """Scans the underlying state, bypassing the cache."""
         return self._reader.scan(prefix, after)
 
     def read(self, key: bytes, codec: Codec[T]) -> T | None:
-        """The entry under `key`; None where there is none."""
+        """Returns the entry under `key`, or None."""
         entries = self._entries
         if key in entries:
             found: T | None = entries[key]
@@ -93,7 +93,7 @@ class DecodedState:
         return entry
 
     def is_empty(self, prefix: bytes) -> bool:
-        """True if no key begins with `prefix`; looked up once."""
+        """Returns True if no key begins with `prefix`. The result is cached."""
         empty = self._empty.get(prefix)
         if empty is None:
             empty = self._empty[prefix] = next(iter(self._reader.scan(prefix)), None) is None
@@ -101,13 +101,13 @@ class DecodedState:
 
 
 def decoded(state: StateReader) -> DecodedState:
-    """`state` with a cache; `state` itself if it has one already."""
+    """Wraps `state` in a cache, unless it already has one."""
     return state if isinstance(state, DecodedState) else DecodedState(state)
 
 
 class Overlay:
-    """Changes on top of a state, in two layers: those of the current transaction, and those of the
-    transactions before it in the block. The state itself is not changed."""
+    """Uncommitted changes on top of a state, in two layers: the current transaction's, and those of
+    earlier transactions in the block. The underlying state is never modified."""
 
     __slots__ = ("_base", "_kept", "_pending", "_written_prefixes")
 
@@ -118,7 +118,7 @@ class Overlay:
         self._written_prefixes: set[bytes] = set()
 
     def read(self, key: bytes, codec: Codec[T]) -> T | None:
-        """The entry under `key`, changes included; None if there is none."""
+        """Returns the entry under `key`, including uncommitted changes, or None."""
         change = self._pending.get(key) or self._kept.get(key)
         if change is None:
             return self._base.read(key, codec)
@@ -126,28 +126,28 @@ class Overlay:
         return entry
 
     def read_before(self, key: bytes, codec: Codec[T]) -> T | None:
-        """The entry under `key` as it was before the block."""
+        """Returns the entry under `key` as it was before the block."""
         return self._base.read(key, codec)
 
     def write(self, key: bytes, codec: Codec[T], entry: T | None) -> None:
-        """Writes `entry` under `key`, for the current transaction; None deletes."""
+        """Writes `entry` under `key` as part of the current transaction. None deletes the entry."""
         self._pending[key] = (codec, entry)
 
     def write_rare(self, prefix: bytes, key: bytes, codec: Codec[T], entry: T | None) -> None:
-        """`write` for a `prefix` that is checked with `is_empty`."""
-        # With `write`, `is_empty` would not see the entry within the block, and skip its check.
+        """Writes an entry under a `prefix` that rules check with `is_empty`."""
+        # After a plain `write`, `is_empty` would miss the entry for the rest of the block.
         self._written_prefixes.add(prefix)
         self.write(key, codec, entry)
 
     def is_empty(self, prefix: bytes) -> bool:
-        """True if no key begins with `prefix`, and `write_rare` wrote none in this block."""
+        """Returns True if no key begins with `prefix` and `write_rare` added none in this block."""
         return prefix not in self._written_prefixes and self._base.is_empty(prefix)
 
     def scan(self, prefix: bytes, codec: Codec[T], after: bytes = b"") -> Iterator[tuple[bytes, T]]:
-        """Entries whose keys begin with `prefix`, sorted by key, changes included.
+        """Yields (key, entry) for the keys under `prefix`, in order, including uncommitted changes.
 
-        If `after` (a whole key) is given, only keys above it. Reads through all changes of the
-        block, for which actions that scan have a higher weight.
+        If `after` (a complete key) is given, only greater keys are included. This iterates over all
+        of the block's changes, which is why actions that scan have a higher weight.
         """
         changes = {
             key: change[1]
@@ -168,17 +168,17 @@ class Overlay:
             yield from _present(ahead[-1], changes[ahead.pop()])
 
     def keep(self) -> None:
-        """Keeps the changes of the current transaction."""
+        """Keeps the current transaction's changes."""
         self._kept.update(self._pending)
         self._pending.clear()
 
     def discard(self) -> None:
-        """Drops the changes of the current transaction."""
+        """Discards the current transaction's changes."""
         self._pending.clear()
 
     def encoded(self) -> dict[bytes, bytes | None]:
-        """All kept changes, encoded (None deletes), in the order in which the keys were first
-        written. That is the same on every node."""
+        """Returns all kept changes, encoded (None deletes). They are in the order of first write,
+        which is the same on every node."""
         return {
             key: None if entry is None else codec.encode(entry)
             for key, (codec, entry) in self._kept.items()

@@ -1,7 +1,7 @@
-"""The versions of the rules that this release has (docs/adr/0048).
+"""The rules versions that this software includes (docs/adr/0048).
 
-The state names the version for the next block. A version never changes once it is released: nodes
-of different releases execute the same blocks by it, and every later release replays them.
+The state specifies the version for the next block. A published version must never change: nodes
+running different software execute the same blocks with it, and all later software replays them.
 """
 
 from collections.abc import Callable
@@ -15,10 +15,10 @@ from ledger.wellformed import check_action
 
 
 class RuleSet(NamedTuple):
-    """One version of the rules. `release` is the first release of Medlock that has it.
+    """One version of the rules. `release` is the first Medlock version that includes it.
 
-    `actions` decodes the actions of this version and no others, so that a later release refuses
-    what is new with the same code and field as an earlier one. `check` needs no state.
+    `actions` decodes only this version's actions, so that newer software rejects newer actions with
+    the same code and field as older software. `check` runs the stateless checks.
     """
 
     release: str
@@ -28,13 +28,13 @@ class RuleSet(NamedTuple):
 
 
 RULE_SETS: Final[dict[int, RuleSet]] = {1: RuleSet("0.1.0", ACTION, check_action, RULES)}
-"""By version, without gaps. No rule may look at this table: it differs between nodes."""
+"""Rule sets by version, without gaps. Rules must not read this table: it differs between nodes."""
 
 
 def rule_set(version: int) -> RuleSet:
-    """The rules of `version`; raises `InvalidMessage` if this release does not have them."""
+    """Returns the rules for `version`, or raises `InvalidMessage` if they are not included."""
     found = RULE_SETS.get(version)
     if found is None:
-        cause = f"this release has the rules up to version {max(RULE_SETS)}, not {version}"
+        cause = f"this software supports rules up to version {max(RULE_SETS)}, not {version}"
         raise InvalidMessage("rules.unknown_version", "parameters.rules_version", cause)
     return found

@@ -1,4 +1,4 @@
-"""Checks of actions that need no state and go beyond the types of their fields."""
+"""Stateless checks of actions, beyond the types of their fields."""
 
 from collections.abc import Sequence
 from typing import Final, TypeVar
@@ -41,10 +41,10 @@ CITING: Final[tuple[BasisKind, ...]] = ("consent", "emergency")
 
 
 def check_action(action: Action, field: str) -> None:  # noqa: C901, PLR0912 - one visible match
-    """Raises `InvalidMessage` with a pointer below `field` if `action` is inconsistent."""
+    """Raises `InvalidMessage` with a path below `field` if `action` is inconsistent."""
     match action:
         case RecordPut() | RecordAmend():
-            pass  # by far the most frequent kinds: matched first, and nothing to check
+            pass  # By far the most frequent actions, so they are matched first.
         case (
             PrincipalEnrol() | PatientRegister() | KeyRotate() | PatientActivate() | RecoveryOpen()
         ):
@@ -100,7 +100,7 @@ def _check_keys(
 ) -> None:
     is_empty = action.signing_key is None and action.encryption_key is None
     if is_empty and not isinstance(action, PatientRegister):
-        raise InvalidMessage("key.nothing_new", f"{field}.signing_key", "rotates no key")
+        raise InvalidMessage("key.nothing_new", f"{field}.signing_key", "no new key is given")
     if action.signing_key is not None:
         check_public_key(action.signing_key, f"{field}.signing_key")
     if action.encryption_key is not None:
@@ -108,15 +108,15 @@ def _check_keys(
 
 
 def check_ordered(values: Sequence[Ordered], field: str) -> None:
-    """A list that represents a set has one encoding: distinct values, in ascending order."""
+    """Requires distinct values in ascending order, so that a set has exactly one encoding."""
     if list(values) != sorted(set(values)):
-        raise InvalidMessage("action.not_in_order", field, "each once, in ascending order")
+        raise InvalidMessage("action.not_in_order", field, "must be sorted, without duplicates")
 
 
 def _check_departure(subject: OrganizationRelease, field: str) -> None:
     check_text(subject.loss, field)
     if (subject.successor is None) != bool(subject.loss):
-        raise InvalidMessage("organization.unclear_succession", field, "a successor, or a loss")
+        raise InvalidMessage("organization.unclear_succession", field, "give a successor or a loss")
 
 
 def _check_consent(action: ConsentGrant, field: str) -> None:
@@ -133,14 +133,20 @@ def _check_access(action: AccessLog, field: str) -> None:
     partly = action.category is not None or action.author is not None
     if wholly == bool(action.records) or partly != wholly:
         raise InvalidMessage(
-            "access.unclear_target", f"{field}.records", "records, or a category and its author"
+            "access.unclear_target",
+            f"{field}.records",
+            "give either records, or a category and its author",
         )
     patient = owner_of(action.access)
     if any(owner_of(record) != patient for record in action.records):
-        raise InvalidMessage("access.foreign_record", f"{field}.records", "of one patient only")
+        raise InvalidMessage(
+            "access.foreign_record", f"{field}.records", "belongs to another patient"
+        )
     if (action.basis in CITING) != (action.cited is not None):
         raise InvalidMessage(
-            "access.unclear_basis", f"{field}.cited", "a consent or an emergency is cited"
+            "access.unclear_basis",
+            f"{field}.cited",
+            "required for a consent or an emergency, and only then",
         )
 
 
@@ -149,7 +155,9 @@ def _check_erasure(action: ErasureRequest, field: str) -> None:
         return
     if action.category is not None or owner_of(action.record) != owner_of(action.erasure):
         raise InvalidMessage(
-            "erasure.unclear_scope", f"{field}.record", "one category, or one record of the patient"
+            "erasure.unclear_scope",
+            f"{field}.record",
+            "give one category or one record of the patient",
         )
 
 
@@ -164,5 +172,5 @@ def _check_quality(action: RecallOpen | RecallAcknowledge, field: str) -> None:
                 raise InvalidMessage(
                     "recall.unclear_counts",
                     f"{field}.notified",
-                    "only who was resolved is notified",
+                    "cannot exceed the number of identified patients",
                 )

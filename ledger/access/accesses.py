@@ -1,5 +1,4 @@
-"""Rules for accesses: requested, decided, logged on a basis that is in force, and disputed
-(invariant 4 of docs/ledger.md)."""
+"""Rules for requesting, logging and disputing accesses (invariant 4 of docs/ledger.md)."""
 
 from collections.abc import Sequence
 from typing import Final, Protocol
@@ -60,12 +59,12 @@ from ledger.schema.policies import policies
 from ledger.state import EntryReader
 
 DEFERRABLE: Final[tuple[BasisKind, ...]] = ("author", "emergency")
-"""What an organization can read without a quorum: its own records, and emergency summaries whose
-keys it has in escrow."""
+"""The bases on which an organization can read without a quorum: its own records, and emergency
+summaries whose keys it has in escrow."""
 
 
 def ask(request: Request, action: AccessRequest) -> None:
-    """A clinician or a service asks a patient for a consent to its organization."""
+    """Records a request for a patient's consent."""
     if request.organization is None or request.principal.kind not in READER_KINDS:
         raise Rejected("access.not_reader", "request")
     if sender_suspended(request):
@@ -94,7 +93,7 @@ def ask(request: Request, action: AccessRequest) -> None:
 
 
 def decide_request(request: Request, action: AccessDecide) -> None:
-    """The patient answers a request. To permit it, the answer names a consent for the requester."""
+    """Records the patient's decision on a request. An approval must cite a matching consent."""
     entry = ACCESS_REQUEST.get(request.state, action.request)
     if entry is None:
         raise Rejected("access.unknown", "request")
@@ -123,7 +122,7 @@ def decide_request(request: Request, action: AccessDecide) -> None:
 
 
 def _check_answer(request: Request, consent: bytes, patient: bytes, entry: RequestEntry) -> None:
-    """Checks that the consent is this patient's, in force, a permission, and for the requester."""
+    """Requires an active permission from this patient for the requester."""
     granted = CONSENT.get(request.state, consent)
     if granted is None:
         raise Rejected("consent.unknown", "consent")
@@ -141,7 +140,7 @@ def _permits_now(request: Request, entry: ConsentEntry) -> bool:
 
 
 class Claim(Protocol):
-    """What the action and the entry of an access have in common."""
+    """The fields that `AccessLog` and `AccessEntry` have in common."""
 
     @property
     def purpose(self) -> Purpose:
@@ -150,17 +149,17 @@ class Claim(Protocol):
 
     @property
     def basis(self) -> BasisKind:
-        """The kind of basis that is claimed."""
+        """The kind of basis claimed."""
         ...
 
     @property
     def cited(self) -> Cited | None:
-        """The consent or the emergency, if that is the basis."""
+        """The id of the consent or emergency, if the basis is one of those."""
         ...
 
 
 def log(request: Request, action: AccessLog) -> None:
-    """Records an access before it happens. Without a basis in force it is rejected."""
+    """Logs an access before it happens. Rejects it unless the claimed basis is active."""
     patient = owner_of(action.access)
     actor = _actor(request, action)
     check_registered(request.state, patient, "access")
@@ -177,7 +176,7 @@ def log(request: Request, action: AccessLog) -> None:
     key = ACCESS.key(access_id(action.access, now_ms))
     if request.state.read(key, ACCESS) is not None:
         raise Rejected("access.exists", "access")
-    # A dict and not a set: the order of the contents is part of the state.
+    # A dict rather than a set, because the order of the contents is stored in the state.
     contents = dict.fromkeys(AccessedContent(each.category, each.author) for each in targets)
     entry = AccessEntry(
         actor.principal,
@@ -198,9 +197,9 @@ def log(request: Request, action: AccessLog) -> None:
 
 
 def _list_for_staff(request: Request, entry: StaffAccessEntry) -> None:
-    """Lists the access for the reader's organization, and drops the oldest if they are too many."""
-    # By a number and not by time, so that the oldest is found without a scan: a block has many
-    # accesses, and each scan would read all changes of the block.
+    """Lists the access under the reader's organization, and drops the oldest beyond the limit."""
+    # Accesses are numbered so that the oldest can be found without a scan. A block can have many
+    # accesses, and each scan would iterate over all of the block's changes.
     known = STAFF_ACCESSES.get(request.state, request.author)
     number = 0 if known is None else known.count
     STAFF_ACCESS.put(request.state, request.author, number, entry=entry)
@@ -211,7 +210,7 @@ def _list_for_staff(request: Request, entry: StaffAccessEntry) -> None:
 
 
 def _actor(request: Request, action: AccessLog) -> Actor:
-    """The reader: the sender, or somebody of its organization for whom a service signs."""
+    """Returns the reader: the sender, or a colleague on whose behalf a service signs."""
     kind = request.principal.kind
     if kind in PROXY_KINDS:
         if action.actor != request.sender:
@@ -251,9 +250,9 @@ def _check_reader(request: Request, actor: Actor, target: Target) -> None:
 def rests_on(  # noqa: PLR0911 - one visible match
     state: EntryReader, actor: Actor, target: Target, claim: Claim, at_ms: int
 ) -> bool:
-    """True if the basis that `claim` cites lets `actor` read `target` at block time `at_ms`.
+    """Returns True if the basis in `claim` lets `actor` read `target` at block time `at_ms`.
 
-    Other bases do not count, even if they would permit it.
+    Other bases are ignored, even if they would permit the access.
     """
     if refused(state, actor, target) is not None:
         return False
@@ -285,10 +284,10 @@ def _check_deferred(
     action: AccessLog,
     deferred: Deferred,
 ) -> None:
-    """Checks an access that was made without a quorum by the basis in force at its own time.
+    """Checks an access made without a quorum against the basis that was active at the time.
 
-    It has happened, so neither the end of the basis nor an erasure since then may keep it, and all
-    later lines of the local log, off the chain.
+    The access has already happened. If a later expiry or erasure rejected it, it would also keep
+    all subsequent lines of the local log off the chain.
     """
     if actor.organization is None or action.basis not in DEFERRABLE:
         raise Rejected("access.not_deferrable", "deferred")
@@ -307,7 +306,7 @@ def _check_deferred(
 def _was_open(
     state: EntryReader, actor: Actor, target: Target, action: AccessLog, at_ms: int
 ) -> bool:
-    """True if the cited emergency let `actor` read `target` at `at_ms`."""
+    """Returns True if the cited emergency let `actor` read `target` at `at_ms`."""
     assert action.cited is not None, "an emergency is cited"
     entry = EMERGENCY.get(state, action.cited)
     return (
@@ -321,7 +320,7 @@ def _was_open(
 
 
 def _follow_local_log(request: Request, action: AccessLog, deferred: Deferred) -> None:
-    """Requires that the access is the next line of the organization's local log."""
+    """Requires the access to be the next line of the organization's local log."""
     key = LOCAL_LOG.key(request.author)
     known = request.state.read(key, LOCAL_LOG) or local_log.EMPTY
     if deferred.previous != known.head:
@@ -332,7 +331,7 @@ def _follow_local_log(request: Request, action: AccessLog, deferred: Deferred) -
 
 
 def dispute(request: Request, action: AccessDispute) -> None:
-    """The patient disputes an access."""
+    """Opens a dispute about a logged access."""
     patient = owner_of(action.access)
     access = ACCESS.get(request.state, action.access)
     if access is None:
@@ -355,7 +354,7 @@ def _open_key(access: bytes, entry: DisputeEntry) -> bytes:
 
 
 def resolve(request: Request, action: AccessResolve) -> None:
-    """A privacy officer from outside of the organization that made the access answers a dispute."""
+    """Resolves a dispute. The organization that made the access cannot do so."""
     patient = owner_of(action.access)
     access = ACCESS.get(request.state, action.access)
     entry = DISPUTE.get(request.state, action.access)

@@ -1,8 +1,8 @@
-"""Who of an organization's staff may know that there is anything about a patient.
+"""Decides which staff may know that the ledger has any data about a patient.
 
-Follows from `ledger.access.decision`: whoever could read something for some purpose may know of the
-patient. Privacy officers read no records; they know of the patients whose hospital they work for,
-and of those about whom they have to judge something.
+This follows from `ledger.access.decision`: anyone who could read something for some purpose may
+know of the patient. Privacy officers read no records, but may know of their own hospital's patients
+and of patients whose cases they have to review.
 """
 
 from collections.abc import Iterator
@@ -27,8 +27,8 @@ _PURPOSES: Final[tuple[Purpose, ...]] = get_args(Purpose)
 
 
 def may_know_of(state: StateReader, reader: bytes, patient: bytes, at_ms: int) -> bool:
-    """True if `reader`, a member of staff, may know at block time `at_ms` that there is anything
-    about `patient`. Everybody may know what belongs to an organization."""
+    """Returns True if the staff member `reader` may know of `patient` at block time `at_ms`. Data
+    that belongs to an organization is visible to everyone."""
     view = decoded(state)
     if queries.organization_of_owner(view, patient) is not None:
         return True
@@ -38,7 +38,7 @@ def may_know_of(state: StateReader, reader: bytes, patient: bytes, at_ms: int) -
     actor = Actor(reader, staff.organization)
     home = acting_for(view, person.organization)
     if staff.kind in PRIVACY_OFFICER_KINDS:
-        # Who treats patients decides about erasures and disputes of those who have no hospital.
+        # Any treating organization handles the erasures and disputes of patients with no hospital.
         stands_in = home is None and treats_patients(view, staff.organization)
         return not is_suspended(view, actor) and (
             staff.organization == home
@@ -54,17 +54,19 @@ def may_know_of(state: StateReader, reader: bytes, patient: bytes, at_ms: int) -
 
 
 def is_grantee(consent: bytes, reader: bytes, member: str) -> bool:
-    """True if `consent` names `reader` or the organization they work for. They may see it whatever
-    it says: a refusal names the consents behind it."""
+    """Returns True if `consent` names `reader` or their organization. Grantees may see even a
+    denial, because an access decision lists the consents behind it."""
     return grantee_of(consent) in {reader, organization_owner(member)}
 
 
 def _groups(
     state: DecodedState, actor: Actor, patient: bytes, home: str
 ) -> Iterator[tuple[bytes, bytes]]:
-    """Categories and authors of a patient. One stands for all that get the same decision, because
-    every member can open any number of categories. First the emergency summary by the patient's own
-    hospital, which treats them before it has written anything."""
+    """Yields one (category, author) of the patient for each group that gets the same decision.
+
+    Grouping bounds the work, since members can open any number of categories. The home hospital's
+    emergency summary comes first: it treats the patient even before it has written anything.
+    """
     yield emergency_summary(patient), organization_owner(home)
     named, own = _named_categories(state, actor, patient), _own(actor)
     seen: set[tuple[bytes | None, bool]] = set()
@@ -79,8 +81,7 @@ def _groups(
 
 
 def _named_categories(state: DecodedState, actor: Actor, patient: bytes) -> set[bytes]:
-    """The categories about which the state says something in particular, as far as it concerns the
-    reader."""
+    """Returns the categories that an erasure, a revocation, or the reader's rights single out."""
     named = {emergency_summary(patient)}
     named.update(each.category for each in scope_of(state, patient).categories)
     for each in same_person(state, patient):
@@ -92,8 +93,8 @@ def _named_categories(state: DecodedState, actor: Actor, patient: bytes) -> set[
 
 
 def _moments(state: EntryReader, actor: Actor, patient: bytes) -> Iterator[int | None]:
-    """Times for which to ask: None for everything at once, and one in each data period that a
-    consent names."""
+    """Yields the record times to test: None for a whole category, and one per consent data
+    period."""
     yield None
     for consent in _consents(state, actor, patient):
         if consent.data_period is not None:
@@ -101,7 +102,7 @@ def _moments(state: EntryReader, actor: Actor, patient: bytes) -> Iterator[int |
 
 
 def _consents(state: EntryReader, actor: Actor, patient: bytes) -> Iterator[ConsentEntry]:
-    """The consents of a patient that name the reader or their organization."""
+    """Yields the patient's consents that name the reader or the reader's organization."""
     for grantee in (actor.principal, _own(actor)):
         listed = ACTIVE_CONSENTS.get(state, patient, grantee)
         for consent in listed.consents if listed is not None else ():
@@ -116,8 +117,7 @@ def _own(actor: Actor) -> bytes:
 
 
 def _has_to_judge(state: StateReader, member: str, patient: bytes) -> bool:
-    """True if an emergency of the patient waits for a review that an auditor of `member` can do
-    (`ledger.authority.may_judge`)."""
+    """Returns True if `member` is a regulator or may review one of the patient's emergencies."""
     view = decoded(state)
     organization = queries.organization(view, member)
     is_regulator = organization is not None and organization.role == "regulator"

@@ -1,4 +1,4 @@
-"""Emergencies, disputes and erasures by organization and time, for its reports."""
+"""Lists emergencies, disputes and erasures by organization and time, for compliance reports."""
 
 from collections.abc import Iterator
 from itertools import islice, takewhile
@@ -27,10 +27,10 @@ CURSOR_BYTES: Final = TIME_BYTES + 32
 
 
 class Case(Record, frozen=True):
-    """How an emergency, a dispute or an erasure stands; it names no patient.
+    """The status of an emergency, a dispute or an erasure, without identifying the patient.
 
-    `organization` opened the emergency or made the disputed access. `outcome` is null until
-    somebody has judged; of an erasure it is the status. Only a review has a deadline on the ledger.
+    `organization` opened the emergency or made the disputed access. `outcome` is null until the
+    case is reviewed; for an erasure it is the status. Only emergencies have a deadline.
     """
 
     kind: CaseKind
@@ -42,8 +42,7 @@ class Case(Record, frozen=True):
 
 
 def list_case(request: Request, kind: CaseKind, case: bytes, *members: str | None) -> None:
-    """Lists a case that begins with this block under each organization that it concerns, or
-    under its successor."""
+    """Lists a new case under each of `members`, or under the member's successor."""
     entry = ListedCaseEntry(kind, case)
     for member in members:
         if member is not None:
@@ -61,8 +60,8 @@ def cases_of(
     from_ms: int = 0,
     until_ms: int | None = None,
 ) -> tuple[tuple[bytes, Case], ...]:
-    """Up to `limit` of (cursor, case) about the staff or the patients of `member` that began from
-    `from_ms` to before `until_ms`, oldest first."""
+    """Returns up to `limit` (cursor, case) pairs about the staff or patients of `member`, oldest
+    first. Only cases opened from `from_ms` to before `until_ms` are included."""
     view = decoded(state)
     prefix = CASE_HISTORY.prefix + organization_owner(member)
     found: Iterator[tuple[bytes, Case]] = (
@@ -87,7 +86,7 @@ def _case(state: EntryReader, listed: ListedCaseEntry) -> Case:
     access = ACCESS.get(state, listed.case)
     dispute = DISPUTE.get(state, listed.case)
     assert access is not None, "accesses are never removed"
-    assert dispute is not None, "nor are disputes"
+    assert dispute is not None, "disputes are never removed"
     return Case(
         "dispute",
         access.organization,

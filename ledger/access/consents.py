@@ -1,5 +1,5 @@
-"""Rules for consents: granted and revoked by the patient or a proxy, never retroactively
-(invariants 2 and 3 of docs/ledger.md)."""
+"""Rules for granting and revoking consents, which is never retroactive (invariants 2 and 3 of
+docs/ledger.md)."""
 
 from chain.errors import Rejected
 from ledger.identity.persons import same_person
@@ -62,8 +62,8 @@ def grant(request: Request, action: ConsentGrant) -> None:
 
 
 def _organization_of(state: EntryReader, grantee: bytes) -> bytes:
-    """The owner id of the grantee's organization; the grantee can be a clinician or an
-    organization."""
+    """Returns the owner id of the grantee, or of their organization if the grantee is a
+    clinician."""
     principal = PRINCIPAL.get(state, grantee)
     if principal is not None and principal.kind == "clinician":
         return organization_owner(principal.organization)
@@ -73,8 +73,8 @@ def _organization_of(state: EntryReader, grantee: bytes) -> bytes:
 
 
 def _list(request: Request, consent: bytes) -> None:
-    """Adds a consent to the list that decisions read, and drops those that have ended."""
-    # The list and the entries of its consents change together: see `_unlist`.
+    """Adds a consent to the index of active consents, and drops expired ones from it."""
+    # The index must change together with the consent entries; see `_unlist`.
     key = ACTIVE_CONSENTS.key(owner_of(consent), grantee_of(consent))
     listed = request.state.read(key, ACTIVE_CONSENTS)
     kept = [
@@ -97,7 +97,7 @@ def _has_ended(request: Request, consent: bytes) -> bool:
 def _release(
     request: Request, action: ConsentGrant, key: StandingKey, organization: bytes, field: str
 ) -> None:
-    """A category key that the patient gives to the grantee directly, within the permission."""
+    """Grants a standing key, which must be within the scope of the consent."""
     patient = owner_of(action.consent)
     if action.effect == "deny" or (action.categories and key.category not in action.categories):
         raise Rejected("consent.standing_not_covered", f"{field}.category")

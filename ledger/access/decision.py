@@ -1,12 +1,10 @@
-"""Decides whether a reader may see something for a purpose, and explains why (invariant 3 of
-docs/ledger.md).
+"""Decides whether a reader may see data for a purpose, and why (invariant 3 of docs/ledger.md).
 
-A pure function of the state. The bases of an access are checked in this order: the reader is the
-author, the patient or a proxy, has a consent, or has an emergency. Among the consents in force that
-fit, the more specific wins, compared by grantee, category, purpose and data period; among equals, a
-denial wins. A denial stops the author too, except where it has a duty to treat. What nothing
-permits is denied. Only the consents for this reader are read, however many the patient has given to
-others.
+The decision is a pure function of the state. Bases are tried in this order: author, patient or
+proxy, consent, emergency. Among the active consents that apply, the most specific wins, compared by
+grantee, category, purpose and data period; a denial wins a tie. A denial also stops the author,
+unless the author has a duty to treat. Access is denied by default. Only this reader's consents are
+loaded, however many the patient has given to others.
 """
 
 from collections.abc import Mapping, Sequence
@@ -30,7 +28,7 @@ from ledger.schema.record import RECORD, RECORD_VERSION, RecordEntry
 from ledger.state import EntryReader
 
 READER_KINDS: Final[tuple[PrincipalKind, ...]] = ("clinician", "service")
-"""The kinds of staff that read about patients."""
+"""The kinds of staff that may read patient data."""
 
 EMERGENCY_PURPOSE: Final[Purpose] = "ETREAT"
 TREATMENT: Final[tuple[Purpose, ...]] = ("TREAT", EMERGENCY_PURPOSE)
@@ -52,52 +50,55 @@ Why = Literal[
 ]
 WHY: Final[Mapping[Why, str]] = MappingProxyType(
     {
-        "author": "The reader's organization is the author.",
-        "author.duty_to_treat": "The reader's organization is the author and has a duty to treat, "
-        "which the patient's denial for the organization does not stop.",
-        "consent.contradicted": "Equally specific consents contradict each other, and the denial "
-        "wins.",
-        "consent.denies": "The most specific consent in force denies the access.",
-        "consent.permits": "The most specific consent in force permits the access.",
-        "emergency": "The reader's organization has opened an emergency that is still in force.",
-        "nothing_permits": "No consent in force fits, and what nothing permits is denied.",
+        "author": "The reader's organization wrote this data.",
+        "author.duty_to_treat": (
+            "The reader's organization wrote this data and has a duty to treat, which "
+            "overrides the patient's denial for the organization."
+        ),
+        "consent.contradicted": "Access denied: equally specific consents conflict, and the denial takes precedence.",
+        "consent.denies": "Access denied by the most specific active consent.",
+        "consent.permits": "Access permitted by the most specific active consent.",
+        "emergency": "The reader's organization has an active emergency for this patient.",
+        "nothing_permits": "Access denied: no active consent covers this record.",
         "patient": "The reader is the patient.",
-        "proxy": "The reader is a proxy of the patient, and the appointment covers the access.",
-        "reader.not_permitted_kind": "Only clinicians and services read for their organization; "
-        "patients and proxies read for themselves.",
-        "reader.suspended": "The reader, or the reader's organization, is suspended.",
-        "reader.unknown": "No principal has this id, or it belongs to another organization.",
-        "scope.erased": "The content is erased, or about to be erased.",
+        "proxy": "The reader is the patient's proxy, and the appointment covers this access.",
+        "reader.not_permitted_kind": "Access denied: only clinicians and services can read on behalf of an organization.",
+        "reader.suspended": "Access denied: the reader or the reader's organization is suspended.",
+        "reader.unknown": "Access denied: the reader is unknown or belongs to another organization.",
+        "scope.erased": "Access denied: the content has been erased or is being erased.",
     }
 )
-"""Explanations for people; the ledger returns the codes."""
+"""A human-readable explanation for each reason code."""
 
 Exemption = Literal["author.duty_to_treat", "emergency"]
 EXEMPTIONS: Final[Mapping[Exemption, str]] = MappingProxyType(
     {
-        "author.duty_to_treat": "The organization may still read for treatment what it wrote "
-        "itself, because it has a duty to treat. To stop one of its clinicians, deny access to "
-        "them in person.",
-        "emergency": "A clinician can still open emergency access to the emergency summary, which "
-        "is logged and reviewed.",
+        "author.duty_to_treat": (
+            "The organization can still read the records it wrote in order to treat you, "
+            "because it has a duty to treat. To block one of its clinicians, deny access to "
+            "that person."
+        ),
+        "emergency": (
+            "In an emergency, a clinician can still open your emergency summary. This is "
+            "logged and reviewed."
+        ),
     }
 )
-"""What a denial does not stop."""
+"""An explanation for each kind of access that a denial does not block."""
 
 
 class Actor(Value, frozen=True):
-    """A reader: a principal of an organization; None for patients and proxies, who read for
-    themselves."""
+    """A reader. `organization` is None for patients and proxies, who read on their own behalf."""
 
     principal: bytes
     organization: str | None
 
 
 class Target(Value, frozen=True):
-    """What is read: a record or, without one, everything of a category and author.
+    """The data being read: one record or, if `record` is None, a whole category of one author.
 
-    `author` is a patient or an organization's owner id. `recorded_ms` is the block time of the
-    record's current version, which a consent's data period refers to.
+    `author` is a patient id or an organization's owner id. `recorded_ms` is the block time of the
+    record's current version, which is compared with a consent's data period.
     """
 
     patient: bytes
@@ -108,7 +109,7 @@ class Target(Value, frozen=True):
 
 
 class Specificity(Record, frozen=True, order=True):
-    """How specific a consent is. The order of the fields is that of the comparison."""
+    """The specificity of a consent. Fields are compared in the order of their declaration."""
 
     clinician: bool
     category: bool
@@ -117,7 +118,7 @@ class Specificity(Record, frozen=True, order=True):
 
 
 class Considered(Record, frozen=True):
-    """A consent in force that applies to the access."""
+    """An active consent that applies to the access."""
 
     consent: ConsentId
     effect: Effect
@@ -125,8 +126,8 @@ class Considered(Record, frozen=True):
 
 
 class Decision(Record, frozen=True):
-    """The answer. `considered` are the consents that apply, the most specific first; `cited` is the
-    consent or the emergency that permits the access."""
+    """An access decision. `considered` lists the applicable consents, most specific first. `cited`
+    is the consent or emergency that permits the access."""
 
     permit: bool
     basis: BasisKind | None
@@ -136,15 +137,15 @@ class Decision(Record, frozen=True):
 
 
 def target_of(state: EntryReader, record: bytes) -> Target | None:
-    """The target of an access to `record`; None if the record is unknown."""
+    """Returns the target of an access to `record`, or None if the record is unknown."""
     entry = state.read(RECORD.key(record), RECORD)
     if entry is None:
         return None
     content = entry.content
     if content is None:
-        # Retracted: the version before it names the category.
+        # A retraction has no category, so take it from the previous version.
         before = RECORD_VERSION.get(state, record, entry.version - 1)
-        assert before is not None, "a retraction has a version before it"
+        assert before is not None, "a retraction has a previous version"
         content = before.content
     assert content is not None, "a retraction is the last version"
     patient = owner_of(record)
@@ -152,7 +153,7 @@ def target_of(state: EntryReader, record: bytes) -> Target | None:
 
 
 def author_of(record: bytes, entry: RecordEntry) -> bytes:
-    """The 16 bytes that name the author of a record in keys."""
+    """Returns the 16-byte id that identifies a record's author in keys."""
     if entry.organization is None:
         return owner_of(record)
     return organization_owner(entry.organization)
@@ -161,8 +162,7 @@ def author_of(record: bytes, entry: RecordEntry) -> bytes:
 def decide(
     state: EntryReader, actor: Actor, target: Target, purpose: Purpose, at_ms: int
 ) -> Decision:
-    """Whether `actor` may read `target` for `purpose` at block time `at_ms`, on which basis, and
-    why."""
+    """Decides whether `actor` may read `target` for `purpose` at block time `at_ms`."""
     refusal = refused(state, actor, target)
     if refusal is not None:
         return Decision(False, None, None, refusal, ())
@@ -174,7 +174,7 @@ def decide(
 def decide_for_staff(
     state: EntryReader, actor: Actor, target: Target, purpose: Purpose, at_ms: int
 ) -> Decision:
-    """`decide` for somebody of an organization, if neither they nor the target are `refused`."""
+    """Decides for a staff member. The caller has already checked `blocking_reason`."""
     assert actor.organization is not None, "staff reads for an organization"
     considered = fitting_consents(state, actor, target, purpose, at_ms)
     if organization_owner(actor.organization) == target.author:
@@ -191,7 +191,7 @@ def decide_for_staff(
 
 
 def refused(state: EntryReader, actor: Actor, target: Target) -> Why | None:
-    """Why no basis can permit this reader or this target; None if one can."""
+    """Returns the reason that rules out this reader or target on any basis, or None."""
     refusal = refused_reader(state, actor)
     if refusal is not None:
         return refusal
@@ -203,7 +203,7 @@ def refused(state: EntryReader, actor: Actor, target: Target) -> Why | None:
 
 
 def refused_reader(state: EntryReader, actor: Actor) -> Why | None:
-    """Why this reader may read nothing at all; None if they may read something."""
+    """Returns the reason why this reader may not read anything, or None."""
     entry = PRINCIPAL.get(state, actor.principal)
     if entry is None or (entry.kind in PROXY_KINDS) != (actor.organization is None):
         return "reader.unknown"
@@ -215,7 +215,7 @@ def refused_reader(state: EntryReader, actor: Actor) -> Why | None:
 
 
 def is_suspended(state: EntryReader, actor: Actor) -> bool:
-    """True if the principal, or the organization for which it acts, is suspended."""
+    """Returns True if the principal or their organization is suspended."""
     if SUSPENSION.get(state, actor.principal) is not None:
         return True
     if actor.organization is None:
@@ -225,7 +225,7 @@ def is_suspended(state: EntryReader, actor: Actor) -> bool:
 
 
 def is_proxy(state: EntryReader, actor: Actor, target: Target, at_ms: int) -> bool:
-    """True if the reader's appointment as a proxy covers the target."""
+    """Returns True if the reader has an active proxy appointment that covers the target."""
     entry = APPOINTMENT.get(state, target.patient, actor.principal)
     return (
         entry is not None and in_force(entry, at_ms) and covers(entry, "read", (target.category,))
@@ -243,8 +243,8 @@ def _decide_own_account(state: EntryReader, actor: Actor, target: Target, at_ms:
 def fitting_consents(
     state: EntryReader, actor: Actor, target: Target, purpose: Purpose, at_ms: int
 ) -> tuple[Considered, ...]:
-    """The consents in force that apply, most specific first; among equals denials before
-    permissions, then by id. A denial counts for every id of the person."""
+    """Returns the active consents that apply, most specific first, then denials first, then by id.
+    A denial applies to every merged id of the patient."""
     assert actor.organization is not None, "consents are for organizations and their clinicians"
     found: list[Considered] = []
     for patient, (grantee, clinician) in product(
@@ -258,8 +258,8 @@ def fitting_consents(
             applies = patient == target.patient or entry.effect == "deny"
             if applies and entry.in_force(at_ms) and _fits(entry, target, purpose):
                 found.append(Considered(consent, entry.effect, _specificity(entry, clinician)))
-    # Sorts are stable: the second one keeps denials before permissions among equals, which
-    # `permits` and `deciding` rely on.
+    # The second sort is stable, so denials stay ahead of equally specific permissions. `permits`
+    # and `deciding` depend on that.
     found.sort(key=lambda each: (each.effect == "permit", each.consent))
     found.sort(key=lambda each: each.specificity, reverse=True)
     return tuple(found)
@@ -273,8 +273,8 @@ def _fits(entry: ConsentEntry, target: Target, purpose: Purpose) -> bool:
     if entry.data_period is None:
         return True
     if target.recorded_ms is None:
-        # Everything of a category at once: denying a part of it denies the whole, permitting a part
-        # does not permit the whole. The records can still be read one by one.
+        # For a whole category, a partial denial denies everything, and a partial permission is not
+        # enough. The records can still be read individually.
         return entry.effect == "deny"
     return entry.data_period.start_ms <= target.recorded_ms < entry.data_period.end_ms
 
@@ -286,20 +286,19 @@ def _specificity(entry: ConsentEntry, clinician: bool) -> Specificity:  # noqa: 
 
 
 def permits(considered: Sequence[Considered]) -> bool:
-    """True if the most specific of `considered`, sorted by `fitting_consents`, permit the
-    access."""
+    """Returns True if the first consent, in the order of `applicable_consents`, is a permission."""
     return bool(considered) and considered[0].effect == "permit"
 
 
 def author_right(
     state: EntryReader, actor: Actor, considered: Sequence[Considered], purpose: Purpose
 ) -> Why | None:
-    """Why the staff of the author may read what it wrote; None if a denial stops them.
+    """Returns the reason why the author's staff may read its records, or None if they are denied.
 
-    A denial for the reader in person stops every purpose. One for the whole organization does not
-    stop treatment, where the organization has a duty to treat.
+    A denial that names the reader blocks every purpose. A denial for the whole organization does
+    not block treatment if the organization has a duty to treat.
     """
-    assert actor.organization is not None, "patients are authors in person"
+    assert actor.organization is not None, "only organizations have staff"
     if not considered or permits(considered):
         return "author"
     in_person = considered[0].specificity.clinician
@@ -309,12 +308,12 @@ def author_right(
 
 
 def has_duty_to_treat(state: EntryReader, member: str) -> bool:
-    """True if a denial for the whole organization does not stop it from treating the patient."""
+    """Returns True if `member` may read its own records for treatment despite a denial."""
     return policies(state).duty_to_treat and treats_patients(state, member)
 
 
 def exemptions(state: EntryReader, consent: bytes, entry: ConsentEntry) -> tuple[Exemption, ...]:
-    """For what reasons those whom a denial names can read nevertheless; empty for a permission."""
+    """Returns the ways in which a denied grantee can still read. A permission has none."""
     grantee = grantee_of(consent)
     principal = PRINCIPAL.get(state, grantee)
     owner = OWNER.get(state, grantee)
@@ -333,7 +332,7 @@ def exemptions(state: EntryReader, consent: bytes, entry: ConsentEntry) -> tuple
 
 
 def deciding(considered: Sequence[Considered]) -> tuple[Considered, ...]:
-    """The consents that are as specific as the first, and so decide together."""
+    """Returns the consents that tie for most specific, and therefore decide together."""
     return tuple(each for each in considered if each.specificity == considered[0].specificity)
 
 
@@ -348,8 +347,7 @@ def _why_denied(considered: Sequence[Considered]) -> Why:
 def open_emergency(
     state: EntryReader, actor: Actor, target: Target, purpose: Purpose, at_ms: int
 ) -> bytes | None:
-    """The emergency in force of the reader's organization that covers the target, if there is
-    one."""
+    """Returns the id of the organization's active emergency that covers the target, or None."""
     assert actor.organization is not None, "emergencies are for organizations"
     if purpose != EMERGENCY_PURPOSE:
         return None

@@ -1,5 +1,5 @@
-"""Rules for break-glass access: opened on the chain first, ended by time, and reviewed from outside
-(invariant 5 of docs/ledger.md)."""
+"""Rules for break-glass access, which is committed before use, expires automatically and is
+reviewed by another organization (invariant 5 of docs/ledger.md)."""
 
 from itertools import islice
 
@@ -41,9 +41,9 @@ from ledger.state import EntryScanner
 
 
 def open_emergency(request: Request, action: EmergencyOpen) -> None:
-    """A clinician starts break-glass access, which ends by itself after the policy's time."""
+    """Starts break-glass access, which expires after the duration set by the policy."""
     if request.action_index > 0:
-        # So a transaction opens one, for one patient.
+        # This limits a transaction to one emergency, and so to one patient.
         raise Rejected("emergency.not_first", "emergency")
     if request.organization is None or request.principal.kind != "clinician":
         raise Rejected("emergency.not_clinician", "emergency")
@@ -99,9 +99,9 @@ def _index_unreviewed(
 
 
 def overdue_review(state: EntryScanner, organization: bytes, at_ms: int) -> bytes | None:
-    """The emergency whose review the organization has owed for longest; None if none is overdue.
+    """Returns the emergency whose review by `organization` is most overdue, or None.
 
-    Only who owes a review can do something about it, so nobody else is refused for it.
+    An overdue review blocks only the reviewer, because no one else can remedy it.
     """
     # The first key has the earliest deadline.
     for key, named in state.scan(EMERGENCY_REVIEW.prefix + organization, EMERGENCY_REVIEW):
@@ -112,8 +112,8 @@ def overdue_review(state: EntryScanner, organization: bytes, at_ms: int) -> byte
 
 
 def _recent(request: Request, rules: Policies, now_ms: int) -> int:
-    """How many unreviewed emergencies the organization has opened in a short time; refuses one that
-    has too many altogether."""
+    """Counts the organization's unreviewed emergencies within the surge window. Raises `Rejected`
+    if it has too many unreviewed emergencies in total."""
     prefix = EMERGENCY_UNREVIEWED.prefix + request.author
     listed = islice(request.state.scan(prefix, EMERGENCY_UNREVIEWED), rules.emergencies_max)
     times = [
@@ -131,8 +131,7 @@ def _check_none_open(request: Request, patient: bytes, now_ms: int) -> None:
 
 
 def close(request: Request, action: EmergencyClose) -> None:
-    """A clinician of the organization ends its emergency early. Keys that it was given do not open
-    what is written afterwards."""
+    """Ends an emergency early. Keys granted during it cannot decrypt records written afterward."""
     entry = _read(request, action.emergency)
     if request.organization != entry.organization or request.principal.kind != "clinician":
         raise Rejected("emergency.not_clinician", "emergency")
@@ -145,7 +144,7 @@ def close(request: Request, action: EmergencyClose) -> None:
 
 
 def review(request: Request, action: EmergencyReview) -> None:
-    """A privacy officer from outside of the organization reviews its emergency after the end."""
+    """Records the review of an emergency that has ended."""
     entry = _read(request, action.emergency)
     if not may_judge(request, entry.reviewer, entry.organization):
         raise Rejected("emergency.not_reviewer", "emergency")

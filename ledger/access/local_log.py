@@ -1,7 +1,6 @@
-"""The local log of accesses that a node makes without a quorum, and commits later.
+"""The hash-chained log of accesses that a node makes without a quorum and commits later.
 
-Each hash covers the one before, so a line that was changed, omitted or inserted does not continue
-the log that the chain knows.
+Each hash covers the previous one, so the ledger detects a changed, omitted or inserted line.
 """
 
 from hashlib import sha256
@@ -14,13 +13,13 @@ from ledger.schema.consent import AccessLog, LocalLogEntry
 from ledger.schema.fields import BasisKind, CaseId, Cited, Deferred, Purpose
 
 EMPTY: Final = LocalLogEntry(ZERO_HASH, 0)
-"""The beginning of every organization's local log."""
+"""The initial state of every organization's local log."""
 
 
 class LocalAccess(Record, frozen=True):
-    """One line of the log: the access as it will be committed, and the time of the node's clock.
+    """One line of the log: the access as it will be committed, and the node's local time.
 
-    Its encoding is hashed: another field would break the logs that nodes have on disk.
+    The encoding is hashed, so adding a field would invalidate the logs that nodes have on disk.
     """
 
     previous: Hash
@@ -39,8 +38,7 @@ LOCAL_ACCESS: Final = Codec[LocalAccess](LocalAccess, name="local_access", bytes
 
 
 def local_access(action: AccessLog, deferred: Deferred) -> LocalAccess:
-    """The line of the log for this access. Does not use `deferred.head`, which is computed from
-    it."""
+    """Returns the log line for an access. It excludes `deferred.head`, which is derived from it."""
     return LocalAccess(
         deferred.previous,
         deferred.accessed_ms,
@@ -56,5 +54,5 @@ def local_access(action: AccessLog, deferred: Deferred) -> LocalAccess:
 
 
 def next_head(action: AccessLog, deferred: Deferred) -> bytes:
-    """The hash of the log after this access, which `deferred.head` has to equal."""
+    """Returns the hash of the log after this access, which `deferred.head` must equal."""
     return sha256(LOCAL_ACCESS.encode(local_access(action, deferred))).digest()

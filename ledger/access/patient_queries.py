@@ -1,8 +1,7 @@
-"""Queries about one patient: consents, accesses, care plans, erasures. Each works on any
-`StateReader`.
+"""Queries about one patient's consents, accesses, care plans and erasures.
 
-Pages are sorted by key: accesses by time, everything else by id. Ids are those of
-`ledger.schema.fields`, which begin with the patient's.
+Pages are in key order: accesses by time, everything else by id. Simple lists need no function here;
+use `Table.page`.
 """
 
 from collections import deque
@@ -68,7 +67,7 @@ _FIRST_WINDOW_MS: Final = 3_600_000
 
 
 class Release(NamedTuple):
-    """A category key that was sealed to a reader: an organization's owner id, or a person's."""
+    """A category key sealed to `reader`, which is an organization's owner id or a person's id."""
 
     category: bytes
     author: bytes
@@ -80,25 +79,24 @@ class Release(NamedTuple):
 def decision(
     state: StateReader, actor: Actor, target: Target, purpose: Purpose, at_ms: int
 ) -> Decision:
-    """Whether `actor` may read `target` at block time `at_ms`, and why:
-    `ledger.access.decision.decide`."""
+    """Decides whether `actor` may read `target` at block time `at_ms`, on any `StateReader`."""
     return decide(decoded(state), actor, target, purpose, at_ms)
 
 
 def target(state: StateReader, record: bytes) -> Target | None:
-    """The target of an access to `record`; None if the record is unknown."""
+    """Returns the target of an access to `record`, or None if the record is unknown."""
     return target_of(decoded(state), record)
 
 
 def consent(state: StateReader, consent: bytes) -> ConsentEntry | None:
-    """The consent with this id, in force or not."""
+    """Returns a consent, even if it has ended."""
     return CONSENT.get(decoded(state), consent)
 
 
 def exemptions_from(
     state: StateReader, consent: bytes, entry: ConsentEntry
 ) -> tuple[Exemption, ...]:
-    """What a denial does not stop: `ledger.access.decision.exemptions`."""
+    """Returns the ways in which the grantee of a denial can still read."""
     return exemptions(decoded(state), consent, entry)
 
 
@@ -117,17 +115,17 @@ def requests_of(
 
 
 def access(state: StateReader, access: bytes) -> AccessEntry | None:
-    """The logged access with this id."""
+    """Returns a logged access, or None."""
     return ACCESS.get(decoded(state), access)
 
 
 def accesses_of(
     state: StateReader, patient: bytes, limit: int, after: bytes = b"", period: Period = ALWAYS
 ) -> tuple[tuple[bytes, AccessEntry], ...]:
-    """Up to `limit` of (access id, entry): who read what of `patient` in `period`, oldest first.
+    """Returns up to `limit` (access id, entry) pairs for `patient` in `period`, oldest first.
 
-    Among them are accesses to records that were another patient's by mistake, under the ids with
-    which they were logged for that patient.
+    This includes accesses to records that were filed under another patient by mistake, with the ids
+    under which they were logged.
     """
     low = max(time_bytes(period.start_ms), _position(after))
     high = time_bytes(period.end_ms)
@@ -138,8 +136,8 @@ def accesses_of(
 def newest_accesses_of(
     state: StateReader, patient: bytes, limit: int, after: bytes, period: Period
 ) -> tuple[tuple[bytes, AccessEntry], ...]:
-    """As `accesses_of`, newest first. `period` should not end far in the future: the state can only
-    be read forwards, so this reads ever longer spans of time before its end until it has enough."""
+    """Returns the same accesses as `accesses_of`, newest first. The state can only be scanned
+    forward, so this scans growing windows back from the end of `period`, which should be recent."""
     low, high = time_bytes(period.start_ms), time_bytes(period.end_ms)
     end_ms = period.end_ms
     if after:
@@ -154,14 +152,14 @@ def newest_accesses_of(
 
 
 def _position(access: bytes) -> bytes:
-    """Sorts accesses by time, for whichever patient they were logged."""
+    """Returns a sort key that orders accesses by time, regardless of the patient."""
     return access[OWNER_BYTES:] + access[:OWNER_BYTES]
 
 
 def _logged(
     state: StateReader, patient: bytes, low: bytes, high: bytes
 ) -> Iterator[tuple[bytes, bytes]]:
-    """(access id, encoded entry) of `patient` between two positions, both excluded."""
+    """Yields the patient's (access id, encoded entry) pairs strictly between two positions."""
     prefix = ACCESS.prefix + patient
     found = (
         (key.removeprefix(ACCESS.prefix), raw)
@@ -174,8 +172,8 @@ def _logged(
 def _with_moved(
     state: StateReader, patient: bytes, own: list[tuple[bytes, bytes]], low: bytes, high: bytes
 ) -> list[tuple[bytes, AccessEntry]]:
-    """`own` and the accesses to moved records between two positions, oldest first. An access to a
-    record that was moved away and back is among both, and is listed as it was logged."""
+    """Merges `own` with the accesses to moved records between two positions, oldest first. An
+    access to a record that was moved away and back appears once, as it was logged."""
     moved = moved_accesses(decoded(state), patient)
     found = {access: entry for access, entry in moved if low < _position(access) < high}
     found |= {access: ACCESS.decode(raw) for access, raw in own}
@@ -183,13 +181,12 @@ def _with_moved(
 
 
 def reader(state: StateReader, patient: bytes, reader: bytes) -> ReaderEntry | None:
-    """The sealed name of somebody who has read the data of `patient`, if their organization has
-    told it."""
+    """Returns the sealed name of a reader of the patient's data, or None if it was not provided."""
     return READER.get(decoded(state), patient, reader)
 
 
 def dispute(state: StateReader, access: bytes) -> DisputeEntry | None:
-    """The dispute about an access; None if it is not disputed."""
+    """Returns the dispute about an access, or None."""
     return DISPUTE.get(decoded(state), access)
 
 
@@ -203,7 +200,7 @@ def proxies_of(
 def appointments_of(
     state: StateReader, proxy: bytes, limit: int, after: bytes = b""
 ) -> tuple[tuple[bytes, AppointmentEntry], ...]:
-    """Up to `limit` of (patient, appointment) of `proxy`, ended ones included."""
+    """Returns up to `limit` (patient, appointment) pairs for `proxy`, including ended ones."""
     found = []
     for _, pointer in PROXY_FOR.page(state, proxy, limit, after):
         entry = APPOINTMENT.get(decoded(state), pointer.patient, proxy)
@@ -215,7 +212,7 @@ def appointments_of(
 def epoch(
     state: StateReader, owner: bytes, category: bytes, author: bytes, epoch: int
 ) -> EpochEntry | None:
-    """An epoch of K(owner, category, author), current or earlier; None if it does not exist."""
+    """Returns a current or earlier epoch of K(owner, category, author), or None."""
     found = EPOCH.get(decoded(state), owner, category, author, epoch)
     if found is not None or epoch > 0:
         return found
@@ -226,10 +223,9 @@ def epoch(
 def releases_of(
     state: StateReader, patient: bytes, limit: int, after: bytes = b"", category: bytes = b""
 ) -> tuple[Release, ...]:
-    """Up to `limit` category keys of `patient` that were released, by category and author; only
-    those of `category` if one is given.
+    """Returns up to `limit` key grants of `patient`, by category and author.
 
-    `after` is what `release_cursor` gives for the last one of the page before.
+    `category` limits them to one category. `after` is a value from `release_cursor`.
     """
     start = RELEASE.prefix + after if after else b""
     found = islice(state.scan(RELEASE.prefix + patient + category, start), limit)
@@ -237,7 +233,7 @@ def releases_of(
 
 
 def release_cursor(patient: bytes, release: Release) -> bytes:
-    """The value of `after` that continues after `release`."""
+    """Returns the value of `after` that continues a listing after `release`."""
     number = release.epoch.to_bytes(_EPOCH_BYTES, "big")
     return b"".join((patient, release.category, release.author, number, release.reader))
 
@@ -249,12 +245,12 @@ def _release(key: bytes, entry: ReleaseEntry) -> Release:
 
 
 def emergency(state: StateReader, emergency: bytes) -> EmergencyEntry | None:
-    """The emergency with this id."""
+    """Returns an emergency, or None."""
     return EMERGENCY.get(decoded(state), emergency)
 
 
 def in_surge(state: StateReader, entry: EmergencyEntry) -> bool:
-    """True for an emergency of an organization that had opened unusually many in a short time."""
+    """Returns True if the organization had opened unusually many emergencies shortly before."""
     return entry.recent >= policies(decoded(state)).emergency_surge
 
 
@@ -266,18 +262,18 @@ def emergencies_of(
 
 
 def care_plan(state: StateReader, plan: bytes, version: int | None = None) -> CarePlanEntry | None:
-    """A version of a care plan; the current one if `version` is None."""
+    """Returns a version of a care plan, by default the current one."""
     current = CARE_PLAN.get(decoded(state), plan)
     if current is None or version in {None, current.version}:
         return current
-    assert version is not None, "None is the current one"
+    assert version is not None, "handled above"
     return CARE_PLAN_VERSION.get(decoded(state), plan, version)
 
 
 def care_plan_versions(
     state: StateReader, plan: bytes, limit: int, after: int = 0
 ) -> tuple[CarePlanEntry, ...]:
-    """Up to `limit` versions of a care plan above version `after`, oldest first."""
+    """Returns up to `limit` versions of a care plan after version `after`, oldest first."""
     current = CARE_PLAN.get(decoded(state), plan)
     if current is None:
         return ()
@@ -301,7 +297,7 @@ def goal_reports_of(
 
 
 def erasure(state: StateReader, erasure: bytes) -> ErasureEntry | None:
-    """The erasure with this id."""
+    """Returns an erasure, or None."""
     return ERASURE.get(decoded(state), erasure)
 
 
@@ -315,9 +311,9 @@ def erasures_of(
 def attestations(
     state: StateReader, erasure: bytes
 ) -> tuple[tuple[str, AttestationEntry | None], ...]:
-    """The attestations of an erasure, by organization; None for a member that owes one.
+    """Returns each organization's attestation of an erasure, with None for those still missing.
 
-    Members with a node owe one, unless they were admitted after the content was erased.
+    Every member with a node must attest, unless it was admitted after the content was erased.
     """
     view = decoded(state)
     entry = ERASURE.get(view, erasure)
@@ -334,9 +330,9 @@ def attestations(
 def erased_hashes(
     state: StateReader, erasure_id: bytes, limit: int, after: bytes = b""
 ) -> tuple[bytes, ...]:
-    """Up to `limit` distinct hashes that an erasure covers, sorted, above `after`.
+    """Returns up to `limit` of the distinct hashes that an erasure covers, sorted, after `after`.
 
-    Empty until the erasure is complete. A node deletes these attachments, then attests.
+    The result is empty until the erasure completes. Nodes delete these attachments, then attest.
     """
     entry = erasure(state, erasure_id)
     if entry is None or entry.status != "erased":
@@ -347,7 +343,7 @@ def erased_hashes(
 
 
 def is_erased(state: StateReader, digest: bytes) -> bool:
-    """True for the hash of an erased attachment."""
+    """Returns True if the attachment with this hash was erased."""
     return TOMBSTONE.get(decoded(state), digest) is not None
 
 
@@ -359,5 +355,5 @@ def holds_of(
 
 
 def local_log(state: StateReader, member: str) -> LocalLogEntry:
-    """How much of an organization's local log of deferred accesses is committed."""
+    """Returns the committed head of an organization's local log of deferred accesses."""
     return LOCAL_LOG.get(decoded(state), organization_owner(member)) or EMPTY

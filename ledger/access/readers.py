@@ -1,5 +1,4 @@
-"""The rule by which a patient learns who has read: the reader's organization seals the name to
-them."""
+"""The rule by which a reader's organization discloses the reader's name to the patient."""
 
 from chain.errors import Rejected
 from ledger.ids import owner_of
@@ -10,7 +9,7 @@ from ledger.schema.consent import ACCESS, READER, ReaderEntry, ReaderIntroduce
 
 
 def introduce(request: Request, action: ReaderIntroduce) -> None:
-    """Names the reader of a logged access. A later name replaces the one before."""
+    """Stores the sealed name of the reader of a logged access, replacing an earlier name."""
     access = ACCESS.get(request.state, action.access)
     if access is None:
         raise Rejected("access.unknown", "access")

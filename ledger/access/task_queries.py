@@ -1,5 +1,4 @@
-"""Queries by duty, without naming a patient: what the privacy officers of an organization have to
-judge, and what its staff has read. Each works on any `StateReader`."""
+"""Queries across patients: the open tasks of privacy officers, and accesses by staff."""
 
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -41,11 +40,11 @@ from ledger.state import DecodedState, StateReader, decoded
 T = TypeVar("T")
 
 EXAMINED_MAX: Final = 10_000
-"""Accesses that are examined for one page."""
+"""The maximum number of accesses examined for one page."""
 
 
 class CaseOfEmergency(NamedTuple):
-    """An emergency in a list by time; `cursor` continues after it."""
+    """A listed emergency, with the cursor that continues after it."""
 
     cursor: bytes
     emergency: bytes
@@ -53,7 +52,7 @@ class CaseOfEmergency(NamedTuple):
 
 
 class CaseOfDispute(NamedTuple):
-    """A dispute in a list by time; `cursor` continues after it."""
+    """A listed dispute, with the cursor that continues after it."""
 
     cursor: bytes
     access: bytes
@@ -61,16 +60,15 @@ class CaseOfDispute(NamedTuple):
 
 
 class StaffAccesses(NamedTuple):
-    """A page of accesses, oldest first. `following` is the number of the next access to examine;
-    None if there is none."""
+    """A page of accesses, oldest first. `following` is the number to continue from, or None."""
 
     accesses: tuple[tuple[bytes, AccessEntry], ...]
     following: int | None
 
 
 class AccessCount(Record, frozen=True):
-    """How many accesses had this purpose and basis. `deferred` ones were read without a quorum, and
-    logged on the chain later."""
+    """The number of accesses with this purpose and basis. `deferred` accesses were made without a
+    quorum and committed later."""
 
     purpose: Purpose
     basis: BasisKind
@@ -81,8 +79,8 @@ class AccessCount(Record, frozen=True):
 def reviews_due(
     state: StateReader, member: str, limit: int, after: bytes = b""
 ) -> tuple[CaseOfEmergency, ...]:
-    """Up to `limit` emergencies that privacy officers of `member` have to review, open ones
-    included, by deadline; overdue ones come first."""
+    """Returns up to `limit` emergencies that `member` must review, earliest deadline first.
+    Emergencies that are still open are included."""
     view = decoded(state)
     cursors = _cursors(view, EMERGENCY_REVIEW.prefix, _judges(view, member), after)
     found = (_emergency(view, cursor) for cursor in cursors)
@@ -97,7 +95,7 @@ def reviews_due(
 def unreviewed_of(
     state: StateReader, member: str, limit: int, after: bytes = b""
 ) -> tuple[CaseOfEmergency, ...]:
-    """Up to `limit` emergencies that `member` opened and nobody has reviewed, oldest first."""
+    """Returns up to `limit` unreviewed emergencies that `member` opened, oldest first."""
     view = decoded(state)
     prefix = EMERGENCY_UNREVIEWED.prefix + organization_owner(member)
     found = view.scan(prefix, prefix + after if after else b"")
@@ -107,7 +105,7 @@ def unreviewed_of(
 def disputes_open(
     state: StateReader, member: str, limit: int, after: bytes = b""
 ) -> tuple[CaseOfDispute, ...]:
-    """Up to `limit` disputes that privacy officers of `member` have to answer, oldest first."""
+    """Returns up to `limit` disputes that `member` must resolve, oldest first."""
     view = decoded(state)
 
     def is_due(case: CaseOfDispute) -> bool:
@@ -122,8 +120,8 @@ def disputes_open(
 def erasures_open(
     state: StateReader, member: str, limit: int, after: bytes = b""
 ) -> tuple[tuple[bytes, bytes, ErasureEntry], ...]:
-    """Up to `limit` of (cursor, id, erasure) of the patients of `member` that have not ended,
-    oldest first."""
+    """Returns up to `limit` unfinished erasures for `member` as (cursor, id, entry), oldest
+    first."""
     view = decoded(state)
     cursors = _cursors(view, ERASURE_OPEN.prefix, _homes(view, member), after)
     return tuple(islice(_indexed(view, cursors, ERASURE.key, ERASURE), limit))
@@ -132,7 +130,8 @@ def erasures_open(
 def holds_open(
     state: StateReader, member: str, limit: int, after: bytes = b""
 ) -> tuple[tuple[bytes, bytes, HoldEntry], ...]:
-    """Up to `limit` of (cursor, id, hold) in force on the patients of `member`, oldest first."""
+    """Returns up to `limit` active legal holds for `member` as (cursor, id, entry), oldest
+    first."""
     view = decoded(state)
     cursors = _cursors(view, HOLD_OPEN.prefix, _homes(view, member), after)
     return tuple(islice(_indexed(view, cursors, HOLD.key, HOLD), limit))
@@ -141,8 +140,8 @@ def holds_open(
 def given_keys(
     state: StateReader, member: str, limit: int, after: bytes, *, from_ms: int, until_ms: int | None
 ) -> tuple[tuple[bytes, GivenKeysEntry], ...]:
-    """Up to `limit` of (cursor, activation or recovery) that the staff of `member` has signed from
-    `from_ms` to before `until_ms`, oldest first."""
+    """Returns up to `limit` (cursor, entry) pairs for the activations and recoveries that the staff
+    of `member` signed from `from_ms` to before `until_ms`, oldest first."""
     prefix = GIVEN_KEYS.prefix + organization_owner(member)
     scanned = state.scan(prefix, prefix + max(after, time_bytes(from_ms)))
     found = ((key[len(prefix) :], GIVEN_KEYS.decode(raw)) for key, raw in islice(scanned, limit))
@@ -155,7 +154,7 @@ def _indexed(
     key_of: Callable[[bytes], bytes],
     codec: Codec[T],
 ) -> Iterator[tuple[bytes, bytes, T]]:
-    """The entries that an index by time and id names."""
+    """Yields (cursor, id, entry) for each cursor of an index by time and id."""
     for cursor in cursors:
         entry = state.read(key_of(cursor[TIME_BYTES:]), codec)
         assert entry is not None, "the index names entries that exist"
@@ -163,12 +162,12 @@ def _indexed(
 
 
 def _stands_in(state: DecodedState, member: str) -> bool:
-    """True if `member` acts in place of a patient's hospital that is accused or gone."""
+    """Returns True if `member` can replace a patient's hospital that is accused or has left."""
     return treats_patients(state, member) or organization_of(state, member).role == "regulator"
 
 
 def _homes(state: DecodedState, member: str) -> list[bytes]:
-    """The owner ids of the hospitals for whose patients `member` decides."""
+    """Returns the owner ids of the hospitals whose patients `member` is responsible for."""
     homes = [member, *predecessors(state, member)]
     if _stands_in(state, member):
         homes += predecessors(state, None)
@@ -176,7 +175,7 @@ def _homes(state: DecodedState, member: str) -> list[bytes]:
 
 
 def _judges(state: DecodedState, member: str) -> list[bytes]:
-    """The owner ids under which an index may have cases that `member` has to judge."""
+    """Returns the owner ids under which cases for `member` to review may be indexed."""
     if not _stands_in(state, member):
         return [organization_owner(member)]
     judges = dict.fromkeys((member, *(each.organization for each in former_members(state))))
@@ -184,7 +183,7 @@ def _judges(state: DecodedState, member: str) -> list[bytes]:
 
 
 def _judges_it(state: DecodedState, member: str, judge: str | None, accused: str | None) -> bool:
-    """True if it is for `member` to judge a case that stands under one of its `_judges`."""
+    """Returns True if `member` must review a case that is indexed under one of its `_reviewers`."""
     is_accused = accused is not None and acting_for(state, accused) == member
     return not is_accused and judge_of(state, judge, accused) in {member, None}
 
@@ -192,7 +191,7 @@ def _judges_it(state: DecodedState, member: str, judge: str | None, accused: str
 def _cursors(
     state: DecodedState, kind: bytes, owners: list[bytes], after: bytes
 ) -> Iterator[bytes]:
-    """Times and ids of the cases in an index under any of `owners`, by time."""
+    """Yields the (time + id) cursors that an index has under any of `owners`, in time order."""
     ranges = (state.scan(kind + owner, kind + owner + after if after else b"") for owner in owners)
     yield from merge(*((key[len(kind) + OWNER_BYTES :] for key, _ in each) for each in ranges))
 
@@ -221,10 +220,10 @@ def staff_accesses(
     until_ms: int | None = None,
     first: int = 0,
 ) -> StaffAccesses:
-    """Up to `limit` accesses by the staff of `member`, or by `actor` alone, that were logged from
-    `from_ms` to before `until_ms`; from number `first` on.
+    """Returns up to `limit` accesses by the staff of `member`, or only by `actor`, logged from
+    `from_ms` to before `until_ms`, starting at number `first`.
 
-    Examines a bounded number of accesses, so a page can be short although others follow.
+    The number of accesses examined is bounded, so a short page is not necessarily the last.
     """
     view = decoded(state)
     owner = organization_owner(member)
@@ -250,7 +249,7 @@ def staff_accesses(
 
 
 def access_counts(page: StaffAccesses) -> tuple[AccessCount, ...]:
-    """The accesses of a page, counted."""
+    """Counts the accesses of a page by purpose and basis."""
     counted = Counter(
         (entry.purpose, entry.basis, entry.deferred is not None) for _, entry in page.accesses
     )
@@ -258,8 +257,8 @@ def access_counts(page: StaffAccesses) -> tuple[AccessCount, ...]:
 
 
 def lists_all_accesses(state: StateReader, member: str, from_ms: int) -> bool:
-    """False if accesses by the staff of `member` from `from_ms` on may have left its list, which
-    drops the oldest."""
+    """Returns False if staff accesses since `from_ms` may have been dropped from the bounded
+    list."""
     owner = organization_owner(member)
     for key, raw in state.scan(STAFF_ACCESS.prefix + owner):
         oldest_ms = logged_ms(STAFF_ACCESS.decode(raw).access)
@@ -268,13 +267,12 @@ def lists_all_accesses(state: StateReader, member: str, from_ms: int) -> bool:
 
 
 def _first_from(state: DecodedState, owner: bytes, end: int, from_ms: int) -> int:
-    """The number of the first listed access from `from_ms` on, by bisection: numbers are in the
-    order of time."""
+    """Returns the number of the first listed access at or after `from_ms`, by binary search."""
     low, high = 0, end
     while from_ms and low < high:
         middle = (low + high) // 2
         each = STAFF_ACCESS.get(state, owner, middle)
-        # Without an entry it is no longer listed, and so older.
+        # A missing entry was dropped from the list, so it is older.
         if each is None or logged_ms(each.access) < from_ms:
             low = middle + 1
         else:

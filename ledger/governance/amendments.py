@@ -1,5 +1,7 @@
-"""Rules for changes of the parameters, and for the activation of a version of the rules (invariant
-15 of docs/ledger.md). Must not know how votes are counted, nor which versions this release has."""
+"""Rules for changing parameters and activating rules versions (invariant 15 of docs/ledger.md).
+
+This module must not depend on vote counting, or on which rules versions the software includes.
+"""
 
 from msgspec.structs import astuple, replace
 
@@ -19,13 +21,13 @@ from ledger.state import Overlay
 
 
 def changed(present: Parameters, subject: ParametersChange) -> Parameters:
-    """The parameters after `subject`, whose names are those of `PARAMETER_RANGES`."""
+    """Returns the parameters with `subject` applied. Its names must be in `PARAMETER_RANGES`."""
     return replace(present, **{each.name: each.value for each in subject.values})
 
 
 def check_change(request: Request, subject: ParametersChange, field: str) -> None:
-    """Refuses parameters with which no network could start. Another proposal may have changed the
-    others meanwhile, so each vote checks this again."""
+    """Rejects parameters that would be invalid in a genesis file. Each vote repeats this check,
+    because another proposal may have changed related parameters in the meantime."""
     for index, each in enumerate(subject.values):
         if each.name not in PARAMETER_RANGES:
             raise Rejected("parameters.not_changeable", f"{field}.values[{index}].name")
@@ -41,7 +43,7 @@ def check_change(request: Request, subject: ParametersChange, field: str) -> Non
 
 
 def change(request: Request, subject: ParametersChange) -> None:
-    """Sets the parameters of the next block."""
+    """Sets the parameters for the next block."""
     state = request.state
     proposed = changed(parameters_in(state), subject)
     highest = Parameters(*map(max, astuple(highest_parameters_in(state)), astuple(proposed)))
@@ -50,7 +52,7 @@ def change(request: Request, subject: ParametersChange) -> None:
 
 
 def check_activation(request: Request, subject: RulesActivate, field: str) -> None:
-    """Refuses any version but the next one, and that one if its activation is decided."""
+    """Requires the version to be the next one, and not already approved."""
     active = parameters_in(request.state).rules_version
     pending = pending_activation(request.state)
     if subject.version <= (active if pending is None else pending.version):
@@ -60,14 +62,14 @@ def check_activation(request: Request, subject: RulesActivate, field: str) -> No
 
 
 def schedule(request: Request, subject: RulesActivate) -> None:
-    """Records from which height on the version applies."""
+    """Records the height at which the version takes effect."""
     height = request.block.height + subject.after_blocks
     entry = ActivationEntry(subject.version, subject.release, height)
     ACTIVATION.put(request.state, entry=entry)
 
 
 def end_block(state: Overlay, block: BlockContext) -> None:
-    """Names the new version in the parameters if the next block is its first one."""
+    """Switches the rules version in the parameters if the next block is its first."""
     pending = pending_activation(state)
     if pending is not None and pending.height == block.height + 1:
         following = replace(parameters_in(state), rules_version=pending.version)

@@ -1,4 +1,4 @@
-"""Every code that the rules of governance refuse with; see `ledger.codes`."""
+"""Explanations for the rejection codes of the governance rules."""
 
 from collections.abc import Mapping
 from types import MappingProxyType
@@ -9,112 +9,139 @@ from ledger.explanation import Explanation
 GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
     {
         "handover.missing": Explanation(
-            "The leaving member has not sealed its present keys to the successor, or has replaced "
-            "this offer.",
-            "Have its operator run medlock consortium organization hand-over, then vote again. "
-            "If it cannot, open a proposal with --loss.",
+            (
+                "The departing member has not sealed its current keys to the successor, or has "
+                "replaced this offer."
+            ),
+            (
+                "Ask its operator to run medlock consortium organization hand-over, then vote "
+                "again. If that is not possible, open a proposal with --loss."
+            ),
         ),
         "handover.not_accepted": Explanation(
-            "The successor has not confirmed that it can open the keys of the leaving member.",
-            "Its gateway does that by itself, and its log says why if it cannot. Vote again "
-            "afterwards.",
+            "The successor has not confirmed that it can decrypt the departing member's keys.",
+            (
+                "The successor's gateway confirms this automatically, or logs why it cannot. "
+                "Vote again after it has."
+            ),
         ),
         "handover.not_party": Explanation(
-            "Only an administrator or service of the leaving member offers its keys, and only one "
-            "of the successor accepts them.",
-            "Check that the proposal names a successor, and who signs.",
+            (
+                "Only an administrator or service of the departing member can offer its keys, "
+                "and only one of the successor can accept them."
+            ),
+            "Check the sender, and that the proposal names a successor.",
         ),
         "handover.other_key": Explanation(
-            "The offer names an encryption key that the leaving member does not have on the "
-            "ledger.",
-            "Hand the keys over again, from the wallet that has the present one.",
+            "The offered encryption key is not the departing member's current key on the ledger.",
+            "Repeat the handover from the wallet that has the current key.",
         ),
         "node.certificate_taken": Explanation(
-            "The node of another member has this certificate.",
-            "Announce the certificate that medlock init made for this node.",
+            "Another member's node already uses this certificate.",
+            "Announce the certificate that medlock init created for this node.",
         ),
         "node.key_taken": Explanation(
-            "The node of another member has this consensus key.",
-            "Generate a key for this node; two members cannot vote with the same key.",
+            "Another member's node already uses this consensus key.",
+            "Generate a new key for this node.",
         ),
         "node.not_administrator": Explanation(
-            "Only an administrator can announce the node of an organization.",
-            "Have an administrator sign.",
+            "Only an administrator can announce an organization's node.",
+            "Send the transaction as an administrator.",
         ),
         "organization.exists": Explanation(
-            "An organization with this id is a member, or was one.",
-            "Nothing to do if it is the same one. Another organization needs another id.",
+            "A current or former member already has this id.",
+            (
+                "If this is a different organization, choose another id. Otherwise no action is "
+                "needed."
+            ),
         ),
         "organization.former": Explanation(
-            "The organization is a former member: a vote has released it from the consortium, for "
-            "good.",
-            "Turn to its successor; medlock consortium organization list names it. To come back, it needs a "
-            "new id and a new admission.",
+            "The organization is a former member that was permanently removed by vote.",
+            (
+                "Contact its successor, shown by medlock consortium organization list. To "
+                "rejoin, it must be admitted under a new id."
+            ),
         ),
         "organization.has_goods": Explanation(
-            "The organization has goods in its custody, for which nobody would be responsible.",
-            "Have it ship, dispense or destroy them first, and capture these events.",
+            (
+                "The organization still has goods in its custody, which would be left without a "
+                "custodian."
+            ),
+            "Ask it to ship, dispense or destroy the goods first, and to capture those events.",
         ),
         "organization.has_seat": Explanation(
-            "The organization is a validator.",
-            "Remove its seat first, with medlock consortium validator remove.",
+            "The organization is still a validator.",
+            "Remove it from the validator set first, with medlock consortium validator remove.",
         ),
         "organization.has_shipments": Explanation(
-            "Shipments from or to the organization are under way.",
-            "Have each received, or taken back by its sender.",
+            "Shipments from or to the organization are still in transit.",
+            "Each shipment must first be received, or voided by its sender.",
         ),
         "organization.id_taken": Explanation(
-            "A principal has the id that would name this organization as an owner.",
-            "Make a card with another id, and ask the member that enrolled this principal why it "
-            "did.",
+            "An existing principal has the id that would be this organization's owner id.",
+            (
+                "Create a card with another id, and ask the member that enrolled that principal "
+                "to explain."
+            ),
         ),
         "organization.suspended": Explanation(
-            "The transaction is signed or co-signed for a suspended organization, which can only "
-            "attest erasures and hand its keys to a successor.",
-            "Wait until the members lift the suspension by a vote.",
+            (
+                "The transaction is signed or co-signed for a suspended organization, which can "
+                "only attest erasures and hand over its keys."
+            ),
+            "Wait until the members vote to lift the suspension.",
         ),
         "organization.too_many": Explanation(
-            "The consortium has had the maximum number of members.",
-            "No further organization can join this network.",
+            "The consortium has reached the maximum number of members, counting former members.",
+            "No more organizations can join this network.",
         ),
         "organization.unknown": Explanation(
             "No member has this id.",
-            "Check the id; GET /v1/members lists them.",
+            "Check the id. GET /v1/members lists the members.",
         ),
         "parameters.not_changeable": Explanation(
-            "No parameter that a vote can change has this name.",
-            "medlock consortium parameters show lists them. The rules change by medlock consortium rules activate; "
-            "state_buckets never changes.",
+            "This parameter does not exist or cannot be changed by vote.",
+            (
+                "List the parameters with medlock consortium parameters show. To change the "
+                "rules version, use medlock consortium rules activate. state_buckets cannot be "
+                "changed."
+            ),
         ),
         "parameters.out_of_range": Explanation(
-            "With this value the chain could stop: it is outside its limits, or does not fit "
-            "another parameter.",
-            "medlock consortium parameters show has the limits. timeout_ms_max is at least timeout_base_ms, "
-            "and block_weight_max at least transaction_weight_max.",
+            (
+                "The value could halt the chain: it is out of range or conflicts with another "
+                "parameter."
+            ),
+            (
+                "See the limits with medlock consortium parameters show. timeout_ms_max must be "
+                "at least timeout_base_ms, and block_weight_max at least transaction_weight_max."
+            ),
         ),
         "proposal.concerned": Explanation(
-            "A member cannot vote on a proposal that concerns it.",
+            "A member cannot vote on a proposal about itself.",
             "Leave the vote to the other members.",
         ),
         "proposal.ended": Explanation(
-            "The proposal is decided, or its time is over.",
-            "Read the result, and open a new proposal if it is still needed.",
+            "The proposal has already been decided or has expired.",
+            "Check the result, and open a new proposal if necessary.",
         ),
         "proposal.exists": Explanation(
             "A proposal with this id already exists.",
             "Generate a new random id.",
         ),
         "proposal.no_change": Explanation(
-            "The proposal would change nothing: what it asks for is already so, or decided.",
-            "Nothing to do.",
+            "The proposed change is already in effect or already approved.",
+            "No action is needed.",
         ),
         "proposal.not_administrator": Explanation(
-            "Only administrators open proposals and vote, for their organization.",
-            "Have an administrator sign.",
+            "Only administrators can open proposals and vote.",
+            "Send the transaction as an administrator.",
         ),
         "proposal.too_few_voters": Explanation(
-            "Too few members can vote on this to decide it: the member concerned and suspended "
-            "members cannot vote, and at least two must agree.",
+            (
+                "Too few members are eligible to vote. At least two must agree, and suspended "
+                "members and the member concerned cannot vote."
+            ),
             "Reinstate suspended members first.",
         ),
         "proposal.unknown": Explanation(
@@ -123,69 +150,91 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "proposal.voted_already": Explanation(
             "The member has already voted on this proposal, and a vote is final.",
-            "Nothing to do: the first vote counts.",
+            "No action is needed. The first vote counts.",
         ),
         "readiness.other_key": Explanation(
-            "The readiness is signed with a key that is not the one with which this member votes, "
-            "or will vote.",
-            "Fetch it from the node again; GET /v1/members shows the key that the ledger expects.",
+            "The readiness statement is not signed with the member's consensus key.",
+            (
+                "Fetch the statement from the node again. GET /v1/members shows the key that the "
+                "ledger expects."
+            ),
         ),
         "readiness.other_member": Explanation(
-            "The transaction has the readiness of a member that is not needed for this decision.",
-            "Add that of the candidate to admit a validator, that of the remaining validators to "
-            "remove one, that of the validators to activate rules, that of your own node to "
-            "announce it, and none otherwise.",
+            "The transaction includes a readiness statement that this decision does not need.",
+            (
+                "Include only the candidate's statement to admit a validator, the remaining "
+                "validators' to remove one, all validators' to activate rules, and your own "
+                "node's to announce it."
+            ),
         ),
         "readiness.repeated": Explanation(
-            "The transaction has the readiness of a member twice.",
-            "Add it once.",
+            "The transaction includes two readiness statements from the same member.",
+            "Include only one.",
         ),
         "readiness.stale": Explanation(
-            "The readiness of the node is more than ten minutes from block time or, for the new "
-            "key of a validator, the node has not caught up with the chain.",
-            "Let the node catch up, check its clock, and fetch its readiness again.",
+            (
+                "The readiness statement is more than ten minutes from block time, or a "
+                "validator that is changing its key has not caught up with the chain."
+            ),
+            "Let the node catch up, check its clock, and fetch a new readiness statement.",
         ),
         "rules.not_next": Explanation(
-            "Versions of the rules are activated one after the other.",
-            "Activate the version after the active one, and wait for its first block; medlock "
-            "consortium rules show has both.",
+            "Rules versions must be activated in sequence.",
+            (
+                "Activate the version that follows the active one, and wait until it takes "
+                "effect. medlock consortium rules show lists both."
+            ),
         ),
         "rules.not_ready": Explanation(
-            "The deciding vote does not show that all validators have this version of the rules, "
-            "or a quorum of them if the activation is forced.",
-            "medlock consortium rules show says who has to upgrade. Then vote again, with --ask URL for each "
-            "validator. If some cannot upgrade, propose the activation with --forced.",
+            (
+                "The deciding vote does not prove that all validators support this rules version "
+                "(or a quorum, for a forced activation)."
+            ),
+            (
+                "Run medlock consortium rules show to see who must upgrade. Then vote again, "
+                "with --ask URL for each validator. If some cannot upgrade, propose the "
+                "activation with --forced."
+            ),
         ),
         "successor.not_agreed": Explanation(
             "This vote would decide the proposal, but the successor has not voted for it.",
             "Wait for the successor's vote, and vote again if yours is still needed.",
         ),
         "successor.other": Explanation(
-            "Only the successor of a former member gives out its keys.",
-            "Sign for the successor; medlock consortium organization list names it.",
+            "Only a former member's successor can grant its keys.",
+            (
+                "Send the transaction as the successor, shown by medlock consortium organization "
+                "list."
+            ),
         ),
         "successor.suspended": Explanation(
             "A suspended organization cannot be a successor.",
             "Reinstate it first, or name another member.",
         ),
         "successor.unsuitable": Explanation(
-            "A successor is another member with the same role; hospitals and clinics can succeed "
-            "each other.",
-            "Name such a member, or say what is lost.",
+            (
+                "A successor must be another member with the same role. Hospitals and clinics "
+                "can succeed each other."
+            ),
+            "Name a suitable member, or describe what is lost instead.",
         ),
         "validator.last": Explanation(
-            "The last validator cannot be removed, because nobody could decide blocks.",
+            "The last validator cannot be removed, because no more blocks could be committed.",
             "Admit another validator first.",
         ),
         "validator.no_node": Explanation(
             "The organization has not announced a node.",
-            "Have its administrator announce the node first.",
+            "Ask its administrator to announce the node first.",
         ),
         "validator.not_ready": Explanation(
-            "The deciding vote does not show that the candidate, or a quorum of the remaining "
-            "validators, is ready.",
-            "Let their nodes catch up, and vote again with their answers to GET /v1/readiness. An "
-            "urgent removal can be proposed as forced.",
+            (
+                "The deciding vote does not prove that the candidate, or a quorum of the "
+                "remaining validators, is ready."
+            ),
+            (
+                "Let their nodes catch up, and vote again with their responses to GET "
+                "/v1/readiness. An urgent removal can be proposed as forced."
+            ),
         ),
         "validator.suspended": Explanation(
             "A suspended organization cannot become a validator.",
@@ -193,7 +242,7 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "validator.too_many": Explanation(
             "The consortium has the maximum number of validators.",
-            "Remove one first.",
+            "Remove a validator first.",
         ),
     }
 )

@@ -1,5 +1,5 @@
-"""How an organization stops being a member, and hands its keys to a successor (invariant 20 of
-docs/ledger.md). Must not know how votes are counted."""
+"""Rules for removing a member and handing its keys to a successor (invariant 20 of docs/ledger.md).
+This module must not depend on vote counting."""
 
 from typing import Final
 
@@ -33,7 +33,8 @@ HANDOVER_KINDS: Final = ("administrator", "service")
 
 
 def check_departure(state: Overlay, subject: OrganizationRelease, field: str) -> None:
-    """Refuses to release a member that has a seat or goods, or whose successor cannot take over."""
+    """Rejects the removal of a validator, of a member with goods, or with an unsuitable
+    successor."""
     member, here = subject.organization, f"{field}.organization"
     seats = VALIDATOR_SET.get(state)
     assert seats is not None, "genesis writes validators"
@@ -61,8 +62,7 @@ def _check_successor(state: EntryReader, member: str, successor: str, field: str
 
 
 def depart(request: Request, proposal: bytes, subject: OrganizationRelease) -> None:
-    """Makes the organization a former member. Its entry stays, without a node, for the history that
-    names it."""
+    """Makes the organization a former member. Its entry is kept, because history refers to it."""
     state, member, now_ms = request.state, subject.organization, request.block.timestamp_ms
     owner, entry = organization_owner(member), organization_of(state, member)
     sealed = None
@@ -76,15 +76,15 @@ def depart(request: Request, proposal: bytes, subject: OrganizationRelease) -> N
     left = FormerMemberEntry(member, now_ms, subject.successor, sealed, subject.loss)
     FORMER_MEMBER.put(state, owner, entry=left)
     ORGANIZATION.put(state, member, entry=replace(entry, node=None))
-    # A suspension that no vote can lift: every rule that stops a suspended organization stops a
-    # former member too, and no transaction has to read one more entry.
+    # A permanent suspension lets every check for suspended organizations cover former members too,
+    # without an additional read per transaction.
     state.write_rare(SUSPENSION.prefix, SUSPENSION.key(owner), SUSPENSION, SuspensionEntry(now_ms))
-    # Transactions that were sealed to it before this block can be committed while they are valid.
+    # Transactions sealed to its key before this block can still be committed until they expire.
     end_all_epochs(request, member, highest_parameters_in(state).validity_ms_max)
 
 
 def offer(request: Request, action: HandoverOffer) -> None:
-    """The leaving member hands its keys over. Replaces an earlier offer, accepted or not."""
+    """Records a departing member's key handover, replacing an earlier offer even if accepted."""
     subject = _succession(request, action.proposal)
     if not _signs_for(request, subject.organization):
         raise Rejected("handover.not_party", "proposal")
@@ -95,8 +95,8 @@ def offer(request: Request, action: HandoverOffer) -> None:
 
 
 def accept(request: Request, action: HandoverAccept) -> None:
-    """The successor confirms the latest offer. The rules cannot read an attachment, so without this
-    a member could leave behind one that opens nothing."""
+    """Records the successor's confirmation of the latest offer. The rules cannot read attachments,
+    so without it a member could leave behind unusable keys."""
     if not _signs_for(request, _succession(request, action.proposal).successor):
         raise Rejected("handover.not_party", "proposal")
     entry = HANDOVER.get(request.state, action.proposal)
@@ -106,7 +106,7 @@ def accept(request: Request, action: HandoverAccept) -> None:
 
 
 def _succession(request: Request, proposal: bytes) -> OrganizationRelease:
-    """The subject of an open proposal that names a successor."""
+    """Returns the subject of an open removal proposal that names a successor."""
     entry = PROPOSAL.get(request.state, proposal)
     if entry is None:
         raise Rejected("proposal.unknown", "proposal")
@@ -122,7 +122,7 @@ def _signs_for(request: Request, member: str | None) -> bool:
 
 
 def give_inherited(request: Request, action: KeyInherited) -> None:
-    """The successor releases or reseals a key of a former member."""
+    """Lets a successor grant or reseal a former member's key."""
     heir = acting_for(request.state, action.author)
     if heir is None or heir == action.author or heir != request.organization:
         raise Rejected("successor.other", "author")

@@ -1,4 +1,4 @@
-"""Queries about proposals, votes and suspended members. Each works on any `StateReader`."""
+"""Queries about proposals, votes and suspended members."""
 
 from itertools import islice
 
@@ -12,14 +12,14 @@ from ledger.state import ScannedState, StateReader, decoded
 
 
 def proposal(state: StateReader, proposal: bytes) -> ProposalEntry | None:
-    """The proposal with this id."""
+    """Returns a proposal, or None."""
     return PROPOSAL.get(decoded(state), proposal)
 
 
 def proposals(
     state: StateReader, limit: int, after: bytes = b""
 ) -> tuple[tuple[bytes, ProposalEntry], ...]:
-    """Up to `limit` of (proposal id, entry), decided and expired ones included, by id."""
+    """Returns up to `limit` (id, entry) pairs by id, including decided and expired proposals."""
     found = state.scan(PROPOSAL.prefix, PROPOSAL.key(after) if after else b"")
     return tuple(
         (key[len(PROPOSAL.prefix) :], PROPOSAL.decode(raw)) for key, raw in islice(found, limit)
@@ -27,16 +27,16 @@ def proposals(
 
 
 def votes_on(state: StateReader, proposal: bytes) -> tuple[VoteEntry, ...]:
-    """All votes on a proposal, including those that no longer count."""
+    """Returns all votes on a proposal, including those that no longer count."""
     return tuple(VOTE.decode(raw) for _, raw in state.scan(VOTE.prefix_for(proposal)))
 
 
 def count_on(state: StateReader, proposal: bytes, entry: ProposalEntry) -> Count:
-    """How the votes on a proposal would be counted now."""
+    """Counts the votes on a proposal against the current membership."""
     return count_votes(ScannedState(state), proposal, entry.subject, voting_rules(decoded(state)))
 
 
 def suspended_members(state: StateReader) -> tuple[str, ...]:
-    """The present members that are suspended, by id."""
+    """Returns the current members that are suspended, sorted by id."""
     view = decoded(state)
     return tuple(each.id for each in members(state) if is_organization_suspended(view, each.id))

@@ -1,9 +1,8 @@
-"""Rules for validators: members announce their nodes, and votes admit and remove them (invariant 15
-of docs/ledger.md).
+"""Rules for announcing nodes and changing the validator set (invariant 15 of docs/ledger.md).
 
-The validators are in the state, and the header of a block names those of the next height, from
-which on a change applies. Signed readiness shows that the nodes that will be needed are running;
-`ledger.prepare` has checked its signatures. Must not know how votes are counted.
+The validator set is stored in the state, and each block header names the set for the next height,
+where a change takes effect. Readiness statements prove that the required nodes are running;
+`ledger.prepare` has verified their signatures. This module must not depend on vote counting.
 """
 
 from collections.abc import Mapping, Sequence
@@ -35,17 +34,16 @@ from ledger.schema.identity import ORGANIZATION, VALIDATOR_SET
 from ledger.state import EntryReader, EntryScanner
 
 READY_HEIGHTS_MAX: Final = 1_000
-"""How many blocks a ready node may be behind."""
+"""The maximum number of blocks that a ready node may lag behind."""
 READY_MS_MAX: Final = 600_000
-"""How far the clock of a ready node may differ from block time, in either direction."""
+"""The maximum difference between a ready node's clock and block time."""
 
 
 def announce(request: Request, action: NodeAnnounce) -> None:
-    """A member names its node. If it is a validator, it votes with the node's key from the next
-    height on.
+    """Registers a member's node. A validator votes with the new key from the next height on.
 
-    In that case the node has to have caught up. Otherwise proof of possession of the key is enough:
-    a node cannot connect and catch up before its certificate is on the chain.
+    A validator that changes its key must have caught up. Otherwise proof of possession is enough,
+    because a node cannot connect and catch up until its certificate is on the chain.
     """
     if request.principal.kind != "administrator":
         raise Rejected("node.not_administrator", "node")
@@ -69,8 +67,7 @@ def announce(request: Request, action: NodeAnnounce) -> None:
 
 
 def check_admissible(request: Request, member: str, field: str) -> None:
-    """Refuses to admit a member that is a validator, is suspended or has no node, or when there are
-    too many."""
+    """Requires room in the validator set, and a candidate that has a node and is not suspended."""
     validators = _validators(request.state)
     if member in validators:
         raise Rejected("proposal.no_change", field)
@@ -83,7 +80,7 @@ def check_admissible(request: Request, member: str, field: str) -> None:
 
 
 def check_removable(request: Request, member: str, field: str) -> None:
-    """Refuses to remove a member that is no validator, and the last validator."""
+    """Requires the member to be a validator, and not the last one."""
     validators = _validators(request.state)
     if member not in validators:
         raise Rejected("proposal.no_change", field)
@@ -92,11 +89,10 @@ def check_removable(request: Request, member: str, field: str) -> None:
 
 
 def count_ready(request: Request, subject: Subject, shown: Sequence[SignedReadiness]) -> int:
-    """Counts the nodes in `shown` that are ready, of those that `subject` needs.
+    """Counts the statements in `shown` that prove a node needed by `subject` is ready.
 
-    Stale readiness is not counted, nor that of a node which lacks rules that are decided or
-    proposed: it would stop. Readiness that is not needed is refused, so that the chain has none
-    that proves nothing.
+    Stale statements do not count, nor do nodes that lack the approved or proposed rules version,
+    since they would halt. Unneeded statements are rejected to keep them off the chain.
     """
     asked, version = _asked(request.state, subject), _version_needed(request.state, subject)
     ready: dict[str, bool] = {}
@@ -117,7 +113,7 @@ def count_ready(request: Request, subject: Subject, shown: Sequence[SignedReadin
 
 
 def admit(request: Request, subject: ValidatorAdmit, ready: int) -> None:
-    """Makes the member a validator, if its node is ready."""
+    """Adds the member to the validator set if its node is ready."""
     node = organization_of(request.state, subject.organization).node
     assert node is not None, "check_admissible"
     if not ready:
@@ -127,7 +123,7 @@ def admit(request: Request, subject: ValidatorAdmit, ready: int) -> None:
 
 
 def remove(request: Request, subject: ValidatorRemove, ready: int) -> None:
-    """Removes a validator, if a quorum of the remaining ones is ready."""
+    """Removes a validator if a quorum of the remaining validators is ready, or if forced."""
     remaining = _without(_validators(request.state), subject.organization)
     if not subject.forced and ready < quorum(len(remaining)):
         raise Rejected("validator.not_ready", "readiness")
@@ -135,7 +131,7 @@ def remove(request: Request, subject: ValidatorRemove, ready: int) -> None:
 
 
 def check_upgraded(request: Request, subject: RulesActivate, ready: int) -> None:
-    """Refuses an activation unless all validators have the rules, or a quorum if it is forced."""
+    """Requires all validators to support the rules version, or a quorum if it is forced."""
     validators = _validators(request.state)
     if ready < (validators.quorum if subject.forced else validators.n):
         raise Rejected("rules.not_ready", "readiness")
@@ -149,7 +145,7 @@ def _version_needed(state: EntryReader, subject: Subject) -> int:
 
 
 def _asked(state: EntryReader, subject: Subject) -> Mapping[str, bytes]:
-    """The members whose readiness `subject` needs, with the keys that will vote for them."""
+    """Returns the members whose readiness statements `subject` needs, with their consensus keys."""
     match subject:
         case ValidatorAdmit():
             node = organization_of(state, subject.organization).node
@@ -173,8 +169,8 @@ def _is_caught_up(said: Readiness, block: BlockContext) -> bool:
 
 
 def check_nobody_elses(state: EntryScanner, member: str, node: NodeEntry, field: str) -> None:
-    """Refuses the key or certificate of another member's node. Validators vote with the keys of
-    their nodes, so comparing nodes is enough."""
+    """Rejects a key or certificate that another member's node uses. This covers the validator set
+    too, since validators vote with their nodes' keys."""
     for _, other in state.scan(ORGANIZATION.prefix, ORGANIZATION):
         if other.id == member or other.node is None:
             continue
@@ -185,7 +181,7 @@ def check_nobody_elses(state: EntryScanner, member: str, node: NodeEntry, field:
 
 
 def _validators(state: EntryReader) -> ValidatorSet:
-    """The validators of the next height, including changes of this block."""
+    """Returns the validators for the next height, including this block's changes."""
     found = VALIDATOR_SET.get(state)
     assert found is not None, "genesis writes validators"
     return ValidatorSet(found.validators)

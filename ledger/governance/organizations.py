@@ -1,4 +1,4 @@
-"""How an organization becomes a member: by genesis or by a vote, with the same entries."""
+"""Adds members to the state. Genesis and admission by vote write the same entries."""
 
 from chain.errors import Rejected
 from chain.genesis import MEMBERS_MAX, Member
@@ -20,11 +20,11 @@ from ledger.state import Overlay
 
 
 def check_joining(state: Overlay, member: Member, field: str) -> None:
-    """Refuses a member whose ids, or the keys of whose node, are somebody else's."""
+    """Rejects a member whose id, or the id of one of its principals, is already taken."""
     owner = organization_owner(member.id)
     if ORGANIZATION.get(state, member.id) is not None:
         raise Rejected("organization.exists", f"{field}.id")
-    # Whoever has this id as a principal would own the records of the organization.
+    # A principal with this id would own the organization's records.
     if PRINCIPAL.get(state, owner) is not None:
         raise Rejected("organization.id_taken", f"{field}.id")
     for index, principal in enumerate(member.principals):
@@ -35,7 +35,7 @@ def check_joining(state: Overlay, member: Member, field: str) -> None:
 
 
 def check_admissible(state: Overlay, member: Member, field: str) -> None:
-    """`check_joining`, and what `check_genesis` checks for all members at once."""
+    """Runs `check_joining`, plus the cross-member checks that `check_genesis` does for founders."""
     check_joining(state, member, field)
     if member.node is not None:
         check_nobody_elses(state, member.id, member.node, f"{field}.node")
@@ -44,7 +44,7 @@ def check_admissible(state: Overlay, member: Member, field: str) -> None:
 
 
 def add_member(state: Overlay, member: Member) -> None:
-    """Writes the organization, its node and its principals. It gets no seat."""
+    """Writes the organization, its node and its principals. It does not become a validator."""
     owner = organization_owner(member.id)
     entry = OrganizationEntry(
         member.id, member.name, member.role, member.encryption_key, member.node

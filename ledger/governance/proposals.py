@@ -1,8 +1,8 @@
-"""Rules for proposals: one vote for each member, a threshold and a deadline (invariants 15 and 16
-of docs/ledger.md).
+"""Rules for proposals: one vote per member, a threshold and a deadline (invariants 15 and 16 of
+docs/ledger.md).
 
-Each vote counts all votes again, by the current members: the vote of a member that was suspended in
-the meantime no longer counts.
+Every vote triggers a recount against the current membership, so the vote of a member that has since
+been suspended no longer counts.
 """
 
 from typing import Any, assert_never
@@ -40,8 +40,7 @@ from ledger.state import EntryScanner
 
 
 def open_proposal(request: Request, action: ProposalOpen) -> None:
-    """An administrator opens a proposal, if it would change something and enough members can
-    vote."""
+    """Opens a proposal if it would change something and enough members are eligible to vote."""
     member = _administrated(request)
     if PROPOSAL.get(request.state, action.proposal) is not None:
         raise Rejected("proposal.exists", "proposal")
@@ -62,9 +61,8 @@ def open_proposal(request: Request, action: ProposalOpen) -> None:
 
 
 def vote(request: Request, action: ProposalVote) -> None:
-    """A member votes, once. The vote that reaches the threshold enacts the proposal. If it changes
-    the validators or the rules and does not show enough readiness, the vote is rejected and can be
-    cast again."""
+    """Records a vote, and applies the proposal if it reaches the threshold. A deciding vote that
+    lacks required readiness statements is rejected and can be cast again."""
     member = _administrated(request)
     entry = PROPOSAL.get(request.state, action.proposal)
     if entry is None:
@@ -103,8 +101,7 @@ def vote(request: Request, action: ProposalVote) -> None:
 def count_votes(
     state: EntryScanner, proposal: bytes, subject: Subject, rules: VotingRules
 ) -> Count:
-    """Counts the votes on a proposal. Neither the member that it concerns nor suspended members
-    vote."""
+    """Counts the votes on a proposal, excluding suspended members and the member concerned."""
     members = _members(state)
     barred = set(_last_parts(state, SUSPENSION.prefix, SUSPENSION))
     if (member := _abstainer(subject, len(members))) is not None:
@@ -115,15 +112,15 @@ def count_votes(
 
 
 def _members(state: EntryScanner) -> list[bytes]:
-    """The owner ids of the present members."""
+    """Returns the owner ids of the current members."""
     former = set(_last_parts(state, FORMER_MEMBER.prefix, FORMER_MEMBER))
     known = _last_parts(state, OWNER.prefix, OWNER)
     return [each for each in known if each not in former]
 
 
 def _abstainer(subject: Subject, members: int) -> str | None:
-    """The member that does not vote on `subject`. One of two votes on its own seat and departure:
-    no member decides alone, so neither could change otherwise."""
+    """Returns the member that may not vote on `subject`. With only two members, both vote on
+    validator changes and removals, since no member may decide alone."""
     both = OrganizationRelease | ValidatorAdmit | ValidatorRemove
     if isinstance(subject, both) and members == VOTES_MIN:
         return None
@@ -135,11 +132,11 @@ def _successor(subject: Subject) -> str | None:
 
 
 def _check_successor_agrees(request: Request, proposal: bytes, subject: Subject) -> None:
-    """Nobody is given the duties of another member against their will."""
+    """Requires the successor's vote, so that no member inherits obligations against its will."""
     successor = _successor(subject)
     if successor is None:
         return
-    # Its vote against would have declined the proposal.
+    # A vote against would already have declined the proposal.
     if VOTE.get(request.state, proposal, organization_owner(successor)) is None:
         raise Rejected("successor.not_agreed", "proposal")
 
@@ -149,7 +146,8 @@ def _last_parts(state: EntryScanner, prefix: bytes, codec: Codec[Any]) -> list[b
 
 
 def _administrated(request: Request) -> str:
-    """The member whose administrator the sender is."""
+    """Returns the sender's organization. Raises `Rejected` unless the sender is an
+    administrator."""
     if request.principal.kind != "administrator":
         raise Rejected("proposal.not_administrator", "proposal")
     assert request.organization is not None, "administrators act for their organization"
@@ -157,7 +155,7 @@ def _administrated(request: Request) -> str:
 
 
 def _check_subject(request: Request, subject: Subject, field: str) -> None:
-    """Refuses a subject that cannot be enacted on the present state, or would change nothing."""
+    """Rejects a subject that cannot be applied to the current state or would change nothing."""
     state, member = request.state, concerned(subject)
     if member is not None and not isinstance(subject, OrganizationAdmit):
         _check_member(request, member, f"{field}.organization")

@@ -1,7 +1,7 @@
-"""Who is a former member, and who acts in its place. Reads only.
+"""Looks up former members and their successors.
 
-Entries and indexes keep the id of a former member, because there can be millions of them. Whoever
-asks who has a right or a duty now passes that id through `acting_for`.
+Entries and indexes keep a former member's id, because there can be millions of them. To find who
+has a right or an obligation now, pass that id to `acting_for`.
 """
 
 from chain.errors import Rejected
@@ -11,20 +11,20 @@ from ledger.state import EntryReader
 
 
 def former_member(state: EntryReader, member: str) -> FormerMemberEntry | None:
-    """How an organization has left; None if it has not."""
+    """Returns the entry of a former member, or None if the organization has not left."""
     return FORMER_MEMBER.get(state, organization_owner(member))
 
 
 def check_not_former(state: EntryReader, member: str, field: str) -> None:
-    """Refuses a former member."""
+    """Raises `Rejected` if the organization is a former member."""
     if former_member(state, member) is not None:
         raise Rejected("organization.former", field)
 
 
 def acting_for(state: EntryReader, member: str) -> str | None:
-    """The member that has the rights and duties of `member` now: itself, or the last of its
-    successors. None if one of them left without a successor."""
-    # A successor was a member when its predecessor left, so this cannot go round in a circle.
+    """Returns the member that now has the rights and obligations of `member`: itself or its last
+    successor. Returns None if the line of succession ended."""
+    # A successor was still a member when its predecessor left, so there are no cycles.
     while (left := former_member(state, member)) is not None:
         if left.successor is None:
             return None

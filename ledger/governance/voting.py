@@ -1,4 +1,4 @@
-"""Counts votes on a proposal, without knowing what it is about."""
+"""Counts the votes on a proposal, independently of its subject."""
 
 from collections.abc import Collection, Mapping
 from typing import Final, NamedTuple
@@ -7,12 +7,12 @@ from ledger.schema.fields import ProposalStatus, Side
 from ledger.schema.policies import VotingRules
 
 VOTES_MIN: Final = 2
-"""No member decides alone, however few may vote: of two members, neither can suspend the other.
-Only a consortium of one needs less, or it could never admit a second member."""
+"""The minimum number of votes, so that one of two members cannot suspend the other. A consortium
+with a single member needs just one, or it could never admit a second."""
 
 
 class Count(NamedTuple):
-    """The votes on a proposal: of `voters` members that may vote, `needed` have to be in favour."""
+    """A vote count. Of `voters` eligible members, `needed` must be in favor."""
 
     voters: int
     needed: int
@@ -21,7 +21,7 @@ class Count(NamedTuple):
 
     @property
     def status(self) -> ProposalStatus:
-        """Declined if the remaining voters are too few to reach `needed`."""
+        """The proposal's status. It is declined once too few voters remain to reach `needed`."""
         if self.in_favour >= self.needed:
             return "enacted"
         return "declined" if self.voters - self.against < self.needed else "open"
@@ -33,7 +33,7 @@ def count(
     votes: Mapping[bytes, Side],
     rules: VotingRules,
 ) -> Count:
-    """Counts the votes of `members`, by their owner ids, without those who are `barred`."""
+    """Counts the votes of `members` (owner ids), excluding those who are `barred`."""
     voters = [member for member in members if member not in barred]
     sides = [votes.get(voter) for voter in voters]
     share = len(voters) * rules.numerator // rules.denominator + 1

@@ -1,5 +1,5 @@
-"""What follows when a patient or a proxy gets a new encryption key: every epoch that the old one
-opens ends, and what was released to it can be released again (ADR 0040)."""
+"""The effects of a patient's or proxy's new encryption key: every epoch that the old key can open
+ends, and keys granted to it can be granted again (ADR 0040)."""
 
 from typing import Final
 
@@ -18,11 +18,11 @@ from ledger.schema.recovery import (
 from ledger.state import EntryReader
 
 WEIGHT: Final = 3 + HELD_PATIENTS_MAX
-"""The writes of `record_change`."""
+"""The maximum number of writes made by `record_change`."""
 
 
 def record_change(request: Request, person: bytes, kind: PrincipalKind) -> None:
-    """Ends the epochs of `person`, and of the patients for whom they have read as a proxy."""
+    """Ends the epochs of `person`, and of the patients whose data they have read as a proxy."""
     change = KeyChangeEntry(request.block.timestamp_ms)
     KEY_CHANGE.put(request.state, person, entry=change)
     if kind == "patient":
@@ -39,25 +39,25 @@ def record_holder(request: Request, proxy: bytes, patient: bytes) -> None:
     held = HELD_KEYS.get(request.state, proxy)
     others = [] if held is None else [each for each in held.patients if each != patient]
     if len(others) == HELD_PATIENTS_MAX:
-        # The weight of a key change has to be known. Whose epochs have ended needs no entry.
+        # The list must be bounded to bound a key change's weight. Ending epochs frees a slot.
         end_epochs(request, others.pop(0), ())
     HELD_KEYS.put(request.state, proxy, entry=HeldKeysEntry((*others, patient)))
 
 
 def changed_ms(state: EntryReader, person: bytes) -> int:
-    """When `person` last got a new encryption key; 0 if they never did."""
+    """Returns the time of the person's latest encryption key change, or 0."""
     change = KEY_CHANGE.get(state, person)
     return 0 if change is None else change.changed_ms
 
 
 def is_released(state: EntryReader, place: bytes, reader: bytes) -> bool:
-    """True if the release under the key `place` exists, and is for the reader's present key."""
+    """Returns True if a key grant exists under `state_key` for the reader's current key."""
     release = state.read(place, RELEASE)
     return release is not None and release.released_ms > changed_ms(state, reader)
 
 
 def write_release(request: Request, patient: bytes, place: bytes, entry: ReleaseEntry) -> None:
-    """Writes a release. The erasure of the patient still finds the one that it replaces."""
+    """Writes a key grant. A replaced grant is kept as a note, so that an erasure still finds it."""
     replaced = request.state.read(place, RELEASE)
     if replaced is not None:
         keep_note(request, patient, replaced.sealed)

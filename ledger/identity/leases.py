@@ -1,8 +1,9 @@
-"""Signing keys that count for minutes, for staff who sign in with their organization's identity
-provider (invariant 19 of docs/ledger.md).
+"""Short-lived signing keys for staff who sign in through their organization's identity provider
+(invariant 19 of docs/ledger.md).
 
-An administrator says for which kinds of staff a service may lease keys. The service asks the
-provider before each lease; the ledger knows nothing of that, and only lets every lease end.
+An administrator chooses the kinds of staff that a service may lease keys to. The service checks
+with the provider before each lease. The ledger cannot verify that; it only ensures that leases
+expire.
 """
 
 from typing import Final
@@ -26,7 +27,7 @@ LEASE_MS_MAX: Final = 300_000
 
 
 def delegate(request: Request, action: LeaseDelegate) -> None:
-    """By an administrator with a wallet, for a service of their organization."""
+    """Sets the kinds of staff that a service may lease keys to."""
     if request.principal.kind != "administrator":
         raise Rejected("principal.not_administrator", "service")
     check_lasting(request, "service")
@@ -38,15 +39,15 @@ def delegate(request: Request, action: LeaseDelegate) -> None:
 
 
 def lease(request: Request, action: KeyLease) -> None:
-    """Sets the end of one key, and enrols its principal if they are new. If they have too many
-    keys, the one that was leased longest ago ends."""
+    """Sets a key's expiry, enrolling its principal if necessary. If the principal has too many
+    keys, the oldest lease ends."""
     delegation = DELEGATION.get(request.state, request.sender)
     if delegation is None or action.kind not in delegation.kinds:
         raise Rejected("lease.not_delegated", "kind")
     now_ms = request.block.timestamp_ms
     leased = ValidKey(action.signing_key, min(action.valid_until_ms, now_ms + LEASE_MS_MAX))
     member = request.principal.organization
-    # They keep no key from one day to the next: their organization opens what is for them.
+    # These users have no lasting encryption key, so their organization decrypts for them.
     encryption_key = organization_of(request.state, member).encryption_key
     before = PRINCIPAL.get(request.state, action.principal)
     if before is None:
@@ -66,5 +67,5 @@ def lease(request: Request, action: KeyLease) -> None:
 
 
 def may_lease(entry: PrincipalEntry, member: str, kind: str) -> bool:
-    """True if `member` has enrolled this principal by a lease, as `kind`."""
+    """Returns True if `member` enrolled this principal through a lease, as `kind`."""
     return entry.leased and (entry.organization, entry.kind) == (member, kind)

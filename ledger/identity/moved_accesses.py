@@ -1,5 +1,5 @@
-"""Who read a record before it was moved to the patient whom it is about: the log of accesses is
-never rewritten, so these stand under the patient who had it by mistake."""
+"""Finds accesses to a record from before it was moved to the right patient. The access log is never
+rewritten, so they remain listed under the wrong patient."""
 
 from collections.abc import Iterator
 from typing import NamedTuple
@@ -15,7 +15,7 @@ from ledger.state import DecodedState
 
 
 class _Moved(NamedTuple):
-    """Where a record is now, and where it was from `since_ms` on."""
+    """A record's current location, and an earlier one that it had from `since_ms` on."""
 
     record: bytes
     now: Target
@@ -24,8 +24,8 @@ class _Moved(NamedTuple):
 
 
 def moved_accesses(state: DecodedState, patient: bytes) -> Iterator[tuple[bytes, AccessEntry]]:
-    """Accesses to records of `patient` while another patient had them, by that patient and time.
-    They name the records by their present ids."""
+    """Yields accesses to the patient's records from when they were filed under another patient,
+    ordered by that patient and time. The entries use the records' current ids."""
     moved = dict(_moved_to(state, patient))
     for owner in sorted({owner_of(old) for old in moved}):
         for key, raw in state.scan(ACCESS.prefix + owner):
@@ -40,7 +40,7 @@ def moved_accesses(state: DecodedState, patient: bytes) -> Iterator[tuple[bytes,
 
 
 def _moved_to(state: DecodedState, patient: bytes) -> Iterator[tuple[bytes, _Moved]]:
-    """(former id, where it is now) for each move of a record that is the patient's now."""
+    """Yields (former id, move) for each move of a record that now belongs to the patient."""
     for key, _ in state.scan(MOVED.prefix + patient):
         record = key.removeprefix(MOVED.prefix)
         now = target_of(state, record)
@@ -49,15 +49,15 @@ def _moved_to(state: DecodedState, patient: bytes) -> Iterator[tuple[bytes, _Mov
             before = target_of(state, entry.record)
             first = RECORD_VERSION.get(state, entry.record, 1)
             first = first or state.read(RECORD.key(entry.record), RECORD)
-            assert now is not None, "what was moved is in the state"
-            assert before is not None, "and so is what it was before"
-            assert first is not None, "with its first version"
+            assert now is not None, "the moved record is in the state"
+            assert before is not None, "the original record is in the state"
+            assert first is not None, "the original's first version is in the state"
             yield entry.record, _Moved(record, now, before, first.timestamp_ms)
             entry = MOVED.get(state, entry.record)
 
 
 def _covers(access: bytes, entry: AccessEntry, old: bytes, moved: _Moved) -> bool:
-    """True if the access was to the record `old`, by itself or with all of its category."""
+    """Returns True if the access covered the record `old`, individually or through its category."""
     if entry.records:
         return old in entry.records
     content = AccessedContent(moved.before.category, moved.before.author)

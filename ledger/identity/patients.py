@@ -1,4 +1,4 @@
-"""Rules for patients: who registers them, and who may write about whom."""
+"""Rules for registering patients, and for who may write about them."""
 
 from typing import Final
 
@@ -22,7 +22,7 @@ FIRST_EPOCH: Final = 0
 
 
 def register(request: Request, action: PatientRegister) -> None:
-    """Adds a patient and a first category, whose author is the organization that registers."""
+    """Adds a patient and a first category, with the registering organization as its author."""
     _check_registrar(request)
     check_new(request.state, action.patient, "patient")
     if (action.signing_key is None) != (action.encryption_key is None):
@@ -50,8 +50,8 @@ def _check_registrar(request: Request) -> None:
 
 
 def check_owner(request: Request, owner: bytes, field: str) -> None:
-    """Checks that the sender may write about `owner`: staff about any patient and about their own
-    organization, patients about themselves."""
+    """Requires that the sender may write about `owner`. Staff may write about any patient and their
+    own organization; patients only about themselves."""
     if owner == request.author:
         return
     if request.organization is None:

@@ -1,9 +1,9 @@
-"""Rules for patients who are one person, and for two people who were taken for one (invariant 17 of
+"""Rules for merging duplicate patients and separating mixed-up ones (invariant 17 of
 docs/ledger.md).
 
-After a merge each id keeps its records, consents and proxies, so nobody reads more than before; but
-a denial counts for all of them, so their epochs end. A separation ends the epochs that both could
-read; then the authors move what is about the other.
+After a merge, each id keeps its records, consents and proxies, so no one gains access. Denials
+apply to all merged ids, so their epochs end. A separation ends the epochs that both people could
+read, and the authors then move the misfiled records.
 """
 
 from collections.abc import Iterable
@@ -35,7 +35,7 @@ from ledger.state import EntryReader
 
 
 def merge(request: Request, action: PatientMerge) -> None:
-    """Links two patients of the sender's hospital, and everybody whom the first one replaces."""
+    """Links a patient, and all ids merged into that patient earlier, to the surviving id."""
     _check_staff(request, action.actor, (action.patient, action.into))
     if action.patient == action.into:
         raise Rejected("patient.same", "into")
@@ -62,8 +62,8 @@ def _has_keys(state: EntryReader, patient: bytes) -> bool:
 
 
 def _check_not_separated(request: Request, action: PatientMerge, earlier: Iterable[bytes]) -> None:
-    """Refuses to join, through others, two people who were separated. That the two of `action` were
-    separated was a mistake."""
+    """Rejects a merge that would indirectly join two separated people. Merging them directly is
+    allowed, because that corrects a mistaken separation."""
     joined = same_person(request.state, action.into)
     for patient in (action.patient, *earlier):
         for link in links_of(request.state, patient):
@@ -73,7 +73,7 @@ def _check_not_separated(request: Request, action: PatientMerge, earlier: Iterab
 
 
 def separate(request: Request, action: PatientSeparate) -> None:
-    """Says that two patients are two people, whether they were merged or shared one id."""
+    """Records that two patients are different people, whether they were merged or shared an id."""
     _check_staff(request, action.actor, (action.patient, action.other))
     if action.patient == action.other:
         raise Rejected("patient.same", "other")
@@ -88,7 +88,7 @@ def separate(request: Request, action: PatientSeparate) -> None:
 
 
 def move(request: Request, action: RecordMove) -> None:
-    """Erases a record whose author has put it again for the right patient."""
+    """Erases a record after its author has rewritten it for the right patient."""
     if request.principal.kind not in REGISTRAR_KINDS:
         raise Rejected("record.not_mover", "record")
     old, new = (_own(request, *each) for each in ((action.record, "record"), (action.to, "to")))
@@ -113,7 +113,7 @@ def move(request: Request, action: RecordMove) -> None:
 
 
 def ciphertexts(state: EntryReader, record: bytes, current: RecordEntry) -> Iterable[bytes]:
-    """The hashes of what all versions of `record` contain."""
+    """Yields the ciphertext hashes of all versions of `record`."""
     for version in range(1, current.version):
         earlier = RECORD_VERSION.get(state, record, version)
         if earlier is not None and earlier.content is not None:
@@ -123,30 +123,30 @@ def ciphertexts(state: EntryReader, record: bytes, current: RecordEntry) -> Iter
 
 
 def links_of(state: EntryReader, patient: bytes) -> tuple[PatientLink, ...]:
-    """The links of `patient` to others."""
+    """Returns the patient's links to other patients."""
     entry = PATIENT_LINKS.get(state, patient)
     return () if entry is None else entry.links
 
 
 def survivor(state: EntryReader, patient: bytes) -> bytes:
-    """The id that is used for the person whom `patient` stands for."""
+    """Returns the id that `patient` was merged into, or `patient` itself."""
     links = links_of(state, patient)
     return next((each.other for each in links if each.kind == "replaced-by"), patient)
 
 
 def same_person(state: EntryReader, patient: bytes) -> tuple[bytes, ...]:
-    """All ids of the person whom `patient` stands for, the one that is used first."""
+    """Returns all ids of the same person as `patient`, with the surviving id first."""
     used = survivor(state, patient)
     return (used, *(each.other for each in links_of(state, used) if each.kind == "replaces"))
 
 
 def are_separated(state: EntryReader, one: bytes, other: bytes) -> bool:
-    """True if a hospital has said that the two are two people."""
+    """Returns True if a hospital has recorded that these are different people."""
     return any(each.other == other and each.kind == "separated" for each in links_of(state, one))
 
 
 def _check_staff(request: Request, actor: bytes, patients: Iterable[bytes]) -> None:
-    """Requires that the sender may decide who is who, and decides or signs for a colleague."""
+    """Requires the sender and `actor` to be registrars at the hospital of all `patients`."""
     for patient in patients:
         home = check_registered(request.state, patient, "patient").organization
         if request.organization is None or acting_for(request.state, home) != request.organization:
@@ -162,7 +162,7 @@ def _check_staff(request: Request, actor: bytes, patients: Iterable[bytes]) -> N
 
 
 def _own(request: Request, record: bytes, field: str) -> RecordEntry:
-    """A record of the sender's organization."""
+    """Returns a record, requiring that the sender's organization wrote it."""
     entry = request.state.read(RECORD.key(record), RECORD)
     if entry is None:
         raise Rejected("record.unknown", field)
@@ -172,8 +172,8 @@ def _own(request: Request, record: bytes, field: str) -> RecordEntry:
 
 
 def _link(request: Request, patient: bytes, other: bytes, kind: LinkKind, actor: bytes) -> None:
-    """Replaces whatever link `patient` has to `other`."""
-    assert request.organization is not None, "staff decides"
+    """Sets the link from `patient` to `other`, replacing an existing one."""
+    assert request.organization is not None, "the sender is staff"
     kept = [each for each in links_of(request.state, patient) if each.other != other]
     if len(kept) == LINKS_MAX:
         raise Rejected("patient.too_many_links", "patient")

@@ -21,11 +21,11 @@ from ledger.schema.identity import (
 from ledger.state import Overlay
 
 STAFF_KINDS: Final = ("administrator", "clinician", "device", "service", "auditor")
-"""Kinds that act for their organization."""
+"""The kinds of principal that act for their organization."""
 
 
 def enrol(request: Request, action: PrincipalEnrol) -> None:
-    """An administrator adds a principal to its own organization."""
+    """Adds a principal to the administrator's organization."""
     if request.principal.kind != "administrator":
         raise Rejected("principal.not_administrator", "principal")
     if action.kind == "administrator":
@@ -40,7 +40,7 @@ def enrol(request: Request, action: PrincipalEnrol) -> None:
 
 
 def add_staff(state: Overlay, principal: bytes, entry: PrincipalEntry) -> None:
-    """Adds a new principal to the state, and to the list of their organization's staff."""
+    """Adds a new principal to the state and to their organization's staff list."""
     check_new(state, principal, "principal")
     PRINCIPAL.put(state, principal, entry=entry)
     listed = STAFF.key(organization_owner(entry.organization), principal)
@@ -48,14 +48,14 @@ def add_staff(state: Overlay, principal: bytes, entry: PrincipalEntry) -> None:
 
 
 def check_lasting(request: Request, field: str) -> None:
-    """Refuses a sender with a leased key: they must not make their power outlast the lease, nor
-    lock out the administrators who can end it."""
+    """Rejects a sender with a leased key, who could otherwise extend their privileges beyond the
+    lease or lock out the administrators who can end it."""
     if request.principal.leased:
         raise Rejected("lease.needs_wallet", field)
 
 
 def check_new(state: Overlay, principal: bytes, field: str) -> None:
-    """Refuses an id that belongs to a principal, or is the owner id of an organization."""
+    """Rejects an id that belongs to a principal or is an organization's owner id."""
     if PRINCIPAL.get(state, principal) is not None:
         raise Rejected("principal.exists", field)
     if OWNER.get(state, principal) is not None:
@@ -63,7 +63,7 @@ def check_new(state: Overlay, principal: bytes, field: str) -> None:
 
 
 def rotate(request: Request, action: KeyRotate) -> None:
-    """Replaces keys of a principal; old signing keys end after the overlap."""
+    """Replaces a principal's keys. Old signing keys expire after the overlap."""
     entry = PRINCIPAL.get(request.state, action.principal)
     if entry is None:
         raise Rejected("principal.unknown", "principal")
@@ -89,8 +89,8 @@ def rotate(request: Request, action: KeyRotate) -> None:
 
 
 def _check_not_just_replaced(request: Request) -> None:
-    """Signatures are checked against the state before the block. So a stolen key still signs in the
-    block that ends it, and must not undo that there."""
+    """Stops a stolen key from undoing its own replacement. Signatures are checked against the state
+    before the block, so the key is still accepted in the block that replaces it."""
     before = request.state.read_before(PRINCIPAL.key(request.sender), PRINCIPAL)
     assert before is not None, "admissible"
     now_ms = request.block.timestamp_ms
@@ -100,7 +100,8 @@ def _check_not_just_replaced(request: Request) -> None:
 
 
 def _check_administrator_of(request: Request, principal: bytes, entry: PrincipalEntry) -> None:
-    """Only keys of staff: a hospital replaces a patient's keys only by a recovery."""
+    """Requires the sender to administer this staff member. Patients' keys change only by
+    recovery."""
     administrator = request.principal
     if (
         administrator.kind != "administrator"
@@ -108,7 +109,7 @@ def _check_administrator_of(request: Request, principal: bytes, entry: Principal
         or entry.kind not in STAFF_KINDS
     ):
         raise Rejected("key.not_permitted", "principal")
-    # With the key of a service that leases, they could renew their own lease for ever.
+    # With the key of a leasing service, a leased administrator could renew their lease forever.
     leases = DELEGATION.get(request.state, principal) is not None
     if entry.kind == "administrator" or leases:
         check_lasting(request, "principal")
@@ -117,7 +118,7 @@ def _check_administrator_of(request: Request, principal: bytes, entry: Principal
 def _succeeded(
     keys: tuple[ValidKey, ...], new: bytes, now_ms: int, overlap_ms: int
 ) -> tuple[ValidKey, ...]:
-    """`keys` that are still valid, at most until the end of the overlap, followed by `new`."""
+    """Returns the unexpired `keys`, capped at the end of the overlap, followed by `new`."""
     end_ms = now_ms + overlap_ms
     overlapping = []
     for key in keys:

@@ -21,12 +21,11 @@ from ledger.schema.identity import PRINCIPAL, PrincipalEntry, ValidKey
 from ledger.state import EntryReader
 
 PROXY_KINDS: Final[tuple[PrincipalKind, ...]] = ("patient", "proxy")
-"""Who can be appointed: people who act for themselves, never staff."""
+"""The kinds that can be appointed as proxies: people who act for themselves, never staff."""
 
 
 def appoint(request: Request, action: ProxyAppoint) -> None:
-    """A patient appoints a proxy, who co-signs. Replaces an earlier appointment of the same
-    proxy."""
+    """Appoints a proxy, who must co-sign. Replaces an earlier appointment of the same proxy."""
     if request.principal.kind != "patient":
         raise Rejected("proxy.not_patient", "proxy")
     if action.proxy == request.sender:
@@ -50,7 +49,7 @@ def appoint(request: Request, action: ProxyAppoint) -> None:
 
 
 def check_start(request: Request, valid_from_ms: int | None, field: str) -> int:
-    """The start of something that is granted in this block, and not before it."""
+    """Returns the start of a validity period, by default the block time. Rejects an earlier one."""
     if valid_from_ms is None:
         return request.block.timestamp_ms
     if valid_from_ms < request.block.timestamp_ms:
@@ -59,13 +58,13 @@ def check_start(request: Request, valid_from_ms: int | None, field: str) -> int:
 
 
 def check_end(start_ms: int, valid_until_ms: int | None, field: str) -> None:
-    """Requires that a period ends after its start."""
+    """Requires a period to end after it starts."""
     if valid_until_ms is not None and valid_until_ms <= start_ms:
         raise Rejected("validity.ended", field)
 
 
 def _check_consenting(request: Request, proxy: bytes, keys: ProxyKeys | None) -> None:
-    """Requires that the proxy co-signed; adds the principal if the proxy is new."""
+    """Requires the proxy's co-signature, and adds the principal if the proxy is new."""
     if keys is None:
         entry = PRINCIPAL.get(request.state, proxy)
         if entry is None or entry.kind not in PROXY_KINDS:
@@ -81,7 +80,7 @@ def _check_consenting(request: Request, proxy: bytes, keys: ProxyKeys | None) ->
 
 
 def revoke(request: Request, action: ProxyRevoke) -> None:
-    """Ends an appointment at once."""
+    """Ends an appointment immediately."""
     if request.sender not in {action.patient, action.proxy}:
         raise Rejected("proxy.not_party", "patient")
     entry = APPOINTMENT.get(request.state, action.patient, action.proxy)
@@ -102,9 +101,9 @@ def revoke(request: Request, action: ProxyRevoke) -> None:
 def require_patient(
     request: Request, patient: bytes, power: Power, categories: Categories | None, field: str
 ) -> None:
-    """Requires that the sender is `patient`, or a proxy of theirs with `power` over `categories`.
+    """Requires the sender to be `patient`, or a proxy with `permission` for `categories`.
 
-    `categories` is None if the action concerns none; empty means all of them.
+    `categories` is None if the action involves none, and empty if it involves all.
     """
     if request.sender == patient:
         if request.principal.kind != "patient":
@@ -120,13 +119,13 @@ def require_patient(
 
 
 def in_force(entry: AppointmentEntry, at_ms: int) -> bool:
-    """True if the appointment is in force at block time `at_ms`."""
+    """Returns True if the appointment is active at block time `at_ms`."""
     ended = entry.valid_until_ms is not None and entry.valid_until_ms <= at_ms
     return entry.revoked_ms is None and entry.valid_from_ms <= at_ms and not ended
 
 
 def covers(entry: AppointmentEntry, power: Power, categories: Categories | None) -> bool:
-    """True if the appointment gives `power` over all of `categories`."""
+    """Returns True if the appointment grants `permission` for all of `categories`."""
     if power not in entry.powers:
         return False
     if categories is None or not entry.categories:
@@ -135,7 +134,7 @@ def covers(entry: AppointmentEntry, power: Power, categories: Categories | None)
 
 
 def check_registered(state: EntryReader, patient: bytes, field: str) -> PrincipalEntry:
-    """The entry of a patient. Refuses an id that is not a patient's."""
+    """Returns a patient's entry, or raises `Rejected` if the id is not a patient's."""
     entry = PRINCIPAL.get(state, patient)
     if entry is None or entry.kind != "patient":
         raise Rejected("patient.unknown", field)

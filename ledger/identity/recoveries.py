@@ -1,6 +1,6 @@
-"""Rules for a patient's first keys, and for the way back from a lost device (ADR 0040).
+"""Rules for a patient's first keys, and for recovery after a lost device (ADR 0040).
 
-A hospital never replaces a patient's keys at once: it announces the new ones, and waits.
+A hospital can never replace a patient's keys immediately. It announces the new keys and waits.
 """
 
 from heapq import merge
@@ -42,12 +42,12 @@ from ledger.schema.recovery import (
 from ledger.state import EntryReader, StateReader
 
 OVERRULE_MS_MAX: Final = 30 * 24 * 3_600_000
-"""How long an objection can be overruled. The announced keys may be an impostor's, and must not
-stay one signature away from counting."""
+"""The time limit for overruling an objection. The announced keys may belong to an impostor, so they
+must not stay one signature away from activation indefinitely."""
 
 
 def activate(request: Request, action: PatientActivate) -> None:
-    """Gives a patient their first keys. Nobody could object yet, so nothing waits."""
+    """Sets a patient's first keys. There is no waiting period, because no one could object yet."""
     check_may_give_keys(request.state, request.principal, action.patient, first=True)
     request.require_proof(action.patient, action.signing_key, "signing_key")
     _install(request, action.patient, action)
@@ -55,7 +55,8 @@ def activate(request: Request, action: PatientActivate) -> None:
 
 
 def open_recovery(request: Request, action: RecoveryOpen) -> None:
-    """Starts the waiting time. The old keys stay valid during it, so that they can object."""
+    """Starts the waiting period. The old keys stay valid during it, so that the patient can
+    object."""
     check_may_give_keys(request.state, request.principal, action.patient, first=False)
     request.require_proof(action.patient, action.signing_key, "signing_key")
     entry = RecoveryEntry(
@@ -74,7 +75,7 @@ def open_recovery(request: Request, action: RecoveryOpen) -> None:
 
 
 def _list(request: Request, patient: bytes, *, is_recovery: bool) -> None:
-    """For the hospital's privacy officers: whoever has a patient's keys reads without a log."""
+    """Lists the action for privacy officers, since a patient's keys allow reading without a log."""
     entry = GivenKeysEntry(patient, request.sender, request.block.timestamp_ms, is_recovery)
     request.state.write(given_keys_key(request.author, entry), GIVEN_KEYS, entry)
 
@@ -82,8 +83,8 @@ def _list(request: Request, patient: bytes, *, is_recovery: bool) -> None:
 def check_may_give_keys(
     state: EntryReader, sender: PrincipalEntry, patient: bytes, *, first: bool
 ) -> None:
-    """Requires that `sender` acts for the patient's hospital, and that the patient has no keys if
-    and only if these are to be the `first`."""
+    """Requires `sender` to act for the patient's hospital, and the patient to have no keys if and
+    only if `first` is set."""
     entry = check_registered(state, patient, "patient")
     if not _acts_for(state, sender, entry.organization):
         raise Rejected("recovery.not_hospital", "patient")
@@ -94,8 +95,8 @@ def check_may_give_keys(
 
 
 def cancel(request: Request, action: RecoveryCancel) -> None:
-    """Ends a recovery that waits; the patient keeps their keys. The hospital can also withdraw one
-    after an objection, so that nobody can overrule that."""
+    """Cancels a pending recovery; the patient keeps their keys. The hospital can also withdraw a
+    recovery after an objection, so that the objection cannot be overruled."""
     entry = RECOVERY.get(request.state, action.patient)
     if (
         entry is not None
@@ -113,21 +114,21 @@ def cancel(request: Request, action: RecoveryCancel) -> None:
 
 
 def may_object(state: EntryReader, patient: bytes, person: bytes, at_ms: int) -> bool:
-    """True for the patient and for their guardians."""
+    """Returns True if `person` is the patient or one of their guardians."""
     entry = APPOINTMENT.get(state, patient, person)
     return person == patient or (entry is not None and entry.guardian and in_force(entry, at_ms))
 
 
 def overrule(request: Request, action: RecoveryOverrule) -> None:
-    """Starts the waiting time again, without the right to object. Otherwise a thief could lock the
-    patient out for ever."""
+    """Restarts the waiting period without the right to object. Otherwise a thief could lock the
+    patient out permanently."""
     entry = RECOVERY.get(request.state, action.patient)
     if entry is None or entry.status != "objected":
         raise Rejected("recovery.not_objected", "patient")
     if not may_judge(request, None, entry.organization):
         raise Rejected("recovery.not_judge", "patient")
     _check_same(entry, action.signing_key)
-    assert entry.ended_ms is not None, "an objection has its time"
+    assert entry.ended_ms is not None, "an objection has a timestamp"
     if request.block.timestamp_ms >= entry.ended_ms + OVERRULE_MS_MAX:
         raise Rejected("recovery.objection_final", "patient")
     again = replace(
@@ -141,7 +142,7 @@ def overrule(request: Request, action: RecoveryOverrule) -> None:
 
 
 def complete(request: Request, action: RecoveryComplete) -> None:
-    """Replaces the patient's keys by the announced ones, without an overlap."""
+    """Replaces the patient's keys with the announced ones, without an overlap."""
     entry = _waiting(request, action.patient)
     _check_same(entry, action.signing_key)
     if request.sender != action.patient:
@@ -154,8 +155,8 @@ def complete(request: Request, action: RecoveryComplete) -> None:
 
 
 def reseal(request: Request, action: KeyReseal, predecessor: bytes | None = None) -> None:
-    """Releases an epoch to the patient's present key. They may read everything of their own, so no
-    access has to be logged. For `predecessor`, see `categories.release`."""
+    """Grants an epoch to the patient's current key. Patients may read all of their own data, so no
+    access is logged. `predecessor` works as in `categories.release`."""
     author = predecessor or request.author
     if request.principal.kind not in RELEASER_KINDS:
         raise Rejected("key.not_author", "patient")
@@ -174,8 +175,8 @@ def reseal(request: Request, action: KeyReseal, predecessor: bytes | None = None
 
 
 def due(state: StateReader, member: str, at_ms: int, limit: int) -> tuple[WaitingEntry, ...]:
-    """Up to `limit` recoveries of a hospital and its predecessors whose waiting time is over at
-    block time `at_ms`."""
+    """Returns up to `limit` recoveries of a hospital and its predecessors that are due at
+    `at_ms`."""
     ranges = (
         (
             RECOVERY_WAITING.decode(raw)
@@ -212,7 +213,7 @@ def _end(request: Request, patient: bytes, entry: RecoveryEntry, status: Recover
 
 
 def _write(request: Request, patient: bytes, entry: RecoveryEntry) -> None:
-    """Writes a recovery, and keeps the index of those that wait."""
+    """Writes a recovery and updates the index of pending recoveries."""
     state, hospital = request.state, organization_owner(entry.organization)
     before = RECOVERY.get(state, patient)
     if before is not None and before.status == "waiting":

@@ -1,4 +1,4 @@
-"""Every code that the rules for patients' keys refuse with; see `ledger.codes`."""
+"""Explanations for the rejection codes of the rules for patients' keys."""
 
 from collections.abc import Mapping
 from types import MappingProxyType
@@ -9,63 +9,69 @@ from ledger.explanation import Explanation
 RECOVERY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
     {
         "key.not_present": Explanation(
-            "The category key is not sealed to the encryption key that the patient has now.",
-            "Read the patient's key and the time of its change again, and seal to that key.",
+            "The category key is not sealed to the patient's current encryption key.",
+            "Fetch the patient's current key and the time it changed, and seal to that key.",
         ),
         "patient.has_keys": Explanation(
-            "The patient has keys already.",
-            "If they have lost them, open a recovery: medlock recovery open.",
+            "The patient already has keys.",
+            "If the keys are lost, start a recovery with medlock recovery open.",
         ),
         "patient.has_no_keys": Explanation(
             "The patient has never had keys, so there is nothing to recover.",
-            "Give them their first keys: medlock patient activate.",
+            "Set up their first keys with medlock patient activate.",
         ),
         "patient.incomplete_keys": Explanation(
-            "A patient is registered with both keys, or with none.",
-            "Name the signing key and the encryption key, or neither.",
+            "A patient must be registered with both keys or with none.",
+            "Provide both the signing key and the encryption key, or neither.",
         ),
         "patient.merge_loses_keys": Explanation(
-            "The id that would be replaced has keys and the other has none, so the patient's "
-            "device would open no new records.",
-            "Merge the other way round.",
+            (
+                "The id being replaced has keys but the surviving id has none, so the patient's "
+                "device could not open new records."
+            ),
+            "Merge the patients in the opposite direction.",
         ),
         "recovery.not_due": Explanation(
-            "The waiting time, in which the patient can object, is not over.",
-            "Wait; the hospital's gateway completes the recovery when it is due.",
+            "The waiting period, during which the patient can object, has not ended.",
+            "Wait. The hospital's gateway completes the recovery automatically.",
         ),
         "recovery.not_hospital": Explanation(
-            "Only an administrator, clinician or service of the hospital that registered the "
-            "patient can give them keys.",
-            "Send the patient to that hospital.",
+            (
+                "Only an administrator, clinician or service of the hospital that registered the "
+                "patient can set the patient's keys."
+            ),
+            "Refer the patient to that hospital.",
         ),
         "recovery.not_judge": Explanation(
-            "An objection is overruled by a privacy officer (an auditor) of a regulator, or of "
-            "another organization that treats patients.",
-            "Have one of them check the case and sign.",
+            (
+                "Only a privacy officer (an auditor) of a regulator or of another treating "
+                "organization can overrule an objection."
+            ),
+            "Ask one of these auditors to review the case.",
         ),
         "recovery.not_objected": Explanation(
-            "Nobody has objected to the patient's latest recovery.",
-            "See where it stands: medlock recovery show.",
+            "No one has objected to the patient's latest recovery.",
+            "Check its status with medlock recovery show.",
         ),
         "recovery.not_party": Explanation(
             "Only the patient, their guardians and their hospital can cancel a recovery.",
-            "Have one of them sign.",
+            "Send the transaction as the patient, a guardian or the hospital.",
         ),
         "recovery.not_waiting": Explanation(
-            "No recovery of this patient is waiting.",
-            "See where it stands: medlock recovery show.",
+            "This patient has no pending recovery.",
+            "Check the status with medlock recovery show.",
         ),
         "recovery.objection_final": Explanation(
-            "The objection was made 30 days ago or more, and can no longer be overruled.",
-            "Have the hospital check the patient's identity again, and open a new recovery.",
+            "The objection is at least 30 days old and can no longer be overruled.",
+            "Ask the hospital to verify the patient's identity again and open a new recovery.",
         ),
         "recovery.other_keys": Explanation(
-            "The patient's latest recovery is for other keys.",
-            "Check the new one before you sign: medlock recovery show.",
+            "The patient's latest recovery is for different keys.",
+            "Review the latest recovery with medlock recovery show before you sign.",
         ),
         "recovery.overruled": Explanation(
             "A privacy officer has overruled an earlier objection to this recovery.",
-            "Go to the hospital with proof of your identity; it can still withdraw the recovery.",
+            "Take proof of your identity to the hospital, which can still withdraw the recovery.",
         ),
     }
 )

@@ -1,8 +1,8 @@
-"""An organization replaces its encryption key (invariant 18 of docs/ledger.md).
+"""Rules for replacing an organization's encryption key (invariant 18 of docs/ledger.md).
 
-The ledger cannot see to whom a category key is sealed, so all epochs of all authors end: at once,
-and again after the overlap, during which a transaction that was sealed to the old key may still
-arrive. Each author opens the next epoch before their next write.
+The ledger cannot see who a category key is sealed to, so all epochs of all authors end. They end
+immediately, and again after the overlap, during which transactions sealed to the old key may still
+arrive. Each author opens a new epoch before their next write.
 """
 
 from typing import Final
@@ -21,25 +21,25 @@ from ledger.schema.identity import (
 from ledger.state import EntryReader
 
 INTERVAL_MS_MIN: Final = 3_600_000
-"""Between two replacements by one member. Without it, a member could end the epochs in every
-block, and nobody could write."""
+"""The minimum time between a member's key replacements. Without it, a member could end all epochs
+in every block, and no one could write."""
 
 _NONE: Final = RekeyingsEntry(())
 
 
 def rekeyings(state: EntryReader) -> RekeyingsEntry:
-    """The last replacement of each member that has made one."""
+    """Returns each member's latest key replacement."""
     return REKEYINGS.get(state) or _NONE
 
 
 def check_interval(last: Rekeying | None, at_ms: int) -> None:
-    """Refuses a replacement that comes too soon after the member's `last` one."""
+    """Rejects a replacement that comes too soon after the member's `last` one."""
     if last is not None and at_ms < last.replaced_ms + INTERVAL_MS_MIN:
         raise Rejected("organization.rekey_too_soon", "encryption_key")
 
 
 def rekey(request: Request, action: OrganizationRekey) -> None:
-    """By an administrator, for their own organization."""
+    """Replaces the encryption key of the administrator's organization."""
     if request.principal.kind != "administrator":
         raise Rejected("key.not_permitted", "encryption_key")
     if action.overlap_ms > request.parameters.key_overlap_ms_max:
@@ -56,8 +56,7 @@ def rekey(request: Request, action: OrganizationRekey) -> None:
 
 
 def end_all_epochs(request: Request, member: str, overlap_ms: int) -> None:
-    """Ends all epochs now and after the overlap, so that the present key of `member` opens nothing
-    that is written later."""
+    """Ends all epochs now and after the overlap, so the member's old key opens no later records."""
     now_ms = request.block.timestamp_ms
     others = (each for each in rekeyings(request.state).members if each.organization != member)
     made = Rekeying(member, now_ms, now_ms + overlap_ms)

@@ -1,7 +1,7 @@
-"""Rules for care plans: proposed by a clinician, answered by the patient, reported on by both.
+"""Rules for care plans, which a clinician proposes, the patient responds to, and both report on.
 
-The chain names the content of a plan by a keyed reference. Only readers can tell which record that
-is, and so which category has care plans.
+The chain refers to a plan's content by a keyed reference. Only readers can tell which record it is,
+and therefore which category contains care plans.
 """
 
 from typing import Final
@@ -28,7 +28,7 @@ FIRST_VERSION: Final = 1
 
 
 def propose(request: Request, action: CarePlanPropose) -> None:
-    """Version 1, by a clinician."""
+    """Creates version 1 of a care plan."""
     _check_clinician(request)
     patient = owner_of(action.plan)
     check_registered(request.state, patient, "plan")
@@ -40,7 +40,7 @@ def propose(request: Request, action: CarePlanPropose) -> None:
 
 
 def revise(request: Request, action: CarePlanRevise) -> None:
-    """The next version, which has no answer yet."""
+    """Adds the next version, which starts without a response."""
     _check_clinician(request)
     entry = _current(request, action.plan)
     if request.organization != entry.organization:
@@ -74,7 +74,7 @@ def _current(request: Request, plan: bytes) -> CarePlanEntry:
 
 
 def respond(request: Request, action: CarePlanRespond) -> None:
-    """The patient, or a proxy, answers the current version. A later answer replaces it."""
+    """Records the patient's response to the current version, replacing an earlier response."""
     entry = _current(request, action.plan)
     patient = owner_of(action.plan)
     require_patient(request, patient, "care", None, "plan")
@@ -96,7 +96,7 @@ def respond(request: Request, action: CarePlanRespond) -> None:
 
 
 def report_goal(request: Request, action: GoalReport) -> None:
-    """Adds a report on a goal of a plan that the patient has accepted."""
+    """Adds a progress report to a plan that the patient has accepted."""
     entry = _current(request, action.plan)
     if request.organization != entry.organization or request.principal.kind != "clinician":
         require_patient(request, owner_of(action.plan), "care", None, "plan")

@@ -1,5 +1,5 @@
-"""Rules for category keys: opened, rotated to a new epoch, and released to readers whose access was
-logged before (invariant 4 of docs/ledger.md)."""
+"""Rules for opening and rotating category keys, and for granting them to readers whose access is
+already logged (invariant 4 of docs/ledger.md)."""
 
 from typing import Final
 
@@ -35,7 +35,7 @@ RELEASER_KINDS: Final[tuple[PrincipalKind, ...]] = (
 
 
 def open_category(request: Request, action: CategoryOpen) -> None:
-    """The first epoch of a category key between an owner and the sender as author."""
+    """Opens the first epoch of a category key, with the sender as its author."""
     _check_author(request)
     check_owner(request, action.owner, "owner")
     check_open(request.state, action.owner, (action.category,), "category")
@@ -52,8 +52,7 @@ def _check_author(request: Request) -> None:
 
 
 def rotate(request: Request, action: CategoryRotate) -> None:
-    """The next epoch. Holders of the previous key can still read what was written under it, but new
-    records need the new epoch."""
+    """Starts the next epoch. The previous key still decrypts old records, but not new ones."""
     _check_author(request)
     check_open(request.state, action.owner, (action.category,), "category")
     key = CATEGORY.key(action.owner, action.category, request.author)
@@ -71,16 +70,15 @@ def rotate(request: Request, action: CategoryRotate) -> None:
 
 
 def _keep_first(request: Request, action: CategoryRotate, current: CategoryEntry) -> None:
-    """Writes the entry of epoch 0, which exists only if something was revoked before. Without it,
-    the seals of epoch 0 could not be found after the rotation."""
+    """Writes the entry for epoch 0 if it is missing, so that its seals survive the rotation."""
     place = EPOCH.key(action.owner, action.category, request.author, FIRST_EPOCH)
     if request.state.read(place, EPOCH) is None:
         request.state.write(place, EPOCH, EpochEntry(0, current.seals))
 
 
 def release(request: Request, action: KeyRelease, predecessor: bytes | None = None) -> None:
-    """Gives a category key to the reader of a committed access, while its basis is in force. The
-    key is the sender's, or that of a `predecessor` for which the sender acts."""
+    """Grants a category key to the reader of a committed access whose basis is still active. The
+    key belongs to the sender, or to a `predecessor` that the sender succeeded."""
     author = predecessor or request.author
     if request.principal.kind not in RELEASER_KINDS:
         raise Rejected("key.not_author", "access")
@@ -109,7 +107,7 @@ def release(request: Request, action: KeyRelease, predecessor: bytes | None = No
 
 
 def _still_rests(request: Request, action: KeyRelease, author: bytes, access: AccessEntry) -> bool:
-    """True if the cited basis still lets the reader see something that is sealed under this key."""
+    """Returns True if the cited basis still lets the reader see something under this key."""
     targets = [Target(owner_of(action.access), action.category, author, None, None)]
     if access.records:
         found = [target_of(request.state, record) for record in access.records]

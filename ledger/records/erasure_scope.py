@@ -1,6 +1,6 @@
-"""What an erasure covers: every hash in its scope, found by scanning ranges of the state.
+"""Finds every attachment hash in an erasure's scope by scanning the state.
 
-The rules use it to write tombstones, a node to know what to delete.
+The rules use this to write tombstones, and nodes to find the attachments to delete.
 """
 
 from collections.abc import Iterator
@@ -29,9 +29,9 @@ _HASH_BYTES: Final = 32
 
 
 class Found(NamedTuple):
-    """An entry of the scope; `hash` names the attachment to erase, if it has one.
+    """An entry in the scope. `hash` identifies its attachment, if it has one.
 
-    Continuing from `walk` starts after this entry.
+    Resuming from `walk` continues after this entry.
     """
 
     walk: Walk
@@ -45,7 +45,7 @@ _Range = tuple[bytes, Codec[Any]]
 def walk_scope(
     state: EntryScanner, erasure: bytes, entry: ErasureEntry, walk: Walk
 ) -> Iterator[Found]:
-    """The entries of an erasure's scope after `walk`, in the same order on every node."""
+    """Yields the entries in an erasure's scope after `walk`, in a deterministic order."""
     after = walk.after
     ranges = _ranges(erasure, entry)
     for place in range(walk.place, len(ranges)):
@@ -56,8 +56,7 @@ def walk_scope(
 
 
 def _ranges(erasure: bytes, entry: ErasureEntry) -> tuple[_Range, ...]:
-    # The state has the position in these tuples (`Walk.place`) while an erasure is under way: only
-    # ever append to them.
+    # Unfinished erasures store an index into these tuples (`Walk.place`), so only append to them.
     if entry.record is not None:
         return (
             (RECORD.prefix + entry.record, RECORD),

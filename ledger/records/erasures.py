@@ -1,8 +1,7 @@
-"""Rules for erasure: requested by the patient, approved in steps, attested by every member
-(invariant 6 of docs/ledger.md).
+"""Rules for requesting, approving and attesting erasures (invariant 6 of docs/ledger.md).
 
-The chain keeps hashes for ever; the members delete what these name. An erasure closes its scope,
-writes a tombstone for every hash in it (the status `burying`), and is then attested by each member.
+The chain keeps hashes forever, and members delete the attachments behind them. An erasure closes
+its scope and writes a tombstone for every hash in it. Each member then attests the deletion.
 """
 
 from typing import Final
@@ -39,15 +38,15 @@ from ledger.schema.record import RecordEntry
 from ledger.state import EntryReader
 
 STEP_HASHES_MAX: Final = 64
-"""The most tombstones that one `erasure.approve` writes. Its weight in `ledger.rules` covers
+"""The maximum number of tombstones per `erasure.approve`. Its weight in `ledger.rules` covers
 them."""
 STEP_ENTRIES_MAX: Final = 256
-"""The most entries of the scope that one `erasure.approve` reads."""
+"""The maximum number of entries that one `erasure.approve` reads."""
 ATTESTER_KINDS: Final = ("administrator", "service")
 
 
 def ask(request: Request, action: ErasureRequest) -> None:
-    """The patient, or a proxy, requests an erasure. A legal hold refuses it."""
+    """Records an erasure request, unless a legal hold covers the data."""
     patient = owner_of(action.erasure)
     category = action.category
     if action.record is not None:
@@ -88,7 +87,7 @@ def _open_key(home: str, erasure: bytes, entry: ErasureEntry) -> bytes:
 
 
 def approve(request: Request, action: ErasureApprove) -> None:
-    """Approves an erasure, or continues one that was approved."""
+    """Approves an erasure, or runs its next step."""
     entry = ERASURE.get(request.state, action.erasure)
     if entry is None:
         raise Rejected("erasure.unknown", "erasure")
@@ -109,7 +108,7 @@ def approve(request: Request, action: ErasureApprove) -> None:
 
 
 def is_on_hold(state: EntryReader, erasure: bytes, entry: ErasureEntry) -> bool:
-    """True if a legal hold prevents the approval of an erasure. One that has begun goes on."""
+    """Returns True if a legal hold blocks approval. An erasure that has started is not affected."""
     category = entry.category
     if entry.record is not None:
         target = target_of(state, entry.record)
@@ -119,7 +118,7 @@ def is_on_hold(state: EntryReader, erasure: bytes, entry: ErasureEntry) -> bool:
 
 
 def _begin(request: Request, erasure: bytes, entry: ErasureEntry) -> ErasureEntry:
-    """Closes the scope first, so that nothing is added to it while its entries are processed."""
+    """Closes the scope first, so that nothing is added while its entries are processed."""
     if is_on_hold(request.state, erasure, entry):
         raise Rejected("erasure.on_hold", "erasure")
     if entry.record is None:
@@ -131,8 +130,8 @@ def _begin(request: Request, erasure: bytes, entry: ErasureEntry) -> ErasureEntr
 
 
 def _examine(request: Request, erasure: bytes, entry: ErasureEntry) -> ErasureEntry:
-    """Looks for records whose retention period is not over. If the first step finds one, the action
-    is rejected; if a later step does, the erasure is refused and the scope opens again."""
+    """Looks for records that are still under retention. If the first step finds one, the action is
+    rejected. If a later step does, the erasure is refused and the scope reopens."""
     walk = entry.walk
     for seen, found in enumerate(walk_scope(request.state, erasure, entry, walk), start=1):
         if _is_retained(request, found):
@@ -146,7 +145,7 @@ def _examine(request: Request, erasure: bytes, entry: ErasureEntry) -> ErasureEn
 
 
 def _is_retained(request: Request, found: Found) -> bool:
-    """True for a record of an organization whose retention period is not over."""
+    """Returns True for an organization's record that is still within its retention period."""
     record = found.entry
     if found.hash is None or not isinstance(record, RecordEntry) or record.organization is None:
         return False
@@ -193,7 +192,7 @@ def _moved(
 
 
 def attest(request: Request, action: ErasureAttest) -> None:
-    """A member that runs a node states that it has deleted what was erased."""
+    """Records a member's attestation that it deleted the erased content."""
     entry = ERASURE.get(request.state, action.erasure)
     if entry is None:
         raise Rejected("erasure.unknown", "erasure")

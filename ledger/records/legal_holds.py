@@ -24,7 +24,7 @@ from ledger.state import EntryReader
 
 
 def place(request: Request, action: HoldPlace) -> None:
-    """The patient's hospital or a regulator protects a category, or everything, from erasure."""
+    """Protects a category, or all of a patient's data, from erasure."""
     patient = owner_of(action.hold)
     home = check_registered(request.state, patient, "hold").organization
     if not is_steward(request, home) or request.organization is None:
@@ -49,13 +49,13 @@ def place(request: Request, action: HoldPlace) -> None:
 
 
 def release(request: Request, action: HoldRelease) -> None:
-    """Lifts a hold."""
+    """Lifts a legal hold."""
     entry = HOLD.get(request.state, action.hold)
     if entry is None:
         raise Rejected("hold.unknown", "hold")
     placer = entry.organization
     if acting_for(request.state, placer) is None:
-        # Nobody has taken its place, so the hold passes to whoever decides for the patient.
+        # The organization left without a successor, so the patient's data controller decides.
         placer = check_registered(request.state, owner_of(action.hold), "hold").organization
     if not is_steward(request, placer):
         raise Rejected("hold.not_permitted", "hold")
@@ -81,13 +81,13 @@ def release(request: Request, action: HoldRelease) -> None:
 
 
 def holds_on(state: EntryReader, patient: bytes) -> tuple[HeldScope, ...]:
-    """The holds in force on a patient."""
+    """Returns the active legal holds on a patient."""
     entry = ACTIVE_HOLDS.get(state, patient)
     return () if entry is None else entry.holds
 
 
 def is_held(state: EntryReader, patient: bytes, category: bytes | None) -> bool:
-    """True if a hold prevents the erasure of the category; without one, of everything."""
+    """Returns True if a legal hold blocks erasing the category or, for None, all of the data."""
     return any(
         category is None or each.category is None or each.category == category
         for each in holds_on(state, patient)

@@ -1,5 +1,5 @@
-"""Rules for sealed records: versions follow each other, author and owner never change (invariant 1
-of docs/ledger.md)."""
+"""Rules for sealed records. Versions are consecutive, and the author and owner never change
+(invariant 1 of docs/ledger.md)."""
 
 from typing import Final
 
@@ -24,7 +24,7 @@ FIRST_VERSION: Final = 1
 
 
 def put(request: Request, action: RecordPut) -> None:
-    """Version 1. The id is never free again."""
+    """Creates version 1 of a record. Its id can never be reused."""
     _check_writer(request)
     check_owner(request, owner_of(action.record), "record")
     key = RECORD.key(action.record)
@@ -34,8 +34,7 @@ def put(request: Request, action: RecordPut) -> None:
 
 
 def amend(request: Request, action: RecordAmend) -> None:
-    """The next version, by the author's organization, under the current epoch of its category
-    key."""
+    """Adds the next version, under the current epoch of the author's category key."""
     _check_writer(request)
     current = _current(request, action)
     content = _content(request, action)
@@ -43,7 +42,7 @@ def amend(request: Request, action: RecordAmend) -> None:
 
 
 def retract(request: Request, action: RecordRetract) -> None:
-    """The last version: entered in error."""
+    """Adds a final version that marks the record as entered in error."""
     _check_writer(request)
     _succeed(request, action.record, _current(request, action), None)
 
@@ -54,7 +53,7 @@ def _check_writer(request: Request) -> None:
 
 
 def _current(request: Request, action: RecordAmend | RecordRetract) -> RecordEntry:
-    """The version before that of `action`. Checks the sender and the version number."""
+    """Returns the record's current version, after checking the sender and the version number."""
     entry = request.state.read(RECORD.key(action.record), RECORD)
     if entry is None:
         raise Rejected("record.unknown", "record")
@@ -69,7 +68,7 @@ def _current(request: Request, action: RecordAmend | RecordRetract) -> RecordEnt
 
 
 def _is_author(request: Request, record: bytes, entry: RecordEntry) -> bool:
-    """Self-reports belong to their patient, all other records to the author's organization."""
+    """Returns True for the patient of a self-report, or the organization that wrote the record."""
     if entry.organization is None:
         return request.sender == owner_of(record)
     return request.organization == entry.organization
@@ -77,7 +76,7 @@ def _is_author(request: Request, record: bytes, entry: RecordEntry) -> bool:
 
 def _check_not_erased(request: Request, record: bytes, entry: RecordEntry) -> None:
     if request.organization is not None and owner_of(record) == request.author:
-        return  # An organization's own records: no patient asks to erase them.
+        return  # An organization's own records are not subject to erasure.
     if is_record_erased(request.state, record):
         raise Rejected("scope.erased", "record")
     categories = () if entry.content is None else (entry.content.category,)
@@ -85,10 +84,10 @@ def _check_not_erased(request: Request, record: bytes, entry: RecordEntry) -> No
 
 
 def _content(request: Request, action: RecordPut | RecordAmend) -> RecordContent:
-    """The content of the new version. Checks that it is sealed under a current epoch."""
+    """Returns the new version's content, after checking that its epoch is current."""
     owner = owner_of(action.record)
-    # A new version changes nothing that `_check_epoch` reads. So if the action right before this
-    # one passed it for the same key, as in a bundle, this one passes too.
+    # Writing a version changes nothing that `_check_epoch` reads. If the previous action passed the
+    # check with the same key, as is usual in a bundle, this one would too.
     if request.checked_epoch != (request.action_index - 1, owner, action.category, action.epoch):
         _check_epoch(request, owner, action)
     request.checked_epoch = (request.action_index, owner, action.category, action.epoch)
@@ -109,7 +108,7 @@ def _check_epoch(request: Request, owner: bytes, action: RecordPut | RecordAmend
 def _succeed(
     request: Request, record: bytes, current: RecordEntry, content: RecordContent | None
 ) -> None:
-    """Moves `current` to the earlier versions and replaces it by the next one."""
+    """Archives `current` and replaces it with the next version."""
     RECORD_VERSION.put(request.state, record, current.version, entry=current)
     request.state.write(RECORD.key(record), RECORD, _version(request, current.version + 1, content))
 

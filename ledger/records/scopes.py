@@ -1,9 +1,8 @@
-"""Which epochs of a patient's category keys are current, and which scopes are erased.
+"""Tracks which epochs of a patient's category keys are current, and which scopes are erased.
 
-A revocation has to end the epochs of all authors, in the same block and with a known number of
-writes (invariant 4 of docs/ledger.md). So it writes one time into the patient's `ScopeEntry`, and
-an epoch is current only if it was opened after that time. An erasure closes its scope in the same
-entry.
+A revocation must end the epochs of all authors in the same block, with a bounded number of writes
+(invariant 4 of docs/ledger.md). It therefore writes one timestamp to the patient's `ScopeEntry`,
+and only epochs opened after that time are current. An erasure closes its scope in the same entry.
 """
 
 from collections.abc import Sequence
@@ -28,12 +27,12 @@ _UNTOUCHED: Final = ScopeEntry(0, False, ())
 
 
 def scope_of(state: EntryReader, patient: bytes) -> ScopeEntry:
-    """The patient's `ScopeEntry`; an empty one if nothing was revoked or erased."""
+    """Returns the patient's `ScopeEntry`, or an empty one if nothing was revoked or erased."""
     return SCOPE.get(state, patient) or _UNTOUCHED
 
 
 def is_erased(scope: ScopeEntry, category: bytes | None) -> bool:
-    """True if the category, or everything of the patient, is erased."""
+    """Returns True if the category, or all of the patient's data, is erased."""
     if scope.erased:
         return True
     return category is not None and any(
@@ -42,7 +41,7 @@ def is_erased(scope: ScopeEntry, category: bytes | None) -> bool:
 
 
 def check_open(state: EntryReader, patient: bytes, categories: Categories, field: str) -> None:
-    """Refuses actions on an erased scope of `patient`."""
+    """Raises `Rejected` if the patient or any of `categories` is erased."""
     scope = SCOPE.get(state, patient)
     if scope is None:
         return
@@ -51,7 +50,7 @@ def check_open(state: EntryReader, patient: bytes, categories: Categories, field
 
 
 def is_record_erased(state: EntryReader, record: bytes) -> bool:
-    """True if this record was erased individually."""
+    """Returns True if this record was erased individually."""
     return ERASED_RECORD.get(state, record) is not None
 
 
@@ -63,8 +62,8 @@ def set_tombstone(request: Request, erased: bytes, entry: TombstoneEntry) -> Non
 def check_fresh(
     state: EntryReader, owner: bytes, category: bytes, author: bytes, epoch: int, at_ms: int
 ) -> None:
-    """Refuses an epoch that has ended at block time `at_ms`, by a revocation or because a member
-    has replaced its key, and a category that is erased."""
+    """Rejects an erased category, or an epoch that a revocation or a member's key replacement has
+    ended as of block time `at_ms`."""
     fresh_after_ms = rekeyings(state).fresh_after_ms(at_ms)
     scope = SCOPE.get(state, owner)
     if scope is not None:
@@ -79,14 +78,14 @@ def check_fresh(
 
 
 def revoked_ms(scope: ScopeEntry, category: bytes) -> int:
-    """When the patient's epochs of `category` were last ended; 0 for never."""
+    """Returns the last time that the patient's epochs of `category` were ended, or 0."""
     own = [each.fresh_after_ms for each in scope.categories if each.category == category]
     return max([scope.fresh_after_ms, *own])
 
 
 def note_opening(request: Request, owner: bytes, category: bytes, seals: bytes) -> None:
-    """Records when epoch 0 was opened, if epochs were ended before: an epoch without an entry
-    counts as older than every such end."""
+    """Records when epoch 0 was opened, if any epochs have been ended. An epoch without an entry
+    counts as older than every revocation."""
     if SCOPE.get(request.state, owner) is None and not rekeyings(request.state).members:
         return
     entry = EpochEntry(request.block.timestamp_ms, seals)
@@ -94,7 +93,7 @@ def note_opening(request: Request, owner: bytes, category: bytes, seals: bytes) 
 
 
 def end_epochs(request: Request, patient: bytes, categories: Categories) -> None:
-    """Ends every epoch of `categories`, or of all if it is empty, that was opened until now."""
+    """Ends every existing epoch of `categories`, or of all categories if it is empty."""
     now_ms = request.block.timestamp_ms
     scope = scope_of(request.state, patient)
     if not categories:
@@ -103,13 +102,13 @@ def end_epochs(request: Request, patient: bytes, categories: Categories) -> None
         ended = [CategoryScope(each, now_ms, is_erased(scope, each)) for each in categories]
         changed = _with(scope, ended)
         if len(changed.categories) > SCOPED_CATEGORIES_MAX:
-            # Too many to list individually: end all epochs of the patient, which is always safe.
+            # Too many to list individually. Ending all of the patient's epochs is always safe.
             changed = ScopeEntry(now_ms, scope.erased, _only_erased(scope))
     SCOPE.put(request.state, patient, entry=changed)
 
 
 def close(request: Request, patient: bytes, category: bytes | None, *, erased: bool) -> None:
-    """Closes a scope for an erasure, or opens it again if the erasure is refused."""
+    """Closes a scope for an erasure, or reopens it if the erasure is refused."""
     scope = scope_of(request.state, patient)
     if category is None:
         changed = ScopeEntry(scope.fresh_after_ms, erased, scope.categories)

@@ -1,10 +1,10 @@
-"""What transactions ask for and what the state keeps: actions, entries and their keys.
+"""Actions, state entries and state tables, with one module per subject.
 
-One module for each subject. An action is a tagged shape; the tag is its name on the wire
-("record.put"). An entry is stored under a key that a function of the same module makes. Indexes are
-entries too, or the order of keys, so proofs cover them. Shapes carry their own limits; rules that
-need the state are in the modules of `ledger`. docs/ledger.md lists all actions and entries.
+An action is a tagged record whose tag is its name on the wire ("record.put"). Entries are stored in
+tables (`ledger.schema.table`). Indexes are either tables too or follow from key order, so state
+proofs cover them. Field types declare their own limits; checks that need the state are in the other
+`ledger` packages. The docstrings here are the source of the generated reference.
 
-No field has clinical content: that is in attachments, named by the hash of their ciphertext. Free
-text is a sealed note, also named by its hash.
+No field contains clinical content or free text. Both are stored in encrypted attachments, which
+actions reference by the hash of the ciphertext.
 """

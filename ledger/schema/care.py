@@ -17,10 +17,12 @@ from ledger.schema.table import (
 
 
 class EmergencyOpen(Record, frozen=True, tag="emergency.open"):
-    """A clinician starts break-glass access, for the time that the policy allows.
+    """Starts break-glass access for the duration that the policy allows.
 
-    `note` is the sealed reason. Without `categories` it covers the emergency summary; others need a
-    policy that allows them.
+    `note` is the sealed reason. Without `categories`, access covers the emergency summary; other
+    categories require a policy that allows them.
+
+    Sender: a clinician of an organization that treats patients.
     """
 
     emergency: CaseId
@@ -29,13 +31,20 @@ class EmergencyOpen(Record, frozen=True, tag="emergency.open"):
 
 
 class EmergencyClose(Record, frozen=True, tag="emergency.close"):
-    """A clinician of the same organization ends an emergency early."""
+    """Ends an emergency early.
+
+    Sender: a clinician of the organization that opened it.
+    """
 
     emergency: CaseId
 
 
 class EmergencyReview(Record, frozen=True, tag="emergency.review"):
-    """A privacy officer from outside of the organization reviews its emergency after the end."""
+    """Records whether an emergency that has ended was justified.
+
+    Sender: an auditor of the patient's hospital or of a regulator, never of the organization that
+    opened it. If the patient's hospital opened it, an auditor of any other treating organization.
+    """
 
     emergency: CaseId
     outcome: Outcome
@@ -43,15 +52,20 @@ class EmergencyReview(Record, frozen=True, tag="emergency.review"):
 
 
 class CarePlanPropose(Record, frozen=True, tag="careplan.propose"):
-    """Version 1 of a care plan. `document` names the record with its content, for readers of that
-    record only."""
+    """Creates version 1 of a care plan. Only readers of the plan's record can resolve `document`.
+
+    Sender: a clinician.
+    """
 
     plan: CaseId
     document: Reference
 
 
 class CarePlanRevise(Record, frozen=True, tag="careplan.revise"):
-    """The next version, by the organization that proposed the plan. The patient answers it anew."""
+    """Adds the next version of a care plan, which needs a new response from the patient.
+
+    Sender: a clinician of the organization that proposed the plan.
+    """
 
     plan: CaseId
     version: Version
@@ -59,7 +73,10 @@ class CarePlanRevise(Record, frozen=True, tag="careplan.revise"):
 
 
 class CarePlanRespond(Record, frozen=True, tag="careplan.respond"):
-    """The patient's answer to the current version; a later one replaces it."""
+    """Accepts, declines or asks about the current version of a plan, replacing an earlier response.
+
+    Sender: the patient or a proxy.
+    """
 
     plan: CaseId
     version: Version
@@ -68,8 +85,10 @@ class CarePlanRespond(Record, frozen=True, tag="careplan.respond"):
 
 
 class GoalReport(Record, frozen=True, tag="goal.report"):
-    """A report by the patient, or a clinician of the organization, on a goal of an accepted
-    plan."""
+    """Reports progress on a goal of an accepted care plan.
+
+    Sender: the patient, a proxy, or a clinician of the organization that proposed the plan.
+    """
 
     plan: CaseId
     report: ItemId
@@ -77,7 +96,11 @@ class GoalReport(Record, frozen=True, tag="goal.report"):
 
 
 class ErasureRequest(Record, frozen=True, tag="erasure.request"):
-    """The patient asks to erase one record or one category; with neither, everything of theirs."""
+    """Requests the erasure of a record, a category or, if neither is given, all of a patient's
+    data.
+
+    Sender: the patient or a proxy.
+    """
 
     erasure: CaseId
     category: CategoryId | None
@@ -85,22 +108,28 @@ class ErasureRequest(Record, frozen=True, tag="erasure.request"):
 
 
 class ErasureApprove(Record, frozen=True, tag="erasure.approve"):
-    """The patient's hospital or a regulator approves an erasure, or continues it.
+    """Approves or continues an erasure. Each step is bounded, so a large scope takes several.
 
-    Each one writes a bounded number of tombstones; large scopes take several.
+    Sender: an administrator or auditor of the patient's hospital or of a regulator.
     """
 
     erasure: CaseId
 
 
 class ErasureAttest(Record, frozen=True, tag="erasure.attest"):
-    """A member that runs a node states that it has deleted what the erasure covers."""
+    """Attests that a member has deleted the content covered by an erasure.
+
+    Sender: an administrator or service of a member that runs a node.
+    """
 
     erasure: CaseId
 
 
 class HoldPlace(Record, frozen=True, tag="hold.place"):
-    """A legal hold: while it is in force, nothing of the category, or of the patient, is erased."""
+    """Places a legal hold, which blocks the erasure of a category or of all of a patient's data.
+
+    Sender: an administrator or auditor of the patient's hospital or of a regulator.
+    """
 
     hold: CaseId
     category: CategoryId | None
@@ -108,7 +137,10 @@ class HoldPlace(Record, frozen=True, tag="hold.place"):
 
 
 class HoldRelease(Record, frozen=True, tag="hold.release"):
-    """Lifts a hold, by the organization that placed it or by a regulator."""
+    """Lifts a legal hold.
+
+    Sender: an administrator or auditor of the organization that placed it or of a regulator.
+    """
 
     hold: CaseId
 
@@ -127,19 +159,18 @@ CareAction: TypeAlias = (
     | HoldPlace
     | HoldRelease
 )
-"""Every kind of action of this module."""
 
 
 HOLDS_IN_FORCE_MAX: Final = 64
-"""Legal holds in force on one patient."""
+"""The maximum number of active legal holds on one patient."""
 
 
 class EmergencyEntry(Record, frozen=True):
-    """Break-glass access, in force while block time < `ends_ms`.
+    """A period of break-glass access, active while block time < `ends_ms`.
 
-    `reviewer` owes the review until `review_by_ms`: the patient's hospital, or None if that opened
-    the emergency itself. `recent` is how many emergencies the organization had opened in a short
-    time (the policy `emergency_surge_ms`), this one included.
+    `reviewer` must review it by `review_by_ms`. This is the patient's hospital, or None if that
+    hospital opened the emergency. `recent` counts the organization's emergencies within the policy
+    window `emergency_surge_ms`, including this one.
     """
 
     organization: MemberId
@@ -159,7 +190,7 @@ class EmergencyEntry(Record, frozen=True):
 
 
 class CaseEntry(Record, frozen=True):
-    """Points from an index to a case."""
+    """An index entry that points to an emergency, an erasure or a legal hold."""
 
     case: CaseId
 
@@ -168,14 +199,14 @@ CaseKind = Literal["emergency", "dispute", "erasure"]
 
 
 class ListedCaseEntry(Record, frozen=True):
-    """Points from an organization's history to a case; a dispute has the id of its access."""
+    """A case in an organization's history. A dispute is identified by the id of its access."""
 
     kind: CaseKind
     case: Annotated[bytes, Meta(min_length=32, max_length=40)]
 
 
 class CarePlanEntry(Record, frozen=True):
-    """One version of a care plan, with the patient's latest answer to it."""
+    """One version of a care plan, with the patient's latest response."""
 
     version: Version
     organization: MemberId
@@ -189,7 +220,7 @@ class CarePlanEntry(Record, frozen=True):
 
 
 class GoalReportEntry(Record, frozen=True):
-    """A report on a goal of a care plan."""
+    """A progress report on a care plan goal."""
 
     document: Reference
     plan_version: Version
@@ -201,19 +232,18 @@ ErasureStatus = Literal["requested", "examining", "burying", "erased", "refused"
 
 
 class Walk(Record, frozen=True):
-    """The progress of an erasure: the last key that was processed, in range number `place` of its
-    scope."""
+    """An erasure's cursor: the last processed key, and the index (`place`) of its key range."""
 
     place: Unsigned
     after: bytes
 
 
 class ErasureEntry(Record, frozen=True):
-    """An erasure of a record, a category, or (with neither) all of a patient.
+    """The erasure of a record, a category or, if neither is set, all of a patient's data.
 
-    From `examining` on the scope is closed. While `examining`, records are checked for a retention
-    period that is not over; if there is one, the erasure is `refused` and the scope opens again.
-    While `burying`, tombstones are written. Members attest once it is `erased`.
+    Approval closes the scope. In status `examining`, records are checked for unexpired retention
+    periods; if one is found, the status becomes `refused` and the scope reopens. In status
+    `burying`, tombstones are written. Members attest once the status is `erased`.
     """
 
     category: CategoryId | None
@@ -228,13 +258,13 @@ class ErasureEntry(Record, frozen=True):
 
 
 class TombstoneEntry(Record, frozen=True):
-    """The attachment with a hash, or the record with an id, is erased and never named again."""
+    """Marks an attachment or a record as erased. It can never be referenced again."""
 
     erasure: CaseId
 
 
 class AttestationEntry(Record, frozen=True):
-    """A member's statement that it has deleted what an erasure covers."""
+    """A member's attestation that it deleted the content covered by an erasure."""
 
     organization: MemberId
     signer: PrincipalId
@@ -242,7 +272,7 @@ class AttestationEntry(Record, frozen=True):
 
 
 class HoldEntry(Record, frozen=True):
-    """A legal hold on a category, or on all of a patient."""
+    """A legal hold on a category or on all of a patient's data."""
 
     category: CategoryId | None
     organization: MemberId
@@ -254,14 +284,14 @@ class HoldEntry(Record, frozen=True):
 
 
 class HeldScope(Record, frozen=True):
-    """A hold in force; without a category it covers all of the patient."""
+    """An active legal hold. Without a category, it covers all of the patient's data."""
 
     hold: CaseId
     category: CategoryId | None
 
 
 class HoldsEntry(Record, frozen=True):
-    """The holds in force on a patient."""
+    """The active legal holds on a patient."""
 
     holds: Annotated[tuple[HeldScope, ...], Meta(max_length=HOLDS_IN_FORCE_MAX)]
 
@@ -321,6 +351,6 @@ CASE_HISTORY: Final = Table(
 
 
 def case_history_key(organization: bytes, opened_ms: int, listed: ListedCaseEntry) -> bytes:
-    """The key of a case in the history of an organization."""
-    # Senders choose ids, so cases of two kinds can have the same one.
+    """Returns the key of a case in an organization's history."""
+    # Senders choose ids, so cases of different kinds can share one. The hash covers the kind too.
     return CASE_HISTORY.key(organization, opened_ms, sha256(CASE_HISTORY.encode(listed)).digest())

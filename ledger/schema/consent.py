@@ -1,4 +1,4 @@
-"""Proxies, consents, requests for access, logged accesses and disputes."""
+"""Proxies, consents, access requests, the access log and disputes."""
 
 from typing import Annotated, Final, TypeAlias
 
@@ -42,19 +42,20 @@ from ledger.schema.table import (
 
 
 class ProxyKeys(Record, frozen=True):
-    """The keys of a proxy who is new to the ledger."""
+    """The public keys of a proxy who is not on the ledger yet."""
 
     signing_key: PublicKey
     encryption_key: EncryptionKey
 
 
 class ProxyAppoint(Record, frozen=True, tag="proxy.appoint"):
-    """The sender, a patient, lets `proxy` act for them; the proxy co-signs.
+    """Authorizes `proxy` to act for a patient.
 
-    With `keys` the proxy is new to the ledger; otherwise it is another patient or somebody's proxy
-    already. `powers` and `categories` are the scope; no categories means all. Without a start it
-    begins with the block, without an end it lasts until revoked. A `guardian` may object to a
-    recovery.
+    `keys` is required if the proxy is not already a patient or a proxy. `powers` lists the
+    permissions, and `categories` limits them (empty means all). By default the appointment starts
+    with this block and lasts until revoked. A `guardian` may object to a recovery.
+
+    Sender: the patient. The proxy co-signs.
     """
 
     proxy: PrincipalId
@@ -67,19 +68,24 @@ class ProxyAppoint(Record, frozen=True, tag="proxy.appoint"):
 
 
 class ProxyRevoke(Record, frozen=True, tag="proxy.revoke"):
-    """The patient or the proxy ends an appointment."""
+    """Ends a proxy appointment.
+
+    Sender: the patient or the proxy.
+    """
 
     patient: PrincipalId
     proxy: PrincipalId
 
 
 class ConsentGrant(Record, frozen=True, tag="consent.grant"):
-    """The patient permits or denies access to the grantee that the id names.
+    """Permits or denies access for the organization or clinician named in the consent id.
 
-    No purposes or no categories means all of them. Without a start it begins with the block.
-    `data_period` restricts it to records whose current version was committed in that period.
-    `standing` keys are released with the consent, so that the grantee can read while the author's
+    Empty `purposes` or `categories` mean all. By default the consent starts with this block.
+    `data_period` limits it to records whose current version was committed in that period.
+    `standing` keys are granted with the consent, so that the grantee can read while the author's
     node is down.
+
+    Sender: the patient or a proxy.
     """
 
     consent: ConsentId
@@ -93,14 +99,19 @@ class ConsentGrant(Record, frozen=True, tag="consent.grant"):
 
 
 class ConsentRevoke(Record, frozen=True, tag="consent.revoke"):
-    """Ends a consent with this block. If it was a permission, all current epochs of its categories
-    end too."""
+    """Ends a consent. Revoking a permission also ends the current epochs of its categories.
+
+    Sender: the patient or a proxy.
+    """
 
     consent: ConsentId
 
 
 class AccessRequest(Record, frozen=True, tag="access.request"):
-    """Asks a patient for a consent to the sender's organization, until `valid_until_ms`."""
+    """Asks a patient to grant the sender's organization a consent until `valid_until_ms`.
+
+    Sender: a clinician or a service.
+    """
 
     request: CaseId
     purposes: Annotated[Purposes, Meta(min_length=1)]
@@ -110,7 +121,10 @@ class AccessRequest(Record, frozen=True, tag="access.request"):
 
 
 class AccessDecide(Record, frozen=True, tag="access.decide"):
-    """Answers a request. A permission names a consent, granted in this transaction or before."""
+    """Approves or denies an access request. An approval cites a consent that is already granted.
+
+    Sender: the patient or a proxy.
+    """
 
     request: CaseId
     effect: Effect
@@ -118,10 +132,12 @@ class AccessDecide(Record, frozen=True, tag="access.decide"):
 
 
 class AccessLog(Record, frozen=True, tag="access.log"):
-    """`actor` is about to read: the sender, or somebody of its organization.
+    """Logs that `actor` is about to read up to 128 `records`, or a whole `category` of one
+    `author`.
 
-    Names up to 128 `records` of the patient, or everything of one `category` and `author`. `cited`
-    is the consent or the emergency, if that is the `basis`.
+    `cited` identifies the consent or emergency if the `basis` is one of those.
+
+    Sender: the reader (a clinician, service, patient or proxy), or a service of their organization.
     """
 
     access: CaseId
@@ -136,22 +152,34 @@ class AccessLog(Record, frozen=True, tag="access.log"):
 
 
 class ReaderIntroduce(Record, frozen=True, tag="reader.introduce"):
-    """Tells the patient who made a logged access. `note` is the reader's name, sealed to the
-    patient; it holds for all accesses of this reader to the patient's data."""
+    """Tells the patient who made a logged access.
+
+    `note` is the reader's name, sealed to the patient. It applies to all accesses by that reader.
+
+    Sender: any staff of the reader's organization.
+    """
 
     access: AccessId
     note: Hash
 
 
 class AccessDispute(Record, frozen=True, tag="access.dispute"):
-    """The patient disputes that a logged access was justified."""
+    """Disputes that a logged access was justified.
+
+    Sender: the patient or a proxy.
+    """
 
     access: AccessId
     note: Hash | None
 
 
 class AccessResolve(Record, frozen=True, tag="access.resolve"):
-    """A privacy officer of the patient's hospital, or of a regulator, answers a dispute."""
+    """Resolves a dispute.
+
+    Sender: an auditor of the patient's hospital or of a regulator, never of the organization that
+    made the access. If the patient's hospital made it, an auditor of any other treating
+    organization.
+    """
 
     access: AccessId
     outcome: Outcome
@@ -170,15 +198,14 @@ ConsentAction: TypeAlias = (
     | AccessDispute
     | AccessResolve
 )
-"""Every kind of action of this module."""
 
 
 CONSENTS_IN_FORCE_MAX: Final = 256
-"""The upper limit of the policy `consents_in_force_max`."""
+"""The upper limit of the policy `active_consents_max`."""
 
 
 class AppointmentEntry(Record, frozen=True):
-    """A proxy's appointment; in force from `valid_from_ms` until it ends or is revoked."""
+    """A proxy appointment, active from `valid_from_ms` until it expires or is revoked."""
 
     powers: tuple[Power, ...]
     categories: Categories
@@ -190,13 +217,13 @@ class AppointmentEntry(Record, frozen=True):
 
 
 class ProxyForEntry(Record, frozen=True):
-    """Points from a proxy to a patient who has appointed them."""
+    """An index entry that points from a proxy to a patient who appointed them."""
 
     patient: PrincipalId
 
 
 class ConsentEntry(Record, frozen=True):
-    """A consent as it was granted; `revoked_ms` ends it."""
+    """A consent as granted. `revoked_ms` is set when it is revoked."""
 
     effect: Effect
     purposes: Purposes
@@ -210,22 +237,22 @@ class ConsentEntry(Record, frozen=True):
     revoked_ms: Milliseconds | None
 
     def in_force(self, at_ms: int) -> bool:
-        """True if the consent applies at block time `at_ms`."""
+        """Returns True if the consent applies at block time `at_ms`."""
         ended = self.valid_until_ms is not None and self.valid_until_ms <= at_ms
         return self.revoked_ms is None and self.valid_from_ms <= at_ms and not ended
 
 
 class ConsentsEntry(Record, frozen=True):
-    """The consents of one patient for one grantee that are neither revoked nor known to have ended.
+    """A patient's consents for one grantee that are neither revoked nor known to have expired.
 
-    Decisions read this list. Where the entry is absent there is none, which can be proven.
+    Access decisions read this list. A proof that the entry is absent proves that there are none.
     """
 
     consents: Annotated[tuple[ConsentId, ...], Meta(max_length=CONSENTS_IN_FORCE_MAX)]
 
 
 class RequestEntry(Record, frozen=True):
-    """A request for access, and the patient's answer."""
+    """An access request and the patient's decision."""
 
     organization: MemberId
     requested_by: PrincipalId
@@ -241,9 +268,9 @@ class RequestEntry(Record, frozen=True):
 
 
 class DisputeEntry(Record, frozen=True):
-    """A disputed access, and the answer.
+    """A disputed access and its resolution.
 
-    `resolver` owes the answer: the patient's hospital, or None if that made the access itself.
+    `resolver` is the patient's hospital, or None if that hospital made the access.
     """
 
     disputed_by: PrincipalId
@@ -257,7 +284,7 @@ class DisputeEntry(Record, frozen=True):
 
 
 class AccessedContent(Record, frozen=True):
-    """The category key under which accessed content is sealed."""
+    """Identifies the category key under which accessed content is sealed."""
 
     category: CategoryId
     author: PrincipalId
@@ -266,9 +293,9 @@ class AccessedContent(Record, frozen=True):
 class AccessEntry(Record, frozen=True):
     """A logged access. `organization` is None for a patient or a proxy.
 
-    Without `records` it is everything of the one category and author in `contents`; otherwise
-    `contents` lists the category keys of the records, each once. `signer` signed for `actor`, at
-    the time in the id.
+    If `records` is empty, the access covers the whole category and author in `contents`. Otherwise
+    `contents` lists the distinct category keys of the records. `signer` signed on behalf of
+    `actor`. The time of the access is part of its id.
     """
 
     actor: PrincipalId
@@ -283,28 +310,26 @@ class AccessEntry(Record, frozen=True):
 
 
 class DisputedEntry(Record, frozen=True):
-    """Points from an index to a disputed access."""
+    """An index entry that points to a disputed access."""
 
     access: AccessId
 
 
 class StaffAccessEntry(Record, frozen=True):
-    """Points to an access by the staff of an organization, and says whose it was."""
+    """An index entry that points to an access and names the staff member who made it."""
 
     access: AccessId
     actor: PrincipalId
 
 
 class StaffAccessesEntry(Record, frozen=True):
-    """How many accesses the staff of an organization has made. The last ones are listed under their
-    numbers, which count from 0."""
+    """The number of accesses by an organization's staff. Accesses are numbered from 0."""
 
     count: Unsigned
 
 
 class ReaderEntry(Record, frozen=True):
-    """The name of somebody who has read a patient's data, sealed to the patient by the reader's
-    organization."""
+    """A reader's name, sealed to the patient by the reader's organization."""
 
     organization: MemberId
     note: Hash
@@ -312,7 +337,7 @@ class ReaderEntry(Record, frozen=True):
 
 
 class LocalLogEntry(Record, frozen=True):
-    """How much of an organization's local log of deferred accesses is committed."""
+    """The committed head and length of an organization's local log of deferred accesses."""
 
     head: Hash
     entries: Unsigned

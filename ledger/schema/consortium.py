@@ -1,7 +1,7 @@
-"""Proposals, votes, and the nodes that members announce.
+"""Proposals, votes and node announcements.
 
-The subject of a proposal says what it would do, with one tagged shape for each kind of decision. To
-add one, add its shape here and to `Subject`, and its effect in `ledger.governance.proposals`.
+A proposal's subject describes the proposed change. To add a kind of subject, declare it here, add
+it to `Subject`, and implement its effect in `ledger.governance.proposals`.
 """
 
 from typing import Annotated, Final, TypeAlias
@@ -31,19 +31,19 @@ from ledger.schema.table import (
 )
 
 ACTIVATION_BLOCKS: Final = 1_000
-"""The usual number of blocks from the deciding vote to the first block of new rules."""
+"""The default number of blocks between the deciding vote and the activation of new rules."""
 ACTIVATION_BLOCKS_MAX: Final = 1_000_000
 
 
 class OrganizationAdmit(Record, frozen=True, tag="organization.admit"):
-    """Makes the organization a member. Its node becomes a peer, without a seat."""
+    """Admits an organization as a member. Its node joins as an observer."""
 
     card: Card
 
 
 class OrganizationRelease(Record, frozen=True, tag="organization.release"):
-    """Makes the organization a former member, for good. Either a `successor` takes over its
-    patients and its keys, or `loss` says what is lost with it."""
+    """Removes a member permanently. Either a `successor` takes over its patients and keys, or
+    `loss` describes what is lost."""
 
     organization: MemberId
     successor: MemberId | None
@@ -51,7 +51,7 @@ class OrganizationRelease(Record, frozen=True, tag="organization.release"):
 
 
 class OrganizationSuspend(Record, frozen=True, tag="organization.suspend"):
-    """Suspends the organization: what is signed for it is rejected."""
+    """Suspends an organization, so that transactions signed on its behalf are rejected."""
 
     organization: MemberId
 
@@ -69,10 +69,9 @@ class ValidatorAdmit(Record, frozen=True, tag="validator.admit"):
 
 
 class ValidatorRemove(Record, frozen=True, tag="validator.remove"):
-    """The organization's node is no longer a validator, from the next height on. The organization
-    stays a member, and its node an observer.
+    """Turns a validator into an observer from the next height on. The organization stays a member.
 
-    `forced`: even if the remaining validators do not show that they are ready.
+    With `forced`, the remaining validators do not have to provide readiness statements.
     """
 
     organization: MemberId
@@ -80,24 +79,24 @@ class ValidatorRemove(Record, frozen=True, tag="validator.remove"):
 
 
 class ParameterValue(Record, frozen=True):
-    """A field of `Parameters`, and its new value."""
+    """The name of a `Parameters` field and its new value."""
 
     name: Annotated[str, Meta(pattern=r"^[a-z_]{1,32}\Z")]
     value: Unsigned
 
 
 class ParametersChange(Record, frozen=True, tag="parameters.change"):
-    """Sets parameters, from the next height on. `values` are sorted by name; parameters that they
-    do not name keep the value that they have then."""
+    """Changes parameters from the next height on. `values` is sorted by name; parameters that are
+    not listed stay unchanged."""
 
     values: Annotated[tuple[ParameterValue, ...], Meta(min_length=1, max_length=32)]
 
 
 class RulesActivate(Record, frozen=True, tag="rules.activate"):
-    """The rules of `version` apply from `after_blocks` blocks after the deciding vote on.
+    """Activates rules `version`, `after_blocks` blocks after the deciding vote.
 
-    `release` is the first release that has them, for the operators of older ones. `forced`: a
-    quorum of the validators, and not each of them, has to show that it has them.
+    `release` tells operators the first software version that includes these rules. With `forced`,
+    only a quorum of validators, rather than all, must show that they support them.
     """
 
     version: RulesVersion
@@ -116,12 +115,12 @@ Subject: TypeAlias = (
     | ParametersChange
     | RulesActivate
 )
-"""What a proposal would do."""
+"""The change that a proposal would make."""
 
 
 def concerned(subject: Subject) -> str | None:
-    """The organization that `subject` is about, which does not vote on it; None if it is about the
-    whole consortium."""
+    """Returns the organization that `subject` is about, or None if it affects the whole
+    consortium."""
     match subject:
         case OrganizationAdmit():
             return subject.card.id
@@ -132,17 +131,24 @@ def concerned(subject: Subject) -> str | None:
 
 
 class ProposalOpen(Record, frozen=True, tag="proposal.open"):
-    """An administrator puts a subject to the vote. Opening a proposal is not a vote for it."""
+    """Puts a change to the membership, validators, parameters or rules version to a vote.
+
+    Opening a proposal does not count as a vote for it.
+
+    Sender: an administrator.
+    """
 
     proposal: ProposalId
     subject: Subject
 
 
 class ProposalVote(Record, frozen=True, tag="proposal.vote"):
-    """A member's vote, which is final. The deciding vote enacts the proposal in its own block.
+    """Casts a member's vote, which is final. The deciding vote applies the proposal in its block.
 
-    If the subject changes the validators or the rules, the deciding vote carries the `readiness` of
-    the nodes that have to be ready for it.
+    If the proposal changes the validators or the rules, the deciding vote must include the
+    readiness statements of the nodes involved.
+
+    Sender: an administrator of a member that is neither suspended nor the subject of the proposal.
     """
 
     proposal: ProposalId
@@ -151,9 +157,12 @@ class ProposalVote(Record, frozen=True, tag="proposal.vote"):
 
 
 class NodeAnnounce(Record, frozen=True, tag="node.announce"):
-    """An administrator names, or replaces, the node of its own organization.
+    """Registers or replaces an organization's node. For a validator, this rotates its consensus
+    key.
 
-    `readiness` is signed with `node.consensus_key`, which proves possession.
+    `readiness` is signed with `node.consensus_key`, which proves possession of that key.
+
+    Sender: an administrator.
     """
 
     node: NodeEntry
@@ -161,7 +170,6 @@ class NodeAnnounce(Record, frozen=True, tag="node.announce"):
 
 
 ConsortiumAction: TypeAlias = ProposalOpen | ProposalVote | NodeAnnounce
-"""Every kind of action of this module."""
 
 
 class ProposalEntry(Record, frozen=True):
@@ -176,12 +184,12 @@ class ProposalEntry(Record, frozen=True):
     decided_ms: Milliseconds | None
 
     def is_open(self, at_ms: int) -> bool:
-        """True if it accepts votes at block time `at_ms`."""
+        """Returns True if the proposal accepts votes at block time `at_ms`."""
         return self.status == "open" and at_ms < self.expires_ms
 
 
 class VoteEntry(Record, frozen=True):
-    """A member's vote, and which of its administrators cast it."""
+    """A member's vote and the administrator who cast it."""
 
     organization: MemberId
     signer: PrincipalId
@@ -190,7 +198,7 @@ class VoteEntry(Record, frozen=True):
 
 
 class ActivationEntry(Record, frozen=True):
-    """The latest activation that was decided: `height` is that of the first block of `version`."""
+    """An approved activation. `height` is the first block that uses rules `version`."""
 
     version: RulesVersion
     release: VersionName

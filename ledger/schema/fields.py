@@ -1,7 +1,7 @@
 """Field types of actions and entries: identifiers and enumerations.
 
-The id of anything that belongs to a patient begins with the patient's own id. So the entries under
-such ids are one range of keys for each patient, and need no index.
+The id of anything that belongs to a patient begins with the patient's id. Each patient's entries
+therefore form one key range and need no index.
 """
 
 from typing import Annotated, Final, Literal
@@ -12,49 +12,48 @@ from chain.codec import Record
 from chain.types import HEX, CategoryId, Hash, Milliseconds, PrincipalId
 
 CATEGORIES_MAX: Final = 16
-"""Categories that one consent, appointment, request or emergency can name."""
+"""The maximum number of categories in a consent, appointment, request or emergency."""
 STANDING_KEYS_MAX: Final = 16
 ACCESSED_RECORDS_MAX: Final = 128
 
 Version = Annotated[int, Meta(ge=1, le=2**32 - 1)]
-"""Versions of records and care plans count from 1."""
+"""A version of a record or care plan, starting at 1."""
 
 Epoch = Annotated[int, Meta(ge=0, le=2**32 - 1)]
-"""Epochs of a category key count from 0."""
+"""An epoch of a category key, starting at 0."""
 
 KeyCommitment = Annotated[bytes, Meta(min_length=32, max_length=32, extra=HEX)]
-"""BLAKE2b(record ‖ version, key=DEK): binds an author to one content for all readers."""
+"""BLAKE2b(record ‖ version, key=DEK). It ensures that all readers decrypt the same content."""
 
 Reference = Annotated[bytes, Meta(min_length=32, max_length=32, extra=HEX)]
-"""A keyed hash that names a record; only holders of the record's key can match it
-(`client.crypto.content`)."""
+"""A keyed hash of a record id. Resolving it takes the record's key (`client.crypto.content`)."""
 
 ConsentId = Annotated[bytes, Meta(min_length=48, max_length=48, extra=HEX)]
-"""The patient, the grantee (a clinician, or an organization's owner id), 16 random bytes."""
+"""The patient's id, the grantee (a clinician or an organization's owner id) and 16 random bytes."""
 
 CaseId = Annotated[bytes, Meta(min_length=32, max_length=32, extra=HEX)]
-"""The patient and 16 random bytes: a request, access, emergency, care plan, erasure or hold."""
+"""Identifies a request, access, emergency, plan, erasure or legal hold: patient id + 16 bytes."""
 
 AccessId = Annotated[bytes, Meta(min_length=40, max_length=40, extra=HEX)]
-"""The patient, block time (8 bytes, big-endian), 16 random bytes: sorted by time."""
+"""The patient's id, the block time (8 bytes, big-endian) and 16 random bytes. Sorts by time."""
 
 Cited = Annotated[bytes, Meta(min_length=32, max_length=48, extra=HEX)]
-"""The consent or emergency that an access is based on."""
+"""The id of the consent or emergency that an access is based on."""
 
 ProposalId = Annotated[bytes, Meta(min_length=16, max_length=16, extra=HEX)]
-"""16 random bytes: a proposal has no owner."""
+"""16 random bytes, with no owner prefix."""
 
 ItemId = Annotated[bytes, Meta(min_length=16, max_length=16, extra=HEX)]
 
 Purpose = Literal["TREAT", "ETREAT", "HPAYMT", "HOPERAT", "HRESCH", "PUBHLTH", "PATRQT"]
-"""Codes of HL7 v3 PurposeOfUse: treatment, emergency treatment, payment, operations, research,
-public health, the patient's own request."""
+"""HL7 v3 PurposeOfUse codes: treatment, emergency treatment, payment, operations, research, public
+health, and the patient's own request."""
 
 Effect = Literal["permit", "deny"]
 BasisKind = Literal["author", "patient", "proxy", "consent", "emergency"]
 Power = Literal["care", "consent", "erasure", "read"]
-"""What a proxy may do in the patient's name: respond to care plans, manage consents and disputes,
-request erasures, read."""
+"""A proxy's permission: to respond to care plans, to manage consents and disputes, to request
+erasures, or to read records."""
 
 Answer = Literal["accept", "decline", "ask"]
 Outcome = Literal["justified", "unjustified"]
@@ -63,13 +62,13 @@ Side = Literal["for", "against"]
 ProposalStatus = Literal["open", "enacted", "declined"]
 
 Categories = Annotated[tuple[CategoryId, ...], Meta(max_length=CATEGORIES_MAX)]
-"""Distinct and sorted. An empty list means every category, unless stated otherwise."""
+"""A sorted list of distinct categories. Empty means all categories, unless stated otherwise."""
 Purposes = Annotated[tuple[Purpose, ...], Meta(max_length=7)]
-"""Distinct and sorted. An empty list means every purpose."""
+"""A sorted list of distinct purposes. Empty means all purposes."""
 
 
 class Period(Record, frozen=True):
-    """From `start_ms` (inclusive) to `end_ms` (exclusive)."""
+    """A period from `start_ms` (inclusive) to `end_ms` (exclusive)."""
 
     start_ms: Milliseconds
     end_ms: Milliseconds
@@ -79,7 +78,7 @@ ALWAYS: Final = Period(0, 2**53 - 1)
 
 
 class StandingKey(Record, frozen=True):
-    """A category key that the patient seals to the grantee's organization with the consent."""
+    """A category key that the patient seals to the grantee's organization as part of a consent."""
 
     category: CategoryId
     author: PrincipalId
@@ -88,10 +87,10 @@ class StandingKey(Record, frozen=True):
 
 
 class Deferred(Record, frozen=True):
-    """Says that a node without a quorum wrote the access to its local log first.
+    """Marks an access that a node wrote to its local log first, because it had no quorum.
 
-    `head` is the log's hash after this access, `previous` the one before it
-    (`ledger.access.local_log.next_head`); `accessed_ms` is the time of the node's own clock.
+    `previous` and `head` are the log's hashes before and after this access (see
+    `ledger.access.local_log.next_head`). `accessed_ms` comes from the node's own clock.
     """
 
     accessed_ms: Milliseconds

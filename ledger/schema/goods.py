@@ -41,24 +41,29 @@ from ledger.schema.table import (
 )
 
 BizStep = Annotated[str, Meta(min_length=1, max_length=64, pattern=r"^[!-~]+\Z")]
-"""A business step of CBV 2.0 in its bare form; `other` for a user-defined step."""
+"""A CBV 2.0 business step without its URI prefix, or `other` for a user-defined step."""
 Disposition = Annotated[str, Meta(min_length=1, max_length=64, pattern=r"^[!-~]+\Z")]
 
 
 class PartyRegister(Record, frozen=True, tag="party.register"):
-    """Registers a Global Location Number for the sender's organization."""
+    """Registers a Global Location Number for the sender's organization.
+
+    Sender: an administrator or a service.
+    """
 
     gln: Gln
 
 
 class ProductRegister(Record, frozen=True, tag="product.register"):
-    """A manufacturer registers a GTIN as its own, once.
+    """Registers a GTIN, with its temperature range and limits. A GTIN can be registered only once.
 
-    `range_mc` is the permitted temperature range; `excursion_ms_max` the total time that an item
-    may be outside of it; `gap_ms_max` how long an attached device may be silent. Without a range no
-    temperature is checked. `packs_expire` requires a lot and an expiry date for every pack.
-    `shelf_life_ms` is the longest time from commissioning to the expiry of a lot. `seals` is the
-    attachment with the key for hidden serial numbers, sealed to the manufacturer.
+    `range_mc` is the permitted temperature range; without it, temperatures are not checked.
+    `excursion_ms_max` is the total time that an item may spend out of range, and `gap_ms_max` the
+    longest gap between readings of an attached device. `packs_expire` requires a lot and an expiry
+    date for every pack. `shelf_life_ms` is the longest time from commissioning to expiry. `seals`
+    is the attachment with the key for hidden serial numbers, sealed to the manufacturer.
+
+    Sender: an administrator or service of a manufacturer.
     """
 
     gtin: Gtin
@@ -71,7 +76,10 @@ class ProductRegister(Record, frozen=True, tag="product.register"):
 
 
 class ProductShare(Record, frozen=True, tag="product.share"):
-    """Seals the key for a product's hidden serial numbers to another organization."""
+    """Seals the key for a product's hidden serial numbers to another organization.
+
+    Sender: an administrator or service of the product's manufacturer.
+    """
 
     gtin: Gtin
     organization: MemberId
@@ -79,8 +87,8 @@ class ProductShare(Record, frozen=True, tag="product.share"):
 
 
 class EventContent(Record, frozen=True):
-    """The sealed document of an event, under a category key of the sender's organization
-    (`ledger.ids.event_record` gives its record id)."""
+    """A reference to an event's document, sealed under a category key of the sender's organization.
+    Its record id is `ledger.ids.event_record`."""
 
     category: CategoryId
     epoch: Unsigned
@@ -89,15 +97,19 @@ class EventContent(Record, frozen=True):
 
 
 class SupplyCapture(Record, frozen=True, tag="supply.capture"):
-    """An EPCIS 2.0 event, with the fields that the rules need.
+    """Records an EPCIS 2.0 event, reduced to the fields that the rules need, and applies its
+    effect.
 
-    `items` are the epcList, the childEPCs or the inputEPCList; `quantities` the quantity list
-    beside it; `outputs` and `output_quantities` those of a transformation, which several events
-    describe if they have the same `transformation` (a hash of its id). A `binding` event must agree
-    with the state and changes it; any other is recorded as a statement and changes no custody.
-    `conditions` are what it says about its goods beside the disposition, in order;
-    `receiver` is the receiver of a shipment; `tag` belongs to a dispense. An error declaration
-    (`declares_error`) repeats the event `event` and takes it back; its own key is `declaration`.
+    `items` is the epcList, childEPCs or inputEPCList, and `quantities` the matching quantity list.
+    Transformations also have `outputs` and `output_quantities`; events with the same
+    `transformation` (a hash of its id) describe one transformation together. A `binding` event must
+    be consistent with the state and changes it; a non-binding event is only recorded. `conditions`
+    lists persistent dispositions and sensor alerts, sorted. `receiver` applies to shipments and
+    `tag` to dispensing. An error declaration repeats and reverses the event `event`, and has its
+    own key in `declaration`.
+
+    Sender: an administrator, clinician, device or service of the organization that the business
+    step requires.
     """
 
     event: EventKey
@@ -124,16 +136,15 @@ class SupplyCapture(Record, frozen=True, tag="supply.capture"):
 
     @property
     def declares_error(self) -> bool:
-        """True if this takes back an earlier event."""
+        """True if this is an error declaration, which reverses an earlier event."""
         return self.declaration is not None
 
 
 GoodsAction: TypeAlias = PartyRegister | ProductRegister | ProductShare | SupplyCapture
-"""Every kind of action of this module."""
 
 
 EVENTS_AT_HAND_MAX: Final = 16
-"""Events in the entry of an item, container or lot; earlier ones are in pages of this size."""
+"""The number of recent events kept in an item or lot entry, and the size of a history page."""
 HELD_BY_CUSTODIAN: Final = 1
 HELD_EXCURSION: Final = 2
 HELD_SUSPECT: Final = 4
@@ -141,15 +152,15 @@ HELD_BY_MAKER: Final = 8
 HELD_BY_REGULATOR: Final = 16
 HELD_BY_EVENT: Final = 32
 HELD_QUARANTINED: Final = HELD_BY_CUSTODIAN | HELD_BY_MAKER | HELD_BY_REGULATOR | HELD_BY_EVENT
-"""Bits of `holds`. The first three bits of a quarantine say in which role it was placed, the last
-that an event of the custodian says something against the item; items that are taken out of a held
-container inherit them. Expiry and recalls are not bits: they are looked up on lots and products."""
+"""The quality hold bits in `holds`. Three quarantine bits record the role that placed the
+quarantine; the fourth is set by an adverse event from the custodian. Items that are unpacked from a
+held container inherit its bits. Expiry and recalls are looked up on lots and products instead."""
 EventNumber = Unsigned
-"""Events are numbered from 1, in the order of the chain."""
+"""An event's position in chain order, starting at 1."""
 
 
 class History(Record, frozen=True):
-    """The events that touched an item or lot: the latest in `events`, earlier ones in `pages` full
+    """The events of an item or lot: the latest in `events`, and earlier ones in `pages` full
     pages."""
 
     events: tuple[EventNumber, ...]
@@ -163,15 +174,15 @@ class PartyEntry(Record, frozen=True):
 
 
 class Recalled(Record, frozen=True):
-    """A recall of a lot or product, which may have been lifted since. `source` is the recalled lot
-    or product from which this one was made; None if the recall names it itself."""
+    """A recall of a lot or product, possibly lifted since. `source` is the recalled lot or product
+    that this one was made from, or None if the recall names it directly."""
 
     recall: SupplyId
     source: ItemClass | None
 
 
 class ProductEntry(Record, frozen=True):
-    """See `ProductRegister`."""
+    """A registered product, with the limits from `ProductRegister` and its holds and recalls."""
 
     manufacturer: MemberId
     range_mc: MilliCelsiusRange | None
@@ -185,9 +196,9 @@ class ProductEntry(Record, frozen=True):
 
 
 class LotEntry(Record, frozen=True):
-    """A lot, or a product without lots. `unit` is the unit of its amounts, once there are any;
-    `pieces` and `amount` are the totals that were commissioned. Without a `gtin` it is what a
-    transformation made that is no product (`ledger.supply.outcomes`)."""
+    """A lot, or a product without lots. `pieces` and `amount` are the commissioned totals, and
+    `unit` is set once there is an amount. A lot without a `gtin` stands for the output of a
+    transformation that is not a registered product (see `ledger.supply.outcomes`)."""
 
     gtin: Gtin | None
     expires_ms: Milliseconds | None
@@ -200,8 +211,8 @@ class LotEntry(Record, frozen=True):
 
 
 class Packed(Record, frozen=True):
-    """The container in which an item is packed. `filling` and `exposure_ms` are those of the
-    container when the item was packed."""
+    """An item's container, with the container's `generation` and exposure at the time of
+    packing."""
 
     container: Item
     filling: Unsigned
@@ -209,12 +220,12 @@ class Packed(Record, frozen=True):
 
 
 class ItemEntry(Record, frozen=True):
-    """A pack, a container or an asset. `lot` is empty for the latter two.
+    """A pack, a container or an asset. Only packs have a `lot`.
 
-    While the item is packed, `custodian`, `shipment` (its number, while in transit) and
-    `exposure_ms` are out of date: `ledger.supply.custody` computes the current ones. `exposure_ms`
-    is the time outside of its temperature range; `contains` is true if it has a `ContainerEntry`;
-    `uses` is how often a patient got a part of it. An item that was used remains active.
+    While the item is packed, `custodian`, `shipment` and `exposure_ms` are stale;
+    `ledger.supply.custody` computes the current values. `shipment` is set while it is in transit.
+    `exposure_ms` is the time spent out of its temperature range. `contains` is true if it has a
+    `ContainerEntry`. `uses` counts partial dispensings, which leave the item active.
     """
 
     lot: str
@@ -230,7 +241,7 @@ class ItemEntry(Record, frozen=True):
 
 
 class Content(Record, frozen=True):
-    """A quantity of one lot: pieces with serial numbers, and an amount without."""
+    """A quantity of one lot: serialized `pieces` plus an unserialized `amount`."""
 
     item_class: ItemClass
     pieces: Unsigned
@@ -238,24 +249,24 @@ class Content(Record, frozen=True):
 
 
 class Span(Record, frozen=True):
-    """A time outside of the temperature range."""
+    """A period spent outside the temperature range."""
 
     from_ms: Milliseconds
     to_ms: Milliseconds
 
 
 class ContainerEntry(Record, frozen=True):
-    """The contents of a container, and the devices attached to it.
+    """The contents of a container and the devices attached to it.
 
-    - `contents`: sums by lot over all levels of packing, sorted
-    - `loose`: the amounts that are directly in it
-    - `filling`: how often it was emptied at once
-    - `levels`: an upper bound for the depth of its packing
-    - `held`: the number of items inside, at any depth, that have holds of their own
-    - `worst_ms`: no item inside was exposed for longer than the container itself plus this
-    - `cleared_ms`: the container's exposure when its contents were last released after an excursion
-    - `reported_ms`: the time up to which devices have reported
-    - `outside`: the latest times at which they measured a temperature outside of the range
+    - `contents`: totals by lot across all packing levels, sorted
+    - `loose`: the unserialized amounts directly inside
+    - `generation`: the number of times it was emptied completely in one event
+    - `levels`: an upper bound on the nesting depth
+    - `held`: the number of items inside, at any depth, that have their own quality holds
+    - `worst_ms`: an upper bound on how far any item's exposure exceeds the container's
+    - `cleared_ms`: the container's exposure when its contents were last cleared after an excursion
+    - `reported_ms`: the end of the latest device reading
+    - `outside`: the latest periods in which devices measured an out-of-range temperature
     """
 
     filling: Unsigned
@@ -272,8 +283,8 @@ class ContainerEntry(Record, frozen=True):
 
 
 class EmptiedEntry(Record, frozen=True):
-    """The state of a container when it was emptied at once, from which that of its former contents
-    follows."""
+    """The state of a container when it was emptied. The state of its former contents derives from
+    it."""
 
     custodian: MemberId
     holds: Unsigned
@@ -283,9 +294,9 @@ class EmptiedEntry(Record, frozen=True):
 
 
 class HoldingEntry(Record, frozen=True):
-    """The quantity of a lot in one place (`ledger.supply.holdings`). `packed` is the part of
-    `amount` that is in containers and moves with them; `held` is a part of the rest, against which
-    events of its custodian say something."""
+    """The quantity of a lot at one location. `packed` is the part of `amount` that is in
+    containers, and `held` the part of the remainder that the custodian's events put on quality
+    hold."""
 
     pieces: Unsigned
     amount: Amount | None
@@ -294,25 +305,26 @@ class HoldingEntry(Record, frozen=True):
 
 
 class OutcomeEntry(Record, frozen=True):
-    """That a lot was transformed into another one, by `events` events that were not taken back.
-    `next` is the following lot that was made from it; "" ends the list."""
+    """A link from a lot to a lot made from it. `events` counts the unreversed transformations.
+    `next` is the following link in the list, or "" at the end."""
 
     next: str
     events: Unsigned
 
 
 class DispensingEntry(Record, frozen=True):
-    """How much of a lot an event gave to a patient, or took a part of."""
+    """The quantity of a lot that an event dispensed, wholly or in part, to a patient."""
 
     pieces: Unsigned
     amount: Amount | None
 
 
 class ShipmentEntry(Record, frozen=True):
-    """A shipment, with the number of the event that shipped it.
+    """A shipment, identified by the number of its shipping event.
 
-    `open` is what was not received yet, and `items` the number of outermost items in it; `received`
-    are the latest receiving events. If `void`, the sender took back what had not been received.
+    `open` is the part that has not been received, and `items` the number of outermost items in that
+    part. `received` lists the latest receiving events. `void` is true if the sender voided the
+    rest.
     """
 
     sender: MemberId
@@ -327,11 +339,11 @@ class ShipmentEntry(Record, frozen=True):
 
 
 class EventEntry(Record, frozen=True):
-    """A captured event: its place on the chain, and what histories show of it.
+    """A captured event: its position on the chain and the fields that histories display.
 
-    `facts` is the hash of its content (`ledger.supply.events.facts`); `before` is the status that all
-    items had before a final event. `error` is the number of the event that took this one back or,
-    if it `declares_error`, of the one that it takes back.
+    `facts` is the hash of its content (`ledger.supply.events.facts`). `before` is the status of all
+    items before a final event. `error` is the number of the event that reversed this one or, if
+    `declares_error` is set, of the event that this one reverses.
     """
 
     transaction: Hash
@@ -360,13 +372,13 @@ class EventEntry(Record, frozen=True):
 
 
 class NumberEntry(Record, frozen=True):
-    """A number, often that of an event; 0 in indexes that need only the key."""
+    """A count or an event number. Indexes that need only the key store 0."""
 
     number: Unsigned
 
 
 class PageEntry(Record, frozen=True):
-    """Earlier events of a history, oldest first."""
+    """One page of a history, oldest event first."""
 
     events: Annotated[tuple[EventNumber, ...], Meta(max_length=EVENTS_AT_HAND_MAX)]
 
@@ -379,7 +391,7 @@ class AttachedEntry(Record, frozen=True):
 
 
 class LooseEntry(Record, frozen=True):
-    """An unpacked amount in a shipment that was not received yet."""
+    """A loose amount in a shipment that has not been received yet."""
 
     amount: Amount
 

@@ -26,16 +26,19 @@ from ledger.schema.table import (
 )
 
 StaffKind = Literal["administrator", "clinician", "device", "service", "auditor"]
-"""Kinds that an administrator enrols. Patients are registered, and appoint proxies."""
+"""The kinds of principal that an administrator enrolls."""
 
 LeasedKind = Literal["administrator", "auditor", "clinician"]
-"""Kinds of staff who are people, and can sign in with their organization's identity provider."""
+"""The kinds of staff who can sign in through their organization's identity provider."""
 LeasedKinds = Annotated[tuple[LeasedKind, ...], Meta(max_length=3)]
-"""Distinct and sorted."""
+"""A sorted list of distinct kinds."""
 
 
 class PrincipalEnrol(Record, frozen=True, tag="principal.enrol"):
-    """An administrator enrols a person, a device or a service of its own organization."""
+    """Enrolls a person, a device or a service in the sender's organization.
+
+    Sender: an administrator.
+    """
 
     principal: PrincipalId
     kind: StaffKind
@@ -46,9 +49,10 @@ class PrincipalEnrol(Record, frozen=True, tag="principal.enrol"):
 class KeyRotate(Record, frozen=True, tag="key.rotate"):
     """Replaces a principal's signing key, encryption key or both.
 
-    Signed by the principal with a current key, or by an administrator of its organization. Who
-    replaces their own signing key co-signs with the new one, so that they cannot lock themselves
-    out. The old signing keys stay valid until block time + `overlap_ms`.
+    Old signing keys stay valid until block time + `overlap_ms`. Principals who replace their own
+    signing key co-sign with the new one, so that they cannot lock themselves out.
+
+    Sender: the principal or, for staff, an administrator of their organization.
     """
 
     principal: PrincipalId
@@ -58,24 +62,34 @@ class KeyRotate(Record, frozen=True, tag="key.rotate"):
 
 
 class OrganizationRekey(Record, frozen=True, tag="organization.rekey"):
-    """An administrator replaces the encryption key of their organization. All epochs of category
-    keys end, now and again at block time + `overlap_ms`."""
+    """Replaces an organization's encryption key.
+
+    All category key epochs end immediately, and again at block time + `overlap_ms`.
+
+    Sender: an administrator.
+    """
 
     encryption_key: EncryptionKey
     overlap_ms: Milliseconds
 
 
 class LeaseDelegate(Record, frozen=True, tag="lease.delegate"):
-    """An administrator lets a service lease keys to staff of these `kinds`, and of no others."""
+    """Allows a service to lease signing keys to exactly these `kinds` of staff.
+
+    Sender: an administrator with a wallet (not a leased key).
+    """
 
     service: PrincipalId
     kinds: LeasedKinds
 
 
 class KeyLease(Record, frozen=True, tag="key.lease"):
-    """A service has a signing key of one of the staff count until `valid_until_ms`, but for at
-    most `ledger.identity.leases.LEASE_MS_MAX`. The first lease enrols the principal; one that ends in the
-    past withdraws the key."""
+    """Makes a staff member's signing key valid until `valid_until_ms`, for five minutes at most.
+
+    The first lease enrolls the principal. A lease that ends in the past withdraws the key.
+
+    Sender: a service that `lease.delegate` has authorized.
+    """
 
     principal: PrincipalId
     kind: LeasedKind
@@ -84,11 +98,13 @@ class KeyLease(Record, frozen=True, tag="key.lease"):
 
 
 class PatientRegister(Record, frozen=True, tag="patient.register"):
-    """A hospital or clinic registers a patient under a random id: with both keys, and then the
-    patient co-signs, or with none until `patient.activate`.
+    """Registers a patient under a random id, with both keys or with none until `patient.activate`.
 
-    `category` becomes the patient's general category, epoch 0, with the registering organization
-    as an author; `seals` is the attachment in which its key is sealed.
+    `category` becomes the patient's general category, at epoch 0, with the sender's organization as
+    its author. `seals` is the attachment with the sealed category key.
+
+    Sender: an administrator, clinician or service of a hospital or clinic. A patient with keys
+    co-signs.
     """
 
     patient: PrincipalId
@@ -101,17 +117,14 @@ class PatientRegister(Record, frozen=True, tag="patient.register"):
 IdentityAction: TypeAlias = (
     PrincipalEnrol | KeyRotate | OrganizationRekey | LeaseDelegate | KeyLease | PatientRegister
 )
-"""Every kind of action of this module."""
 
 
 SIGNING_KEYS_MAX: Final = 4
-"""Signing keys of one principal that are valid at the same time: the newest, and old ones in their
-overlap."""
+"""The maximum number of signing keys of one principal that can be valid at the same time."""
 
 
 class OrganizationEntry(Record, frozen=True):
-    """A member of the consortium. Keys for the whole organization are sealed to
-    `encryption_key`."""
+    """A member of the consortium. Organization-wide secrets are sealed to `encryption_key`."""
 
     id: MemberId
     name: Annotated[str, Meta(min_length=1, max_length=128)]
@@ -121,24 +134,23 @@ class OrganizationEntry(Record, frozen=True):
 
 
 class OwnerEntry(Record, frozen=True):
-    """The organization whose `organization_owner` the key names."""
+    """The member that an owner id belongs to."""
 
     organization: MemberId
 
 
 class ValidKey(Record, frozen=True):
-    """A signing key: valid while block time < `valid_until_ms`; without an end where that is
-    None."""
+    """A signing key, valid while block time < `valid_until_ms`, or indefinitely if that is None."""
 
     public_key: PublicKey
     valid_until_ms: Milliseconds | None
 
 
 class PrincipalEntry(Record, frozen=True):
-    """A person, device or service. A patient's `organization` is the one that registered them.
-    A patient has no keys until their own device has made some.
+    """A person, device or service. A patient's `organization` is the one that registered them, and
+    a patient has no keys until their own device has generated them.
 
-    `signing_keys` are oldest first; the last one has no end, unless all are leased.
+    `signing_keys` is ordered oldest first. The last key does not expire unless all are leased.
     """
 
     organization: MemberId
@@ -148,24 +160,25 @@ class PrincipalEntry(Record, frozen=True):
 
     @property
     def leased(self) -> bool:
-        """True for staff who sign in with their organization's identity provider."""
+        """True for staff who sign in through their organization's identity provider."""
         return any(key.valid_until_ms is not None for key in self.signing_keys[-1:])
 
 
 class StaffEntry(Record, frozen=True):
-    """The principal in the key is one of the staff of the organization in the key."""
+    """An index entry that lists a principal under their organization."""
 
     kind: PrincipalKind
 
 
 class DelegationEntry(Record, frozen=True):
-    """The kinds of staff to whom a service may lease keys."""
+    """The kinds of staff that a service may lease keys to."""
 
     kinds: LeasedKinds
 
 
 class Rekeying(Record, frozen=True):
-    """When a member replaced its encryption key or left, and when the overlap ends."""
+    """The time at which a member replaced its encryption key or left, and the end of the
+    overlap."""
 
     organization: MemberId
     replaced_ms: Milliseconds
@@ -173,17 +186,17 @@ class Rekeying(Record, frozen=True):
 
 
 class RekeyingsEntry(Record, frozen=True):
-    """The last `Rekeying` of each member that has made one, oldest first."""
+    """The latest `Rekeying` of each member that has one, oldest first."""
 
     members: Annotated[tuple[Rekeying, ...], Meta(max_length=MEMBERS_MAX)]
 
     def of(self, member: str) -> Rekeying | None:
-        """That of `member`."""
+        """Returns the latest rekeying of `member`, or None."""
         return next((each for each in self.members if each.organization == member), None)
 
     def fresh_after_ms(self, at_ms: int) -> int:
-        """At block time `at_ms`, only epochs that were opened after this time are current; 0 if no
-        member has replaced its key."""
+        """Returns the time after which an epoch must have been opened to be current at block time
+        `at_ms`, or 0 if no member has replaced its key."""
         latest_ms = 0
         for each in self.members:
             over = each.overlap_until_ms <= at_ms
@@ -192,7 +205,7 @@ class RekeyingsEntry(Record, frozen=True):
 
 
 class SuspensionEntry(Record, frozen=True):
-    """An organization or a principal is suspended."""
+    """The suspension of an organization or a principal."""
 
     since_ms: Milliseconds
 

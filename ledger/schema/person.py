@@ -1,4 +1,4 @@
-"""Which patients are one person, and records that are moved between two who were mixed up."""
+"""Merging and separating patient identities, and moving records between patients."""
 
 from typing import Annotated, Final, Literal, TypeAlias
 
@@ -14,9 +14,12 @@ from ledger.schema.table import (
 
 
 class PatientMerge(Record, frozen=True, tag="patient.merge"):
-    """`patient` and `into` are one person; `into` is used from now on.
+    """Declares that `patient` and `into` are the same person, and ends all epochs of both.
 
-    `actor` decided it: the sender, or somebody of its organization for whom a service signs.
+    `into` is the id to use from now on. `actor` made the decision: either the sender, or a
+    colleague on whose behalf a service signs.
+
+    Sender: an administrator, clinician or service of the hospital that registered both.
     """
 
     patient: PrincipalId
@@ -25,8 +28,12 @@ class PatientMerge(Record, frozen=True, tag="patient.merge"):
 
 
 class PatientSeparate(Record, frozen=True, tag="patient.separate"):
-    """`patient` and `other` are two people, whose records were mixed up. Ends all epochs of both.
-    For `actor` see `PatientMerge`."""
+    """Declares that `patient` and `other` are different people, and ends all epochs of both.
+
+    `actor` has the same meaning as in `patient.merge`.
+
+    Sender: an administrator, clinician or service of the hospital that registered both.
+    """
 
     patient: PrincipalId
     other: PrincipalId
@@ -34,8 +41,12 @@ class PatientSeparate(Record, frozen=True, tag="patient.separate"):
 
 
 class RecordMove(Record, frozen=True, tag="record.move"):
-    """`record` is about the other of two people who were separated. Its author has put all its
-    versions again as `to`, up to `version`; those of `record` are erased."""
+    """Erases a record that was filed under the wrong one of two separated patients.
+
+    Its author must first have rewritten all versions, up to `version`, under the id `to`.
+
+    Sender: an administrator, clinician or service of the author's organization.
+    """
 
     record: RecordId
     version: Version
@@ -43,17 +54,16 @@ class RecordMove(Record, frozen=True, tag="record.move"):
 
 
 PersonAction: TypeAlias = PatientMerge | PatientSeparate | RecordMove
-"""Every kind of action of this module."""
 
 LINKS_MAX: Final = 16
-"""Links of one patient to others."""
+"""The maximum number of links from one patient to others."""
 
 LinkKind = Literal["replaced-by", "replaces", "separated"]
-"""The first two as in FHIR's Patient.link."""
+"""The kind of a link. The first two values are those of FHIR's Patient.link."""
 
 
 class PatientLink(Record, frozen=True):
-    """What a patient is to `other`, and who of which hospital said so."""
+    """A patient's relationship to `other`, and the hospital and staff member who recorded it."""
 
     other: PrincipalId
     kind: LinkKind
@@ -63,14 +73,14 @@ class PatientLink(Record, frozen=True):
 
 
 class PatientLinksEntry(Record, frozen=True):
-    """A patient's links, by the id of the other. At most one is `replaced-by`, and whoever has that
-    one replaces nobody."""
+    """A patient's links, sorted by the other id. At most one is `replaced-by`, and a replaced
+    patient has no `replaces` links."""
 
     links: Annotated[tuple[PatientLink, ...], Meta(max_length=LINKS_MAX)]
 
 
 class MovedEntry(Record, frozen=True):
-    """Where a record was before: accesses that were logged until then name `record`."""
+    """The previous id of a moved record. Accesses logged before the move refer to that id."""
 
     record: RecordId
     moved_ms: Milliseconds

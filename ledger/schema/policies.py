@@ -1,8 +1,7 @@
-"""Policies of the consortium: durations and limits for care, privacy, votes and the supply chain.
+"""Consortium policies: durations and limits for care, privacy, voting and the supply chain.
 
-They have keys of their own and are not among the parameters of genesis, so that networks from
-before these rules keep their genesis hash and state roots. Where a key is absent, the defaults
-apply. No action changes a policy yet.
+Policies are stored separately from the genesis parameters, so that networks created before they
+existed keep their genesis hash and state roots. No action changes a policy yet.
 """
 
 from typing import Annotated, Final
@@ -23,19 +22,18 @@ MINUTE_MS: Final = 60_000
 HOUR_MS: Final = 60 * MINUTE_MS
 DAY_MS: Final = 24 * HOUR_MS
 EMERGENCIES_MAX: Final = 200
-"""The upper limit of the policy `emergencies_max`: the opening of an emergency reads as many."""
+"""The upper limit of the policy `emergencies_max`. `emergency.open` reads this many entries."""
 
 
 class Policies(Record, frozen=True):
-    """Durations are in block time.
+    """Care and privacy policies. Durations are in block time.
 
-    `treating_roles` are the roles of organizations that treat patients: only these open
-    emergencies. `duty_to_treat`: a denial for such an organization as a whole does not stop it from
-    reading for treatment what it wrote itself. `emergencies_max` is how many emergencies of an
-    organization may be open or wait for their review; `emergency_surge` within
-    `emergency_surge_ms` are unusually many, which the hospitals concerned are told. `retention_ms`
-    is how long records of organizations are protected from erasure; 0 if no law demands it. Of the
-    accesses of an organization's staff, the last `staff_accesses_max` are listed together.
+    - `treating_roles`: the roles of organizations that treat patients and may open emergencies
+    - `duty_to_treat`: such an organization may read its own records for treatment despite a denial
+    - `emergencies_max`: the limit on an organization's open or unreviewed emergencies
+    - `emergency_surge`: this many emergencies within `emergency_surge_ms` alert the hospitals
+    - `retention_ms`: how long organizations' records are protected from erasure, or 0
+    - `staff_accesses_max`: the number of recent accesses listed per organization
     """
 
     treating_roles: tuple[Role, ...] = ("clinic", "hospital")
@@ -52,8 +50,8 @@ class Policies(Record, frozen=True):
 
 
 class VotingRules(Record, frozen=True):
-    """A proposal needs more than `numerator`/`denominator` of the members that may vote, and is
-    open for `proposal_ms` of block time."""
+    """The voting rules. A proposal needs more than `numerator`/`denominator` of the eligible
+    members, and stays open for `proposal_ms` of block time."""
 
     numerator: Positive = 2
     denominator: Positive = 3
@@ -61,9 +59,8 @@ class VotingRules(Record, frozen=True):
 
 
 class SupplyPolicies(Record, frozen=True):
-    """`transit_ms`: after which time in transit a shipment is overdue. `future_ms`: how far ahead
-    of block time an event may be dated. `undo_ms`: for how long an organization may take back an
-    event."""
+    """Supply chain policies. A shipment is overdue after `transit_ms`. An event may be dated up to
+    `future_ms` ahead of block time, and can be reversed for `undo_ms`."""
 
     transit_ms: Positive = 7 * DAY_MS
     future_ms: Unsigned = 10 * MINUTE_MS
@@ -82,15 +79,15 @@ _SUPPLY_DEFAULTS: Final = SupplyPolicies()
 
 
 def policies(state: EntryReader) -> Policies:
-    """The policies for care and privacy."""
+    """Returns the care and privacy policies."""
     return POLICIES.get(state) or _DEFAULTS
 
 
 def voting_rules(state: EntryReader) -> VotingRules:
-    """The rules for votes on proposals."""
+    """Returns the voting rules."""
     return VOTING_RULES.get(state) or _VOTING_DEFAULTS
 
 
 def supply_policies(state: EntryReader) -> SupplyPolicies:
-    """The policies for the supply chain."""
+    """Returns the supply chain policies."""
     return SUPPLY_POLICIES.get(state) or _SUPPLY_DEFAULTS

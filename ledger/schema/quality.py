@@ -34,9 +34,12 @@ Count = Annotated[int, Meta(ge=0, le=10**12)]
 
 
 class RecallOpen(Record, frozen=True, tag="recall.open"):
-    """The manufacturer of all of `scope`, or a regulator, recalls lots or whole products; with
-    `outcomes` also everything that was made from them. If that is more than one action can cover,
-    the same action continues the recall."""
+    """Recalls lots or whole products and, with `outcomes`, everything that was made from them.
+
+    If one action cannot cover everything, sending it again continues the recall.
+
+    Sender: an administrator or auditor of a regulator or of the manufacturer of the whole `scope`.
+    """
 
     recall: SupplyId
     scope: Annotated[tuple[ItemClass, ...], Meta(min_length=1, max_length=RECALLED_MAX)]
@@ -46,8 +49,11 @@ class RecallOpen(Record, frozen=True, tag="recall.open"):
 
 
 class RecallAcknowledge(Record, frozen=True, tag="recall.acknowledge"):
-    """An organization's answer to a recall, which replaces an earlier one: how much it has in
-    custody and has dispensed, patients identified (`resolved`) and patients notified."""
+    """Reports an organization's response to a recall, replacing an earlier one: the quantities in
+    its custody and dispensed, and the numbers of patients identified (`resolved`) and notified.
+
+    Sender: any staff except devices.
+    """
 
     recall: SupplyId
     held: Totals
@@ -57,16 +63,22 @@ class RecallAcknowledge(Record, frozen=True, tag="recall.acknowledge"):
 
 
 class RecallClose(Record, frozen=True, tag="recall.close"):
-    """Closes a recall. Its scope stays held, unless `lift` says that the recall was a mistake."""
+    """Closes a recall. The goods stay on quality hold, unless `lift` marks the recall as a mistake.
+
+    Sender: an administrator or auditor of the organization that opened it or of a regulator.
+    """
 
     recall: SupplyId
     lift: bool
 
 
 class QuarantinePlace(Record, frozen=True, tag="quarantine.place"):
-    """The custodian holds an item; the manufacturer or a regulator an item, a lot or a product.
+    """Quarantines an item, a lot or a product.
 
-    Each organization can place one quarantine on a subject, which is held while there is any.
+    Each organization can place one quarantine per subject, which is on hold while any remains.
+
+    Sender: any staff, except devices, of the manufacturer, a regulator or (for an item) the
+    custodian.
     """
 
     subject: Item
@@ -75,15 +87,20 @@ class QuarantinePlace(Record, frozen=True, tag="quarantine.place"):
 
 
 class QuarantineRelease(Record, frozen=True, tag="quarantine.release"):
-    """Lifts the quarantine that `organization` placed, and the holds by its events; by a person of
-    it or of a regulator."""
+    """Lifts the quarantine that `organization` placed, and the quality holds caused by its events.
+
+    Sender: an administrator, auditor or clinician of that organization or of a regulator.
+    """
 
     subject: Item
     organization: MemberId
 
 
 class ExcursionDispose(Record, frozen=True, tag="excursion.dispose"):
-    """The manufacturer's quality unit decides about an item after a temperature excursion."""
+    """Clears an item for use after a temperature excursion, or orders its destruction.
+
+    Sender: an administrator or auditor of the manufacturer.
+    """
 
     item: Item
     disposal: Disposal
@@ -91,9 +108,13 @@ class ExcursionDispose(Record, frozen=True, tag="excursion.dispose"):
 
 
 class SuspectReport(Record, frozen=True, tag="suspect.report"):
-    """Reports an item, known to the ledger or not, as counterfeit, stolen or otherwise suspect.
-    Holds it if the reporter is its custodian, its manufacturer or a regulator. Goods without serial
-    numbers are named by their lot."""
+    """Reports an item, even an unknown one, as counterfeit, stolen or otherwise suspect.
+
+    A report by the custodian, the manufacturer or a regulator puts the item on quality hold. Goods
+    without serial numbers are identified by their lot.
+
+    Sender: any staff except devices.
+    """
 
     report: SupplyId
     item: Item
@@ -102,7 +123,10 @@ class SuspectReport(Record, frozen=True, tag="suspect.report"):
 
 
 class VerificationRequest(Record, frozen=True, tag="verification.request"):
-    """Asks the manufacturer to verify a pack, as its label reads (DSCSA §582(c)(4)(B))."""
+    """Asks the manufacturer to verify a pack as labeled (DSCSA §582(c)(4)(B)).
+
+    Sender: any staff except devices.
+    """
 
     verification: SupplyId
     item: Item
@@ -110,8 +134,13 @@ class VerificationRequest(Record, frozen=True, tag="verification.request"):
 
 
 class VerificationRespond(Record, frozen=True, tag="verification.respond"):
-    """The manufacturer's answer. `genuine`, by its quality unit, closes reports of the item as
-    suspect and lifts their hold; `suspect` and `counterfeit` hold it."""
+    """Responds to a verification request.
+
+    `genuine`, from an administrator or auditor, closes the item's suspect reports and lifts their
+    quality hold. `suspect` and `counterfeit` put the item on hold.
+
+    Sender: any staff of the manufacturer except devices.
+    """
 
     verification: SupplyId
     verdict: Verdict
@@ -129,20 +158,18 @@ QualityAction: TypeAlias = (
     | VerificationRequest
     | VerificationRespond
 )
-"""Every kind of action of this module."""
 
 
 class Ahead(Record, frozen=True):
-    """How far a recall has followed what was made from its goods: up to the link to `outcome` from
-    the lot or product at `position`."""
+    """A recall's cursor into derived lots: the link to `outcome` from the class at `position`."""
 
     position: Unsigned
     outcome: str
 
 
 class RecallEntry(Record, frozen=True):
-    """A recall. `lifted`: it was closed as a mistake. `covered` is the number of its
-    `CoveredEntry`; `ahead` is None once nothing is left to follow."""
+    """A recall. `lifted` means that it was closed as a mistake. `covered` counts its `CoveredEntry`
+    rows, and `ahead` is None once all derived lots have been found."""
 
     organization: MemberId
     scope: tuple[ItemClass, ...]
@@ -156,14 +183,14 @@ class RecallEntry(Record, frozen=True):
 
 
 class CoveredEntry(Record, frozen=True):
-    """A lot or product that a recall covers; see `Recalled` for `source`."""
+    """A lot or product that a recall covers. `source` has the same meaning as in `Recalled`."""
 
     item_class: ItemClass
     source: ItemClass | None
 
 
 class AcknowledgementEntry(Record, frozen=True):
-    """See `RecallAcknowledge`."""
+    """An organization's latest `RecallAcknowledge`."""
 
     held: Totals
     dispensed: Totals
@@ -173,7 +200,7 @@ class AcknowledgementEntry(Record, frozen=True):
 
 
 class QuarantineEntry(Record, frozen=True):
-    """A quarantine in force, and the role (`right`) in which its organization placed it."""
+    """An active quarantine, and the role (`right`) in which the organization placed it."""
 
     organization: MemberId
     right: Right
@@ -183,8 +210,8 @@ class QuarantineEntry(Record, frozen=True):
 
 
 class ExcursionEntry(Record, frozen=True):
-    """A temperature excursion of an item, or a gap in its measurements (`unmeasured`), and the
-    manufacturer's decision. Without a `device`, the item inherited the hold from a container."""
+    """A temperature excursion or a measurement gap (`unmeasured`), and the manufacturer's decision.
+    `device` is None if the item inherited the quality hold from a container."""
 
     custodian: MemberId
     device: PrincipalId | None
@@ -197,8 +224,8 @@ class ExcursionEntry(Record, frozen=True):
 
 
 class SuspectEntry(Record, frozen=True):
-    """A report of a suspect item. It is open while `cleared` equals that of the item's
-    `SuspicionEntry`, so finding the item genuine closes all its reports with one write."""
+    """A suspect report. It is open while `cleared` matches the item's `SuspicionEntry`, so a single
+    write closes all reports when the item is found to be genuine."""
 
     organization: MemberId
     item: Item
@@ -209,14 +236,14 @@ class SuspectEntry(Record, frozen=True):
 
 
 class SuspicionEntry(Record, frozen=True):
-    """How often an item was found genuine, and when that last was."""
+    """The number of times an item was found to be genuine, and the time of the latest finding."""
 
     cleared: Unsigned
     cleared_ms: Milliseconds
 
 
 class VerificationEntry(Record, frozen=True):
-    """A question to a manufacturer and, once given, the answer."""
+    """A verification request and, once given, the manufacturer's response."""
 
     organization: MemberId
     manufacturer: MemberId

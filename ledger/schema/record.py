@@ -1,4 +1,4 @@
-"""Sealed records and the category keys that open them."""
+"""Sealed records and the category keys that decrypt them."""
 
 from typing import Annotated, Final, TypeAlias
 
@@ -21,10 +21,12 @@ from ledger.schema.table import (
 
 
 class CategoryOpen(Record, frozen=True, tag="category.open"):
-    """Opens epoch 0 of the category key K(owner, category, author); the sender is the author.
+    """Opens epoch 0 of the category key K(owner, category, author), with the sender as the author.
 
-    `owner` is a patient, or the sender's organization (`ledger.ids.organization_owner`). The key
-    is sealed in the attachment `seals`.
+    `owner` is a patient or the sender's organization (`ledger.ids.organization_owner`). The key is
+    sealed in the attachment `seals`.
+
+    Sender: any staff, or a patient for their own data.
     """
 
     owner: PrincipalId
@@ -33,7 +35,10 @@ class CategoryOpen(Record, frozen=True, tag="category.open"):
 
 
 class RecordPut(Record, frozen=True, tag="record.put"):
-    """Version 1 of a record, under the current epoch of the author's category key."""
+    """Creates version 1 of a record, under the current epoch of the author's category key.
+
+    Sender: a clinician, device or service, or a patient for self-reports.
+    """
 
     record: RecordId
     category: CategoryId
@@ -43,7 +48,10 @@ class RecordPut(Record, frozen=True, tag="record.put"):
 
 
 class RecordAmend(Record, frozen=True, tag="record.amend"):
-    """The next version of a record; `version` is its number, the current one plus one."""
+    """Adds the next version of a record. `version` must be the current version plus one.
+
+    Sender: a clinician, device or service of the author, or the patient for self-reports.
+    """
 
     record: RecordId
     version: Version
@@ -54,14 +62,21 @@ class RecordAmend(Record, frozen=True, tag="record.amend"):
 
 
 class RecordRetract(Record, frozen=True, tag="record.retract"):
-    """Marks a record as entered in error. The retraction is its last version."""
+    """Marks a record as entered in error. The retraction is its last version.
+
+    Sender: a clinician, device or service of the author, or the patient for self-reports.
+    """
 
     record: RecordId
     version: Version
 
 
 class CategoryRotate(Record, frozen=True, tag="category.rotate"):
-    """The next epoch of the sender's category key, sealed in `seals` to those who keep access."""
+    """Starts the next epoch of the sender's category key, sealed in `seals` to the remaining
+    readers.
+
+    Sender: any staff, or a patient for their own data.
+    """
 
     owner: PrincipalId
     category: CategoryId
@@ -70,8 +85,10 @@ class CategoryRotate(Record, frozen=True, tag="category.rotate"):
 
 
 class KeyRelease(Record, frozen=True, tag="key.release"):
-    """Gives one epoch of the sender's category key to the reader that committed `access`; the key
-    is sealed in the attachment `sealed`."""
+    """Grants one epoch of a category key, in the attachment `sealed`, to the reader of `access`.
+
+    Sender: an administrator, clinician or service of the author, or the patient for self-reports.
+    """
 
     access: AccessId
     category: CategoryId
@@ -82,18 +99,17 @@ class KeyRelease(Record, frozen=True, tag="key.release"):
 RecordAction: TypeAlias = (
     CategoryOpen | RecordPut | RecordAmend | RecordRetract | CategoryRotate | KeyRelease
 )
-"""Every kind of action of this module."""
 
 
 class CategoryEntry(Record, frozen=True):
-    """The current epoch of a category key, and the attachment in which the key is sealed."""
+    """The current epoch of a category key, and the attachment that contains the sealed key."""
 
     epoch: Unsigned
     seals: Hash
 
 
 class RecordContent(Record, frozen=True):
-    """Names the sealed content of one version of a record."""
+    """A reference to the sealed content of one record version."""
 
     category: CategoryId
     epoch: Unsigned
@@ -104,9 +120,8 @@ class RecordContent(Record, frozen=True):
 class RecordEntry(Record, frozen=True):
     """One version of a record.
 
-    `organization` is the author; None for a patient's self-report. `signer` signed this version, in
-    `transaction`, at block time `timestamp_ms`. Without `content` the record is retracted, and this
-    is its last version.
+    `organization` is the author, or None for a patient's self-report. `signer` signed this version
+    in `transaction`, at block time `timestamp_ms`. A version without `content` is a retraction.
     """
 
     version: Version
@@ -118,16 +133,16 @@ class RecordEntry(Record, frozen=True):
 
     @property
     def retracted(self) -> bool:
-        """True where this version says that the record was entered in error."""
+        """True if this version marks the record as entered in error."""
         return self.content is None
 
 
 SCOPED_CATEGORIES_MAX: Final = 256
-"""Categories of one patient that a `ScopeEntry` lists individually."""
+"""The maximum number of categories that a `ScopeEntry` lists individually."""
 
 
 class CategoryScope(Record, frozen=True):
-    """See `ScopeEntry`, for one category."""
+    """The equivalent of `ScopeEntry` for a single category."""
 
     category: CategoryId
     fresh_after_ms: Milliseconds
@@ -135,10 +150,10 @@ class CategoryScope(Record, frozen=True):
 
 
 class ScopeEntry(Record, frozen=True):
-    """What revocations and erasures did to a patient's categories.
+    """The effect of revocations and erasures on a patient's categories.
 
-    An epoch is current only if it was opened after `fresh_after_ms` of the patient and that of its
-    category, so one write ends the epochs of any number of authors. What is `erased` stays closed.
+    An epoch is current only if it was opened after both the patient's and the category's
+    `fresh_after_ms`, so one write ends the epochs of all authors. An `erased` scope stays closed.
     """
 
     fresh_after_ms: Milliseconds
@@ -147,15 +162,15 @@ class ScopeEntry(Record, frozen=True):
 
 
 class EpochEntry(Record, frozen=True):
-    """One epoch of a category key, and the attachment in which the key is sealed."""
+    """One epoch of a category key, and the attachment that contains the sealed key."""
 
     opened_ms: Milliseconds
     seals: Hash
 
 
 class ReleaseEntry(Record, frozen=True):
-    """A category key sealed to a reader, in answer to `access` or with `consent` (a standing
-    key); with neither, resealed to the patient's new key."""
+    """A key grant, made for an `access` or with a `consent` (a standing key). If neither is set,
+    the key was resealed to the patient's new key."""
 
     sealed: Hash
     access: AccessId | None
@@ -164,7 +179,7 @@ class ReleaseEntry(Record, frozen=True):
 
 
 class NoteEntry(Record, frozen=True):
-    """A sealed note about a patient; its hash is in the key."""
+    """A sealed note about a patient. Its hash is part of the key."""
 
     named_ms: Milliseconds
 

@@ -1,4 +1,4 @@
-"""How a patient gets their first keys, and new ones when they have lost the old (ADR 0040)."""
+"""A patient's first keys, and the recovery of lost keys (ADR 0040)."""
 
 from typing import Annotated, Final, Literal, TypeAlias
 
@@ -16,8 +16,10 @@ from ledger.schema.table import (
 
 
 class PatientActivate(Record, frozen=True, tag="patient.activate"):
-    """The first keys of a patient who was registered without any. Their hospital signs, after an
-    identity check; the patient's device co-signs."""
+    """Sets the first keys of a patient who was registered without any, after an identity check.
+
+    Sender: an administrator, clinician or service of the patient's hospital. The new key co-signs.
+    """
 
     patient: PrincipalId
     signing_key: PublicKey
@@ -25,8 +27,11 @@ class PatientActivate(Record, frozen=True, tag="patient.activate"):
 
 
 class RecoveryOpen(Record, frozen=True, tag="recovery.open"):
-    """Announces keys that replace a patient's after a waiting time. Signed as `patient.activate`.
-    Replaces an earlier recovery of the same patient."""
+    """Announces keys that will replace a patient's after a waiting period, superseding an earlier
+    recovery.
+
+    Sender: an administrator, clinician or service of the patient's hospital. The new key co-signs.
+    """
 
     patient: PrincipalId
     signing_key: PublicKey
@@ -34,30 +39,43 @@ class RecoveryOpen(Record, frozen=True, tag="recovery.open"):
 
 
 class RecoveryCancel(Record, frozen=True, tag="recovery.cancel"):
-    """The patient or a guardian objects to a recovery that waits, or the hospital withdraws it."""
+    """Objects to a pending recovery, or withdraws it.
+
+    Sender: the patient or a guardian (to object), or the patient's hospital (to withdraw).
+    """
 
     patient: PrincipalId
 
 
 class RecoveryOverrule(Record, frozen=True, tag="recovery.overrule"):
-    """A privacy officer from outside the hospital sets an objection aside, because a thief made it.
-    `signing_key` names the recovery."""
+    """Overrules a thief's objection within 30 days, and restarts the waiting period.
+
+    `signing_key` identifies the recovery.
+
+    Sender: an auditor of a regulator or of another organization that treats patients.
+    """
 
     patient: PrincipalId
     signing_key: PublicKey
 
 
 class RecoveryComplete(Record, frozen=True, tag="recovery.complete"):
-    """Puts the announced keys in force: the hospital after the waiting time, or the patient at once
-    with their old key. `signing_key` names the recovery."""
+    """Activates the announced keys, and ends the epochs that the old encryption key can open.
+
+    `signing_key` identifies the recovery.
+
+    Sender: the patient's hospital after the waiting period, or the patient (old key) at any time.
+    """
 
     patient: PrincipalId
     signing_key: PublicKey
 
 
 class KeyReseal(Record, frozen=True, tag="key.reseal"):
-    """Seals one epoch of the sender's category key, in the attachment `sealed`, to the encryption
-    key that the patient has had since `changed_ms`."""
+    """Seals one epoch of a category key to the encryption key that a patient set at `changed_ms`.
+
+    Sender: an administrator, clinician or service of the author, or the patient for self-reports.
+    """
 
     patient: PrincipalId
     changed_ms: Milliseconds
@@ -74,16 +92,15 @@ RecoveryAction: TypeAlias = (
     | RecoveryComplete
     | KeyReseal
 )
-"""Every kind of action of this module."""
 
 RecoveryStatus = Literal["waiting", "objected", "withdrawn", "completed"]
 HELD_PATIENTS_MAX: Final = 32
-"""Patients of whom one proxy has current category keys."""
+"""The maximum number of patients whose current category keys one proxy can have."""
 
 
 class RecoveryEntry(Record, frozen=True):
-    """The latest recovery of a patient. `actor` of `organization` has checked who they are. It
-    waits until `due_ms`, or got its other status at `ended_ms`."""
+    """A patient's latest recovery. `actor` of `organization` verified the patient's identity. The
+    recovery is pending until `due_ms`; `ended_ms` is set when it leaves the status `waiting`."""
 
     organization: MemberId
     actor: PrincipalId
@@ -97,7 +114,7 @@ class RecoveryEntry(Record, frozen=True):
 
 
 class WaitingEntry(Record, frozen=True):
-    """A recovery that waits."""
+    """A pending recovery."""
 
     patient: PrincipalId
     signing_key: PublicKey
@@ -105,7 +122,8 @@ class WaitingEntry(Record, frozen=True):
 
 
 class GivenKeysEntry(Record, frozen=True):
-    """`actor` has signed a patient's first keys, or opened a recovery, whatever became of it."""
+    """A record that `actor` activated a patient's keys or opened a recovery, whatever its
+    outcome."""
 
     patient: PrincipalId
     actor: PrincipalId
@@ -114,13 +132,13 @@ class GivenKeysEntry(Record, frozen=True):
 
 
 class KeyChangeEntry(Record, frozen=True):
-    """When a patient or a proxy last got a new encryption key."""
+    """The time of a patient's or proxy's latest encryption key change."""
 
     changed_ms: Milliseconds
 
 
 class HeldKeysEntry(Record, frozen=True):
-    """The patients whose category keys were released to a proxy's present key, the latest last."""
+    """The patients whose category keys were granted to a proxy's current key, oldest first."""
 
     patients: Annotated[tuple[PrincipalId, ...], Meta(max_length=HELD_PATIENTS_MAX)]
 
@@ -150,6 +168,6 @@ GIVEN_KEYS_CURSOR_BYTES: Final = 8 + 16 + 16 + 1
 
 
 def given_keys_key(hospital: bytes, entry: GivenKeysEntry) -> bytes:
-    """The key of `entry`, by time. It has every field, so that no entry hides another."""
+    """Returns the key under which `entry` is listed for a hospital."""
     kind = bytes([entry.is_recovery])
     return GIVEN_KEYS.key(hospital, entry.given_ms, entry.patient, entry.actor, kind)

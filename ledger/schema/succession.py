@@ -1,4 +1,4 @@
-"""When members came and went, and what a successor takes over from a former member."""
+"""Admissions, departures, and the handover of a former member's keys to its successor."""
 
 from typing import Annotated, Final, TypeAlias
 
@@ -17,12 +17,16 @@ from ledger.schema.table import (
 
 LOSS_MAX: Final = 1_000
 Loss = Annotated[str, Meta(max_length=LOSS_MAX)]
-"""Says what is lost with a member that has no successor; empty if it has one."""
+"""A description of what is lost when a member leaves without a successor. Otherwise empty."""
 
 
 class HandoverOffer(Record, frozen=True, tag="handover.offer"):
-    """The member that `proposal` would release seals its private encryption keys to the successor,
-    in the attachment `sealed`. `encryption_key` is the public key of the newest one."""
+    """Seals a departing member's private encryption keys to its successor, in attachment `sealed`.
+
+    `encryption_key` is the public half of the newest key.
+
+    Sender: an administrator or service of the member that `proposal` would remove.
+    """
 
     proposal: ProposalId
     encryption_key: EncryptionKey
@@ -30,32 +34,36 @@ class HandoverOffer(Record, frozen=True, tag="handover.offer"):
 
 
 class HandoverAccept(Record, frozen=True, tag="handover.accept"):
-    """The successor states that it has opened `sealed`, and found the key that the offer names."""
+    """Confirms that the attachment `sealed` can be decrypted and contains the offered key.
+
+    Sender: an administrator or service of the successor.
+    """
 
     proposal: ProposalId
     sealed: Hash
 
 
 class KeyInherited(Record, frozen=True, tag="key.inherited"):
-    """A successor gives out a category key of the former member `author`, by the rules that applied
-    to that member."""
+    """Performs a `key.release` or `key.reseal` for a category key of the former member `author`.
+
+    Sender: an administrator, clinician or service of that member's successor.
+    """
 
     author: MemberId
     action: KeyRelease | KeyReseal
 
 
 SuccessionAction: TypeAlias = HandoverOffer | HandoverAccept | KeyInherited
-"""Every kind of action of this module."""
 
 
 class AdmissionEntry(Record, frozen=True):
-    """When a vote admitted an organization. Members of genesis have no such entry."""
+    """The time at which a vote admitted an organization. Founding members have no such entry."""
 
     admitted_ms: Milliseconds
 
 
 class HandoverEntry(Record, frozen=True):
-    """The latest offer for a proposal."""
+    """The latest handover offer for a proposal."""
 
     encryption_key: EncryptionKey
     sealed: Hash
@@ -63,8 +71,8 @@ class HandoverEntry(Record, frozen=True):
 
 
 class FormerMemberEntry(Record, frozen=True):
-    """An organization that a vote has released. It has either a `successor`, to which its keys are
-    sealed in the attachment `handover`, or a `loss`."""
+    """An organization that was removed by vote. It has either a `successor`, to which its keys are
+    sealed in the attachment `handover`, or a description of the `loss`."""
 
     organization: MemberId
     left_ms: Milliseconds

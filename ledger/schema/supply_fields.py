@@ -1,9 +1,9 @@
-"""Field types of the supply chain: names, amounts and measurements of goods.
+"""Supply chain field types: names, amounts and measurements.
 
 An item is named by its GS1 Digital Link path, without a domain: `01/09521141012345/21/2017` is a
-pack, `01/09521141012345/10/L7` a lot, `01/09521141012345` a product, `00/…` a logistic unit. An
-item without such a path is named by its URI. A hidden serial number is replaced by a keyed tag,
-which begins with `~` (not in GS1's character set 82); the rules treat it like any other.
+pack, `01/09521141012345/10/L7` a lot, `01/09521141012345` a product and `00/…` a logistic unit.
+Other items are named by their URI. A hidden serial number is replaced by a keyed tag that begins
+with `~` (not in GS1's character set 82), which the rules treat like any other serial number.
 """
 
 from typing import Annotated, Final, Literal
@@ -14,28 +14,28 @@ from chain.codec import Record
 from chain.types import HEX, Hash, Milliseconds, PrincipalId
 
 NAMES_MAX: Final = 2_000
-"""Items that one event names individually. Such an event still fits into a transaction with the
-default parameters, beside a few amounts or readings."""
+"""The maximum number of items named in one event. With default parameters, such an event still fits
+in a transaction, along with a few amounts or readings."""
 GROUPS_MAX: Final = 256
 QUANTITIES_MAX: Final = 64
 READINGS_MAX: Final = 64
 DEVICES_MAX: Final = 16
 RECALLED_MAX: Final = 64
 UNITS_MAX: Final = 64
-"""Units of the amounts in one sum."""
+"""The maximum number of different units in one total."""
 MIXED_LOTS_MAX: Final = 64
-"""Lots in one container."""
+"""The maximum number of lots in one container."""
 EVENT_LOTS_MAX: Final = 256
-"""Lots among everything that one event moves."""
+"""The maximum number of lots that one event moves."""
 EVENT_CONTAINERS_MAX: Final = 256
-"""Containers around the items that one event holds or releases."""
+"""The maximum number of containers around the items whose quality holds one event changes."""
 NESTED_LEVELS_MAX: Final = 8
-"""Containers around one item."""
+"""The maximum number of nested containers around one item."""
 LOT_AMOUNT_MAX: Final = 10**9
-"""Units of one lot that can be commissioned in total. In millionths that still fits the mantissa of
-an `Amount`, as does every part of it."""
+"""The maximum total amount of a lot, in units. In millionths, it still fits an `Amount`'s
+mantissa."""
 EXPONENT_MIN: Final = -6
-"""The smallest amount is a millionth of its unit. Clients round what is finer."""
+"""Amounts have a resolution of one millionth of a unit. Clients round finer values."""
 
 _PRINTABLE: Final = r"^[!-~]+\Z"
 
@@ -43,16 +43,16 @@ Item = Annotated[str, Meta(min_length=1, max_length=160, pattern=_PRINTABLE)]
 """The name of one pack, container or asset."""
 
 ItemClass = Annotated[str, Meta(min_length=1, max_length=160, pattern=_PRINTABLE)]
-"""A lot, or a product where no lot is known."""
+"""The name of a lot, or of a product if no lot is known."""
 
 Gtin = Annotated[str, Meta(pattern=r"^[0-9]{14}\Z")]
 Gln = Annotated[str, Meta(pattern=r"^[0-9]{13}\Z")]
 
 EventKey = Hash
-"""Names an event: SHA-256 of its eventID, keyed if only its parties may recognise it."""
+"""The SHA-256 of an event's eventID, keyed if only the event's parties may recognize it."""
 
 SupplyId = Annotated[bytes, Meta(min_length=16, max_length=16, extra=HEX)]
-"""A recall, a report or a verification: 16 random bytes."""
+"""The id of a recall, report or verification: 16 random bytes."""
 
 DispenseTag = Annotated[bytes, Meta(min_length=16, max_length=16, extra=HEX)]
 """A keyed tag that only the dispensing site can match to a patient."""
@@ -67,12 +67,12 @@ MilliCelsiusRange = tuple[MilliCelsius, MilliCelsius]
 ENDS: Final = "-"
 CONDITIONS_MAX: Final = 80
 Condition = Annotated[str, Meta(max_length=64, pattern=r"^-?[A-Za-z_]+\Z")]
-"""What an event says about the condition of its goods beside its disposition: a persistent
-disposition that begins or, after `ENDS`, ends; or the alert of a sensor."""
+"""A persistent disposition that an event sets or (if prefixed with `ENDS`) unsets, or a sensor
+alert."""
 
 
 class Amount(Record, frozen=True):
-    """`mantissa` × 10^`exponent` of a unit of UN/CEFACT Recommendation 20; "" counts pieces.
+    """`mantissa` × 10^`exponent` of a UN/CEFACT Recommendation 20 unit. The unit "" counts pieces.
 
     The mantissa has no trailing zero unless the exponent is 0, so each value has one encoding.
     """
@@ -83,13 +83,13 @@ class Amount(Record, frozen=True):
 
 
 Totals = Annotated[tuple[Amount, ...], Meta(max_length=UNITS_MAX)]
-"""How much there is of several lots: one sum for each unit, sorted by unit; empty for nothing.
-Packs with serial numbers are counted in pieces."""
+"""A quantity across lots, with one sum per unit, sorted by unit. Serialized packs count as
+pieces."""
 
 
 class ItemGroup(Record, frozen=True):
-    """Items whose names have the same beginning: `stem` "/" each of `names`, or the names alone if
-    the stem is empty. Names are distinct and sorted."""
+    """Items with a common prefix. Each full name is `stem`/`name`, or just the name if the stem is
+    empty. `names` is sorted and has no duplicates."""
 
     stem: Annotated[str, Meta(max_length=64, pattern=r"^[!-~]*\Z")]
     names: Annotated[tuple[Item, ...], Meta(min_length=1, max_length=NAMES_MAX)]
@@ -103,16 +103,15 @@ class ClassQuantity(Record, frozen=True):
 
 
 class LotFacts(Record, frozen=True):
-    """The lot of the items that an event commissions; `expires_ms` is the first moment at which
-    they are expired (UTC milliseconds)."""
+    """The lot that an event commissions. Its items count as expired from `expires_ms` (UTC) on."""
 
     lot: Annotated[str, Meta(min_length=1, max_length=20, pattern=_PRINTABLE)]
     expires_ms: Milliseconds | None
 
 
 class Reading(Record, frozen=True):
-    """The lowest and highest temperature that a device measured from `from_ms` to `to_ms`, in
-    milli-degrees Celsius; without a `device`, that somebody read off."""
+    """The temperature range, in millidegrees Celsius, that a device measured from `from_ms` to
+    `to_ms`. A manual reading has no `device`."""
 
     device: PrincipalId | None
     from_ms: Milliseconds
@@ -122,9 +121,9 @@ class Reading(Record, frozen=True):
 
 
 ItemGroups = Annotated[tuple[ItemGroup, ...], Meta(max_length=GROUPS_MAX)]
-"""Sorted by stem, each stem once; at most `NAMES_MAX` names in total."""
+"""Groups with distinct stems, sorted by stem, with at most `NAMES_MAX` names in total."""
 ClassQuantities = Annotated[tuple[ClassQuantity, ...], Meta(max_length=QUANTITIES_MAX)]
-"""Sorted by class, each once."""
+"""Quantities of distinct classes, sorted by class."""
 
 Status = Literal[
     "active",
@@ -136,17 +135,18 @@ Status = Literal[
     "consumed",
     "undone",
 ]
-"""The status of an item. All but `active` are final. `consumed`: used in a transformation.
-`undone`: commissioned by error, so the item counts as unknown."""
+"""The status of an item. All but `active` are final. `consumed` means used in a transformation.
+`undone` means commissioned in error, so the item counts as unknown."""
 
 Hold = Literal["quarantined", "excursion", "suspect", "expired", "recalled"]
-"""Why an item is held, from the least to the most serious."""
+"""The kind of a quality hold, from least to most serious."""
 
 Right = Literal["custodian", "manufacturer", "regulator"]
 """The role in which an organization places a quarantine."""
 QuarantineReason = Literal["damage", "documents", "quality", "temperature", "other"]
 SuspectReason = Literal["counterfeit", "diverted", "stolen", "tampered", "other"]
 RecallClass = Literal["I", "II", "III"]
-"""21 CFR 7.3(m): I where use may kill or harm seriously, III where harm is unlikely."""
+"""A recall class per 21 CFR 7.3(m), from I (risk of death or serious harm) to III (harm
+unlikely)."""
 Verdict = Literal["genuine", "unknown", "suspect", "counterfeit"]
 Disposal = Literal["release", "destroy"]

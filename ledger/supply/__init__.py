@@ -1,1 +1,1 @@
-"""The rules of the medical supply chain: products, items, custody, cold chain, recalls."""
+"""Rules for the medical supply chain: products, items, custody, the cold chain and recalls."""

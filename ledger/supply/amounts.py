@@ -1,4 +1,4 @@
-"""Amounts: decimals as integers. The rules add millionths, and never round.
+"""Decimal amounts as integers. The rules add millionths and never round.
 
 Clients that read amounts from a document round them once, with `rounded`.
 """
@@ -9,17 +9,17 @@ from typing import Final
 from ledger.schema.supply_fields import EXPONENT_MIN, LOT_AMOUNT_MAX, Amount, Totals
 
 LOT_MILLIONTHS_MAX: Final[int] = LOT_AMOUNT_MAX * 10**-EXPONENT_MIN
-"""More does not fit into an `Amount`."""
+"""The largest quantity that fits in an `Amount`."""
 
 
 def millionths(amount: Amount) -> int:
-    """An amount in millionths of its unit."""
+    """Converts an amount to millionths of its unit."""
     scale: int = 10 ** (amount.exponent - EXPONENT_MIN)
     return amount.mantissa * scale
 
 
 def amount_of(count: int, unit: str) -> Amount | None:
-    """`count` millionths of `unit`, in canonical form; None for 0."""
+    """Returns `count` millionths of `unit` in canonical form, or None for 0."""
     if count == 0:
         return None
     mantissa, exponent = count, EXPONENT_MIN
@@ -30,18 +30,18 @@ def amount_of(count: int, unit: str) -> Amount | None:
 
 
 def totals_of(counts: Mapping[str, int]) -> Totals:
-    """Sums in canonical form; `counts` are the millionths by unit."""
+    """Converts millionths by unit to canonical totals."""
     found = [amount_of(counts[unit], unit) for unit in sorted(counts)]
     return tuple([each for each in found if each is not None])
 
 
 def is_canonical(amount: Amount) -> bool:
-    """True if an amount is in canonical form."""
+    """Returns True if an amount is in canonical form."""
     return amount.exponent == 0 or amount.mantissa % 10 != 0
 
 
 def rounded(mantissa: int, exponent: int, unit: str) -> Amount | None:
-    """`mantissa` × 10^`exponent`, rounded to the nearest millionth, half to even; None for 0."""
+    """Rounds `mantissa` × 10^`exponent` to millionths, half to even. Returns None for 0."""
     if exponent >= EXPONENT_MIN:
         return amount_of(mantissa * 10 ** (exponent - EXPONENT_MIN), unit)
     divisor = 10 ** (EXPONENT_MIN - exponent)

@@ -1,4 +1,4 @@
-"""Every code that the rules of the supply chain refuse with; see `ledger.codes`."""
+"""Explanations for the rejection codes of the supply chain rules."""
 
 from collections.abc import Mapping
 from types import MappingProxyType
@@ -10,72 +10,79 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
     {
         "party.exists": Explanation(
             "This Global Location Number is already registered.",
-            "Check the number; GS1 assigns each to one company.",
+            "Check the number. GS1 assigns each GLN to one company.",
         ),
         "party.not_registrar": Explanation(
-            "Locations and products are registered by administrators and services of the "
-            "organization.",
-            "Have one of them sign.",
+            "Only administrators and services can register locations and products.",
+            "Send the transaction as an administrator or a service.",
         ),
         "product.exists": Explanation(
             "This GTIN is already registered.",
-            "Check the GTIN; GS1 assigns each to one company.",
+            "Check the GTIN. GS1 assigns each GTIN to one company.",
         ),
         "product.no_key": Explanation(
-            "The product was registered without a key for hidden serial numbers, so there is none "
-            "to share.",
-            "Register a GTIN with such a key, or use open serial numbers.",
+            (
+                "The product was registered without a key for hidden serial numbers, so there is "
+                "no key to share."
+            ),
+            "Register a GTIN with such a key, or use plain serial numbers.",
         ),
         "product.not_manufacturer": Explanation(
             "Only manufacturers can register products.",
-            "Have the manufacturer register its GTIN.",
+            "Ask the manufacturer to register the GTIN.",
         ),
         "product.unknown_organization": Explanation(
             "No member has this id.",
-            "Check the id; GET /v1/members lists them.",
+            "Check the id. GET /v1/members lists the members.",
         ),
         "supply.already_commissioned": Explanation(
             "The item is already commissioned, and a serial number can be used only once.",
-            "If your label is genuine, it may have been copied: report the item as suspect.",
+            "If your label is genuine, it may have been copied. Report the item as suspect.",
         ),
         "supply.amount_too_large": Explanation(
             "The event would raise the amount of a lot above 10^9 units.",
-            "Count the lot in a larger unit.",
+            "Use a larger unit for the lot.",
         ),
         "supply.beyond_shelf_life": Explanation(
-            "The lot would expire later than the shelf life of its product allows.",
+            "The lot's expiry date exceeds the product's shelf life.",
             "Correct the expiry date of the lot.",
         ),
         "supply.captured_by_another": Explanation(
-            "Another member has captured the same event already.",
-            "There is nothing to do: the event has taken effect. To keep a copy of your own, "
-            "capture it as a recording.",
+            "Another member has already captured the same event.",
+            (
+                "No action is needed, because the event has taken effect. To keep your own copy, "
+                "capture it as a non-binding recording."
+            ),
         ),
         "supply.declaration_differs": Explanation(
-            "The error declaration differs from the event that it takes back.",
+            "The error declaration does not match the event that it reverses.",
             "Send a copy of the event with only the errorDeclaration added.",
         ),
         "supply.declared_already": Explanation(
-            "The event was already taken back, or is an error declaration itself.",
+            "The event has already been reversed, or is itself an error declaration.",
             "Capture the correct facts as a new event.",
         ),
         "supply.device_attached": Explanation(
             "The device is already attached to an item.",
-            "Detach it there first; its own organization can always do that.",
+            "Detach it from that item first. The device's own organization can always do so.",
         ),
         "supply.device_not_attached": Explanation(
-            "The device is not attached to the item, nor to a container around it.",
-            "Attach it with an association event, or name the item that it is attached to.",
+            "The device is not attached to the item or to any container around it.",
+            "Attach it with an association event, or specify the item that it is attached to.",
         ),
         "supply.event_exists": Explanation(
-            "Another event of your organization already has this id.",
-            "Generate a new event id, or leave it out so that the gateway generates one.",
+            "Your organization has already captured an event with this id.",
+            "Generate a new event id, or omit it so that the gateway generates one.",
         ),
         "supply.excursion": Explanation(
-            "The item is held after a temperature excursion or a gap in its measurements, until "
-            "its manufacturer decides.",
-            "Ask the manufacturer's quality unit, or return the item with the disposition "
-            "returned.",
+            (
+                "The item is on quality hold after a temperature excursion or a measurement gap, "
+                "pending the manufacturer's decision."
+            ),
+            (
+                "Contact the manufacturer's quality unit, or return the item with the "
+                "disposition returned."
+            ),
         ),
         "supply.expired": Explanation(
             "The lot has expired.",
@@ -84,103 +91,117 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         "supply.final": Explanation(
             "The item has a final status: dispensed, administered, destroyed, exported, "
             "decommissioned or consumed.",
-            "If that was an error, the organization that captured the event can take it back for "
-            "a limited time.",
+            (
+                "If that was a mistake, the organization that captured the event can reverse it "
+                "for a limited time."
+            ),
         ),
         "supply.foreign_device": Explanation(
-            "Readings are signed by the device itself, or by a service of its organization.",
-            "Have that organization capture the readings.",
+            "Readings must be signed by the device or by a service of its organization.",
+            "Ask that organization to capture the readings.",
         ),
         "supply.future_event": Explanation(
-            "The event, or a reading, is dated further in the future than the policy allows.",
-            "Correct the time, or the clock that it came from.",
+            "The event or one of its readings is dated too far in the future.",
+            "Correct the timestamp, or the clock that produced it.",
         ),
         "supply.held_inside": Explanation(
-            "Something in the container is held, so the container cannot be moved on.",
-            "Unpack what is held, or return the container with the disposition returned.",
+            "The container cannot be moved because something in it is on quality hold.",
+            "Unpack the held items, or return the container with the disposition returned.",
         ),
         "supply.in_transit": Explanation(
             "The item is in transit between two members.",
-            "Wait until the receiver has received it, or have the sender void the shipment.",
+            "Wait until it has been received, or ask the sender to void the shipment.",
         ),
         "supply.in_use": Explanation(
-            "Patients got a part of this pack, so it is neither sold nor packed again.",
+            "Part of this pack has been dispensed, so it cannot be sold or packed again.",
             "Dispense the rest, destroy it, or ship it with the disposition returned.",
         ),
         "supply.lot_expiry_differs": Explanation(
-            "The lot was commissioned with another expiry date.",
-            "Correct the expiry date, or the lot.",
+            "The lot was commissioned with a different expiry date.",
+            "Correct the expiry date or the lot number.",
         ),
         "supply.no_expiry": Explanation(
             "Every pack of this product needs a lot and an expiry date.",
-            "Name both in the ilmd of the event: cbvmda:lotNumber and cbvmda:itemExpirationDate.",
+            "Set cbvmda:lotNumber and cbvmda:itemExpirationDate in the event's ilmd.",
         ),
         "supply.no_receiver": Explanation(
-            "A shipment must name the member that receives it, unless it is exported.",
-            "Name the possessing or owning party of the destination by a registered GLN.",
+            "A shipment must name the receiving member, unless it is an export.",
+            "Set the destination's possessing or owning party to a registered GLN.",
         ),
         "supply.no_serial": Explanation(
-            "These packs have serial numbers, and this names their lot or product.",
-            "Name each pack with its serial number.",
+            "These packs are serialized, so they cannot be identified by lot or product.",
+            "Identify each pack by its serial number.",
         ),
         "supply.no_tag": Explanation(
-            "To dispense or administer, an event must have the tag by which a recall can reach "
-            "the patient, and so must the error declaration that takes it back.",
-            "Name the patient: --patient, or the header Medlock-Patient of a gateway.",
+            (
+                "An event that dispenses or administers goods, and any error declaration for it, "
+                "needs a patient tag so that a recall can reach the patient."
+            ),
+            "Specify the patient with --patient, or with the gateway's Medlock-Patient header.",
         ),
         "supply.not_capturer": Explanation(
-            "Events are captured by administrators, clinicians, services and devices of an "
-            "organization.",
-            "Have one of them sign.",
+            (
+                "Only an organization's administrators, clinicians, services and devices can "
+                "capture events."
+            ),
+            "Send the transaction as one of these principals.",
         ),
         "supply.not_custodian": Explanation(
             "Another member has custody of the item.",
-            "GET /v1/items/{epc} shows who. Have that member capture the event, or ship the item "
-            "to you first.",
+            (
+                "Ask that member to capture the event or to ship the item to you. GET "
+                "/v1/items/{epc} shows the custodian."
+            ),
         ),
         "supply.not_dispenser": Explanation(
             "Only hospitals, clinics and pharmacies can dispense and administer.",
-            "Ship the item to one of them.",
+            "Ship the item to a hospital, clinic or pharmacy.",
         ),
         "supply.not_empty": Explanation(
             "The container is not empty.",
             "Unpack it first.",
         ),
         "supply.not_enough": Explanation(
-            "The organization has less of the lot than the event moves, or it is packed in a "
-            "container.",
+            (
+                "The organization does not have enough of the lot, or the amount is packed in a "
+                "container."
+            ),
             "Correct the amount, or unpack the container.",
         ),
         "supply.not_in_container": Explanation(
             "The item is not in the container that the event names.",
-            "GET /v1/items/{epc} shows where it is.",
+            "Check its location with GET /v1/items/{epc}.",
         ),
         "supply.not_in_transit": Explanation(
-            "The item is not in transit: it was not shipped, was already received, or the event "
-            "also names items that are not in transit.",
-            "GET /v1/items/{epc} shows where it is.",
+            (
+                "The item is not in transit. It was never shipped, has already been received, or "
+                "the event mixes items in transit with others."
+            ),
+            "Check its location with GET /v1/items/{epc}.",
         ),
         "supply.not_manufacturer": Explanation(
             "Only the manufacturer that registered a GTIN can commission its packs and share its "
             "key.",
-            "Have the manufacturer sign.",
+            "Send the transaction as the manufacturer.",
         ),
         "supply.not_receiver": Explanation(
-            "The shipment names another receiver.",
-            "Have that member receive it, or have the sender void the shipment and ship to you.",
+            "The shipment is addressed to another member.",
+            "Let that member receive it, or ask the sender to void the shipment and ship to you.",
         ),
         "supply.not_sender": Explanation(
             "Another member shipped the item.",
-            "Have the sender void its shipment.",
+            "Ask the sender to void the shipment.",
         ),
         "supply.not_undoable": Explanation(
-            "The event cannot be taken back: a later event depends on it, or its kind does not "
-            "allow it.",
-            "Take back the later events first, or capture a new event that corrects it.",
+            (
+                "The event cannot be reversed, because a later event depends on it or its type "
+                "does not allow that."
+            ),
+            "Reverse the later events first, or capture a new event that corrects it.",
         ),
         "supply.packed": Explanation(
             "The item is packed in a container and moves only with it.",
-            "Unpack it first, or name the outermost container.",
+            "Unpack it first, or specify the outermost container.",
         ),
         "supply.packed_in_itself": Explanation(
             "A container cannot be packed in itself.",
@@ -188,61 +209,68 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "supply.quarantined": Explanation(
             "The item is in quarantine.",
-            "Wait until the organization that placed it releases it, or return the item with the "
-            "disposition returned.",
+            (
+                "Wait until the organization that placed the quarantine lifts it, or return the "
+                "item with the disposition returned."
+            ),
         ),
         "supply.recalled": Explanation(
-            "The lot or its product is recalled.",
+            "The lot or its product has been recalled.",
             "Return the item with the disposition returned or recalled, or destroy it.",
         ),
         "supply.suspect": Explanation(
-            "The item is held as suspect: it may be counterfeit, stolen or tampered with.",
-            "Wait for the manufacturer's answer, or return the item with the disposition returned.",
+            "The item is on quality hold because it may be counterfeit, stolen or tampered with.",
+            (
+                "Wait for the manufacturer's verification, or return the item with the "
+                "disposition returned."
+            ),
         ),
         "supply.too_deep": Explanation(
             "An item can be in at most 8 nested containers.",
             "Use fewer levels of packing.",
         ),
         "supply.too_many_containers": Explanation(
-            "The items that the event holds or releases are in more than 256 containers.",
-            "Name the containers instead, or fewer items at once.",
+            "The event changes the quality holds of items in more than 256 containers.",
+            "Specify the containers instead, or fewer items per event.",
         ),
         "supply.too_many_devices": Explanation(
             "At most 16 devices can be attached to one item.",
-            "Detach some.",
+            "Detach some devices first.",
         ),
         "supply.too_many_lots": Explanation(
-            "A container can have at most 64 lots, and an event can move at most 256.",
-            "Use more containers, or more events.",
+            "A container can contain at most 64 lots, and an event can move at most 256.",
+            "Use more containers or more events.",
         ),
         "supply.undo_too_late": Explanation(
-            "The time for taking back an event is over.",
+            "The time limit for reversing this event has passed.",
             "Capture a new event that corrects it.",
         ),
         "supply.unit_differs": Explanation(
-            "The lot is counted in another unit.",
-            "Give the amount in the unit of the lot.",
+            "The lot is measured in a different unit.",
+            "Specify the amount in the lot's unit.",
         ),
         "supply.unknown_device": Explanation(
             "No device with this id is enrolled.",
-            "Enrol the device under the id that is derived from its asset identifier.",
+            "Enroll the device under the id derived from its asset identifier.",
         ),
         "supply.unknown_event": Explanation(
-            "Your organization has captured no event with this id.",
-            "Name the id of the event that was an error. Only the organization that captured an "
-            "event can take it back.",
+            "Your organization has not captured an event with this id.",
+            (
+                "Use the id of the erroneous event. Only the organization that captured an event "
+                "can reverse it."
+            ),
         ),
         "supply.unknown_item": Explanation(
-            "The item was never commissioned, or the lot has no amount without serial numbers.",
-            "Check the name, or have the manufacturer commission it.",
+            "The item was never commissioned, or the lot has no unserialized amount.",
+            "Check the identifier, or ask the manufacturer to commission the item.",
         ),
         "supply.unknown_product": Explanation(
             "No manufacturer has registered this GTIN.",
-            "Have its manufacturer register it.",
+            "Ask its manufacturer to register it.",
         ),
         "supply.unknown_receiver": Explanation(
-            "No member has the id of the receiver.",
-            "Check the id; GET /v1/members lists them.",
+            "The receiver is not a member.",
+            "Check the id. GET /v1/members lists the members.",
         ),
     }
 )

@@ -1,9 +1,9 @@
-"""Where an item is, who has custody of it, and what holds it. Reads only.
+"""Computes an item's location, custodian and quality holds, without changing the state.
 
-Custody is stored on the outermost container (docs/adr/0028). When a container is emptied at once,
-the entries of its contents are not rewritten: until an item is touched itself, its custody follows
-from the container's `EmptiedEntry`. An item is held by holds on itself, on the containers around
-it, on its lot and on its product (invariant 11 of docs/ledger.md).
+Custody is stored on the outermost container (docs/adr/0028). Emptying a container does not rewrite
+its contents: until an item is written again, its custody derives from the container's
+`EmptiedEntry`. An item is subject to the quality holds on itself, its containers, its lot and its
+product (invariant 11 of docs/ledger.md).
 """
 
 from typing import Final, NamedTuple
@@ -35,16 +35,16 @@ _BITS: Final[tuple[tuple[int, Hold], ...]] = (
     (HELD_EXCURSION, "excursion"),
     (HELD_QUARANTINED, "quarantined"),
 )
-"""From the most to the least serious, as in `ORDER`."""
+"""The hold for each bit, in the same order as `ORDER`."""
 
 ORDER: Final[tuple[Hold, ...]] = ("recalled", "expired", "suspect", "excursion", "quarantined")
-"""From the most to the least serious: the first hold of an item is the code of its rejection."""
+"""Quality holds from most to least serious. An item's first hold determines the rejection code."""
 
 
 class Custody(NamedTuple):
-    """Custody, status and holds of an item. `containers` are those around it, the innermost first;
-    `outermost` is the last of them, or the item itself, and `outer` its entry. `holds` and
-    `exposure_ms` include those of the containers; for lots and products see `holds_of_class`."""
+    """An item's custody, status and quality holds. `containers` lists the containers around it,
+    innermost first. `outermost` is the last of them or the item itself, and `outer` is its entry.
+    `holds` and `exposure_ms` include the containers', but not those of the lot or product."""
 
     item: str
     entry: ItemEntry
@@ -56,36 +56,36 @@ class Custody(NamedTuple):
 
     @property
     def custodian(self) -> str:
-        """The member that has custody; the sender while it is in transit."""
+        """The member that has custody. While the item is in transit, this is the sender."""
         return self.outer.custodian
 
     @property
     def shipment(self) -> int | None:
-        """The number of the shipment in which it is in transit."""
+        """The number of the item's shipment, while it is in transit."""
         return self.outer.shipment
 
     @property
     def status(self) -> Status:
-        """The status of the item, or of the outermost container if that has ended."""
+        """The item's status, or its outermost container's if that is final."""
         return self.entry.status if self.entry.status != "active" else self.outer.status
 
 
 def item_of(state: EntryReader, item: str) -> ItemEntry | None:
-    """The entry of an item, corrected if its container was emptied since; None if it is unknown."""
+    """Returns an item's entry, updated if its container has been emptied, or None if unknown."""
     entry = state.read(ITEM.key(item), ITEM)
     return entry if entry is None or entry.packed is None else loosened(state, entry, entry.packed)
 
 
 def container_of(state: EntryReader, item: str) -> ContainerEntry:
-    """The contents of an item that something was packed in."""
+    """Returns the contents of an item that is known to be a container."""
     entry = CONTAINER.get(state, item)
     assert entry is not None, "packing writes the entry"
     return entry
 
 
 def loosened(state: EntryReader, entry: ItemEntry, packed: Packed) -> ItemEntry:
-    """`entry`, taken out of its container if that was emptied since: with the custodian who emptied
-    it, and with the container's holds and exposure."""
+    """Returns `entry` as unpacked if its container has been emptied since it was packed. It then
+    takes the container's custodian, quality holds and exposure."""
     if container_of(state, packed.container).filling == packed.filling:
         return entry
     emptied = EMPTIED.get(state, packed.container, packed.filling)
@@ -101,12 +101,11 @@ def loosened(state: EntryReader, entry: ItemEntry, packed: Packed) -> ItemEntry:
 
 
 def exposure_inside(entry: ItemEntry, packed: Packed, outer_ms: int, cleared_ms: int) -> int:
-    """The exposure of an item in a container whose own exposure is `outer_ms`.
+    """Returns the exposure of an item in a container whose own exposure is `outer_ms`.
 
-    If the item was packed when the contents were released after an excursion (at a container
-    exposure of `cleared_ms`), only later exposure counts. In doubt all of it counts. It always does
-    for items with contents or devices of their own, because the exposure of others is relative to
-    theirs.
+    If the item was inside when the contents were cleared after an excursion (at `cleared_ms`), only
+    later exposure counts. In ambiguous cases all exposure counts, as it does for items with their
+    own contents or devices, because other exposures are relative to theirs.
     """
     if packed.exposure_ms < cleared_ms and not entry.contains:
         return outer_ms - cleared_ms
@@ -114,7 +113,7 @@ def exposure_inside(entry: ItemEntry, packed: Packed, outer_ms: int, cleared_ms:
 
 
 def custody_of(state: EntryReader, item: str) -> Custody | None:
-    """The custody of `item`; None if it was never commissioned."""
+    """Returns the custody of `item`, or None if it was never commissioned."""
     entry = item_of(state, item)
     if entry is None:
         return None
@@ -138,8 +137,7 @@ def custody_of(state: EntryReader, item: str) -> Custody | None:
 
 
 class ClassHolds(NamedTuple):
-    """What holds a lot: its expiry, the recalls in force on it and on its product, and the bits of
-    both."""
+    """A lot's expiry, plus the active recalls and quality hold bits of the lot and its product."""
 
     expires_ms: int | None
     recalls: tuple[Recalled, ...]
@@ -147,22 +145,22 @@ class ClassHolds(NamedTuple):
 
 
 def gtin_of(item_class: str) -> str:
-    """The GTIN of a pack, a lot or a product; "" of anything else."""
+    """Returns the GTIN of a pack, lot or product, or "" for anything else."""
     return item_class[3:17] if item_class.startswith("01/") else ""
 
 
 def lot_of(state: EntryReader, item_class: str) -> LotEntry | None:
-    """A lot, or a product without lots."""
+    """Returns a lot, or a product without lots."""
     return LOT.get(state, item_class)
 
 
 def product_of(state: EntryReader, item_class: str) -> ProductEntry | None:
-    """The product of a pack or a lot; None if it is not registered."""
+    """Returns the product of a pack or lot, or None if it is not registered."""
     return PRODUCT.get(state, gtin_of(item_class))
 
 
 def class_holds(state: EntryReader, item_class: str) -> ClassHolds:
-    """Everything that holds the pieces of a lot, expired or not."""
+    """Collects the expiry, recalls and quality holds that apply to a whole lot."""
     lot, product = lot_of(state, item_class), product_of(state, item_class)
     expires_ms = None if lot is None else lot.expires_ms
     recalls = (() if lot is None else lot.recalls) + (() if product is None else product.recalls)
@@ -171,8 +169,7 @@ def class_holds(state: EntryReader, item_class: str) -> ClassHolds:
 
 
 def in_force(state: EntryReader, recalls: tuple[Recalled, ...]) -> tuple[Recalled, ...]:
-    """Those of `recalls` that were not lifted. Lifting one does not touch the lots, which may be
-    many."""
+    """Filters out lifted recalls. Lifting a recall does not update its lots, which may be many."""
     return tuple([each for each in recalls if not _is_lifted(state, each.recall)])
 
 
@@ -183,14 +180,14 @@ def _is_lifted(state: EntryReader, recall: bytes) -> bool:
 
 
 def holds_of_class(state: EntryReader, item_class: str, now_ms: int) -> tuple[Hold, ...]:
-    """The holds on every piece of a lot, the most serious first."""
+    """Returns the quality holds that apply to a whole lot, most serious first."""
     found = class_holds(state, item_class)
     expired = found.expires_ms is not None and found.expires_ms <= now_ms
     return holds_in(found.bits, recalled=bool(found.recalls), expired=expired)
 
 
 def holds_in(bits: int, *, recalled: bool = False, expired: bool = False) -> tuple[Hold, ...]:
-    """The holds for `bits`, the most serious first."""
+    """Converts `bits` to quality holds, most serious first."""
     found: list[Hold] = []
     if recalled:
         found.append("recalled")
@@ -201,8 +198,8 @@ def holds_in(bits: int, *, recalled: bool = False, expired: bool = False) -> tup
 
 
 def holds_on(state: EntryReader, custody: Custody, now_ms: int) -> tuple[Hold, ...]:
-    """All holds on an item, the most serious first: its own, and those of its containers, its lot
-    and its product. Holds on its contents are not included (see `EventContext.check_free`)."""
+    """Returns the quality holds on an item, its containers, its lot and its product, most serious
+    first. Holds on its contents are not included (see `EventContext.check_free`)."""
     found = class_holds(state, custody.entry.lot) if custody.entry.lot else ClassHolds(None, (), 0)
     expired = found.expires_ms is not None and found.expires_ms <= now_ms
     return holds_in(found.bits | custody.holds, recalled=bool(found.recalls), expired=expired)

@@ -1,8 +1,8 @@
-"""The index of dispensings: which events gave some of a lot to a patient, at which member.
+"""The dispensing index: the events in which each member gave part of a lot to a patient.
 
-A recall finds its patients in it, however the goods were tracked: by serial number, by amount, or
-inside of a container. Each event has a tag that only the site can match to a patient (invariant 14
-of docs/ledger.md).
+A recall uses it to find patients, whether the goods were tracked by serial number, by amount or
+inside a container. Each event has a tag that only the site can match to a patient (invariant 14 of
+docs/ledger.md).
 """
 
 from ledger.schema.goods import (
@@ -17,16 +17,16 @@ from ledger.supply.tallies import Tally
 
 
 def add_dispensing(context: EventContext, given: Tally) -> None:
-    """Lists the event under every lot of which it gave something to a patient."""
+    """Lists the event under every lot that it dispensed."""
     for content in given.contents():
         entry = DispensingEntry(content.pieces, content.amount)
         _write(context, content.item_class, context.number, entry)
 
 
 def remove_dispensing(context: EventContext, number: EventNumber, given: Tally) -> None:
-    """Removes event `number`, which was taken back, from the lots in `given`."""
+    """Removes the reversed event `number` from the lots in `given`."""
     for item_class in given.classes():
-        # What an event that was not binding named may have come to be since.
+        # A non-binding event may have named goods that were commissioned only later.
         if DISPENSING.get(context.state, item_class, context.organization, number) is not None:
             _write(context, item_class, number, None)
 

@@ -1,7 +1,6 @@
-"""Histories: the events that touched an item or a lot, the latest in its entry and the rest in
-pages.
+"""The event history of an item or lot: recent events in its entry, and the rest in pages.
 
-A page is written once, when it is full, so the cost of adding an event does not grow.
+A page is written once, when it is full, so adding an event has a constant cost.
 """
 
 from typing import Final
@@ -13,7 +12,7 @@ NO_HISTORY: Final = History((), 0)
 
 
 def touched(state: Overlay, thing: str, history: History, number: EventNumber) -> History:
-    """The history of `thing` with event `number`, which is added once."""
+    """Returns the history of `subject` with event `number` added, unless it is already there."""
     events = history.events
     if events and events[-1] == number:
         return history
@@ -26,7 +25,7 @@ def touched(state: Overlay, thing: str, history: History, number: EventNumber) -
 def latest(
     state: EntryReader, thing: str, history: History, limit: int, before: int | None = None
 ) -> tuple[EventNumber, ...]:
-    """Up to `limit` numbers of the events of `thing`, newest first, below `before`."""
+    """Returns up to `limit` event numbers of `subject` below `before`, newest first."""
     found: list[EventNumber] = []
     events, page = history.events, history.pages
     while len(found) < limit:
@@ -42,9 +41,9 @@ def latest(
 def earliest(
     state: EntryReader, thing: str, history: History, limit: int, after: int = 0
 ) -> tuple[EventNumber, ...]:
-    """Up to `limit` numbers of the events of `thing`, oldest first, above `after`."""
+    """Returns up to `limit` event numbers of `subject` above `after`, oldest first."""
     low, high = 0, history.pages
-    while low < high:  # the first page that ends above `after`
+    while low < high:  # Find the first page that ends above `after`.
         middle = (low + high) // 2
         if _page(state, thing, middle)[-1] > after:
             high = middle

@@ -1,8 +1,8 @@
-"""Holdings: how much of a lot is in which place. What leaves one place enters another.
+"""Tracks the quantity of each lot at each location, as double-entry moves.
 
-A place is a member that has custody, `sender>receiver` for what is in transit, or `member!status`
-for what reached a final status with a member. Only commissioning, and taking that back, changes the
-sum over all places of a lot (invariant 10 of docs/ledger.md).
+A location is a custodian's member id, `sender>receiver` for goods in transit, or `member!status`
+for goods that reached a final status. Only commissioning and its reversal change the total of a lot
+across all locations (invariant 10 of docs/ledger.md).
 """
 
 from collections.abc import Mapping
@@ -21,23 +21,23 @@ from ledger.supply.tallies import Tally
 _STATUSES: Final[dict[str, Status]] = {status: status for status in get_args(Status)}
 
 NOWHERE: Final = None
-"""The source of what is commissioned, and the target of what that takes back."""
+"""The source of commissioned goods, and their target if commissioning is reversed."""
 
 Place = str | None
 
 
 def under_way(sender: str, receiver: str) -> str:
-    """The place of goods in transit."""
+    """Returns the location of goods in transit."""
     return f"{sender}>{receiver}"
 
 
 def ended(member: str, status: Status) -> str:
-    """The place of goods that reached a final status with a member."""
+    """Returns the location of goods that reached a final status at a member."""
     return f"{member}!{status}"
 
 
 def parts_of(place: str) -> tuple[str, str | None, Status]:
-    """The member of a place, the receiver if it is in transit, and the status of what is there."""
+    """Parses a location into its member, its receiver (if in transit) and its status."""
     member, _, receiver = place.partition(">")
     if receiver:
         return member, receiver, "active"
@@ -46,8 +46,8 @@ def parts_of(place: str) -> tuple[str, str | None, Status]:
 
 
 def hold_amount(state: Overlay, item_class: str, place: str, *, held: bool) -> bool:
-    """Holds the whole unpacked amount of a lot in `place`, or releases it. Returns whether that
-    changed anything."""
+    """Sets or lifts a quality hold on a lot's loose amount at `location`. Returns True on
+    change."""
     entry = HOLDING.get(state, item_class, place)
     if entry is None or entry.amount is None:
         return False
@@ -60,7 +60,7 @@ def hold_amount(state: Overlay, item_class: str, place: str, *, held: bool) -> b
 
 
 class Moves:
-    """The quantities that an event moves, added up for each lot and place, and written once."""
+    """Accumulates the quantities that an event moves, so each lot and location is written once."""
 
     __slots__ = ("_changes", "_judged", "_targets", "_units")
 
@@ -68,12 +68,12 @@ class Moves:
         self._changes: dict[tuple[str, str], list[int]] = {}
         self._units: dict[str, str] = {}
         self._targets: dict[tuple[str, str], str] = {}
-        """Where the unpacked amounts of a lot go that leave a place."""
+        """The destination of the loose amounts that leave each (lot, location)."""
         self._judged: dict[tuple[str, str], int] = {}
-        """How much more of a lot is held in a place, or less if negative."""
+        """The change in the held amount for each (lot, location)."""
 
     def carry(self, tally: Tally, source: Place, target: Place) -> None:
-        """Moves pieces, and amounts in containers."""
+        """Moves serialized pieces, and amounts that are in containers."""
         self._units.update(tally.units)
         for item_class, pieces in tally.pieces.items():
             self._change(item_class, source, -pieces, 0, 0)
@@ -83,7 +83,7 @@ class Moves:
             self._change(item_class, target, 0, count, count)
 
     def pour(self, tally: Tally, source: Place, target: Place) -> None:
-        """Moves unpacked amounts. The tally has no pieces."""
+        """Moves loose amounts. The tally must have no pieces."""
         self._units.update(tally.units)
         for item_class, count in tally.amounts.items():
             self._change(item_class, source, 0, -count, 0)
@@ -92,15 +92,14 @@ class Moves:
                 self._targets[item_class, source] = target
 
     def judge(self, tally: Tally, place: str, sign: int = 1) -> None:
-        """Holds unpacked amounts in `place`, as far as there are any; releases them if `sign` is
-        -1."""
+        """Puts available loose amounts at `location` on hold, or lifts the hold if `sign` is -1."""
         self._units.update(tally.units)
         for item_class, count in tally.amounts.items():
             self._change(item_class, place, 0, 0, 0)
             self._judged[item_class, place] = sign * count
 
     def pack(self, tally: Tally, place: str, sign: int = 1) -> None:
-        """Packs unpacked amounts in `place`, or unpacks them if `sign` is -1."""
+        """Packs loose amounts at `location`, or unpacks them if `sign` is -1."""
         self._units.update(tally.units)
         for item_class, count in tally.amounts.items():
             self._change(item_class, place, 0, 0, sign * count)
@@ -114,15 +113,14 @@ class Moves:
         change[2] += packed
 
     def write(self, state: Overlay, fields: Mapping[str, str], *, held_too: bool) -> None:
-        """Writes the changed holdings. Raises `Rejected` if a place has less unpacked than is
-        moved; `fields` has the field of the event for each lot.
+        """Writes the changed holdings, or raises `Rejected` if a location has too little.
 
-        What is held stays; if `held_too`, it is the first to go, and remains held where it arrives.
+        `fields` maps each lot to its field path. Held amounts stay where they are, unless
+        `held_too` is set: then they move first, and remain on hold at the destination.
         """
         arrived: dict[tuple[str, str], int] = {}
         left: dict[tuple[str, str], _Sums] = {}
-        # In the order in which the event moved them: the first lot that is short is the one
-        # reported.
+        # Iterate in the event's order, so that every node reports the same short lot.
         for at, (pieces, count, packed) in self._changes.items():
             if not (pieces or count or packed or at in self._judged):
                 continue
@@ -143,7 +141,7 @@ class Moves:
             if sums.count - sums.packed < sums.held:
                 raise Rejected("supply.quarantined", field)
             assert sums.pieces >= 0, "pieces move one by one"
-            assert sums.packed >= 0, "what is packed moves with its container"
+            assert sums.packed >= 0, "packed amounts move with their container"
         for at, sums in left.items():
             held = max(sums.held + arrived.get(at, 0) + self._judged.get(at, 0), 0)
             held = min(held, sums.count - sums.packed)
@@ -161,8 +159,8 @@ class Moves:
 
 
 def _count_lot(state: Overlay, place: str, change: int) -> None:
-    """Counts the lots that a member has in hand. Holdings are sorted by lot, so nothing else tells
-    in a bounded number of reads whether a member has any goods."""
+    """Updates the number of lots that a member has in stock. Holdings are keyed by lot, so this is
+    the only way to tell in bounded time whether a member has any goods."""
     member, _, _ = parts_of(place)
     if member == place:
         before = STOCKED.get(state, member)
@@ -172,7 +170,7 @@ def _count_lot(state: Overlay, place: str, change: int) -> None:
 
 @dataclass(slots=True)
 class _Sums:
-    """A holding in millionths; `unit` is None if there is no amount yet."""
+    """A holding in millionths. `unit` is None until there is an amount."""
 
     pieces: int
     count: int

@@ -1,6 +1,6 @@
-"""Parses and makes names of products, lots and packs: the path of a GS1 Digital Link.
+"""Builds and parses the names of products, lots and packs, which are GS1 Digital Link paths.
 
-Knows no state: a well-formed name does not mean that the item exists.
+No state is read, so a well-formed name does not mean that the item exists.
 """
 
 from collections.abc import Iterable, Iterator
@@ -14,14 +14,14 @@ _PRODUCT_LENGTH: Final = len(_GTIN) + 14
 
 
 def names_in(groups: Iterable[ItemGroup]) -> Iterator[str]:
-    """The names of all items in `groups`."""
+    """Yields the full names of all items in `groups`."""
     for group in groups:
         for name in group.names:
             yield f"{group.stem}/{name}" if group.stem else name
 
 
 def gtin_of(name: str) -> str | None:
-    """The GTIN of a pack, a lot or a product; None for a logistic unit (`00/…`) or an asset."""
+    """Returns the GTIN of a pack, lot or product, or None for a logistic unit or an asset."""
     gtin = name[len(_GTIN) : _PRODUCT_LENGTH]
     if not name.startswith(_GTIN) or len(gtin) != 14 or not (gtin.isascii() and gtin.isdigit()):
         return None
@@ -29,12 +29,12 @@ def gtin_of(name: str) -> str | None:
 
 
 def is_product(name: str) -> bool:
-    """True for `01/GTIN`."""
+    """Returns True for `01/GTIN`."""
     return gtin_of(name) is not None and len(name) == _PRODUCT_LENGTH
 
 
 def is_lot(name: str) -> bool:
-    """True for `01/GTIN/10/LOT`."""
+    """Returns True for `01/GTIN/10/LOT`."""
     if gtin_of(name) is None or not name.startswith(_LOT, _PRODUCT_LENGTH):
         return False
     lot = name[_PRODUCT_LENGTH + len(_LOT) :]
@@ -42,20 +42,20 @@ def is_lot(name: str) -> bool:
 
 
 def is_class(name: str) -> bool:
-    """True for a lot or a product, as opposed to a single item."""
+    """Returns True for a lot or a product, as opposed to a single item."""
     return is_product(name) or is_lot(name)
 
 
 def product_name(gtin: str) -> str:
-    """The name of a product."""
+    """Returns `01/GTIN`."""
     return _GTIN + gtin
 
 
 def lots_stem(gtin: str) -> str:
-    """The prefix of the names of all lots of a product."""
+    """Returns the common prefix of a product's lot names."""
     return f"{_GTIN}{gtin}{_LOT}"
 
 
 def lot_name(gtin: str, lot: str) -> str:
-    """The name of a lot."""
+    """Returns `01/GTIN/10/LOT`."""
     return lots_stem(gtin) + lot

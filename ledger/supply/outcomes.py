@@ -1,13 +1,11 @@
-"""What goods were made into: a link from each lot to every lot that a transformation made from it.
+"""Links each lot to the lots that transformations made from it.
 
-A recall follows these links (`ledger.supply.quality.recalls`). The links of one lot are a list, in which
-each entry names the next: a rule reads single entries, because a scan inside of a block goes
-through all changes of that block. Links from a whole product are kept beside those from its lots,
-so that a recall of the product does not have to look at every lot that there ever was.
+Recalls follow these links (`ledger.supply.quality.recalls`). They form linked lists, because a scan
+during execution would iterate over all of the block's changes. Products have links of their own, so
+that a product recall need not visit every lot that ever existed.
 
-What is made without being a product, such as a bag that a pharmacy mixed, gets a lot of its own,
-`made/…`. So does a transformation that several events describe: inputs lead to it, and it to the
-outputs.
+An output that is not a product, such as an infusion bag mixed by a pharmacy, gets its own lot,
+`made/…`. So does a transformation that spans several events, to link its inputs to its outputs.
 """
 
 from collections import deque
@@ -22,13 +20,12 @@ from ledger.state import EntryReader, Overlay
 from ledger.supply.naming import gtin_of, is_product, product_name
 
 LINKS_MAX: Final = 256
-"""Links that one event adds or removes."""
+"""The maximum number of links that one event adds or removes."""
 _END: Final = ""
 
 
 def link(state: Overlay, sources: Iterable[str], outcomes: Iterable[str], change: int = 1) -> None:
-    """Adds the links of an event that made `outcomes` from `sources`, both lots. With a `change` of
-    -1 that event is taken back."""
+    """Links the lots `sources` to the lots `outcomes`. A `change` of -1 reverses such an event."""
     pairs = [(source, each) for source in _with_products(sources) for each in outcomes]
     if len(pairs) > LINKS_MAX:
         raise Rejected("supply.too_many_lots", "outputs")
@@ -38,13 +35,13 @@ def link(state: Overlay, sources: Iterable[str], outcomes: Iterable[str], change
             first = OUTCOME.get(state, source, _END) or OutcomeEntry(_END, 0)
             OUTCOME.put(state, source, _END, entry=OutcomeEntry(outcome, 0))
             known = OutcomeEntry(first.next, 0)
-        # A link of which no event is left stays in the list, which only leads forwards.
+        # A link whose events were all reversed stays in the list, which is singly linked.
         OUTCOME.put(state, source, outcome, entry=replace(known, events=known.events + change))
 
 
 def next_outcome(state: EntryReader, source: str, after: str = _END) -> tuple[str, bool] | None:
-    """The link after `after` in the list of `source`: the lot to which it leads, and whether any
-    event is left that made it. None at the end."""
+    """Returns the link after `after` in the list of `source`, or None at the end. A link is the
+    target lot, and whether any unreversed event made it."""
     entry = OUTCOME.get(state, source, after)
     if entry is None or entry.next == _END:
         return None
@@ -54,7 +51,7 @@ def next_outcome(state: EntryReader, source: str, after: str = _END) -> tuple[st
 
 
 def outcomes_of(state: EntryReader, source: str) -> Iterator[str]:
-    """The lots that were made from `source` directly."""
+    """Yields the lots that were made directly from `source`."""
     found = next_outcome(state, source)
     while found is not None:
         outcome, is_made = found
@@ -64,8 +61,8 @@ def outcomes_of(state: EntryReader, source: str) -> Iterator[str]:
 
 
 def all_outcomes(state: EntryReader, item_class: str, limit: int) -> tuple[list[str], bool]:
-    """Up to `limit` lots that were made from a lot or a product, directly or in several steps, and
-    whether there are more. For readers: a recall has to stop in between (`recalls`)."""
+    """Returns up to `limit` lots derived from a lot or product, and whether there are more. This is
+    for queries; the recall rule has its own traversal, which can be resumed."""
     gtin = gtin_of(item_class)
     first = whole_product(gtin) if gtin is not None and is_product(item_class) else item_class
     found, waiting = dict.fromkeys([item_class]), deque([first])
@@ -80,7 +77,7 @@ def all_outcomes(state: EntryReader, item_class: str, limit: int) -> tuple[list[
 
 
 def whole_product(gtin: str) -> str:
-    """The source of everything that was made from any lot of a product."""
+    """Returns the link source that stands for all lots of a product."""
     return f"{product_name(gtin)}/"
 
 
@@ -95,10 +92,10 @@ def _with_products(sources: Iterable[str]) -> list[str]:
 
 
 def own_lot(number: int) -> str:
-    """The lot of what event `number` made that is no product."""
+    """Returns the lot name for the outputs of event `number` that are not products."""
     return f"made/{number}"
 
 
 def shared_lot(organization: str, transformation: bytes) -> str:
-    """The lot that stands for a transformation which several events of an organization describe."""
+    """Returns the lot name for a transformation that spans several events of an organization."""
     return f"made/{organization}/{transformation.hex()}"

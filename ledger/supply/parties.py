@@ -1,4 +1,4 @@
-"""Rules for Global Location Numbers, and who registers them and products."""
+"""Rules for registering Global Location Numbers."""
 
 from typing import Final
 
@@ -19,7 +19,7 @@ def register_party(request: Request, action: PartyRegister) -> None:
 
 
 def registrar(request: Request, field: str) -> str:
-    """The organization for which the sender may register something."""
+    """Returns the sender's organization, requiring that the sender may register GLNs and GTINs."""
     if request.organization is None or request.principal.kind not in REGISTRAR_KINDS:
         raise Rejected("party.not_registrar", field)
     return request.organization

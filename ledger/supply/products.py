@@ -1,4 +1,4 @@
-"""Rules for products: who manufactures a GTIN, and who may read its hidden serial numbers."""
+"""Rules for registering products and sharing the keys for their hidden serial numbers."""
 
 from chain.errors import Rejected
 from ledger.authority import organization_of
@@ -39,8 +39,7 @@ def register_product(request: Request, action: ProductRegister) -> None:
 
 
 def share_product(request: Request, action: ProductShare) -> None:
-    """The manufacturer seals the key for hidden serial numbers to another organization. Replaces an
-    earlier share."""
+    """Shares the key for hidden serial numbers with an organization, replacing an earlier share."""
     organization = registrar(request, "gtin")
     product = PRODUCT.get(request.state, action.gtin)
     if product is None:

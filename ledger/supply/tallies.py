@@ -1,6 +1,6 @@
-"""Tallies: quantities by lot, of what an event names or a container has.
+"""Tallies of quantities by lot, for the goods in an event or a container.
 
-Counted in pieces and in millionths of the lot's unit. Knows no place and no state.
+Quantities are in pieces and in millionths of the lot's unit.
 """
 
 from ledger.schema.goods import Content
@@ -16,7 +16,7 @@ class Tally:
     def __init__(self, contents: tuple[Content, ...] = ()) -> None:
         self.pieces: dict[str, int] = {}
         self.amounts: dict[str, int] = {}
-        """Millionths."""
+        """Amounts in millionths, by lot."""
         self.units: dict[str, str] = {}
         self.add(contents)
 
@@ -41,18 +41,18 @@ class Tally:
         return bool(self.pieces or self.amounts)
 
     def classes(self) -> list[str]:
-        """The lots, sorted."""
+        """Returns the lots, sorted."""
         return sorted({**self.pieces, **self.amounts})
 
     def contents(self) -> tuple[Content, ...]:
-        """The quantities by lot, without those that are 0."""
-        # Sorted by lot, because they are written to the state.
+        """Returns the nonzero quantities by lot."""
+        # Sorted by lot, because the result is written to the state.
         found = []
         for item_class in self.classes():
             pieces = self.pieces.get(item_class, 0)
             count = self.amounts.get(item_class, 0)
-            assert pieces >= 0, "no more is subtracted than there is"
-            assert count >= 0, "no more is subtracted than there is"
+            assert pieces >= 0, "pieces never go negative"
+            assert count >= 0, "amounts never go negative"
             if pieces or count:
                 amount = amount_of(count, self.units.get(item_class, ""))
                 found.append(Content(item_class, pieces, amount))

@@ -1,8 +1,8 @@
-"""Attaching measuring devices and assets to items (EPCIS 2.0, association events).
+"""Attaches measuring devices and assets to items (EPCIS 2.0 association events).
 
-An associated asset behaves like a packed item. A device is the principal that signs its readings.
-It is attached to one item at a time. Its own organization can detach it even when another member
-has received the item since.
+An associated asset behaves like a packed item. A device is a principal that signs its readings, and
+is attached to one item at a time. Its own organization can detach it even after another member has
+received the item.
 """
 
 from msgspec.structs import replace
@@ -42,7 +42,7 @@ def attach(context: EventContext) -> None:
 
 
 def detach(context: EventContext) -> None:
-    """Detaches devices and assets from the parent: those that are named, or all."""
+    """Detaches the named devices and assets from the parent, or all of them if none is named."""
     action, parent = context.action, parent_of(context)
     if action.items or action.quantities or not _owns(context):
         unpack_named(context)
@@ -55,7 +55,7 @@ def detach(context: EventContext) -> None:
 
 
 def unpack_named(context: EventContext) -> None:
-    """Detaches the assets that the event names; all of them if it names no device either."""
+    """Detaches the named assets, or all of them if the event names no device either."""
     if context.action.devices:
         take_out(context)
     else:
@@ -63,7 +63,8 @@ def unpack_named(context: EventContext) -> None:
 
 
 def take_off(context: EventContext, parent: str, devices: tuple[PrincipalId, ...]) -> None:
-    """Detaches devices from the parent. With the last one, the record of their reports ends."""
+    """Detaches devices from the parent. Removing the last one clears the record of their
+    readings."""
     state, container = context.state, context.container(parent)
     for index, device in enumerate(devices):
         if device not in container.devices:
@@ -77,13 +78,13 @@ def take_off(context: EventContext, parent: str, devices: tuple[PrincipalId, ...
 
 
 def _release(context: EventContext, parent: str) -> None:
-    """Lets an organization detach its devices, whoever has custody of the item."""
+    """Lets an organization detach its own devices, regardless of who has custody of the item."""
     check_silence(context.state, parent, context.now_ms)
     context.write(parent, context.known(parent))
 
 
 def _owns(context: EventContext) -> bool:
-    """True if the event names devices, and all belong to the organization."""
+    """Returns True if the event names devices, and all of them belong to the organization."""
     found = [PRINCIPAL.get(context.state, device) for device in context.action.devices]
     return bool(found) and all(
         each is not None and each.organization == context.organization for each in found

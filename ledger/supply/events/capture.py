@@ -1,10 +1,9 @@
-"""Captures an EPCIS event: checks who may, that it is new, applies its effect, and records it.
+"""Captures an EPCIS event: authorizes it, checks that it is new, applies it and records it.
 
-A binding event must agree with the state and changes it, or is rejected; any other is recorded as a
-statement, which only recalls consider: the patients of a site that states what it dispenses have to
-be found as well. Both get a number. Ids belong to the organization that captured the event, and
-those of binding events are apart from those of statements: no member can take an id from another,
-and no statement can keep an event from taking effect.
+A binding event must be consistent with the state, and changes it. A non-binding event is only
+recorded, but recalls still use it to find the patients of the site that reported it. Both get a
+number. Event ids are scoped by organization and by whether the event is binding, so no member can
+take another's id, and a non-binding event cannot block a binding one.
 """
 
 from typing import Final, assert_never
@@ -46,9 +45,10 @@ CAPTURER_KINDS: Final[tuple[PrincipalKind, ...]] = (
     "service",
 )
 _BRINGING: Final = ("commission", "pack", "attach")
-"""Effects that are applied before the readings of the event: they add the item or the device."""
+"""Effects that are applied before the event's readings, because they add the item or the device."""
 _TAKING_OUT: Final = ("unpack", "detach")
-"""Effects before which the container is held or released, because what comes out inherits that."""
+"""Effects that are applied after the container's holds change, because the contents inherit
+them."""
 
 _NOTHING: Final = NumberEntry(0)
 
@@ -69,15 +69,15 @@ def capture(request: Request, action: SupplyCapture) -> None:
         taken_back = _take(context)
     except Rejected:
         if action.binding and _stands_elsewhere(context):
-            # Partners pass on the files that they get. That is no attempt against the rules, and
-            # must not be recorded as one (`ledger.supply.queries.evidence`).
+            # Partners forward the files that they receive. That is harmless, and must not be
+            # recorded as evidence of fraud (`ledger.supply.queries.evidence`).
             raise Rejected("supply.captured_by_another", "event") from None
         raise
     _record(context, taken_back)
 
 
 def _check_content(request: Request, action: SupplyCapture) -> None:
-    """Requires that the document is sealed under a current category key of the organization."""
+    """Requires the document to be sealed under a current category key of the organization."""
     content = action.content
     category = CATEGORY.get(request.state, request.author, content.category, request.author)
     if category is None:
@@ -92,14 +92,14 @@ def _check_content(request: Request, action: SupplyCapture) -> None:
 
 
 def _check_new(context: EventContext) -> None:
-    """Refuses an id that another event, or another error declaration, of the organization has."""
+    """Rejects an id that the organization has used for another event or error declaration."""
     field = "event" if context.action.declaration is None else "declaration"
     if context.state.read(_number_key(context), EVENT_NUMBER) is not None:
         raise Rejected("supply.event_exists", field)
 
 
 def _stands_elsewhere(context: EventContext) -> bool:
-    """True if another organization has captured the same event, with the same effect."""
+    """Returns True if another organization has captured the same binding event."""
     state, facts = context.state, facts_of(context.action)
     for _, found in state.scan(EVENT_NUMBER.prefix_for(_own_key(context.action)), EVENT_NUMBER):
         entry = EVENT.get(state, found.number)
@@ -119,8 +119,7 @@ def _own_key(action: SupplyCapture) -> bytes:
 
 
 def _take(context: EventContext) -> int | None:
-    """Applies the effect of an event; returns the number of the event that it takes back, if
-    any."""
+    """Applies an event's effect. Returns the number of the event that it reverses, if any."""
     if context.action.declares_error:
         number = undoing.undo(context)
         context.settle()
@@ -202,7 +201,7 @@ def _record(context: EventContext, error: int | None) -> None:
         before=context.before,
         content=action.content,
     )
-    # Last, because `holds.next_event` computes the number of this event from `EVENTS_KEY`.
+    # Written last, because `holds.next_event` derives this event's number from `EVENT_COUNT`.
     number = NumberEntry(context.number)
     EVENT.put(state, context.number, entry=entry)
     state.write(_number_key(context), EVENT_NUMBER, number)

@@ -1,9 +1,8 @@
-"""Commissioning: items are created once, and lots grow (invariant 7 of docs/ledger.md).
+"""Commissioning: creates each item once, and adds amounts to lots (invariant 7 of docs/ledger.md).
 
-A pack is commissioned by the manufacturer of its GTIN, which names its lot. A container or an asset
-is commissioned by whoever labels it, and again after it was decommissioned. An amount without
-serial numbers is added to its lot. An item that is commissioned again keeps its holds and its
-exposure.
+Only the manufacturer of a GTIN can commission its packs. Any member can commission a container or
+an asset, and can do so again after it was decommissioned. An item that is commissioned again keeps
+its quality holds and its exposure.
 """
 
 from typing import Final
@@ -52,8 +51,8 @@ def make(
     items_field: str,
     quantities_field: str,
 ) -> list[str]:
-    """Commissions `groups` and `quantities`, and returns their lots. A rejection names their
-    fields."""
+    """Commissions `groups` and `quantities`, and returns their lots. Rejections use the fields
+    given."""
     maker = _Maker(context)
     context.each(groups, items_field, maker.make)
     for index, quantity in enumerate(quantities):
@@ -62,12 +61,12 @@ def make(
 
 
 def class_of(gtin: str, lot: LotFacts | None) -> str:
-    """The lot of a pack."""
+    """Returns the class name for a pack of this GTIN and lot."""
     return f"01/{gtin}" if lot is None else f"01/{gtin}/10/{lot.lot}"
 
 
 def label(context: EventContext, item: str) -> ItemEntry:
-    """The entry of a container or an asset that gets a new label."""
+    """Returns the entry for a newly labeled container or asset."""
     known = context.state.read(ITEM.key(item), ITEM)
     new = ItemEntry("", context.organization, None, None, "active", 0, 0, False, NO_HISTORY)
     if known is None:
@@ -78,8 +77,8 @@ def label(context: EventContext, item: str) -> ItemEntry:
 
 
 def _anew(new: ItemEntry, known: ItemEntry, history: History) -> ItemEntry:
-    """`new` for an item that existed before. It keeps its holds, because a new label must not lift
-    a quarantine, and its exposure, because that of earlier contents is relative to it."""
+    """Returns `new` for an item that existed before. It keeps its holds, so that relabeling cannot
+    lift a quarantine, and its exposure, which that of its former contents is relative to."""
     return replace(
         new,
         holds=known.holds,
@@ -96,8 +95,8 @@ def unmake(
     items_field: str,
     quantities_field: str,
 ) -> list[str]:
-    """Takes back what an event commissioned, so that it can be commissioned again, and returns its
-    lots. A lot of which nothing is left loses its expiry date."""
+    """Reverses a commissioning, so that it can be repeated, and returns the affected lots. A lot
+    that ends up empty loses its expiry date."""
     pieces, loose = Tally(), Tally()
 
     def take_back(item: str) -> None:
@@ -148,12 +147,12 @@ def _shrink(context: EventContext, item_class: str, pieces: Tally, loose: Tally)
 
 
 class _Maker:
-    """Commissions the items of an event. Looks up each product and each lot once."""
+    """Commissions the items of an event, looking up each product and lot only once."""
 
     def __init__(self, context: EventContext) -> None:
         self._context = context
         self._packs: dict[str, ItemEntry] = {}
-        """The entry of a new pack, by GTIN."""
+        """The entry for a new pack, by GTIN."""
         self._lots: dict[str, LotEntry] = {}
         self._pieces = Tally()
         self._loose = Tally()
@@ -178,8 +177,8 @@ class _Maker:
         self._pieces.count(pack.lot)
 
     def _label(self, item: str) -> None:
-        """Commissions a container or an asset. What a transformation makes has a lot, by which a
-        recall of the inputs reaches it."""
+        """Commissions a container or an asset. A transformation's output gets its own lot, so that
+        a recall of the inputs reaches it."""
         context = self._context
         entry = label(context, item)
         if context.rule.effect == "transform":
@@ -208,8 +207,7 @@ class _Maker:
             raise Rejected("supply.amount_too_large", f"{field}.amount")
 
     def close(self) -> list[str]:
-        """Writes the lots, adds everything to the holdings of the organization, and returns the
-        names of the lots."""
+        """Writes the lots, updates the organization's holdings, and returns the lot names."""
         context = self._context
         for item_class, lot in self._lots.items():
             pieces = lot.pieces + self._pieces.pieces.get(item_class, 0)
@@ -227,7 +225,7 @@ class _Maker:
         return list(self._lots)
 
     def _first(self, gtin: str) -> ItemEntry:
-        """The entry that all new packs of a GTIN share."""
+        """Builds the entry that all new packs of a GTIN share."""
         context = self._context
         item_class = class_of(gtin, context.action.lot)
         lot, product = self._open(item_class), product_of(context.state, item_class)
@@ -242,8 +240,7 @@ class _Maker:
         return pack
 
     def _open(self, item_class: str, field: str = "") -> LotEntry:
-        """The lot, after checking that the sender makes the product. Adds a new expiry date to the
-        index by expiry."""
+        """Returns the lot, after checking the manufacturer. Indexes a new expiry date."""
         opened = self._lots.get(item_class)
         if opened is not None:
             return opened

@@ -1,7 +1,7 @@
-"""The state of one event during its execution, and what all effects share.
+"""The execution context of one event, with the operations that all effects share.
 
-That is: reading and writing items, checking custody and holds, naming the field of a rejection, and
-adding up what moves. The effects are the modules beside this one.
+It reads and writes items, checks custody and quality holds, attaches field paths to rejections, and
+adds up the quantities moved.
 """
 
 from collections.abc import Callable, Iterator
@@ -37,7 +37,7 @@ EMPTY: Final = ContainerEntry(0, 0, 0, 0, (), (), 0, (), None, (), 0)
 
 
 class EventContext:
-    """An event during its execution. `number` is that of the event, `organization` the sender's."""
+    """An event being executed. `number` is the event's number, and `organization` its sender's."""
 
     __slots__ = (
         "_class_holds",
@@ -69,23 +69,23 @@ class EventContext:
         self.policies: SupplyPolicies = supply_policies(request.state)
         self.moves = Moves()
         self.verdict = verdict_of(action)
-        """What the event says about its goods (`ledger.supply.quality.verdicts`)."""
+        """The event's verdict on its goods (`ledger.supply.quality.verdicts`)."""
         self.shipment: int | None = None
-        """The shipment that the event is about, if it is exactly one."""
+        """The shipment that the event concerns, if there is exactly one."""
         self.before: Status | None = None
-        """The status that all items had before a final event, if it was the same."""
+        """The status of the items before a final event, if they all had the same one."""
         self.guard: Callable[[str], None] | None = None
-        """Called with every item before it is touched."""
+        """A check that runs on every item before it is processed."""
         self._class_holds: dict[str, Hold | None] = {}
 
     def named(self) -> Iterator[str]:
-        """The parent that an event names, and its items."""
+        """Yields the event's parent, then its items."""
         if self.action.parent is not None:
             yield self.action.parent
         yield from names_in(self.action.items)
 
     def each(self, groups: ItemGroups, field: str, touch: Callable[[str], None]) -> None:
-        """Calls `touch` with every item; a rejection names its position below `field`."""
+        """Calls `touch` for every item. A rejection gets the item's path below `field`."""
         touch = self._guarded(touch)
         for index, group in enumerate(groups):
             stem = f"{group.stem}/" if group.stem else ""
@@ -98,7 +98,7 @@ class EventContext:
                 raise Rejected(refusal.code, place) from None
 
     def at(self, field: str, touch: Callable[[str], None], item: str) -> None:
-        """Calls `touch` with `item`; a rejection names `field`."""
+        """Calls `touch` for `item`. A rejection gets the path `field`."""
         touch = self._guarded(touch)
         try:
             touch(item)
@@ -117,9 +117,9 @@ class EventContext:
         return guarded
 
     def each_subject(self, touch: Callable[[str], None]) -> None:
-        """Calls `touch` with what an event is about: the parent if it names one, else its items.
+        """Calls `touch` for the event's parent if it has one, and otherwise for each item.
 
-        Items beside a parent have to be inside it, and only get the event in their history.
+        Items listed with a parent must be inside it, and only their history is updated.
         """
         parent = self.action.parent
         if parent is None:
@@ -138,9 +138,11 @@ class EventContext:
         self.write(item, entry)
 
     def amounts(self, *, check_held: bool) -> Tally:
-        """The amounts without serial numbers that an event names, of known lots. Those beside a
-        parent must be inside of it, and go along with it without being counted here; unless the
-        event is about what goes into it, or comes out."""
+        """Checks and returns the event's unserialized amounts.
+
+        Unless the event packs or unpacks, amounts listed with a parent must be inside it. They move
+        with the parent and are not returned here.
+        """
         tally = Tally()
         for index, quantity in enumerate(self.action.quantities):
             item_class, field = quantity.item_class, f"quantities[{index}]"
@@ -164,14 +166,14 @@ class EventContext:
         return Tally()
 
     def find(self, item: str) -> ItemEntry:
-        """The entry of an item. Refuses an unknown one, and one with a final status."""
+        """Returns an item's entry. Rejects an item that is unknown or has a final status."""
         entry = self.known(item)
         if entry.status != "active":
             raise Rejected("supply.final")
         return entry
 
     def known(self, item: str) -> ItemEntry:
-        """The entry of an item, whatever its status. Refuses an unknown one."""
+        """Returns an item's entry, whatever its status. Rejects an unknown item."""
         entry = self.state.read(ITEM.key(item), ITEM)
         if entry is None or entry.status == "undone":
             raise Rejected("supply.unknown_item")
@@ -179,7 +181,8 @@ class EventContext:
         return entry if packed is None else loosened(self.state, entry, packed)
 
     def in_hand(self, item: str) -> ItemEntry:
-        """The entry of an unpacked item in the custody of the organization."""
+        """Returns an item's entry, requiring it to be unpacked and in the organization's
+        custody."""
         entry = self.find(item)
         self.check_loose(entry)
         if entry.custodian != self.organization:
@@ -187,35 +190,35 @@ class EventContext:
         return entry
 
     def check_loose(self, entry: ItemEntry) -> None:
-        """Requires that an item is not packed, and not in transit."""
+        """Requires an item to be neither packed nor in transit."""
         if entry.packed is not None:
             raise Rejected("supply.packed")
         if entry.shipment is not None:
             raise Rejected("supply.in_transit")
 
     def history(self, thing: str, history: History) -> History:
-        """The history of `thing`, with this event."""
+        """Returns the history of `subject` with this event added."""
         return touched(self.state, thing, history, self.number)
 
     def write(self, item: str, entry: ItemEntry) -> None:
-        """Writes an item, with this event in its history."""
+        """Writes an item, adding this event to its history."""
         history = touched(self.state, item, entry.history, self.number)
         self.state.write(ITEM.key(item), ITEM, replace(entry, history=history))
 
     def container(self, item: str) -> ContainerEntry:
-        """The contents of an item."""
+        """Returns the contents of an item."""
         return CONTAINER.get(self.state, item) or EMPTY
 
     def tally(self, item: str, entry: ItemEntry, tally: Tally) -> None:
-        """Counts an item and everything in it."""
+        """Adds an item and its contents to `tally`."""
         if entry.lot:
             tally.count(entry.lot)
         if entry.contains:
             tally.add(self.container(item).contents)
 
     def check_free(self, item: str, entry: ItemEntry) -> None:
-        """Requires that nothing holds an unpacked item or anything in it, and that nobody sells
-        what patients got a part of."""
+        """Requires an unpacked item and its contents to be free of quality holds. Also rejects
+        shipping a partially dispensed pack."""
         if entry.holds:
             found = [holds_in(entry.holds)[0], self._class_hold(entry.lot) if entry.lot else None]
             refuse(min((each for each in found if each is not None), key=ORDER.index))
@@ -231,20 +234,20 @@ class EventContext:
                 raise Rejected("supply.held_inside")
 
     def check_class(self, item_class: str, field: str = "") -> None:
-        """Requires that nothing holds a lot."""
+        """Requires a lot to be free of quality holds."""
         hold = self._class_hold(item_class)
         if hold is not None:
             refuse(hold, field)
 
     def _class_hold(self, item_class: str) -> Hold | None:
-        """The most serious hold on a lot; looked up once for each."""
+        """Returns the most serious quality hold on a lot. The result is cached."""
         if item_class not in self._class_holds:
             holds = holds_of_class(self.state, item_class, self.now_ms)
             self._class_holds[item_class] = holds[0] if holds else None
         return self._class_holds[item_class]
 
     def settle(self) -> None:
-        """Writes what was moved so far. Raises `Rejected` if there was not enough of it."""
+        """Writes the moves made so far. Raises `Rejected` if a location has too little."""
         fields = {
             each.item_class: f"quantities[{index}].amount"
             for index, each in enumerate(self.action.quantities)
@@ -254,7 +257,7 @@ class EventContext:
 
     @property
     def _moves_held(self) -> bool:
-        """True if amounts that are held may be moved. A container could not keep them held."""
+        """True if held amounts may be moved. Packing is excluded, since it would drop the hold."""
         rule, action = self.rule, self.action
         if rule.effect == "ship":
             return action.declares_error or self.ships_held
@@ -263,18 +266,17 @@ class EventContext:
 
     @property
     def ships_held(self) -> bool:
-        """True if a shipment may contain held goods: its sender says that they are returned, or
-        that they must not be sold, and they stay held where they arrive."""
+        """True if the shipment may contain held goods, because its sender marks them as returned or
+        unsellable. They stay on quality hold at the destination."""
         returned = self.action.disposition == RETURNED
         return self.action.receiver is not None and (returned or self.verdict == "hold")
 
     def check_lots(self, lots: int) -> None:
-        """Limits the number of lots that one event moves, and so what it writes beside its
-        items."""
+        """Limits the number of lots that one event moves, which bounds its writes."""
         if lots > EVENT_LOTS_MAX:
             raise Rejected("supply.too_many_lots", "items")
 
 
 def is_empty(container: ContainerEntry) -> bool:
-    """True if a container has no contents."""
+    """Returns True if a container has no contents."""
     return not container.children and not container.loose

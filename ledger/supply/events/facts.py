@@ -1,4 +1,4 @@
-"""The content of an event as one hash, by which an error declaration is compared with its event."""
+"""Hashes an event's content, so that an error declaration can be matched with its event."""
 
 from hashlib import sha256
 from typing import Final
@@ -15,8 +15,8 @@ _NO_CONTENT: Final = EventContent(bytes(16), 0, bytes(32), bytes(32))
 
 
 def facts_of(action: SupplyCapture) -> bytes:
-    """The hash of all fields of `action` except its ids and its document."""
-    # Stored with the event: another field or encoding of `SupplyCapture` would make all earlier
-    # events impossible to take back.
+    """Returns the hash of all fields of `action` except its ids and its document."""
+    # This hash is stored with the event. Changing the fields or encoding of `SupplyCapture` would
+    # make all earlier events irreversible.
     bare = replace(action, event=_NO_KEY, declaration=None, content=_NO_CONTENT)
     return sha256(_CAPTURE.encode(bare)).digest()

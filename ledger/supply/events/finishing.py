@@ -1,9 +1,9 @@
-"""Final events, for an item and everything in it (invariant 13 of docs/ledger.md), and the use of
-one pack for several patients.
+"""Final events, which apply to an item and its contents (invariant 13 of docs/ledger.md), and
+partial dispensing of one pack to several patients.
 
-Nothing moves an item that was dispensed, administered, destroyed, exported, decommissioned or
-consumed, unless the organization takes the event back as an error (`ledger.supply.events.undoing`). An
-item of which patients got a part stays in use until one of these events, but cannot be sold again.
+An item that was dispensed, administered, destroyed, exported, decommissioned or consumed cannot
+move again, unless the event is reversed (`ledger.supply.events.undoing`). A partially dispensed
+item stays active until a final event, but cannot be sold again.
 """
 
 from collections.abc import Mapping
@@ -29,7 +29,7 @@ DISPENSER_ROLES: Final[tuple[Role, ...]] = ("hospital", "clinic", "pharmacy")
 
 
 def finish(context: EventContext) -> None:
-    """Gives items and unpacked amounts the final status that belongs to the event's step."""
+    """Gives items and loose amounts the final status for the event's business step."""
     rule = context.rule
     if rule.who == "dispenser":
         _check_dispenser(context)
@@ -39,14 +39,14 @@ def finish(context: EventContext) -> None:
 
 
 def use(context: EventContext) -> None:
-    """A patient gets a part of what an event names. The rest stays where it is, for others."""
+    """Dispenses part of the named goods to a patient. The rest stays available for others."""
     _check_dispenser(context)
     used = Tally()
 
     def take(item: str) -> None:
         entry = context.in_hand(item)
         context.check_free(item, entry)
-        # Of which pack in it the patient got a part has to be said, or a recall could not tell.
+        # The event must name the individual pack, or a recall could not find the patient.
         if entry.contains and not is_empty(context.container(item)):
             raise Rejected("supply.not_empty")
         context.tally(item, entry, used)
@@ -59,7 +59,7 @@ def use(context: EventContext) -> None:
 
 
 def take_back_use(context: EventContext, number: int) -> None:
-    """Takes back that a patient got a part of something, whatever happened to the rest since."""
+    """Reverses a partial dispensing, regardless of what has happened to the rest since."""
     context.guard = None
     used = Tally()
 
@@ -77,8 +77,7 @@ def take_back_use(context: EventContext, number: int) -> None:
 
 
 def state_dispensing(context: EventContext) -> None:
-    """Lists an event that is not binding under the lots that it gave to a patient, as far as the
-    ledger knows them. It moves nothing."""
+    """Indexes a non-binding dispensing under the lots that the ledger knows. Nothing is moved."""
     if context.rule.who == "dispenser" and context.action.tag is not None:
         given = _stated(context)
         context.check_lots(len(given.classes()))
@@ -86,21 +85,21 @@ def state_dispensing(context: EventContext) -> None:
 
 
 def take_back_statement(context: EventContext, number: int) -> None:
-    """Takes back an event that was not binding."""
+    """Reverses a non-binding event."""
     if context.rule.who == "dispenser" and context.action.tag is not None:
         remove_dispensing(context, number, _stated(context))
 
 
 def _stated(context: EventContext) -> Tally:
     given, parent = Tally(), context.action.parent
-    # What is named beside a container need not be in it, as far as the ledger knows.
+    # The ledger may not know that the listed items are in the container, so count both.
     for item in (*(() if parent is None else (parent,)), *names_in(context.action.items)):
         entry = item_of(context.state, item)
         if entry is not None:
             context.tally(item, entry, given)
     for quantity in context.action.quantities:
         given.pour(quantity.item_class, quantity.amount)
-    # Nothing else limits what a statement says.
+    # No other check bounds the amounts of a non-binding event.
     if any(count > LOT_MILLIONTHS_MAX for count in given.amounts.values()):
         raise Rejected("supply.amount_too_large", "quantities")
     return given
@@ -115,11 +114,11 @@ def _check_dispenser(context: EventContext) -> None:
 
 
 def finish_all(context: EventContext, status: Status, before: tuple[Status, ...]) -> Tally:
-    """Gives everything that an event names the final `status`, and returns how much that is.
-    `before` are the permitted statuses until then.
+    """Gives all named goods the final `status`, and returns their quantities.
 
-    An event that also applies to held goods says something against them. What cannot end yet,
-    because it is in a container or in transit, is held instead (`ledger.supply.quality.verdicts`).
+    `before` lists the statuses that they may currently have. An event that is allowed for held
+    goods is also adverse: goods that it cannot finalize yet, because they are packed or in transit,
+    are put on quality hold instead (`ledger.supply.quality.verdicts`).
     """
     tallies = {each: Tally() for each in before}
     found: dict[Status | None, None] = {}
@@ -140,7 +139,7 @@ def finish_all(context: EventContext, status: Status, before: tuple[Status, ...]
         if status == "decommissioned" and entry.contains and not is_empty(context.container(item)):
             raise Rejected("supply.not_empty")
         if waits:
-            # Without one status before, the event cannot be taken back: what it holds is released.
+            # With no single prior status, the event is irreversible. Its holds can be lifted.
             found[None] = None
             context.write(item, entry)
             return
@@ -163,8 +162,8 @@ def finish_all(context: EventContext, status: Status, before: tuple[Status, ...]
 def _has_to_wait(
     context: EventContext, item: str, entry: ItemEntry, finished: Mapping[str, None]
 ) -> bool:
-    """True for an item in the custody of the organization that is in transit or in a container,
-    which may be one that the same event has `finished`."""
+    """Returns True if the organization's item is in transit or in a container, including a
+    container that the same event has `finished`."""
     if entry.packed is None and entry.shipment is None:
         return False
     found = custody_of(context.state, item)
@@ -174,15 +173,14 @@ def _has_to_wait(
 
 
 def take_back_finish(context: EventContext, number: int, before: Status) -> None:
-    """Takes back final event `number`: everything that it named has the status `before` again."""
+    """Reverses the final event `number`, restoring the status `before`."""
     restored = restore_all(context, context.rule.status, before)
     if context.rule.who == "dispenser":
         remove_dispensing(context, number, restored)
 
 
 def restore_all(context: EventContext, status: Status, before: Status) -> Tally:
-    """Gives everything that an event finished as `status` the status `before` again, and returns
-    how much that is."""
+    """Restores the status `before` to goods finalized as `status`, and returns their quantities."""
     tally = Tally()
 
     def restore(item: str) -> None:
@@ -208,5 +206,5 @@ def _sum(*tallies: Tally) -> Tally:
 
 
 def place_of(member: str, status: Status) -> str:
-    """The place in which items of `member` with this status are counted."""
+    """Returns the location under which a member's items with this status are counted."""
     return member if status == "active" else ended(member, status)

@@ -1,9 +1,8 @@
-"""Observations: events that move nothing and are added to the history of the items.
+"""Observations: events that move nothing and are only added to the items' histories.
 
-The custodian can observe its items: in transit too, where the event says something against them.
-For steps of transport (`ledger.supply.events.steps`), so can both
-sides of a shipment, carriers and regulators. An organization whose device measured an item can
-observe it wherever it is.
+The custodian can observe its items, even in transit if the event is adverse. For transport steps
+(`ledger.supply.events.steps`), so can both parties to a shipment, carriers and regulators. An
+organization whose device measured an item can observe it anywhere.
 """
 
 from typing import Final
@@ -26,7 +25,7 @@ def observe(context: EventContext) -> None:
 
 
 def see_amounts(context: EventContext, *, check_held: bool = False) -> Tally:
-    """Requires that the organization has the amounts that an event names, and returns them."""
+    """Requires the organization to have the event's amounts, and returns them."""
     amounts = context.amounts(check_held=check_held)
     for index, quantity in enumerate(context.action.quantities):
         holding = HOLDING.get(context.state, quantity.item_class, context.organization)
@@ -42,7 +41,7 @@ def see_amounts(context: EventContext, *, check_held: bool = False) -> Tally:
 
 
 class Witness:
-    """Checks whether the organization may observe items. Reads each container once."""
+    """Checks whether the organization may observe items, reading each container only once."""
 
     def __init__(self, context: EventContext) -> None:
         self._context = context
@@ -64,7 +63,7 @@ class Witness:
         context.write(item, entry)
 
     def _outer(self, container: str) -> ItemEntry:
-        """The entry of the outermost container around `container`, or its own."""
+        """Returns the entry of the outermost container around `container`, or its own."""
         found = self._outermost.get(container)
         if found is None:
             found = self._context.known(container)
@@ -74,7 +73,7 @@ class Witness:
         return found
 
     def _is_measured(self, item: str, entry: ItemEntry) -> bool:
-        """True if a device of the event is attached to the item or to a container around it."""
+        """Returns True if one of the event's devices is attached to the item or its containers."""
         while item not in self._measured:
             if entry.packed is None:
                 return False
@@ -98,7 +97,7 @@ class Witness:
 
 
 def _measured(context: EventContext) -> dict[str, None]:
-    """The items to which the devices are attached whose readings the event has."""
+    """Returns the items that the devices behind the event's readings are attached to."""
     found: dict[str, None] = {}
     for reading in context.action.readings:
         if reading.device is None:

@@ -1,8 +1,8 @@
-"""Packing and unpacking of containers (invariant 9 of docs/ledger.md).
+"""Packs and unpacks containers (invariant 9 of docs/ledger.md).
 
-A container that is itself packed can be neither filled nor emptied. So an item has one container at
-a time, no container contains itself, and only the outermost one has a custodian. The contents of a
-container are summed by lot, which is all that moving it needs.
+A container that is itself packed cannot be filled or emptied. As a result, an item has one
+container at a time, no container contains itself, and only the outermost one has a custodian. A
+container stores its totals by lot, which is all that is needed to move it.
 """
 
 from msgspec.structs import replace
@@ -30,7 +30,7 @@ from ledger.supply.tallies import Tally
 
 
 def pack(context: EventContext) -> None:
-    """Packs items and unpacked amounts into the parent, which is commissioned if it is unknown."""
+    """Packs items and loose amounts into the parent, commissioning it if it is unknown."""
     filling = Filling(context)
     context.each(context.action.items, "items", filling.add)
     filling.pour(context.amounts(check_held=False))
@@ -38,7 +38,7 @@ def pack(context: EventContext) -> None:
 
 
 def unpack(context: EventContext) -> None:
-    """Takes what an event names out of the parent; everything if it names nothing."""
+    """Unpacks the named goods from the parent, or everything if none are named."""
     if context.action.items or context.action.quantities:
         take_out(context)
     else:
@@ -46,7 +46,7 @@ def unpack(context: EventContext) -> None:
 
 
 def take_out(context: EventContext) -> None:
-    """Takes what an event names out of the parent."""
+    """Unpacks the named goods from the parent."""
     emptying = Emptying(context)
     context.each(context.action.items, "items", emptying.take)
     emptying.pour(context.amounts(check_held=False))
@@ -54,13 +54,13 @@ def take_out(context: EventContext) -> None:
 
 
 def parent_of(context: EventContext) -> str:
-    """The container that an event names."""
+    """Returns the event's parent container."""
     assert context.action.parent is not None, "wellformed"
     return context.action.parent
 
 
 class Filling:
-    """A container that is being filled."""
+    """Adds goods to a container, and writes the container once at the end."""
 
     def __init__(self, context: EventContext) -> None:
         self._context = context
@@ -142,7 +142,7 @@ class Filling:
 
 
 class Emptying:
-    """A container that is being emptied, wholly or in part."""
+    """Removes some or all goods from a container, and writes the container once at the end."""
 
     def __init__(self, context: EventContext) -> None:
         self._context = context
@@ -160,7 +160,7 @@ class Emptying:
         self._held = self._container.held
 
     def take(self, item: str) -> None:
-        """Takes out one item, which inherits the holds and the exposure of the container."""
+        """Unpacks one item, which inherits the container's quality holds and exposure."""
         context, parent = self._context, self._entry
         entry = context.find(item)
         packed = entry.packed
@@ -189,8 +189,7 @@ class Emptying:
                 place_excursion(context.state, item, excursion)
 
     def pour(self, loose: Tally) -> None:
-        """Takes out amounts. Of all holds they can inherit only that by an event, so a container
-        that is held otherwise keeps them."""
+        """Unpacks amounts. They can inherit only event holds, so any other hold blocks this."""
         context = self._context
         inside = Tally(self._container.loose)
         for index, quantity in enumerate(context.action.quantities):
@@ -220,10 +219,9 @@ class Emptying:
         self._write(container)
 
     def empty(self) -> None:
-        """Takes out everything at once, without writing the entries of the items.
+        """Empties the container without writing the entries of its items.
 
-        They follow from the `EmptiedEntry` and the new number of the filling: see
-        `custody.loosened`.
+        Their state derives from the `EmptiedEntry` and the new generation (`custody.loosened`).
         """
         context, container = self._context, self._container
         if container.loose:
@@ -260,8 +258,7 @@ class Emptying:
             context.moves.judge(loose, context.organization)
 
     def _write(self, container: ContainerEntry) -> None:
-        """Writes the container. When it is empty its excursion ends, because that concerned the
-        contents."""
+        """Writes the container. Emptying it ends its excursion, which concerned the contents."""
         context, entry = self._context, self._entry
         if not entry.lot and is_empty(container):
             EXCURSION.put(context.state, self._parent, entry=None)

@@ -1,7 +1,7 @@
-"""Receiving: custody moves when the named receiver says so (invariant 8 of docs/ledger.md).
+"""Receiving: custody passes when the named receiver confirms (invariant 8 of docs/ledger.md).
 
-Each item is received once; what a receipt does not name stays in transit. The sender may void what
-nobody has received.
+Each item is received once, and anything not named in a receipt stays in transit. The sender may
+void the part that has not been received.
 """
 
 from typing import Final
@@ -18,13 +18,13 @@ from ledger.supply.holdings import under_way
 from ledger.supply.tallies import Tally
 
 RECEIPTS_MAX: Final = 16
-"""The latest receiving events in the entry of a shipment."""
+"""The number of recent receiving events kept in a shipment's entry."""
 LOOSE_SHIPMENTS_MAX: Final = 64
-"""Shipments from which one received amount can be taken, the oldest first."""
+"""The maximum number of shipments that one received amount is drawn from, oldest first."""
 
 
 def receive(context: EventContext) -> None:
-    """Receives items and amounts; what the event does not name stays open in the shipment."""
+    """Receives items and amounts. The rest of the shipment stays in transit."""
     arrivals = Arrivals(context, returning=False)
     context.each_subject(arrivals.take)
     arrivals.pour(context.organization)
@@ -32,8 +32,8 @@ def receive(context: EventContext) -> None:
 
 
 def accept(context: EventContext) -> None:
-    """Receives what is in transit, or observes what the organization has already. One event cannot
-    do both."""
+    """Receives goods in transit, or observes goods already in custody, but not both in one
+    event."""
     under = [False, False]
     arrivals, witness = Arrivals(context, returning=False), Witness(context)
 
@@ -57,7 +57,7 @@ def accept(context: EventContext) -> None:
 
 
 def void(context: EventContext) -> None:
-    """Takes back what was shipped and not received."""
+    """Returns shipped goods that have not been received to their sender."""
     arrivals = Arrivals(context, returning=True)
     context.each_subject(arrivals.take)
     if context.action.quantities:
@@ -68,7 +68,7 @@ def void(context: EventContext) -> None:
 
 
 class _Arrival:
-    """The part of one shipment that arrives."""
+    """The arriving part of one shipment."""
 
     def __init__(self, shipment: ShipmentEntry) -> None:
         self.shipment = shipment
@@ -78,8 +78,8 @@ class _Arrival:
 
 
 class Arrivals:
-    """What arrives with an event, by shipment: with the receiver or, if `returning`, back with the
-    sender."""
+    """The goods that an event delivers, by shipment: to the receiver, or to the sender if
+    voided."""
 
     def __init__(self, context: EventContext, *, returning: bool) -> None:
         self._context = context
@@ -87,7 +87,7 @@ class Arrivals:
         self._arrivals: dict[int, _Arrival] = {}
 
     def take(self, item: str) -> None:
-        """Receives, or returns, one item."""
+        """Receives or returns one item."""
         context = self._context
         entry = context.find(item)
         if entry.packed is not None:
@@ -105,8 +105,7 @@ class Arrivals:
         context.write(item, replace(entry, custodian=context.organization, shipment=None))
 
     def pour(self, receiver: str) -> None:
-        """Receives, or returns, the amounts that the event names, which were in transit to
-        `receiver`."""
+        """Receives or returns the event's amounts, which were in transit to `receiver`."""
         wanted = self._context.amounts(check_held=False)
         for index, quantity in enumerate(self._context.action.quantities):
             count = wanted.amounts.get(quantity.item_class, 0)
@@ -114,8 +113,8 @@ class Arrivals:
                 raise Rejected("supply.not_in_transit", f"quantities[{index}].amount")
 
     def _pour(self, receiver: str, item_class: str, wanted: int) -> int:
-        """Takes up to `wanted` millionths from the oldest shipments, and returns how many it
-        found."""
+        """Draws up to `wanted` millionths from the oldest shipments, and returns the total
+        drawn."""
         state, found, looked = self._context.state, 0, 0
         prefix = SHIPMENT_LOOSE.prefix_for(receiver, item_class)
         for key, entry in list(state.scan(prefix, SHIPMENT_LOOSE)):
@@ -145,7 +144,7 @@ class Arrivals:
         return arrival
 
     def close(self) -> None:
-        """Writes the shipments, and moves the holdings."""
+        """Writes the shipments and updates the holdings."""
         context, lots = self._context, 0
         numbers = [number for number, each in self._arrivals.items() if each.items or each.loose]
         for number in numbers:
@@ -180,7 +179,7 @@ class Arrivals:
 
 
 def return_all(context: EventContext, number: int, receipt: int) -> None:
-    """Takes back the receiving event `receipt`: what it received is in transit again."""
+    """Reverses the receiving event `receipt`, putting its goods back in transit."""
     shipment, carried, count = read_shipment(context.state, number), Tally(), 0
     sender, receiver = shipment.sender, shipment.receiver
 

@@ -1,7 +1,7 @@
-"""Shipping: custody moves from one member towards another (invariant 8 of docs/ledger.md).
+"""Shipping: puts goods in transit from one member to another (invariant 8 of docs/ledger.md).
 
-It never moves by time: an overdue shipment only causes an alert. Only an outermost container or an
-unpacked item can be shipped; what is packed in it goes along without a write.
+Custody never passes by timeout; an overdue shipment only raises an alert. Only an outermost
+container or an unpacked item can be shipped, and its contents move with it without any writes.
 """
 
 from msgspec.structs import replace
@@ -84,14 +84,14 @@ def _open(context: EventContext, receiver: str, count: int, carried: Tally, loos
 
 
 def read_shipment(state: Overlay, number: int) -> ShipmentEntry:
-    """The shipment with this number."""
+    """Returns a shipment that is known to exist."""
     shipment = SHIPMENT.get(state, number)
     assert shipment is not None, "items in transit are in a shipment"
     return shipment
 
 
 def write_shipment(state: Overlay, number: int, shipment: ShipmentEntry) -> None:
-    """Writes a shipment, and its three index entries while something of it is in transit."""
+    """Writes a shipment, keeping its three index entries while any of it is in transit."""
     is_open = bool(shipment.open or shipment.items)
     due = NumberEntry(shipment.due_ms) if is_open else None
     SHIPMENT.put(state, number, entry=shipment)
@@ -101,7 +101,7 @@ def write_shipment(state: Overlay, number: int, shipment: ShipmentEntry) -> None
 
 
 def take_back(context: EventContext, number: int) -> None:
-    """Takes back the event that shipped a shipment, of which nothing was received."""
+    """Reverses a shipping event, provided that nothing has been received."""
     shipment, carried = read_shipment(context.state, number), Tally()
     if shipment.received or shipment.void or shipment.open != shipment.shipped:
         raise Rejected("supply.not_undoable", "event")

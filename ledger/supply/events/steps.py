@@ -1,9 +1,8 @@
-"""The table of business steps: the effect of each kind of event, and who may capture it.
+"""Maps business steps to effects, and to the parties who may capture them.
 
-Steps and dispositions are those of CBV 2.0 (GS1 Core Business Vocabulary, 7.1 and 7.2) in their
-bare form. The first matching row applies, so their order matters; an event that matches none is an
-observation by the custodian. `administering` and the disposition `exported` are extensions, because
-CBV has no terms for them.
+Steps and dispositions are those of CBV 2.0 (GS1 Core Business Vocabulary, 7.1 and 7.2), without URI
+prefixes. The first matching row applies; an event that matches none is an observation by the
+custodian. `administering` and the disposition `exported` are extensions that CBV lacks.
 """
 
 from typing import Final, Literal, NamedTuple
@@ -27,14 +26,13 @@ Effect = Literal[
     "observe",
 ]
 Who = Literal["maker", "custodian", "dispenser", "receiver", "sender", "party"]
-"""Who may capture the event: the manufacturer of the product; the custodian; a custodian that is a
-hospital, clinic or pharmacy; the receiver of the shipment; its sender; for `party` the custodian,
-either side of the shipment, a carrier or a regulator."""
+"""The party that may capture an event. `dispenser` is a custodian that is a hospital, clinic or
+pharmacy. `party` is the custodian, either side of the shipment, a carrier or a regulator."""
 
 
 class Rule(NamedTuple):
-    """The effect of an event. `held`: also permitted for held items. `status`: the new status of
-    the items. `before`: the statuses that they may have had."""
+    """The effect of an event. `held` allows it for items on quality hold. `status` is the items'
+    new status, and `before` lists the statuses that they may currently have."""
 
     effect: Effect
     who: Who
@@ -44,9 +42,9 @@ class Rule(NamedTuple):
 
 
 class Row(NamedTuple):
-    """The events to which a rule applies. Empty `actions` match events without an action; empty
-    `steps` match every step. An event has one of `dispositions`, if there are any, as its own or
-    among its persistent ones."""
+    """A rule and the events that it matches. Empty `actions` match events without an action, and
+    empty `steps` match any step. If there are `dispositions`, the event must have one of them,
+    either directly or as a persistent disposition."""
 
     kinds: tuple[EventKind, ...]
     actions: tuple[EventAction, ...]
@@ -57,11 +55,10 @@ class Row(NamedTuple):
 
 _MOVED: Final[tuple[EventKind, ...]] = ("object", "aggregation", "transaction")
 _SEEN: Final[tuple[EventAction, ...]] = ("OBSERVE", "ADD")
-"""ADD gets this far only for transaction events, by which a shipment can add its orders to
-items."""
+"""Only transaction events reach these rows with ADD, as when a shipment links items to orders."""
 _ENDED: Final[tuple[EventAction, ...]] = ("ADD", "OBSERVE", "DELETE")
-"""A pack is given to a patient, or destroyed, whatever type of event says so. Only object events
-get this far with DELETE, and only transaction events with ADD: a prescription, for example."""
+"""Any type of event can dispense or destroy a pack. Only object events reach these rows with
+DELETE, and only transaction events (such as a prescription) with ADD."""
 ADMINISTERING: Final = "administering"
 PARTIALLY_DISPENSED: Final = "partially_dispensed"
 """The disposition of a pack that stays in use for other patients."""
@@ -74,7 +71,7 @@ TABLE: Final[tuple[Row, ...]] = (
     Row(("association",), ("ADD",), (), Rule("attach", "custodian", held=True)),
     Row(("association",), ("DELETE",), (), Rule("detach", "custodian", held=True)),
     Row(("transformation",), (), (), Rule("transform", "custodian", held=False, status="consumed")),
-    # It takes an order off items, and says nothing of the items.
+    # This only unlinks an order from items, and leaves the items unchanged.
     Row(("transaction",), ("DELETE",), (), _OBSERVED),
     Row(
         _MOVED,
@@ -143,12 +140,12 @@ EXPORTED: Final = "exported"
 """The disposition of a shipment that leaves the consortium, which is final."""
 
 RETURNED: Final = "returned"
-"""The disposition with which held items may be shipped, beside all that say something against
-them (`ledger.supply.quality.conditions`)."""
+"""The disposition that allows shipping held items, as adverse dispositions also do
+(`ledger.supply.quality.conditions`)."""
 
 
 def rule_of(event: SupplyCapture | EventEntry) -> Rule:
-    """The rule for an event: it follows from its kind, action, step and dispositions."""
+    """Returns the rule that matches an event's type, action, step and dispositions."""
     said = (event.disposition, *event.conditions)
     for row in TABLE:
         if (

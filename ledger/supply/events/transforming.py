@@ -1,8 +1,8 @@
-"""Transformations: inputs are consumed, outputs commissioned (EPCIS 2.0, transformation events).
+"""Consumes inputs and commissions outputs (EPCIS 2.0 transformation events).
 
-Held inputs are refused, so that a recalled product cannot become one that is not. Outputs that have
-a GTIN must be products of the organization. The ratio between inputs and outputs is not checked,
-because the units of different products cannot be compared.
+Inputs on quality hold are rejected, so that recalled goods cannot be turned into unrecalled ones.
+Outputs with a GTIN must be the organization's own products. The ratio of inputs to outputs is not
+checked, because the units of different products are not comparable.
 """
 
 from ledger.schema.goods import LOT, LotEntry
@@ -24,7 +24,7 @@ def transform(context: EventContext) -> None:
 
 
 def take_back_transformation(context: EventContext) -> None:
-    """Takes back what an event made, and restores what it consumed."""
+    """Reverses a transformation: removes its outputs and restores its inputs."""
     action = context.action
     made = unmake(context, action.outputs, action.output_quantities, "outputs", "output_quantities")
     context.settle()
@@ -33,8 +33,7 @@ def take_back_transformation(context: EventContext) -> None:
 
 
 def _link(context: EventContext, used: list[str], made: list[str], change: int) -> None:
-    """Links inputs to outputs: directly, or through the transformation that other events of the
-    organization describe as well."""
+    """Links inputs to outputs, through a shared lot if the transformation spans several events."""
     state, transformation = context.state, context.action.transformation
     if transformation is None:
         link(state, used, made, change)

@@ -1,10 +1,8 @@
-"""Error declarations: an organization takes back one of its events (invariant 13 of
-docs/ledger.md).
+"""Error declarations, which reverse an organization's own event (invariant 13 of docs/ledger.md).
 
-The declaration is a copy of the event that says so (EPCIS 2.0, 7.4.1.4). An event is taken back as
-a whole, within the policy's time, and only while no later event about its items is in effect.
-Exposure and holds that the items got meanwhile stay. Event and declaration remain in the history
-and name each other.
+A declaration is a marked copy of the event (EPCIS 2.0, 7.4.1.4). An event is reversed as a whole,
+within the policy's time limit, and only if no later event on its items is in effect. The items keep
+exposure and quality holds gained since. Both events stay in the history and link to each other.
 """
 
 from typing import Final
@@ -30,13 +28,13 @@ from ledger.supply.events.transforming import take_back_transformation
 from ledger.supply.histories import latest
 
 EVENTS_LOOKED_AT_MAX: Final = EVENTS_AT_HAND_MAX
-"""How many of the latest events of an item are searched for the one to take back."""
+"""The number of an item's recent events that are searched for the one to reverse."""
 
 
 def undo(context: EventContext) -> int | None:
-    """Takes back the event of the organization that a declaration names, and returns its number.
+    """Reverses the event that a declaration names, and returns its number.
 
-    If there is none, the declaration is rejected or, if it is not binding, recorded as a statement.
+    If there is no such event, a binding declaration is rejected and any other is just recorded.
     """
     action = context.action
     number = EVENT_NUMBER.get(context.state, action.event, context.request.author, action.binding)
@@ -68,7 +66,7 @@ def _check(context: EventContext, entry: EventEntry) -> None:
 
 
 class _Guard:
-    """Requires that no later event about the items is in effect."""
+    """Checks that no later event on the items is still in effect."""
 
     def __init__(self, context: EventContext, number: int) -> None:
         self._context = context
@@ -76,8 +74,7 @@ class _Guard:
         self._taken_back: dict[int, bool] = {}
 
     def check(self, item: str) -> None:
-        """Requires that all later events of one item were taken back, or are declarations of
-        that."""
+        """Requires all later events of an item to be reversed events or their declarations."""
         history = self._context.known(item).history
         for number in latest(self._context.state, item, history, EVENTS_LOOKED_AT_MAX):
             if number == self._number:
@@ -129,7 +126,7 @@ def _reverse(context: EventContext, number: int, entry: EventEntry) -> None:  # 
 
 
 def _mark(context: EventContext) -> None:
-    """Takes back an observation, which changed nothing: adds the declaration to the histories."""
+    """Reverses an observation, which only requires adding the declaration to the histories."""
     context.guard = None
 
     def touch(item: str) -> None:

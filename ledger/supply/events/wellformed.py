@@ -1,7 +1,7 @@
-"""Checks of events and products that need no state and go beyond the types of their fields.
+"""Stateless checks of events and products, beyond the types of their fields.
 
-Every item has one name (packs are `01/GTIN/21/serial`, lots `01/GTIN/10/lot`) and every group of
-items one encoding, so that no event names an item twice.
+Each item has one canonical name (`01/GTIN/21/serial` for packs, `01/GTIN/10/lot` for lots) and each
+group of items one encoding, so an event cannot name an item twice.
 """
 
 import re
@@ -20,7 +20,7 @@ from ledger.schema.supply_fields import (
 from ledger.supply.amounts import is_canonical
 
 ITEM_BYTES_MAX: Final = 160
-"""The limit of `supply_fields.Item`, which has to apply to a stem and a name together too."""
+"""The length limit of `supply_fields.Item`, which also applies to a stem and name combined."""
 _TRADE_ITEM: Final = "01/"
 _PACK: Final = re.compile(r"01/[0-9]{14}/21/[^/]+\Z")
 _PACKS: Final = re.compile(r"01/[0-9]{14}/21\Z")
@@ -31,76 +31,76 @@ _NESTING: Final = ("aggregation", "association")
 def check_product(action: ProductRegister, field: str) -> None:
     """Raises `InvalidMessage` if a temperature range is reversed."""
     if action.range_mc is not None and action.range_mc[0] > action.range_mc[1]:
-        raise InvalidMessage("action.empty_period", f"{field}.range_mc", "ends before it begins")
+        raise InvalidMessage("action.empty_period", f"{field}.range_mc", "ends before it starts")
 
 
 def check_capture(action: SupplyCapture, field: str) -> None:
-    """Raises `InvalidMessage` with a pointer below `field` if an event is inconsistent."""
+    """Raises `InvalidMessage` with a path below `field` if an event is inconsistent."""
     _check_kind(action, field)
     names = _check_groups(action.items, f"{field}.items")
     names += _check_groups(action.outputs, f"{field}.outputs")
     if names > NAMES_MAX:
-        raise InvalidMessage("capture.too_many_items", f"{field}.items", f"at most {NAMES_MAX}")
+        raise InvalidMessage("capture.too_many_items", f"{field}.items", f"over {NAMES_MAX} items")
     if action.parent is not None:
         _check_item(action.parent, f"{field}.parent")
     _check_quantities(action.quantities, f"{field}.quantities")
     _check_quantities(action.output_quantities, f"{field}.output_quantities")
     if list(action.devices) != sorted(set(action.devices)):
-        raise InvalidMessage("action.not_in_order", f"{field}.devices", "each once, in order")
+        raise InvalidMessage("action.not_in_order", f"{field}.devices", "unsorted or repeated")
     if list(action.conditions) != sorted(set(action.conditions)):
-        raise InvalidMessage("action.not_in_order", f"{field}.conditions", "each once, in order")
+        raise InvalidMessage("action.not_in_order", f"{field}.conditions", "unsorted or repeated")
     for index, reading in enumerate(action.readings):
         if reading.to_ms < reading.from_ms or reading.max_mc < reading.min_mc:
             raise InvalidMessage(
-                "action.empty_period", f"{field}.readings[{index}]", "ends before it begins"
+                "action.empty_period", f"{field}.readings[{index}]", "ends before it starts"
             )
 
 
 def check_totals(totals: Totals, field: str) -> None:
-    """Raises `InvalidMessage` if a unit comes twice, or an amount has another canonical form."""
+    """Raises `InvalidMessage` if units are unsorted or repeated, or an amount is not canonical."""
     units = [each.unit for each in totals]
     if units != sorted(set(units)):
-        raise InvalidMessage("action.not_in_order", field, "each unit once, in order")
+        raise InvalidMessage("action.not_in_order", field, "units are unsorted or repeated")
     for index, each in enumerate(totals):
         _check_amount(each, f"{field}[{index}]")
 
 
 def _check_amount(amount: Amount, field: str) -> None:
     if not is_canonical(amount):
-        raise InvalidMessage("capture.not_canonical", field, "has a zero too many")
+        raise InvalidMessage("capture.not_canonical", field, "the mantissa has a trailing zero")
 
 
 def _check_kind(action: SupplyCapture, field: str) -> None:
-    """Checks which fields an event of each kind can have (EPCIS 2.0, 7.4)."""
+    """Checks that an event has only the fields allowed for its type (EPCIS 2.0, 7.4)."""
     transforms = action.kind == "transformation"
     if transforms != (action.action is None):
         raise InvalidMessage(
-            "capture.unclear_action", f"{field}.action", "of all kinds but transformations"
+            "capture.unclear_action", f"{field}.action", "required except in transformations"
         )
     if not transforms and (action.outputs or action.output_quantities):
-        raise InvalidMessage("capture.unfit_field", f"{field}.outputs", "of transformations only")
+        raise InvalidMessage("capture.unfit_field", f"{field}.outputs", "only for transformations")
     if not transforms and action.transformation is not None:
         raise InvalidMessage(
-            "capture.unfit_field", f"{field}.transformation", "of transformations only"
+            "capture.unfit_field", f"{field}.transformation", "only for transformations"
         )
     if action.parent is not None and action.kind in {"object", "transformation"}:
-        raise InvalidMessage("capture.unfit_field", f"{field}.parent", "of no such event")
+        raise InvalidMessage("capture.unfit_field", f"{field}.parent", "not allowed for this type")
     nests = action.kind in _NESTING and action.action != "OBSERVE"
     if action.parent is None and nests and action.binding:
-        raise InvalidMessage("capture.no_parent", f"{field}.parent", "in what, or out of what")
+        raise InvalidMessage("capture.no_parent", f"{field}.parent", "a container is required")
     if action.devices and action.kind != "association":
-        raise InvalidMessage("capture.unfit_field", f"{field}.devices", "of associations only")
+        raise InvalidMessage("capture.unfit_field", f"{field}.devices", "only for associations")
     if action.declaration == action.event:
         raise InvalidMessage(
-            "capture.unclear_declaration", f"{field}.declaration", "has its own id"
+            "capture.unclear_declaration", f"{field}.declaration", "must differ from the event id"
         )
 
 
 def _check_groups(groups: ItemGroups, field: str) -> int:
-    """Checks groups of items, and returns how many items they name."""
+    """Checks groups of items, and returns the number of items."""
     stems = [group.stem for group in groups]
     if stems != sorted(set(stems)):
-        raise InvalidMessage("action.not_in_order", field, "each stem once, in order")
+        raise InvalidMessage("action.not_in_order", field, "stems are unsorted or repeated")
     for index, group in enumerate(groups):
         _check_group(group, f"{field}[{index}]")
     if stems and not stems[0]:
@@ -111,15 +111,15 @@ def _check_groups(groups: ItemGroups, field: str) -> int:
 def _check_group(group: ItemGroup, field: str) -> None:
     names = group.names
     if list(names) != sorted(set(names)):
-        raise InvalidMessage("action.not_in_order", f"{field}.names", "each once, in order")
+        raise InvalidMessage("action.not_in_order", f"{field}.names", "unsorted or repeated")
     if not group.stem:
         return
     if any("/" in name for name in names):
-        raise InvalidMessage("capture.unclear_item", f"{field}.names", "a stem ends at the last /")
+        raise InvalidMessage("capture.unclear_item", f"{field}.names", "a name contains a slash")
     if group.stem.startswith(_TRADE_ITEM) and _PACKS.match(group.stem) is None:
         raise InvalidMessage("capture.unclear_item", f"{field}.stem", "01/GTIN/21")
     if len(group.stem) + 1 + max(map(len, names)) > ITEM_BYTES_MAX:
-        raise InvalidMessage("capture.unclear_item", f"{field}.names", f"over {ITEM_BYTES_MAX}")
+        raise InvalidMessage("capture.unclear_item", f"{field}.names", "a name is too long")
 
 
 def _check_stemless(group: ItemGroup, stems: set[str], field: str) -> None:
@@ -128,7 +128,7 @@ def _check_stemless(group: ItemGroup, stems: set[str], field: str) -> None:
         _check_item(name, place)
         stem, slash, _ = name.rpartition("/")
         if slash and stem in stems:
-            raise InvalidMessage("capture.unclear_item", place, "belongs under its stem")
+            raise InvalidMessage("capture.unclear_item", place, "must be listed under its stem")
 
 
 def _check_item(item: str, field: str) -> None:
@@ -139,7 +139,7 @@ def _check_item(item: str, field: str) -> None:
 def _check_quantities(quantities: ClassQuantities, field: str) -> None:
     classes = [each.item_class for each in quantities]
     if classes != sorted(set(classes)):
-        raise InvalidMessage("action.not_in_order", field, "each class once, in order")
+        raise InvalidMessage("action.not_in_order", field, "classes are unsorted or repeated")
     for index, quantity in enumerate(quantities):
         place = f"{field}[{index}]"
         item_class = quantity.item_class

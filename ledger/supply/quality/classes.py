@@ -1,7 +1,7 @@
-"""Changes recalls and holds of lots and products.
+"""Updates the recalls and quality holds of lots and products.
 
-A lot that was not commissioned yet gets an entry too, so that the recall or hold applies to what is
-commissioned later.
+A lot that has not been commissioned yet gets an entry too, so that the recall or hold applies to
+packs commissioned later.
 """
 
 from typing import Final
@@ -19,14 +19,14 @@ from ledger.supply.histories import NO_HISTORY
 from ledger.supply.naming import gtin_of, is_product
 
 RECALLS_MAX: Final = 64
-"""Recalls in force on one lot or product."""
+"""The maximum number of active recalls on one lot or product."""
 RECALLS_OF_ONE_MAX: Final = 8
-"""Those of one organization: else the maker of an ingredient could keep others from recalling what
-was made from it."""
+"""The limit per organization. Without it, an ingredient's manufacturer could use up all slots and
+keep others from recalling the finished product."""
 
 
 def lot_or_new(request: Request, item_class: str) -> LotEntry:
-    """The entry of a lot; an empty one if nothing of it was commissioned."""
+    """Returns a lot's entry, or an empty one if the lot has not been commissioned."""
     entry = LOT.get(request.state, item_class)
     if entry is not None:
         return entry
@@ -36,12 +36,12 @@ def lot_or_new(request: Request, item_class: str) -> LotEntry:
 
 
 def recall_class(request: Request, item_class: str, recall: SupplyId, field: str) -> None:
-    """Adds a recall of the sender's organization to a lot or a product that it names."""
+    """Adds a recall by the sender's organization to a lot or product in its scope."""
     recalled, opener = Recalled(recall, None), request.organization or ""
     if is_product(item_class):
         key = PRODUCT.key(item_class.removeprefix("01/"))
         product = request.state.read(key, PRODUCT)
-        assert product is not None, "its maker was asked for"
+        assert product is not None, "the caller has looked up the manufacturer"
         recalls = with_recall(request.state, product.recalls, recalled, opener, field)
         request.state.write(key, PRODUCT, msgspec.structs.replace(product, recalls=recalls))
     else:
@@ -52,18 +52,18 @@ def recall_class(request: Request, item_class: str, recall: SupplyId, field: str
 
 
 def own_holds(state: EntryReader, item_class: str) -> int:
-    """The bits that hold a lot or a product itself. Those of its product also hold a lot."""
+    """Returns the quality hold bits of a lot or product. For a lot, its product's are excluded."""
     find = product_of if is_product(item_class) else lot_of
     entry = find(state, item_class)
     return 0 if entry is None else entry.holds
 
 
 def change_holds(request: Request, item_class: str, *, bit: int, held: bool) -> None:
-    """Sets or clears one bit of the holds of a lot or a product."""
+    """Sets or clears one quality hold bit on a lot or product."""
     if is_product(item_class):
         key = PRODUCT.key(item_class.removeprefix("01/"))
         product = request.state.read(key, PRODUCT)
-        assert product is not None, "its maker was asked for"
+        assert product is not None, "the caller has looked up the manufacturer"
         holds = _with_bit(product.holds, bit, held=held)
         request.state.write(key, PRODUCT, msgspec.structs.replace(product, holds=holds))
     else:
@@ -75,8 +75,7 @@ def change_holds(request: Request, item_class: str, *, bit: int, held: bool) -> 
 def with_recall(
     state: Overlay, recalls: tuple[Recalled, ...], recalled: Recalled, opener: str, field: str
 ) -> tuple[Recalled, ...]:
-    """`recalls` with another one, by the organization `opener`, and without those that were
-    lifted."""
+    """Returns `recalls` without lifted ones, plus a new recall by the organization `opener`."""
     kept = in_force(state, recalls)
     entries = [RECALL.get(state, each.recall) for each in kept]
     own = sum([each is not None and each.organization == opener for each in entries])

@@ -1,4 +1,4 @@
-"""Every code that the rules about quality refuse with; see `ledger.codes`."""
+"""Explanations for the rejection codes of the quality rules."""
 
 from collections.abc import Mapping
 from types import MappingProxyType
@@ -9,52 +9,64 @@ from ledger.explanation import Explanation
 QUALITY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
     {
         "excursion.decided_already": Explanation(
-            "The manufacturer has already decided about this excursion.",
-            "Read the decision.",
+            "The manufacturer has already decided on this excursion.",
+            "No action is needed. The decision is shown with the excursion.",
         ),
         "excursion.not_permitted": Explanation(
-            "Only an administrator or auditor of the manufacturer of the item and of everything "
-            "in it can decide about an excursion.",
-            "Have the manufacturer's quality unit sign. Unpack goods of several manufacturers "
-            "first.",
+            (
+                "Only an administrator or auditor of the manufacturer of the item and all its "
+                "contents can decide on an excursion."
+            ),
+            (
+                "Ask the manufacturer's quality unit to decide. If the goods are from several "
+                "manufacturers, unpack them first."
+            ),
         ),
         "excursion.unknown": Explanation(
-            "The item is not held for an excursion.",
-            "Check the name of the item.",
+            "The item is not on hold for a temperature excursion.",
+            "Check the item's identifier.",
         ),
         "quarantine.in_force": Explanation(
-            "The organization has already placed a quarantine on this.",
-            "To change the reason, release that one first.",
+            "The organization has already quarantined this item, lot or product.",
+            "To change the reason, lift the existing quarantine first.",
         ),
         "quarantine.not_permitted": Explanation(
-            "An item can be held by staff of its custodian, its manufacturer or a regulator, a "
-            "lot or product only by the latter two. A person of the organization that placed the "
-            "quarantine, or of a regulator, can release it.",
-            "Have one of them sign.",
+            (
+                "Only staff of the manufacturer, a regulator or (for an item) the custodian can "
+                "place a quarantine. Only a person at that organization or a regulator can lift "
+                "it."
+            ),
+            "Send the transaction as one of these principals.",
         ),
         "quarantine.unknown": Explanation(
-            "The organization has not placed a quarantine on this.",
-            "Check the name, and which organization placed the quarantine.",
+            "The organization has not quarantined this item, lot or product.",
+            "Check the identifier, and which organization placed the quarantine.",
         ),
         "recall.closed": Explanation(
             "The recall is already closed.",
-            "If it was a mistake, close it once more with the option to lift it.",
+            "If the recall was a mistake, close it again with the option to lift it.",
         ),
         "recall.exists": Explanation(
             "A recall with this id already exists.",
             "Generate a new random id.",
         ),
         "recall.not_permitted": Explanation(
-            "A recall is opened by an administrator or auditor of the manufacturer of its whole "
-            "scope or of a regulator, closed by the same organization or a regulator, and "
-            "acknowledged by staff except devices.",
-            "Have one of them sign.",
+            (
+                "Only an administrator or auditor of the goods' manufacturer or of a regulator "
+                "can open a recall, and only that organization or a regulator can close it. Any "
+                "staff except devices can acknowledge it."
+            ),
+            "Send the transaction as one of these principals.",
         ),
         "recall.too_many": Explanation(
-            "Too many recalls are in force on a lot or product that this one names, or on a lot "
-            "that was made from it: 8 of one organization, or 64 altogether.",
-            "Lift one that was a mistake, or that another one covers. If the limit was reached on "
-            "a lot that was made from the goods, recall the goods alone for now (--no-outcomes).",
+            (
+                "A lot or product in the scope, or a lot made from it, has too many active "
+                "recalls (8 per organization, 64 in total)."
+            ),
+            (
+                "Lift a recall that was a mistake or is redundant. If a derived lot is at the "
+                "limit, recall only the goods themselves for now (--no-outcomes)."
+            ),
         ),
         "recall.unknown": Explanation(
             "No recall has this id.",
@@ -65,32 +77,37 @@ QUALITY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Generate a new random id.",
         ),
         "suspect.not_permitted": Explanation(
-            "Suspect items are reported by administrators, auditors, clinicians and services of "
-            "an organization.",
-            "Have one of them sign.",
+            (
+                "Only an organization's administrators, auditors, clinicians and services can "
+                "report suspect items."
+            ),
+            "Send the transaction as one of these principals.",
         ),
         "verification.answered": Explanation(
-            "The manufacturer has already answered.",
-            "Read the answer, or ask again.",
+            "The manufacturer has already responded to this request.",
+            "Read the response, or send a new request.",
         ),
         "verification.exists": Explanation(
             "A verification with this id already exists.",
             "Generate a new random id.",
         ),
         "verification.no_manufacturer": Explanation(
-            "The manufacturer cannot be determined: the GTIN is not registered, or the container "
-            "has goods of several manufacturers.",
-            "Check the name, or ask about the contents one by one.",
+            (
+                "The manufacturer cannot be determined: the GTIN is not registered, or the "
+                "container has goods from several manufacturers."
+            ),
+            "Check the identifier, or request a verification for each item in the container.",
         ),
         "verification.not_permitted": Explanation(
-            "Verifications are requested by staff except devices, and answered by those of the "
-            "manufacturer.",
-            "Have one of them sign.",
+            (
+                "Only staff other than devices can request a verification, and only the "
+                "manufacturer's staff can respond."
+            ),
+            "Send the transaction as one of these principals.",
         ),
         "verification.not_quality_unit": Explanation(
-            "Only an administrator or auditor of the manufacturer can clear an item that is held "
-            "as suspect.",
-            "Have the manufacturer's quality unit sign.",
+            "Only an administrator or auditor of the manufacturer can clear a suspect item.",
+            "Ask the manufacturer's quality unit to respond.",
         ),
         "verification.unknown": Explanation(
             "No verification has this id.",

@@ -1,10 +1,9 @@
-"""The cold chain: what devices measured, and how long an item was outside of its temperature range.
+"""The cold chain: applies device readings, and tracks the time that items spend out of range.
 
-Readings of a device count for the item that it is attached to and everything in it. Time outside of
-the strictest range of the products inside adds to the exposure of that item, once, however many
-devices reported it; `ledger.supply.custody` adds it to the exposure of the contents. An item is
-held when its exposure exceeds the budget of a product, or when it was not measured for longer than
-a product allows (invariant 12 of docs/ledger.md).
+A device's readings apply to the item that it is attached to and all of its contents. Time outside
+the strictest range of those products is added to that item's exposure once, however many devices
+report it; `ledger.supply.custody` adds it to the contents. An item goes on quality hold when its
+exposure or a measurement gap exceeds a product's limit (invariant 12 of docs/ledger.md).
 """
 
 from typing import NamedTuple
@@ -22,12 +21,11 @@ from ledger.supply.events.event_context import EventContext, is_empty
 from ledger.supply.quality.holds import place_excursion
 
 OUTSIDE_MAX = 8
-"""The latest separate times outside that an item remembers, so that overlapping reports count
-once."""
+"""The number of recent out-of-range periods stored, so that overlapping reports count only once."""
 
 
 class Limits(NamedTuple):
-    """The strictest limits of all products in an item; see `ProductEntry`."""
+    """The strictest limits among all products in an item."""
 
     low_mc: int
     high_mc: int
@@ -36,10 +34,10 @@ class Limits(NamedTuple):
 
 
 def measure(context: EventContext) -> None:
-    """Applies the readings of an event to the items that it names.
+    """Applies an event's readings to its items.
 
-    Without a device that counts for them, a reading within the range of the products proves
-    nothing. One outside of it is a word of the custodian against the goods.
+    Without an attached device, an in-range reading proves nothing, but an out-of-range reading
+    counts as an adverse report by the custodian.
     """
     around: dict[str, None] = {}
     for index, reading in enumerate(context.action.readings):
@@ -64,7 +62,7 @@ def measure(context: EventContext) -> None:
 
 
 def _is_signed(context: EventContext, reading: Reading) -> bool:
-    """True if the device signed its reading, or a service of its organization."""
+    """Returns True if the device, or a service of its organization, signed the reading."""
     request, device = context.request, reading.device
     principal = None if device is None else PRINCIPAL.get(context.state, device)
     assert principal is not None, "attached devices are enrolled"
@@ -73,7 +71,7 @@ def _is_signed(context: EventContext, reading: Reading) -> bool:
 
 
 def _is_outside(context: EventContext, reading: Reading) -> bool:
-    """True if a temperature is outside of the range of anything that an event names."""
+    """Returns True if a reading is out of range for any of the event's items."""
     looked_at: dict[str, None] = {}
     for item in context.named():
         entry = context.known(item)
@@ -91,7 +89,7 @@ def _exceeds(reading: Reading, limits: Limits) -> bool:
 
 
 def _around(context: EventContext) -> dict[str, None]:
-    """The items that an event names, and all containers around them."""
+    """Returns the event's items and all containers around them."""
     found: dict[str, None] = {}
 
     def add(item: str) -> None:
@@ -111,7 +109,7 @@ def _around(context: EventContext) -> dict[str, None]:
 def limits_of(
     state: EntryReader, entry: ItemEntry, container: ContainerEntry | None
 ) -> Limits | None:
-    """The limits of an item and everything in it; None if no product has a temperature range."""
+    """Returns the limits for an item and its contents, or None if no product has a range."""
     classes = [entry.lot] if entry.lot else []
     if container is not None:
         classes.extend(content.item_class for content in container.contents)
@@ -136,8 +134,8 @@ def _stricter(left: Limits, right: Limits) -> Limits:
 
 
 def take(state: Overlay, item: str, reading: Reading) -> None:
-    """Applies a reading of a device at `item`. A single point in time that is outside counts for
-    the whole time since the previous report."""
+    """Applies a reading from a device attached to `item`. An instantaneous reading that is out of
+    range counts for the whole time since the previous report."""
     entry, container = item_of(state, item), container_of(state, item)
     assert entry is not None, "devices are attached to known items"
     limits = limits_of(state, entry, container)
@@ -181,7 +179,7 @@ def _hold_if_exceeded(
     since_ms: int,
 ) -> None:
     custody, container = custody_of(state, item), container_of(state, item)
-    assert custody is not None, "it was there a moment ago"
+    assert custody is not None, "the caller has read the item"
     around_ms = custody.exposure_ms - custody.entry.exposure_ms
     exposure_ms = around_ms + (worst_of(custody.entry, container) or 0)
     if gap or (outside and exposure_ms > limits.excursion_ms_max):
@@ -198,7 +196,7 @@ def _hold_if_exceeded(
 
 
 def check_silence(state: Overlay, item: str, now_ms: int) -> None:
-    """Holds an item whose devices were silent for too long. Called before anything is taken out."""
+    """Puts an item on quality hold if its devices were silent too long. Runs before unpacking."""
     entry, container = item_of(state, item), CONTAINER.get(state, item)
     if entry is None or container is None or not container.devices:
         return
@@ -211,7 +209,8 @@ def check_silence(state: Overlay, item: str, now_ms: int) -> None:
 
 
 def added(outside: tuple[Span, ...], from_ms: int, to_ms: int) -> tuple[tuple[Span, ...], int]:
-    """`outside` with another time, sorted and without overlaps, and by how much that adds to it."""
+    """Merges a period into `outside`, and returns the sorted periods and the time that was
+    added."""
     start_ms, end_ms, known_ms = from_ms, to_ms, 0
     apart: list[Span] = []
     for span in outside:
@@ -225,8 +224,7 @@ def added(outside: tuple[Span, ...], from_ms: int, to_ms: int) -> tuple[tuple[Sp
 
 
 def worst_of(entry: ItemEntry, container: ContainerEntry | None) -> int | None:
-    """The longest exposure of an item and anything in it, by their own entries; None for an empty
-    container."""
+    """Returns the longest stored exposure of an item or its contents, or None if it is empty."""
     own_ms = entry.exposure_ms if entry.lot else None
     if container is None or is_empty(container):
         return own_ms
@@ -235,7 +233,7 @@ def worst_of(entry: ItemEntry, container: ContainerEntry | None) -> int | None:
 
 
 def _raise_worst(state: Overlay, entry: ItemEntry, container: ContainerEntry) -> None:
-    """Raises `worst_ms` of the containers around a packed item to its exposure."""
+    """Propagates a packed item's exposure to the `worst_ms` of the containers around it."""
     worst_ms = worst_of(entry, container)
     if worst_ms is None:
         return

@@ -1,7 +1,7 @@
-"""What events say about the condition of goods: the tables of words.
+"""Classifies the terms of an event by what they imply about the condition of its goods.
 
-They decide for every business step and disposition of CBV 2.0 (sections 7.1 and 7.2) and for every
-sensor alert. `ledger.supply.quality.verdicts` has the rule.
+The tables cover every business step and disposition of CBV 2.0 (sections 7.1 and 7.2) and every
+sensor alert. `ledger.supply.quality.verdicts` applies the result.
 """
 
 from collections.abc import Iterator, Mapping
@@ -12,7 +12,7 @@ from ledger.schema.goods import EventEntry, SupplyCapture
 from ledger.schema.supply_fields import ENDS
 
 Verdict = Literal["hold", "release"]
-"""The goods must not be sold or used; or they may."""
+"""`hold` means that the goods must not be sold or used, and `release` that they may."""
 
 STEPS: Final[Mapping[str, Verdict | None]] = MappingProxyType(
     {
@@ -24,8 +24,8 @@ STEPS: Final[Mapping[str, Verdict | None]] = MappingProxyType(
         "consigning": None,
         "creating_class_instance": None,
         "cycle_counting": None,
-        # Most events with this step end their items (`ledger.supply.events.steps`). Where one does not,
-        # the items are held at least. The same is true of `destroying`.
+        # Most events with this step or `destroying` finalize their items. If one does not, the
+        # items are at least put on hold.
         "decommissioning": "hold",
         "departing": None,
         "destroying": "hold",
@@ -33,11 +33,11 @@ STEPS: Final[Mapping[str, Verdict | None]] = MappingProxyType(
         "dispensing": None,
         "encoding": None,
         "entering_exiting": None,
-        # Set aside for a review.
+        # The goods are set aside for review.
         "holding": "hold",
         "inspecting": None,
         "installing": None,
-        # The end of a tag, not of the goods.
+        # This disables a tag, and does not affect the goods.
         "killing": None,
         "loading": None,
         "other": None,
@@ -66,7 +66,7 @@ STEPS: Final[Mapping[str, Verdict | None]] = MappingProxyType(
 
 DISPOSITIONS: Final[Mapping[str, Verdict | None]] = MappingProxyType(
     {
-        # It begins the life of an item, whatever holds its lot; so it releases nothing.
+        # This is an item's initial disposition even if its lot is held, so it lifts nothing.
         "active": None,
         "available": "release",
         "completeness_inferred": None,
@@ -76,20 +76,20 @@ DISPOSITIONS: Final[Mapping[str, Verdict | None]] = MappingProxyType(
         "container_open": None,
         "damaged": "hold",
         "destroyed": "hold",
-        # Such events mostly end their items. Where one does not, the items are held at least. The
-        # same is true of `retail_sold`.
+        # Most events with this disposition or `retail_sold` finalize their items. If one does not,
+        # the items are at least put on hold.
         "dispensed": "hold",
         "disposed": "hold",
         "encoded": None,
         "expired": "hold",
-        # Systems send these two with every step, so they say nothing about a hold.
+        # Systems send these two with every step, so they imply nothing about a hold.
         "in_progress": None,
         "in_transit": None,
         "inactive": "hold",
-        # These are other goods than the documents say.
+        # The goods do not match their documents.
         "mismatch_class": "hold",
         "mismatch_instance": "hold",
-        # More or fewer, but the right goods.
+        # The quantity is wrong, but the goods are right.
         "mismatch_quantity": None,
         "needs_replacement": "hold",
         "no_pedigree_match": "hold",
@@ -99,7 +99,7 @@ DISPOSITIONS: Final[Mapping[str, Verdict | None]] = MappingProxyType(
         "recalled": "hold",
         "reserved": None,
         "retail_sold": "hold",
-        # The standard leaves open whether they can be sold.
+        # The standard does not specify whether returned goods can be sold.
         "returned": None,
         "sellable_accessible": "release",
         "sellable_not_accessible": "release",
@@ -112,7 +112,7 @@ DISPOSITIONS: Final[Mapping[str, Verdict | None]] = MappingProxyType(
 ALERTS: Final[Mapping[str, Verdict | None]] = MappingProxyType(
     {
         "ALARM_CONDITION": "hold",
-        # The sensor failed. `ledger.supply.quality.cold_chain` judges goods that were not measured.
+        # The sensor failed. `cold_chain` handles goods that were not measured.
         "ERROR_CONDITION": None,
     }
 )
@@ -123,13 +123,13 @@ _OPPOSITE: Final[Mapping[Verdict | None, Verdict | None]] = MappingProxyType(
 
 
 def verdict_of(event: SupplyCapture | EventEntry) -> Verdict | None:
-    """What an event says about its goods: one word against them outweighs all others."""
+    """Returns an event's verdict on its goods. One adverse term outweighs all others."""
     found = dict(_words(event)).values()
     return "hold" if "hold" in found else "release" if "release" in found else None
 
 
 def word_against(event: EventEntry) -> str | None:
-    """The word with which an event says that its goods must not be sold or used, if it does."""
+    """Returns the first term of an event that marks its goods as unusable, or None."""
     return next((word for word, verdict in _words(event) if verdict == "hold"), None)
 
 
@@ -143,5 +143,5 @@ def _words(event: SupplyCapture | EventEntry) -> Iterator[tuple[str, Verdict | N
             yield word, ALERTS.get(word) or DISPOSITIONS.get(word)
     yield event.step, STEPS.get(event.step)
     if event.kind == "object" and event.action == "DELETE":
-        # EPCIS 2.0, 7.4.2: whatever its step, such an event decommissions its objects.
+        # EPCIS 2.0, 7.4.2: such an event decommissions its objects, whatever its step.
         yield "decommissioning", STEPS["decommissioning"]

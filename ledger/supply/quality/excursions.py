@@ -1,7 +1,7 @@
-"""Rules for temperature excursions: the manufacturer decides whether an item may still be used.
+"""Rules for the manufacturer's decision on an item after a temperature excursion.
 
-Readings place the hold (`ledger.supply.quality.cold_chain`). Items that are taken out of a held container
-inherit it, and have no excursion entry of their own until the manufacturer decides.
+Readings place the quality hold (`ledger.supply.quality.cold_chain`). Items unpacked from a held
+container inherit it, and may have no excursion entry until the manufacturer decides.
 """
 
 from msgspec.structs import replace
@@ -17,10 +17,10 @@ from ledger.supply.quality.roles import QUALITY_KINDS, active, maker_of_item, si
 
 
 def dispose(request: Request, action: ExcursionDispose) -> None:
-    """The quality unit of the manufacturer of an item and everything in it decides.
+    """Records the decision of the manufacturer's quality unit.
 
-    `release` ends the hold and resets the exposure; with `destroy` the item stays held, and can
-    only be destroyed or returned.
+    `release` lifts the quality hold and resets the exposure. After `destroy` the item stays on
+    hold, and can only be destroyed or returned.
     """
     found = active(request.state, action.item, "item")
     organization = signs_for(request, QUALITY_KINDS)
@@ -47,10 +47,10 @@ def dispose(request: Request, action: ExcursionDispose) -> None:
 
 
 def _forget(request: Request, item: str) -> None:
-    """Resets the exposure of an item and its contents. That of a container with contents is kept,
-    because theirs is relative to it; `cleared_ms` marks where they start again."""
+    """Resets the exposure of an item and its contents. A non-empty container keeps its own value,
+    because the contents' is relative to it; `cleared_ms` marks their new baseline."""
     entry = item_of(request.state, item)
-    assert entry is not None, "it was there a moment ago"
+    assert entry is not None, "the caller has read the item"
     container = CONTAINER.get(request.state, item)
     if container is None or is_empty(container):
         request.state.write(ITEM.key(item), ITEM, replace(entry, exposure_ms=0))
@@ -60,7 +60,7 @@ def _forget(request: Request, item: str) -> None:
 
 
 def _brought(request: Request, found: Custody) -> ExcursionEntry:
-    """The excursion of an item that inherited the hold from a container."""
+    """Builds the excursion entry for an item that inherited the hold from a container."""
     return ExcursionEntry(
         found.custodian,
         device=None,

@@ -1,7 +1,7 @@
-"""Holds on single items: the bits in their entries, and the counts of held items in containers.
+"""Quality holds on individual items, stored as bits in their entries.
 
-Expiry and recalls are on lots and products instead. All containers around a held item count it, so
-that one read tells whether anything in a container is held.
+Expiry and recalls are stored on lots and products instead. Every container counts the held items
+inside it, so one read shows whether any of its contents are on hold.
 """
 
 from typing import NoReturn
@@ -24,7 +24,7 @@ from ledger.supply.custody import container_of, holds_in, item_of
 
 
 def refuse(hold: Hold, field: str = "") -> NoReturn:
-    """Rejects an action because of a hold."""
+    """Raises the rejection that corresponds to a quality hold."""
     match hold:
         case "recalled":
             raise Rejected("supply.recalled", field)
@@ -39,20 +39,20 @@ def refuse(hold: Hold, field: str = "") -> NoReturn:
 
 
 def check_bits(bits: int, field: str = "") -> None:
-    """Requires that `bits` has no hold."""
+    """Raises `Rejected` if `bits` contains any quality hold."""
     if bits:
         refuse(holds_in(bits)[0], field)
 
 
 def place_hold(state: Overlay, item: Item, bit: int) -> None:
-    """Sets a hold on a known item; `bit` is one of the `HELD_…` constants."""
+    """Sets a quality hold on a known item. `bit` is one of the `HELD_…` constants."""
     entry = item_of(state, item)
     assert entry is not None, "the caller has checked"
     _set(state, item, entry.holds | bit)
 
 
 def lift_hold(state: Overlay, item: Item, bit: int) -> None:
-    """Clears a hold on a known item. Holds on the containers around it still apply."""
+    """Lifts a quality hold from a known item. Holds on its containers still apply."""
     entry = item_of(state, item)
     assert entry is not None, "the caller has checked"
     _set(state, item, entry.holds & ~bit)
@@ -61,7 +61,7 @@ def lift_hold(state: Overlay, item: Item, bit: int) -> None:
 def _set(state: Overlay, item: Item, holds: int) -> None:
     entry = item_of(state, item)
     assert entry is not None, "the caller has checked"
-    # The item and the counts of all containers around it change together.
+    # The item and the counts in all of its containers must change together.
     state.write(ITEM.key(item), ITEM, replace(entry, holds=holds))
     change = int(holds != 0) - int(entry.holds != 0)
     while change and entry.packed is not None:
@@ -75,16 +75,15 @@ def _set(state: Overlay, item: Item, holds: int) -> None:
 
 
 def next_event(state: EntryReader) -> EventNumber:
-    """The number of the event that is being executed: `capture` writes it last."""
+    """Returns the number of the event being executed, which `capture` has not stored yet."""
     events = EVENT_COUNT.get(state)
     return 1 if events is None else events.number + 1
 
 
 def place_excursion(state: Overlay, item: Item, excursion: ExcursionEntry) -> None:
-    """Holds an item after a temperature excursion or a gap in its measurements.
+    """Puts an item on quality hold after a temperature excursion or a measurement gap.
 
-    An earlier excursion entry is kept until the manufacturer releases the item, so a decision to
-    destroy it is final.
+    An earlier entry is kept unless the item was cleared, so a decision to destroy it is final.
     """
     known = EXCURSION.get(state, item)
     if known is None or known.disposal == "release":

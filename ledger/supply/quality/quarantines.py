@@ -1,9 +1,8 @@
-"""Rules for quarantines of items, lots and products.
+"""Rules for quarantining items, lots and products.
 
-Every organization places its own, so the custodian cannot end one that the manufacturer or a
-regulator ordered. The bits of the held item say in which role it was placed (`HELD_BY_CUSTODIAN`,
-…), and what is taken out of a held container inherits them. The entries say who placed it, why and
-when.
+Each organization places its own quarantine, so a custodian cannot lift one ordered by the
+manufacturer or a regulator. The item's bits record the roles (`HELD_BY_CUSTODIAN`, …), and are
+inherited by anything unpacked from it. The entries record who placed each one, why and when.
 """
 
 from collections.abc import Mapping
@@ -47,7 +46,7 @@ BITS: Final[Mapping[Right, int]] = MappingProxyType(
 
 
 def place(request: Request, action: QuarantinePlace) -> None:
-    """The custodian holds an item; a manufacturer or regulator an item, a lot or a product."""
+    """Places a quarantine in the strongest role that the sender has for the subject."""
     organization = signs_for(request, SITE_KINDS)
     if organization is None:
         raise Rejected("quarantine.not_permitted", "subject")
@@ -66,12 +65,11 @@ def place(request: Request, action: QuarantinePlace) -> None:
 
 
 def release(request: Request, action: QuarantineRelease) -> None:
-    """A person of the organization that placed it, or of a regulator, lifts a quarantine.
+    """Lifts a quarantine. The sender must be a person at its organization or at a regulator.
 
-    An item that inherited the hold from a container has no entry. An organization that has the same
-    role for the item now can lift it, and names itself in the action. Whatever a custodian releases
-    is no longer held by its events either (`ledger.supply.quality.conditions`): an item, or the unpacked
-    amount of a lot that `action.organization` has in hand.
+    An item that inherited the hold from a container has no entry; an organization that now has the
+    same role can lift it by naming itself in the action. A custodian's action also lifts the holds
+    caused by its events (`ledger.supply.quality.conditions`), on an item or on its loose amount.
     """
     organization = signs_for(request, PERSON_KINDS)
     if organization is None or not decides_for(request, PERSON_KINDS, action.organization):
@@ -99,8 +97,8 @@ def release(request: Request, action: QuarantineRelease) -> None:
 
 
 def _brought(request: Request, subject: str, organization: str) -> tuple[Right, ...]:
-    """The roles in which an item is held without an entry and that the sender has now; a regulator
-    has all of them."""
+    """Returns the roles of an item's inherited holds that the sender may lift. Regulators lift
+    all."""
     entry = None if is_class(subject) else item_of(request.state, subject)
     if entry is None:
         raise Rejected("quarantine.unknown", "subject")
@@ -110,7 +108,7 @@ def _brought(request: Request, subject: str, organization: str) -> tuple[Right, 
 
 
 def _is_held_by_event(request: Request, subject: str, organization: str) -> bool:
-    """True for an item that an event holds, if the organization can release it."""
+    """Returns True if an event put the item on hold and the organization may lift that hold."""
     found = None if is_class(subject) else custody_of(request.state, subject)
     return (
         found is not None
@@ -132,7 +130,7 @@ def _lift(request: Request, subject: str, bit: int) -> None:
 
 
 def _rights(request: Request, subject: str, organization: str) -> tuple[Right, ...]:
-    """The roles in which an organization may hold `subject`, the strongest first."""
+    """Returns the roles in which an organization may quarantine `subject`, strongest first."""
     maker, custodian = _parties(request, subject)
     rights: list[Right] = []
     if is_regulator(request):
@@ -145,7 +143,7 @@ def _rights(request: Request, subject: str, organization: str) -> tuple[Right, .
 
 
 def _parties(request: Request, subject: str) -> tuple[str | None, str | None]:
-    """The manufacturer and the custodian of `subject`."""
+    """Returns the manufacturer and the custodian of `subject`."""
     if is_class(subject):
         maker = maker_of_class(request.state, subject)
         if maker is None:

@@ -1,10 +1,9 @@
-"""Rules for recalls of lots and products.
+"""Rules for recalling lots and products.
 
-A recall is written to the lots and products in its scope, not to items. So it reaches what is in
-transit, packed or not commissioned yet, with one write for each lot. It goes on to every lot that
-was made from them, and from these: nothing is added to that while it does, because recalled goods
-are not transformed. Each site finds its patients off the chain, by the tags of its dispenses, and
-acknowledges with counts.
+A recall is written to lots and products rather than items, so one write per lot reaches goods that
+are in transit, packed or not yet commissioned. It extends to all derived lots, and that set cannot
+grow meanwhile, because recalled goods cannot be transformed. Each site finds its patients off the
+chain, by its dispensing tags, and acknowledges with counts.
 """
 
 from typing import Final
@@ -41,12 +40,11 @@ from ledger.supply.quality.roles import (
 )
 
 FOLLOWED_MAX: Final = 256
-"""Links from lots to what was made from them that one action follows."""
+"""The maximum number of links to derived lots that one action follows."""
 
 
 def open_recall(request: Request, action: RecallOpen) -> None:
-    """The quality unit of the manufacturer of the whole scope, or of a regulator, opens a recall,
-    or continues one that has more to follow."""
+    """Opens a recall, or continues one that has more derived lots to cover."""
     organization = signs_for(request, QUALITY_KINDS)
     if organization is None:
         raise Rejected("recall.not_permitted", "recall")
@@ -61,7 +59,7 @@ def open_recall(request: Request, action: RecallOpen) -> None:
         entry = known
     else:
         raise Rejected("recall.exists", "recall")
-    # Before it is followed: a lot is held by the recalls that exist.
+    # Write the entry first, because `with_recall` looks up every recall on a lot.
     RECALL.put(request.state, action.recall, entry=entry)
     if entry.ahead is not None:
         followed = _follow(request.state, action.recall, entry, entry.ahead)
@@ -94,7 +92,7 @@ def _open(request: Request, action: RecallOpen, organization: str) -> RecallEntr
 
 
 def _follow(state: Overlay, recall: bytes, entry: RecallEntry, ahead: Ahead) -> RecallEntry:
-    """Extends a recall to what was made from the goods that it covers, from `ahead` on."""
+    """Extends a recall to the lots derived from its goods, resuming at `ahead`."""
     covered, position, outcome = entry.covered, ahead.position, ahead.outcome
     for _ in range(FOLLOWED_MAX):
         if position == covered:
@@ -120,7 +118,7 @@ def _follow(state: Overlay, recall: bytes, entry: RecallEntry, ahead: Ahead) -> 
 
 
 def _links_of(covered: CoveredEntry) -> str:
-    """The source whose links lead on from something that a recall covers."""
+    """Returns the link source for a lot or product that a recall covers."""
     gtin = gtin_of(covered.item_class)
     named = covered.source is None and is_product(covered.item_class)
     return whole_product(gtin) if named and gtin is not None else covered.item_class
@@ -135,7 +133,7 @@ def _is_covered(state: Overlay, item_class: str, recall: bytes) -> bool:
 
 
 def acknowledge(request: Request, action: RecallAcknowledge) -> None:
-    """An organization states what it found. It can do so again while the recall is open."""
+    """Records an organization's findings, which it can update while the recall is open."""
     if signs_for(request, SITE_KINDS) is None:
         raise Rejected("recall.not_permitted", "recall")
     if _read(request, action.recall).closed_ms is not None:
@@ -151,9 +149,9 @@ def acknowledge(request: Request, action: RecallAcknowledge) -> None:
 
 
 def close(request: Request, action: RecallClose) -> None:
-    """The organization that opened a recall, or a regulator, closes it.
+    """Closes a recall.
 
-    A closed recall can still be lifted, in case it turns out to be a mistake.
+    A closed recall can still be lifted if it turns out to be a mistake.
     """
     entry = _read(request, action.recall)
     if not decides_for(request, QUALITY_KINDS, entry.organization):

@@ -1,7 +1,7 @@
-"""Who may decide about goods: kinds of principals, and the manufacturer of an item.
+"""Determines who may make quality decisions: kinds of principal, and an item's manufacturer.
 
-Software may report and hold goods, but only a person releases them (docs/adr/0029). Devices only
-measure; patients and proxies have no part in the supply chain.
+Software may report goods and put them on hold, but only a person can lift a hold (docs/adr/0029).
+Devices only measure, and patients and proxies have no role in the supply chain.
 """
 
 from collections.abc import Iterable
@@ -23,21 +23,20 @@ SITE_KINDS: Final[tuple[PrincipalKind, ...]] = (
     "clinician",
     "service",
 )
-"""Who reports, holds, requests verifications and acknowledges recalls for an organization."""
+"""The kinds that can report, quarantine, request verifications and acknowledge recalls."""
 PERSON_KINDS: Final[tuple[PrincipalKind, ...]] = ("administrator", "auditor", "clinician")
-"""Who releases a quarantine."""
+"""The kinds that can lift a quarantine."""
 QUALITY_KINDS: Final[tuple[PrincipalKind, ...]] = ("administrator", "auditor")
-"""The quality unit (21 CFR 211.22): who recalls, and decides about excursions and suspect items."""
+"""The quality unit (21 CFR 211.22), which issues recalls and decides on excursions and suspects."""
 
 
 def signs_for(request: Request, kinds: tuple[PrincipalKind, ...]) -> str | None:
-    """The sender's organization; None if the sender is of none of `kinds`."""
+    """Returns the sender's organization, or None if the sender's kind is not in `kinds`."""
     return request.organization if request.principal.kind in kinds else None
 
 
 def decides_for(request: Request, kinds: tuple[PrincipalKind, ...], member: str) -> bool:
-    """True if the sender is of one of `kinds`, and acts for `member`, for its successor or for a
-    regulator."""
+    """Returns True if the sender has one of `kinds` at `member`, its successor or a regulator."""
     organization = signs_for(request, kinds)
     return organization is not None and (
         organization == acting_for(request.state, member) or is_regulator(request)
@@ -45,7 +44,7 @@ def decides_for(request: Request, kinds: tuple[PrincipalKind, ...], member: str)
 
 
 def active(state: EntryReader, item: str, field: str) -> Custody:
-    """The custody of an item. Refuses an unknown one, and one with a final status."""
+    """Returns an item's custody. Rejects an item that is unknown or has a final status."""
     found = custody_of(state, item)
     if found is None or found.status == "undone":
         raise Rejected("supply.unknown_item", field)
@@ -55,8 +54,8 @@ def active(state: EntryReader, item: str, field: str) -> Custody:
 
 
 def check_serial(state: EntryReader, item: str, field: str) -> None:
-    """Refuses a lot or a product that is not tracked by amount: its packs have serial numbers, and
-    each is named by its own. A lot may be unknown, as those on counterfeits are."""
+    """Rejects a lot or product whose packs are serialized, since those must be named individually.
+    An unknown lot is accepted, because counterfeits often have one."""
     if not is_class(item):
         return
     lot = lot_of(state, item)
@@ -67,7 +66,7 @@ def check_serial(state: EntryReader, item: str, field: str) -> None:
 
 
 def maker_of_class(state: EntryReader, item_class: str) -> str | None:
-    """The manufacturer of a lot or product, or its successor; None if it is not registered."""
+    """Returns the manufacturer of a lot or product, or its successor, or None if unregistered."""
     gtin = gtin_of(item_class)
     product = None if gtin is None else PRODUCT.get(state, gtin)
     if product is None:
@@ -76,13 +75,13 @@ def maker_of_class(state: EntryReader, item_class: str) -> str | None:
 
 
 def maker_of_all(state: EntryReader, classes: Iterable[str]) -> str | None:
-    """The manufacturer of all of `classes`; None if there are several, or none."""
+    """Returns the common manufacturer of `classes`, or None if there is not exactly one."""
     makers = [maker_of_class(state, each) for each in classes]
     return makers[0] if makers and makers.count(makers[0]) == len(makers) else None
 
 
 def classes_in(state: EntryReader, item: str, entry: ItemEntry) -> tuple[str, ...]:
-    """The lots of an item and of everything in it; none for an empty container."""
+    """Returns the lots of an item and its contents."""
     container = CONTAINER.get(state, item)
     inside = () if container is None else container.contents
     own = (entry.lot,) if entry.lot else ()
@@ -90,9 +89,9 @@ def classes_in(state: EntryReader, item: str, entry: ItemEntry) -> tuple[str, ..
 
 
 def maker_of_item(state: EntryReader, item: str, entry: ItemEntry | None) -> str | None:
-    """The manufacturer of an item and of everything in it; None if there are several, or none.
+    """Returns the manufacturer of an item and its contents, or None if there is not exactly one.
 
-    For an item that is not on the ledger (no `entry`), the GTIN in its name decides.
+    For an item that is not on the ledger (no `entry`), the GTIN in its name is used.
     """
     if entry is None:
         return maker_of_class(state, item)

@@ -1,11 +1,11 @@
-"""Rules for reports of suspect items: counterfeit, stolen, diverted or tampered with.
+"""Rules for reporting items as counterfeit, stolen, diverted or tampered with.
 
-Every organization can report an item, even one that the ledger does not know, as counterfeits often
-are. Only a report by the custodian, the manufacturer or a regulator holds it, so that nobody can
-stop the goods of others. The manufacturer closes reports (`ledger.supply.quality.verifications`).
+Any organization can report an item, even an unknown one, as counterfeits often are. Only a report
+by the custodian, the manufacturer or a regulator places a quality hold, so that no one can block
+others' goods. The manufacturer closes reports (`ledger.supply.quality.verifications`).
 
-Goods without serial numbers are reported by lot. The manufacturer or a regulator holds all of it,
-and any other organization the unpacked amount that it has in hand, as its events do.
+Unserialized goods are reported by lot. A report by the manufacturer or a regulator holds the whole
+lot; any other holds only the reporter's own loose amount.
 """
 
 from hashlib import sha256
@@ -43,7 +43,7 @@ _ID_BYTES: Final = 16
 
 
 def report(request: Request, action: SuspectReport) -> None:
-    """An organization reports an item. Holds it if the reporter is entitled to that."""
+    """Records a suspect report, and places a quality hold if the reporter is entitled to."""
     organization = signs_for(request, SITE_KINDS)
     if organization is None:
         raise Rejected("suspect.not_permitted", "report")
@@ -67,7 +67,7 @@ def report(request: Request, action: SuspectReport) -> None:
 
 
 def _hold(request: Request, report: SuspectEntry) -> None:
-    """Holds what a report is about. Whoever scans it is told the reason."""
+    """Puts the reported goods on hold, and stores the report so that a scan can show the reason."""
     if is_class(report.item):
         change_holds(request, report.item, bit=HELD_SUSPECT, held=True)
     else:
@@ -78,7 +78,7 @@ def _hold(request: Request, report: SuspectEntry) -> None:
 def doubt(
     request: Request, verification: bytes, maker: str, item: str, reason: SuspectReason
 ) -> None:
-    """Adds the verdict of a manufacturer to the reports, and holds the item."""
+    """Records a manufacturer's adverse verdict as a suspect report, and puts the item on hold."""
     report = sha256(_VERDICT + verification).digest()[:_ID_BYTES]
     entry = _keep(request, report, maker, item, reason, None)
     found = custody_of(request.state, item)
@@ -87,8 +87,7 @@ def doubt(
 
 
 def clear(request: Request, item: str) -> None:
-    """Closes all reports of an item that was found genuine, with one write, and lifts their
-    hold."""
+    """Closes all reports on an item that was found genuine, in one write, and lifts their hold."""
     before = suspicions_cleared(request, item)
     entry = SuspicionEntry(before + 1, request.block.timestamp_ms)
     SUSPICION.put(request.state, item, entry=entry)
@@ -101,7 +100,7 @@ def clear(request: Request, item: str) -> None:
 
 
 def is_held_as_suspect(state: EntryReader, item: str) -> bool:
-    """True if a report or a verdict holds the item, or the lot or product, itself."""
+    """Returns True if the item, lot or product itself is on hold as suspect."""
     if is_class(item):
         return bool(own_holds(state, item) & HELD_SUSPECT)
     entry = item_of(state, item)
@@ -109,7 +108,7 @@ def is_held_as_suspect(state: EntryReader, item: str) -> bool:
 
 
 def suspicions_cleared(request: Request, item: str) -> int:
-    """How often the item was found genuine."""
+    """Returns the number of times that the item was found to be genuine."""
     entry = SUSPICION.get(request.state, item)
     return 0 if entry is None else entry.cleared
 

@@ -1,9 +1,8 @@
-"""Holds goods by the word of their custodian, and releases them.
+"""Places and lifts quality holds based on the custodian's own events.
 
-What custodians say against their own goods takes effect at once, in any event and without further
-proof: the goods are held as in a quarantine. It ends with an event that says the opposite, or when
-a person releases them (`ledger.supply.quality.quarantines`). The words of other organizations have no
-effect here: they report goods as suspect.
+An adverse event from the custodian takes effect immediately, without proof, like a quarantine. The
+hold ends with a favorable event, or when a person lifts it (`ledger.supply.quality.quarantines`).
+Other organizations' events have no effect here; they report goods as suspect instead.
 """
 
 from chain.errors import Rejected
@@ -18,7 +17,7 @@ from ledger.supply.tallies import Tally
 
 
 def judge(context: EventContext) -> None:
-    """Holds or releases what an event names, as far as its organization has custody."""
+    """Applies an event's verdict to those of its goods that are in the organization's custody."""
     if context.verdict is None:
         return
     _judge_amounts(context)
@@ -41,10 +40,10 @@ def judge(context: EventContext) -> None:
 
 
 def _judge_amounts(context: EventContext) -> None:
-    """The same for unpacked amounts, which are held in the place where the event leaves them."""
+    """Applies the verdict to loose amounts, at the location where the event leaves them."""
     action, effect, place = context.action, context.rule.effect, context.organization
     if action.parent is not None or effect in {"finish", "use"}:
-        # They are in a container, inherit what is said of it, or are used up.
+        # The amounts are either used up, or in a container whose verdict they inherit.
         return
     if effect == "ship":
         if action.receiver is None:

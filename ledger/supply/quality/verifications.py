@@ -1,7 +1,7 @@
-"""Rules for verifications: questions about a pack, which its manufacturer answers.
+"""Rules for verification requests, which ask a pack's manufacturer whether it is genuine.
 
-The item is named as on its label, by its lot if it has no serial number; the ledger need not know
-it. The manufacturer is that of the GTIN in the name or, for a container, that of everything in it.
+The item is named as on its label, by lot if it has no serial number, and need not be on the ledger.
+The manufacturer is determined by the GTIN or, for a container, by its contents.
 """
 
 import msgspec
@@ -30,7 +30,7 @@ from ledger.supply.quality.suspects import clear, doubt, is_held_as_suspect
 
 
 def ask(request: Request, action: VerificationRequest) -> None:
-    """An organization asks the manufacturer about an item."""
+    """Records a verification request for the item's manufacturer."""
     organization = signs_for(request, SITE_KINDS)
     if organization is None:
         raise Rejected("verification.not_permitted", "verification")
@@ -59,7 +59,8 @@ def ask(request: Request, action: VerificationRequest) -> None:
 
 
 def respond(request: Request, action: VerificationRespond) -> None:
-    """The manufacturer answers. Software may do so, but only a person clears a suspect item."""
+    """Records the manufacturer's response. Software may respond, but cannot clear a suspect
+    item."""
     asked = VERIFICATION.get(request.state, action.verification)
     if asked is None:
         raise Rejected("verification.unknown", "verification")
@@ -91,9 +92,9 @@ def _take_effect(request: Request, action: VerificationRespond, asked: Verificat
 
 
 def _find_genuine(request: Request, asked: VerificationEntry) -> None:
-    """Closes reports of a suspect item, if the quality unit answered and everything in the item is
-    still of its manufacturer. An automatic answer only says that the serial number exists, which is
-    true of a copied one too, so it is refused for a held item."""
+    """Closes an item's suspect reports if the quality unit responded and still makes all of its
+    contents. An automated response is rejected for a held item: it only confirms that the serial
+    number exists, which is also true of a copy."""
     entry = item_of(request.state, asked.item)
     if request.principal.kind in QUALITY_KINDS:
         if maker_of_item(request.state, asked.item, entry) == asked.manufacturer:

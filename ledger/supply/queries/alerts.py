@@ -1,8 +1,8 @@
-"""Alerts for a member about goods: recalls, overdue and incomplete shipments, expiry, holds,
-suspect items, unanswered questions.
+"""Supply chain alerts for a member: recalls, overdue and incomplete shipments, expiry, quality
+holds, suspect items and pending verifications.
 
-Computed from the state, so an alert exists as long as its cause. A page reads a bounded number of
-entries; it can be short or empty although another one follows.
+Alerts are computed from the state, so each lasts as long as its cause. A page reads a bounded
+number of entries, so a short or empty page is not necessarily the last.
 """
 
 from collections.abc import Callable, Iterator
@@ -38,9 +38,9 @@ from ledger.supply.queries.quality import is_open, subject_of
 from ledger.supply.queries.recalled import LOTS_READ_MAX, covered_lots
 
 LOOKED_AT_MAX: Final = 1_000
-"""Entries that one page reads."""
+"""The maximum number of entries read for one page."""
 OPEN_RECALL_COUNTS: Final = 50
-"""An open recall is read lot by lot, and counts as so many of these entries."""
+"""The number of entries that an open recall counts as, since it is read lot by lot."""
 DETAILS_MAX: Final = 16
 
 SupplyAlertKind = Literal[
@@ -60,14 +60,14 @@ SupplyAlertKind = Literal[
     "suspect",
     "verification",
 ]
-"""`recall.…`: what the member has in custody, will receive, has sent and is in transit, or gave to
-patients (until it acknowledges); unclear if the recall has too many lots to read."""
+"""The kind of an alert. The `recall.…` kinds mean that the member has, will receive, has sent or
+has dispensed recalled goods (until it acknowledges), or that there were too many lots to check."""
 
 
 class SupplyAlert(NamedTuple):
-    """`subject` is the id (hex) of a recall, report or verification, the number of a shipment, a
-    lot, or the held item or class. `since_ms` is when the cause began (for expiry, the expiry
-    itself). `details` are the first lots, items or members concerned."""
+    """An alert. `subject` is the hex id of a recall, report or verification, a shipment number, a
+    lot, or a held item or class. `since_ms` is when the cause began, or the expiry time. `details`
+    lists the first few lots, items or members involved."""
 
     kind: SupplyAlertKind
     subject: str
@@ -76,7 +76,7 @@ class SupplyAlert(NamedTuple):
 
 
 class AlertPage(NamedTuple):
-    """`next` is the cursor of the next page; None on the last page."""
+    """A page of alerts. `next` is the cursor for the next page, or None on the last page."""
 
     alerts: tuple[SupplyAlert, ...]
     next: bytes | None
@@ -89,15 +89,15 @@ class _View(NamedTuple):
 
 
 _Found: TypeAlias = Iterator[tuple[bytes, tuple[SupplyAlert, ...]]]
-"""The key of every entry that was read, and its alerts."""
+"""The key of each entry read, with its alerts."""
 
 
 def alerts(
     state: StateReader, member: str, at_ms: int, limit: int, after: bytes = b""
 ) -> AlertPage:
-    """The alerts for `member` at `at_ms`: about `limit`, as those of one entry stay on one page.
+    """Returns about `limit` alerts for `member` at `at_ms`; one entry's alerts are never split.
 
-    `after` is `next` of the previous page.
+    `after` is the `next` cursor of the previous page.
     """
     view, found = _View(state, member, at_ms), list[SupplyAlert]()
     first, start = (after[0], after[1:]) if after else (0, b"")
@@ -112,7 +112,7 @@ def alerts(
 
 
 def _recalls(view: _View, after: bytes) -> _Found:
-    """Open recalls; closed ones are skipped."""
+    """Yields the alerts for open recalls."""
     for key, raw in view.state.scan(RECALL.prefix, after):
         entry = RECALL.decode(raw)
         if entry.closed_ms is None:
@@ -173,7 +173,7 @@ def _shipments(view: _View, prefix: bytes, after: bytes) -> _Found:
 
 
 def _expiring(view: _View, after: bytes) -> _Found:
-    """Lots that expire up to 90 days from now, sorted by expiry."""
+    """Yields the alerts for lots that are expired or expire within 90 days, in order of expiry."""
     end = LOT_EXPIRY.key(view.at_ms + 90 * DAY_MS + 1, "")
     for key, _ in view.state.scan(LOT_EXPIRY.prefix, after):
         if key >= end:
@@ -240,7 +240,7 @@ def _verifications(view: _View, after: bytes) -> _Found:
 
 
 def _has(view: _View, subject: str) -> bool:
-    """True if the member has custody of the item, or of anything of the lot or product."""
+    """Returns True if the member has custody of the item, or of any of the lot or product."""
     if not is_class(subject):
         found = custody_of(decoded(view.state), subject)
         return found is not None and found.status == "active" and found.custodian == view.member
@@ -252,8 +252,7 @@ def _has(view: _View, subject: str) -> bool:
 
 
 def _is_partys(view: _View, item: str) -> bool:
-    """True if the member is the custodian of the item, or has some of the lot, or is the
-    manufacturer of all of it."""
+    """Returns True if the member has custody of the goods or is their sole manufacturer."""
     state = decoded(view.state)
     if is_class(item) and _has(view, item):
         return True
@@ -275,4 +274,5 @@ _SOURCES: Final[tuple[Callable[[_View, bytes], _Found], ...]] = (
     _suspects,
     _verifications,
 )
-"""In the order of pages. Cursors have the position in this tuple, so only append to it."""
+"""The alert sources, in page order. Cursors store an index into this tuple, so only append to
+it."""

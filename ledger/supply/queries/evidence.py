@@ -1,8 +1,8 @@
-"""Rejected events that are evidence: attempts that point to counterfeit, stolen or held goods.
+"""Identifies rejected events that are evidence of counterfeit, stolen or held goods.
 
-Nodes let these reach the chain, where the rejected transaction is recorded like any other. A serial
-number that is commissioned twice, a shipment that somebody else receives or a recalled pack at the
-counter is as informative as a report.
+Nodes let these events into blocks, where they are recorded as rejected. A serial number that is
+commissioned twice, a shipment received by the wrong party, or a recalled pack at the counter is as
+informative as a suspect report.
 """
 
 import re
@@ -42,7 +42,7 @@ EVIDENCE: Final[Mapping[str, tuple[str, tuple[Effect, ...]]]] = MappingProxyType
         "supply.not_enough": ("rejected.quantity", (*_LEAVING, "receive", "pack")),
     }
 )
-"""The codes that are evidence, of which kind, and for which effects."""
+"""Maps each rejection code that counts as evidence to its kind and the effects it applies to."""
 
 _PLACE: Final = re.compile(
     r"actions\[(?P<action>[0-9]{1,6})\]\."
@@ -51,14 +51,14 @@ _PLACE: Final = re.compile(
 
 
 class Attempt(NamedTuple):
-    """The kind of an attempt (`rejected.counterfeit`), and the items or classes concerned."""
+    """The kind of an attempt (such as `rejected.counterfeit`) and the items or classes involved."""
 
     kind: str
     things: tuple[str, ...]
 
 
 def evidence_in(actions: Mapping[int, Action], result: Result) -> Iterator[Attempt]:
-    """The attempt that a rejected transaction is evidence of, if any."""
+    """Yields the attempt that a rejected transaction is evidence of, if any."""
     place = _PLACE.match(result.field)
     if place is None or result.code not in EVIDENCE:
         return
@@ -71,7 +71,7 @@ def evidence_in(actions: Mapping[int, Action], result: Result) -> Iterator[Attem
 
 
 def _things(action: SupplyCapture, place: re.Match[str]) -> tuple[str, ...]:
-    """The item or class that the field of a rejection points at; none if it points at several."""
+    """Returns the item or class at a rejection's field path, or nothing if it is ambiguous."""
     match place["list"]:
         case "items":
             return _named(action.items, place)

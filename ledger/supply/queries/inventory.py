@@ -1,5 +1,4 @@
-"""Where the goods of a lot are, read from its holdings and not from packs; and which lots a recall
-covers."""
+"""Reads a lot's inventory by location from its holdings, and expands products into their lots."""
 
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
@@ -15,10 +14,10 @@ IN_TRANSIT: Final = "in transit"
 
 
 class Whereabouts(NamedTuple):
-    """How much of a lot is in one place.
+    """The quantity of a lot at one location.
 
-    `state` is "in hand", "in transit" to `receiver`, or a final status ("dispensed"); `held` is the
-    part of `amount` against which events of its custodian say something.
+    `state` is "in hand", "in transit" to `receiver`, or a final status such as "dispensed". `held`
+    is the part of `amount` that the custodian's events put on quality hold.
     """
 
     item_class: str
@@ -31,12 +30,12 @@ class Whereabouts(NamedTuple):
     held: Amount | None
 
     def concerns(self, member: str) -> bool:
-        """True if `member` has or had it, or is sender or receiver of the shipment."""
+        """Returns True if `member` has or had the goods, or is their sender or receiver."""
         return member in {self.member, self.receiver}
 
 
 def whereabouts(state: StateReader, item_class: str, after: str = "") -> Iterator[Whereabouts]:
-    """All places of a lot, sorted, above the place `after`."""
+    """Yields a lot's inventory at every location after `after`, sorted."""
     prefix = HOLDING.prefix_for(item_class)
     start = prefix + after.encode("ascii") if after else b""
     for key, raw in state.scan(prefix, start):
@@ -57,9 +56,9 @@ def whereabouts(state: StateReader, item_class: str, after: str = "") -> Iterato
 
 
 def lots_of(state: StateReader, scope: Sequence[str], after: str = "") -> Iterator[str]:
-    """The lots that `scope` covers, each once and sorted, above the lot `after`. `scope` is sorted.
+    """Yields the distinct lots in the sorted `scope`, in order, after the lot `after`.
 
-    A product covers what it has without a lot, and every known lot of it.
+    A product expands to its goods without a lot, and to each of its known lots.
     """
     products = {each for each in scope if is_product(each)}
     for item_class in scope:

@@ -1,6 +1,6 @@
-"""Queries about items, lots, products, shipments and events. Each works on any `StateReader`.
+"""Queries about items, lots, products, shipments and events.
 
-Lists have pages: `limit` is their size, `after` the last element of the previous page.
+Lists are paginated: `limit` is the page size, and `after` the last element of the previous page.
 """
 
 from itertools import islice
@@ -38,17 +38,17 @@ _NUMBER_BYTES: Final = 8
 
 
 class ItemView(NamedTuple):
-    """An item's custody and its holds, the most serious first."""
+    """An item's custody and its quality holds, most serious first."""
 
     custody: Custody
     holds: tuple[Hold, ...]
     receiver: str | None
-    """The receiver, while it is in transit."""
+    """The receiver, while the item is in transit."""
 
 
 class Holder(NamedTuple):
-    """How much of a lot is in one place: in transit from `member` if there is a `receiver`, else
-    with `member` in `status`. `packed` is the part of `amount` that is in containers."""
+    """The quantity of a lot at one location: in transit from `member` if there is a `receiver`, and
+    otherwise at `member` in `status`. `packed` is the part of `amount` that is in containers."""
 
     member: str
     receiver: str | None
@@ -59,7 +59,7 @@ class Holder(NamedTuple):
 
 
 def item(state: StateReader, item: str, now_ms: int) -> ItemView | None:
-    """An item at `now_ms`; None if it was never commissioned."""
+    """Returns an item as of `now_ms`, or None if it was never commissioned."""
     reader = decoded(state)
     custody = custody_of(reader, item)
     if custody is None:
@@ -73,24 +73,24 @@ def item(state: StateReader, item: str, now_ms: int) -> ItemView | None:
 
 
 def lot(state: StateReader, item_class: str) -> LotEntry | None:
-    """A lot, or a product without lots."""
+    """Returns a lot, or a product without lots."""
     return LOT.get(decoded(state), item_class)
 
 
 def product(state: StateReader, gtin: str) -> ProductEntry | None:
-    """The product with this GTIN."""
+    """Returns a product, or None."""
     return PRODUCT.get(decoded(state), gtin)
 
 
 def product_shares(state: StateReader, gtin: str) -> tuple[tuple[bytes, ShareEntry], ...]:
-    """The organizations, by owner id, with which the key for hidden serial numbers was shared. At
-    most one entry for each member."""
+    """Returns (owner id, share) for each organization that has the key for hidden serial
+    numbers."""
     prefix = PRODUCT_SHARE.prefix_for(gtin)
     return tuple((key[len(prefix) :], PRODUCT_SHARE.decode(raw)) for key, raw in state.scan(prefix))
 
 
 def organization_at(state: StateReader, gln: str) -> str | None:
-    """The organization that registered a Global Location Number."""
+    """Returns the organization that registered a Global Location Number, or None."""
     entry = PARTY.get(decoded(state), gln)
     return None if entry is None else entry.organization
 
@@ -98,7 +98,7 @@ def organization_at(state: StateReader, gln: str) -> str | None:
 def holders(
     state: StateReader, item_class: str, limit: int, after: str = ""
 ) -> tuple[tuple[str, Holder], ...]:
-    """Up to `limit` of (place, quantity) of a lot, by place, above the place `after`."""
+    """Returns up to `limit` (location, quantity) pairs for a lot, sorted, after `after`."""
     prefix = HOLDING.prefix_for(item_class)
     start = HOLDING.key(item_class, after) if after else b""
     found = []
@@ -111,15 +111,14 @@ def holders(
 
 
 def event(state: StateReader, number: int) -> EventEntry | None:
-    """The event with this number."""
+    """Returns an event, or None."""
     return EVENT.get(decoded(state), number)
 
 
 def event_number(
     state: StateReader, event: bytes, organization: str, *, binding: bool
 ) -> int | None:
-    """The number of the event with the key `event` that an organization captured, as `binding` or
-    as a mere statement."""
+    """Returns the number of an organization's binding or non-binding event with the key `event`."""
     entry = EVENT_NUMBER.get(decoded(state), event, organization_owner(organization), binding)
     return None if entry is None else entry.number
 
@@ -127,12 +126,12 @@ def event_number(
 def history(
     state: StateReader, thing: str, limit: int, before: int | None = None
 ) -> tuple[int, ...]:
-    """Up to `limit` numbers of the events of an item or a lot, newest first, below `before`."""
+    """Returns up to `limit` event numbers of an item or lot below `before`, newest first."""
     return latest(decoded(state), thing, _history(state, thing), limit, before)
 
 
 def history_upwards(state: StateReader, thing: str, limit: int, after: int = 0) -> tuple[int, ...]:
-    """Up to `limit` numbers of the events of an item or a lot, oldest first, above `after`."""
+    """Returns up to `limit` event numbers of an item or lot above `after`, oldest first."""
     return earliest(decoded(state), thing, _history(state, thing), limit, after)
 
 
@@ -143,14 +142,14 @@ def _history(state: StateReader, thing: str) -> History:
 
 
 def shipment(state: StateReader, number: int) -> ShipmentEntry | None:
-    """The shipment that event `number` shipped."""
+    """Returns the shipment created by event `number`, or None."""
     return SHIPMENT.get(decoded(state), number)
 
 
 def shipments_from(
     state: StateReader, member: str, limit: int, after: int = 0
 ) -> tuple[tuple[int, ShipmentEntry], ...]:
-    """Up to `limit` open shipments from `member`, above number `after`."""
+    """Returns up to `limit` open shipments from `member`, after number `after`."""
     start = SHIPMENT_FROM.key(member, after) if after else b""
     return _shipments(state, SHIPMENT_FROM.prefix_for(member), start, limit)
 
@@ -158,7 +157,7 @@ def shipments_from(
 def shipments_to(
     state: StateReader, member: str, limit: int, after: int = 0
 ) -> tuple[tuple[int, ShipmentEntry], ...]:
-    """Up to `limit` open shipments to `member`, above number `after`."""
+    """Returns up to `limit` open shipments to `member`, after number `after`."""
     start = SHIPMENT_TO.key(member, after) if after else b""
     return _shipments(state, SHIPMENT_TO.prefix_for(member), start, limit)
 
@@ -166,8 +165,8 @@ def shipments_to(
 def overdue(
     state: StateReader, at_ms: int, limit: int, after: tuple[int, int] | None = None
 ) -> tuple[tuple[int, ShipmentEntry], ...]:
-    """Up to `limit` open shipments that were due before `at_ms`, the earliest first, after `after`
-    (due time, number)."""
+    """Returns up to `limit` open shipments that were due before `at_ms`, earliest first. `after` is
+    a (due time, number) pair."""
     start = b"" if after is None else SHIPMENT_DUE.key(*after)
     end = SHIPMENT_DUE.key(at_ms, 0)
     return _shipments(state, SHIPMENT_DUE.prefix, start, limit, end)
@@ -190,8 +189,7 @@ def _shipments(
 def lots_expiring(
     state: StateReader, before_ms: int, limit: int, after: tuple[int, str] | None = None
 ) -> tuple[tuple[int, str], ...]:
-    """Up to `limit` of (expiry, lot) that expire before `before_ms`, the earliest first, after
-    `after`."""
+    """Returns up to `limit` (expiry, lot) pairs that expire before `before_ms`, earliest first."""
     start = b"" if after is None else LOT_EXPIRY.key(*after)
     found = []
     for key, _ in islice(state.scan(LOT_EXPIRY.prefix, start), limit):

@@ -1,7 +1,6 @@
 """Queries about recalls, quarantines, excursions, suspect items and verifications.
 
-Each works on any `StateReader`. Pages are sorted by key. What a recall covers is in
-`ledger.supply.queries.recalled`.
+Pages are in key order. For the goods that a recall covers, see `ledger.supply.queries.recalled`.
 """
 
 from collections.abc import Iterator
@@ -36,14 +35,14 @@ T = TypeVar("T")
 
 
 class Quarantine(NamedTuple):
-    """A quarantine in force, and the item or class that it holds."""
+    """An active quarantine, with the item or class that it applies to."""
 
     subject: str
     entry: QuarantineEntry
 
 
 class Suspect(NamedTuple):
-    """A report; `open` until the manufacturer found the item genuine."""
+    """A suspect report. It is `open` until the manufacturer finds the item genuine."""
 
     report: bytes
     entry: SuspectEntry
@@ -51,22 +50,22 @@ class Suspect(NamedTuple):
 
 
 def recall(state: StateReader, recall: bytes) -> RecallEntry | None:
-    """The recall with this id."""
+    """Returns a recall, or None."""
     return RECALL.get(decoded(state), recall)
 
 
 def recalls(
     state: StateReader, limit: int, after: bytes = b""
 ) -> tuple[tuple[bytes, RecallEntry], ...]:
-    """Up to `limit` of (recall id, entry), closed ones included, by id."""
+    """Returns up to `limit` (id, entry) pairs by id, including closed recalls."""
     return _page(state, RECALL.prefix, RECALL, limit, after)
 
 
 def acknowledgements(
     state: StateReader, recall: bytes
 ) -> tuple[tuple[str, AcknowledgementEntry | None], ...]:
-    """For every organization, by id, its acknowledgement; None if it is missing. Former members are
-    included, because patients who got recalled goods from them must not be overlooked."""
+    """Returns each organization's acknowledgement, or None, sorted by id. Former members are
+    included, so that patients who got recalled goods from them are not overlooked."""
     view = decoded(state)
     return tuple(
         (
@@ -80,7 +79,7 @@ def acknowledgements(
 def quarantines(
     state: StateReader, limit: int, after: tuple[str, str] = ("", "")
 ) -> tuple[Quarantine, ...]:
-    """Up to `limit` quarantines in force, by subject, above (subject, organization)."""
+    """Returns up to `limit` active quarantines by subject, after (subject, organization)."""
     subject, organization = after
     start = QUARANTINE.key(subject, organization_owner(organization)) if subject else b""
     found = islice(state.scan(QUARANTINE.prefix, start), limit)
@@ -88,30 +87,30 @@ def quarantines(
 
 
 def quarantines_of(state: StateReader, subject: str) -> tuple[QuarantineEntry, ...]:
-    """The quarantines on one item, lot or product, without those on the containers around it."""
+    """Returns the quarantines on an item, lot or product, excluding those on its containers."""
     return tuple(QUARANTINE.decode(raw) for _, raw in state.scan(QUARANTINE.prefix_for(subject)))
 
 
 def subject_of(key: bytes) -> str:
-    """The item or class in a `quarantine/` key."""
+    """Returns the item or class in a `quarantine/` key."""
     return key[len(QUARANTINE.prefix) : -OWNER_BYTES - 1].decode("ascii")
 
 
 def excursion(state: StateReader, item: str) -> ExcursionEntry | None:
-    """The latest excursion of an item, decided or not."""
+    """Returns an item's latest excursion, whether or not it was decided."""
     return EXCURSION.get(decoded(state), item)
 
 
 def excursions(
     state: StateReader, limit: int, after: str = ""
 ) -> tuple[tuple[str, ExcursionEntry], ...]:
-    """Up to `limit` of (item, latest excursion), by item."""
+    """Returns up to `limit` (item, latest excursion) pairs, sorted by item."""
     found = _page(state, EXCURSION.prefix, EXCURSION, limit, after.encode("ascii"))
     return tuple((item.decode("ascii"), entry) for item, entry in found)
 
 
 def excursions_of_event(state: StateReader, event: bytes, organization: str) -> tuple[str, ...]:
-    """The items for which an event that an organization captured revealed an excursion."""
+    """Returns the items for which an organization's event revealed an excursion."""
     number = event_number(state, event, organization, binding=True)
     if number is None:
         return ()
@@ -120,13 +119,13 @@ def excursions_of_event(state: StateReader, event: bytes, organization: str) -> 
 
 
 def suspect(state: StateReader, report: bytes) -> Suspect | None:
-    """The report with this id."""
+    """Returns a suspect report, or None."""
     entry = SUSPECT.get(decoded(state), report)
     return None if entry is None else _suspect(state, report, entry)
 
 
 def suspects(state: StateReader, limit: int, after: bytes = b"") -> tuple[Suspect, ...]:
-    """Up to `limit` reports, by id."""
+    """Returns up to `limit` suspect reports, sorted by id."""
     found = _page(state, SUSPECT.prefix, SUSPECT, limit, after)
     return tuple(_suspect(state, report, entry) for report, entry in found)
 
@@ -136,21 +135,21 @@ def _suspect(state: StateReader, report: bytes, entry: SuspectEntry) -> Suspect:
 
 
 def is_open(state: StateReader, entry: SuspectEntry) -> bool:
-    """True until the manufacturer's quality unit finds the item genuine after the report."""
+    """Returns True unless the manufacturer's quality unit has since found the item genuine."""
     cleared = SUSPICION.get(decoded(state), entry.item)
     return entry.cleared == (0 if cleared is None else cleared.cleared)
 
 
 def verification(state: StateReader, verification: bytes) -> VerificationEntry | None:
-    """The question with this id, and its answer if there is one."""
+    """Returns a verification request with its response, or None."""
     return VERIFICATION.get(decoded(state), verification)
 
 
 def verifications_open(
     state: StateReader, manufacturer: str, limit: int, after: bytes = b""
 ) -> tuple[tuple[bytes, VerificationEntry], ...]:
-    """Up to `limit` of (verification id, question) that a manufacturer or its predecessors have not
-    answered, oldest first, after the question `after`, which may be answered."""
+    """Returns up to `limit` pending (id, request) pairs for a manufacturer and its predecessors,
+    oldest first. `after` is the id of a request, which may have been answered since."""
     last = verification(state, after) if after else None
 
     def cursors(member: str) -> Iterator[bytes]:
@@ -164,7 +163,7 @@ def verifications_open(
     for cursor in islice(merge(*map(cursors, asked)), limit):
         waiting = cursor[TIME_BYTES:]
         entry = verification(state, waiting)
-        assert entry is not None, "the index names questions that exist"
+        assert entry is not None, "the index names requests that exist"
         found.append((waiting, entry))
     return tuple(found)
 

@@ -1,6 +1,6 @@
-"""Summaries for the API: where an item is and what holds it.
+"""Item summaries for the API: location, custody, and the reasons for quality holds.
 
-Each reads a bounded number of entries.
+Each query reads a bounded number of entries.
 """
 
 from collections.abc import Iterator
@@ -40,13 +40,13 @@ from ledger.supply.queries.quality import is_open
 
 EVENTS_SHOWN: Final = 16
 QUARANTINES_SHOWN_MAX: Final = 16
-"""Quarantines of one subject that are returned."""
+"""The maximum number of quarantines returned per subject."""
 
 
 class Reason(NamedTuple):
-    """A hold on `subject`. `reason` is that of a quarantine or a report, or the word with which an
-    event of the custodian holds the item; `source` is the recalled lot or product from which it was
-    made. Fields that do not apply are None."""
+    """The reason for a quality hold on `subject`. `reason` comes from a quarantine or a report, or
+    is the adverse term in the custodian's event. `source` is the recalled lot or product that the
+    subject was made from. Fields that do not apply are None."""
 
     hold: Hold
     subject: str
@@ -58,7 +58,7 @@ class Reason(NamedTuple):
 
 
 class Where(NamedTuple):
-    """An item at one height; see `node.api.routes.supply_documents.ItemDocument`."""
+    """Everything that the API shows about an item, at one height."""
 
     stands: Custody
     product: str | None
@@ -71,8 +71,7 @@ class Where(NamedTuple):
 
 
 def where_is(state: StateReader, item: str, now_ms: int) -> Where | None:
-    """Where an item is, who has custody, and what holds it at `now_ms` (UTC milliseconds); None if
-    it is unknown."""
+    """Returns an item's summary as of `now_ms` (UTC milliseconds), or None if it is unknown."""
     base = decoded(state)
     custody = custody_of(base, item)
     if custody is None:
@@ -97,7 +96,7 @@ def where_is(state: StateReader, item: str, now_ms: int) -> Where | None:
 def latest_events(
     state: EntryReader, item: str, custody: Custody
 ) -> tuple[tuple[int, EventEntry], ...]:
-    """The latest events of an item with their numbers, the newest first."""
+    """Returns an item's latest events with their numbers, newest first."""
     numbers = latest(state, item, custody.entry.history, EVENTS_SHOWN)
     read = ((number, EVENT.get(state, number)) for number in numbers)
     return tuple((number, event) for number, event in read if event is not None)
@@ -106,8 +105,8 @@ def latest_events(
 def _reasons(
     state: DecodedState, custody: Custody, lot: LotEntry | None, now_ms: int
 ) -> Iterator[Reason]:
-    """Why an item is held, the most serious first: holds on itself, its containers, its lot and its
-    product."""
+    """Yields the reasons for holds on an item, its containers, lot and product, most serious
+    first."""
     found: list[Reason] = list(_marked(state, custody.item, custody.entry.holds))
     for container in custody.containers:
         entry = item_of(state, container)
@@ -121,7 +120,7 @@ def _reasons(
 def class_reasons(
     state: DecodedState, item_class: str, lot: LotEntry, now_ms: int
 ) -> Iterator[Reason]:
-    """Why every piece of a lot is held."""
+    """Yields the reasons for quality holds that apply to a whole lot."""
     gtin = gtin_of(item_class)
     product = PRODUCT.get(state, gtin)
     if lot.expires_ms is not None and lot.expires_ms <= now_ms:
@@ -169,7 +168,7 @@ def _marked(state: DecodedState, subject: str, holds: int) -> Iterator[Reason]:
 
 
 def _reported(state: DecodedState, subject: str) -> Reason:
-    """The report that holds `subject`; without details if it was about a container around it."""
+    """Returns the suspect report on `subject`, without details if it concerned a container."""
     report = SUSPECT_HOLD.get(state, subject)
     if report is None or not is_open(state, report):
         return Reason("suspect", subject)
@@ -177,10 +176,10 @@ def _reported(state: DecodedState, subject: str) -> Reason:
 
 
 def _said_against(state: DecodedState, item: str) -> Reason | None:
-    """The latest event that holds an item; None if it is too long ago, or about a container that
-    the item was in."""
+    """Returns the latest event that put an item on hold, or None if that event is too old or
+    concerned one of its former containers."""
     entry = item_of(state, item)
-    assert entry is not None, "it was there a moment ago"
+    assert entry is not None, "the caller has read the item"
     for number in latest(state, item, entry.history, EVENTS_SHOWN):
         event = EVENT.get(state, number)
         word = None if event is None or not event.binding else word_against(event)
@@ -192,7 +191,7 @@ def _said_against(state: DecodedState, item: str) -> Reason | None:
 def verifications(
     state: StateReader, limit: int, after: bytes = b""
 ) -> tuple[tuple[bytes, VerificationEntry], ...]:
-    """Up to `limit` questions to manufacturers, by id, after `after`."""
+    """Returns up to `limit` (id, entry) pairs of verification requests, sorted by id."""
     start = VERIFICATION.key(after) if after else b""
     return tuple(
         (key[len(VERIFICATION.prefix) :], VERIFICATION.decode(raw))

@@ -1,7 +1,7 @@
-"""What a recall covers, who has how much of it, and what went to patients. Reads only.
+"""Queries about the goods that a recall covers: who has them, and how much went to patients.
 
-Every page, command and alert takes its figures from here. They come from holdings and the index of
-dispensings, so the cost depends on the number of lots and members and not on that of packs.
+All recall figures come from here. They are read from holdings and the dispensing index, so the cost
+depends on the number of lots and members rather than packs.
 """
 
 from collections.abc import Iterator
@@ -18,16 +18,15 @@ from ledger.supply.queries.items import event
 from ledger.supply.queries.quality import acknowledgements
 
 LOTS_READ_MAX: Final = 10_000
-"""Lots of one recall that a query reads."""
+"""The maximum number of lots that a query reads for one recall."""
 TO_PATIENTS: Final = ("administered", "dispensed")
 LAST: Final = (1 << 63) - 1
 _PIECE: Final = 10**-EXPONENT_MIN
-"""Millionths."""
+"""One piece, in millionths."""
 
 
 class Place(NamedTuple):
-    """How far a list of dispensings was read: up to event `number` of a lot that the recall covers
-    by its entry at `position`."""
+    """A cursor into a recall's dispensings: event `number` of the `lot` covered at `position`."""
 
     position: int
     lot: str
@@ -38,7 +37,7 @@ BEGINNING: Final = Place(0, "", 0)
 
 
 class Dispensing(NamedTuple):
-    """Event `number` gave `pieces` and `amount` of a lot to a patient, or a part of them."""
+    """The `pieces` and `amount` of a lot that event `number` dispensed, wholly or in part."""
 
     lot: str
     number: int
@@ -48,17 +47,15 @@ class Dispensing(NamedTuple):
 
 
 class DispensingsPage(NamedTuple):
-    """`next` is where the next page begins; None on the last page. A page can be empty although
-    another one follows."""
+    """A page of dispensings, which can be empty. `next` is the next cursor, or None at the end."""
 
     dispensings: tuple[Dispensing, ...]
     next: Place | None
 
 
 class Progress(NamedTuple):
-    """How much of the recalled goods a member has in its custody or on the way to it, and how much
-    it gave to patients entirely; how often a patient got something or a part of it; and its
-    acknowledgement."""
+    """A member's recall progress: the goods in its custody or in transit to it, the goods fully
+    dispensed, the number of full and partial dispensings, and its acknowledgement."""
 
     organization: str
     held: Totals
@@ -70,8 +67,8 @@ class Progress(NamedTuple):
 def covered(
     state: StateReader, recall: bytes, position: int = 0
 ) -> Iterator[tuple[int, CoveredEntry]]:
-    """The lots and products that a recall names, and then the lots that were made from them, each
-    with its position, from `position` on."""
+    """Yields (position, entry) for a recall's scope and then its derived lots, from `position`
+    on."""
     prefix = RECALL_COVERED.prefix_for(recall)
     after = RECALL_COVERED.key(recall, position - 1) if position else b""
     for key, raw in state.scan(prefix, after):
@@ -81,8 +78,8 @@ def covered(
 def covered_lots(
     state: StateReader, recall: bytes, position: int = 0, after: str = ""
 ) -> Iterator[tuple[int, str]]:
-    """Every lot that a recall covers, once, with the position of the entry that covers it; above
-    the lot `after` at `position`."""
+    """Yields (position, lot) for each distinct lot that a recall covers, after the lot `after` at
+    `position`."""
     entry = RECALL.get(decoded(state), recall)
     scope = () if entry is None else entry.scope
     for at, each in covered(state, recall, position):
@@ -94,15 +91,15 @@ def covered_lots(
 
 
 def dispensers(state: StateReader, lot: str) -> Iterator[tuple[str, int]]:
-    """The members whose patients got some of a lot, and by how many events."""
+    """Yields each member that dispensed part of a lot, with its number of events."""
     prefix = DISPENSING_COUNT.prefix_for(lot)
     for key, raw in state.scan(prefix):
         yield key[len(prefix) :].decode("ascii"), DISPENSING_COUNT.decode(raw).number
 
 
 def progress_of(state: StateReader, recall: bytes) -> tuple[tuple[Progress, ...], bool]:
-    """The progress of a recall for every member that has or had some of the goods or has
-    acknowledged it, by name, and whether there were more lots than were read."""
+    """Returns the progress of each member that has or had recalled goods or has acknowledged,
+    sorted by id, and whether the lots were truncated."""
     found: dict[str, _Figures] = {}
     cut = False
     for looked_at, (_, lot) in enumerate(covered_lots(state, recall)):
@@ -146,8 +143,7 @@ def _add(sums: dict[str, int], pieces: int, amount: Amount | None) -> None:
 def dispensings(
     state: StateReader, recall: bytes, member: str, limit: int, after: Place = BEGINNING
 ) -> DispensingsPage:
-    """Up to `limit` events by which `member` gave recalled goods to a patient, each once for every
-    lot, after the place `after`."""
+    """Returns up to `limit` dispensings of recalled goods by `member`, one per event and lot."""
     found: list[Dispensing] = []
     place = after
     for looked_at, (position, lot) in enumerate(_from(state, recall, after)):
@@ -168,7 +164,7 @@ def dispensings(
 
 
 def _from(state: StateReader, recall: bytes, place: Place) -> Iterator[tuple[int, str]]:
-    """The lots from `place` on, including the one that may not have been read to its end."""
+    """Yields the lots from `cursor` on, including the one that may be only partly read."""
     if place.lot:
         yield place.position, place.lot
     yield from covered_lots(state, recall, place.position, place.lot)

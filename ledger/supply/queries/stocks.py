@@ -1,4 +1,4 @@
-"""Who has how much of a lot or of a whole product, summed over its lots."""
+"""The stock of a lot or a whole product at each location."""
 
 from typing import Final, NamedTuple
 
@@ -13,9 +13,9 @@ _NEVER_MS: Final = (1 << 63) - 1
 
 
 class Stock(NamedTuple):
-    """What is in one place (see `Whereabouts`), of all lots with the same expiry and holds.
+    """The total at one location across all lots with the same expiry and quality holds.
 
-    `cursor` sorts as the stocks do: by expiry, then by place.
+    `cursor` sorts in the same order as the stocks: by expiry, then by location.
     """
 
     cursor: str
@@ -28,7 +28,7 @@ class Stock(NamedTuple):
 
 
 def stocks(state: StateReader, item_class: str, now_ms: int) -> tuple[Stock, ...]:
-    """All stocks of a lot or a product at `now_ms`, in order; reads every place of its lots."""
+    """Returns all stocks of a lot or product at `now_ms`, sorted. Reads every lot and location."""
     reader = decoded(state)
     found: dict[str, Stock] = {}
     for lot in lots_of(state, (item_class,)):
@@ -39,7 +39,8 @@ def stocks(state: StateReader, item_class: str, now_ms: int) -> tuple[Stock, ...
         sorted_ms = _NEVER_MS if expires_ms is None else expires_ms
         for each in whereabouts(state, lot):
             unit = "" if each.amount is None else each.amount.unit
-            # No place contains a blank, which sorts before whatever a place may go on with.
+            # Locations contain no spaces, and a space sorts before any character that they can
+            # contain.
             cursor = f"{sorted_ms:016x} {each.place} {'+'.join(holds)} {unit}"
             known = found.get(cursor)
             found[cursor] = (
@@ -55,7 +56,7 @@ def stocks(state: StateReader, item_class: str, now_ms: int) -> tuple[Stock, ...
 
 
 def _sum(left: Amount | None, right: Amount | None) -> Amount | None:
-    """Of the same unit."""
+    """Adds two optional amounts that have the same unit."""
     if left is None or right is None:
         return left or right
     return amount_of(millionths(left) + millionths(right), left.unit)

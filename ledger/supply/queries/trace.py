@@ -1,8 +1,8 @@
-"""Traces an item or a lot: its own events, those of the containers around it while it was packed,
+"""Traces an item or lot through its own events, the events of its containers while it was packed,
 and the transformations that it came from and went into.
 
-Reads histories by number and never scans. `action_at` provides the full actions of the events; this
-module must not know where transactions are stored.
+Histories are read by number, never by scanning. The caller's `action_at` supplies full actions, so
+this module does not depend on where transactions are stored.
 """
 
 from bisect import bisect_left
@@ -32,22 +32,21 @@ from ledger.state import StateReader, decoded
 from ledger.supply.naming import names_in
 
 STEPS_MAX: Final = 512
-"""Steps of one trace, over all its legs."""
+"""The maximum number of steps in a trace, across all legs."""
 TRANSFORMATIONS_MAX: Final = 8
-"""Transformations in a row, in either direction."""
+"""The maximum number of consecutive transformations followed in either direction."""
 LEGS_MAX: Final = 128
-"""Items and lots that one trace follows through transformations."""
+"""The maximum number of items and lots that a trace follows through transformations."""
 LOOK_BACK_MAX: Final = 256
-"""Events that are read to find the container in which an item was packed before."""
+"""The maximum number of events read to find the container that an item was packed in earlier."""
 _FOREVER: Final = 1 << 62
 
 ActionAt = Callable[[Hash, int], SupplyCapture | None]
-"""Returns the action with an index in a committed transaction; None if it is no `SupplyCapture`."""
+"""Returns the action at an index of a committed transaction, or None if it is not a capture."""
 
 
 class Step(Record, frozen=True):
-    """An event about `thing`: the traced item (`level` 0), or a container around it (1 is the
-    innermost)."""
+    """An event of the traced item (`level` 0) or of one of its containers (1 is the innermost)."""
 
     number: EventNumber
     thing: str
@@ -56,16 +55,14 @@ class Step(Record, frozen=True):
 
 
 Way = Literal["itself", "origin", "outcome"]
-"""The traced item itself, an input of a transformation that made it, or an output that it went
-into."""
+"""A leg's relation to the trace: the traced item, an input that it came from, or an output."""
 
 
 class Leg(Record, frozen=True):
-    """The `steps` of one item or lot, in the order of the chain.
+    """The `steps` of one item or lot, in chain order.
 
-    The first leg is the traced item. Any other belongs to leg number `of`: its `thing` was
-    transformed into that of leg `of` (an origin), or made from it (an outcome). `cut`: steps or
-    branches were omitted.
+    The first leg is the traced item. Every other leg is an origin or an outcome of leg number `of`.
+    `cut` is true if steps or branches were omitted.
     """
 
     thing: str
@@ -76,8 +73,8 @@ class Leg(Record, frozen=True):
 
 
 class Trace(Record, frozen=True):
-    """`cut`: something was omitted. If that was in the first leg, `after` is the number of its last
-    step, from which another trace can continue."""
+    """A trace. `cut` is true if anything was omitted. If the first leg was truncated, `after` is
+    the number of its last step, from which another trace can continue."""
 
     legs: Annotated[tuple[Leg, ...], Meta(min_length=1, max_length=LEGS_MAX)]
     cut: bool
@@ -86,8 +83,8 @@ class Trace(Record, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class _Packing:
-    """A time in `container`, from event `start` to event `end`, both included. `emptied`: it ended
-    because the container was emptied at once."""
+    """A stay in `container`, from event `start` to event `end` inclusive. `emptied` is true if it
+    ended because the whole container was emptied."""
 
     container: str
     start: int
@@ -97,7 +94,7 @@ class _Packing:
 
 @dataclass(frozen=True, slots=True)
 class _Branch:
-    """An item or lot that is still to be traced."""
+    """An item or lot that has yet to be traced."""
 
     thing: str
     way: Way
@@ -115,7 +112,7 @@ class _Tracer:
     _seen: set[str] = field(default_factory=set)
 
     def trace(self, thing: str, after: int) -> Trace:
-        """Traces `thing`, and then its branches in the order in which they were found."""
+        """Traces an item or lot, and then its branches breadth-first."""
         self._seen.add(thing)
         waiting = deque([_Branch(thing, "itself", 0, 0)])
         while waiting:
@@ -154,7 +151,7 @@ class _Tracer:
         return list(found.values())
 
     def _follow(self, thing: str, level: int, span: _Packing, steps: dict[int, Step]) -> None:
-        """Adds the events of `thing` during `span`, and those of the containers around it."""
+        """Adds the events of an item during `span`, and those of the containers around it."""
         history = history_of(self.state, thing)
         if history is None:
             return
@@ -177,7 +174,7 @@ class _Tracer:
                 return
 
     def _packings(self, thing: str, history: History, first: int, last: int) -> Iterator[_Packing]:
-        """The containers in which `thing` was packed, from event `first` to event `last`."""
+        """Yields the item's stays in containers, from event `first` to event `last`."""
         inside = self._inside_before(thing, history, first)
         for number, event in self._events(thing, history, first, last):
             if not _moves(event) or event.parent == thing:
@@ -191,7 +188,7 @@ class _Tracer:
             yield self._ended(*inside, last)
 
     def _inside_before(self, thing: str, history: History, first: int) -> tuple[str, int] | None:
-        """The container in which `thing` was packed before event `first`, and since which event."""
+        """Returns the item's container before event `first`, and the event that packed it."""
         before = numbers_before(self.state, thing, history, first)
         for number in islice(before, LOOK_BACK_MAX):
             event = EVENT.get(decoded(self.state), number)
@@ -201,8 +198,8 @@ class _Tracer:
         return None
 
     def _ended(self, container: str, start: int, last: int) -> _Packing:
-        """The time in a container. It may end earlier than `last`: when a container is emptied at
-        once, the event does not name the items."""
+        """Returns a stay in a container. It may end before `last`, because an event that empties a
+        whole container does not name the items."""
         history = history_of(self.state, container)
         if history is not None and self._was_emptied(container):
             for number, event in self._events(container, history, start + 1, last):
@@ -226,8 +223,8 @@ class _Tracer:
                 yield number, event
 
     def _beyond(self, thing: str, step: Step, way: Way) -> Iterator[tuple[str, Way]]:
-        """The other items of a transformation of `thing`. Origins are only followed to their
-        origins, and outcomes to their outcomes."""
+        """Yields the other side of an item's transformation. Origins are followed only to their
+        origins, and outcomes only to their outcomes."""
         event = step.event
         action = self.action_at(event.transaction, event.action_index)
         if action is None:
@@ -242,8 +239,8 @@ class _Tracer:
 
 
 def trace(state: StateReader, thing: str, action_at: ActionAt, after: int = 0) -> Trace | None:
-    """Traces an item or a lot, from the event after number `after` on, in at most `STEPS_MAX`
-    steps; None if it is unknown."""
+    """Traces an item or lot after event `after`, in up to `STEPS_MAX` steps. None if it is
+    unknown."""
     base = decoded(state)
     if history_of(base, thing) is None:
         return None
@@ -251,7 +248,7 @@ def trace(state: StateReader, thing: str, action_at: ActionAt, after: int = 0) -
 
 
 def history_of(state: StateReader, thing: str) -> History | None:
-    """The history of an item or a lot; None if it is unknown."""
+    """Returns the history of an item or lot, or None if it is unknown."""
     base = decoded(state)
     item = ITEM.get(base, thing)
     if item is not None:
@@ -263,7 +260,7 @@ def history_of(state: StateReader, thing: str) -> History | None:
 def numbers_between(
     state: StateReader, thing: str, history: History, first: int, last: int
 ) -> Iterator[int]:
-    """The numbers of a history from `first` to `last`, ascending. Finds the first page by binary
+    """Yields a history's event numbers from `first` to `last`, locating the page by binary
     search."""
     base = decoded(state)
 
@@ -287,7 +284,7 @@ def numbers_between(
 
 
 def numbers_before(state: StateReader, thing: str, history: History, first: int) -> Iterator[int]:
-    """The numbers of a history below `first`, descending."""
+    """Yields a history's event numbers below `first`, in descending order."""
     base = decoded(state)
     for index in range(history.pages, -1, -1):
         numbers = history.events
@@ -298,12 +295,12 @@ def numbers_before(state: StateReader, thing: str, history: History, first: int)
 
 
 def _moves(event: EventEntry) -> bool:
-    """True for an event that changed the state and was not taken back."""
+    """Returns True for an event that changed the state and was not reversed."""
     return event.binding and event.error is None and not event.declares_error
 
 
 def _concerns_content(event: EventEntry, container: str) -> bool:
-    """True if an event about a container concerns what is in it. Packing and unpacking other items
-    do not, unless the event has readings."""
+    """Returns True if a container's event affects its contents. Packing or unpacking other items
+    does not, unless the event has readings."""
     others = event.kind in {"aggregation", "association"} and event.parent == container
     return not (others and event.action in {"ADD", "DELETE"}) or event.min_mc is not None
