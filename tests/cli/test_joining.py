@@ -60,7 +60,7 @@ class TestFingerprints:
         card.write_text(json.dumps(json.loads(card.read_bytes()) | {"role": "regulator"}), "utf-8")
         refused = medlock.run("consortium", "organization", "card", card)
         assert (refused.code, refused.out) == (3, "")
-        assert "changed after it was signed" in refused.err
+        assert "modified after signing" in refused.err
 
     def test_genesis_shows_its_own_and_that_of_each_card(self, medlock: Terminal) -> None:
         shown = medlock.run("genesis", "show", GENESIS, "--json").document

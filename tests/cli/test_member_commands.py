@@ -251,14 +251,14 @@ def test_a_denial_binds_the_own_hospital_and_says_what_it_does_not_stop(
     deny = ("--deny", "--as", cli.patient)
     whole = cli.output("consent", "grant", "hospital-a", *deny)
     assert "This does not stop everything:" in whole
-    assert "may still read for treatment what it wrote itself" in whole
+    assert "can still read the records it wrote in order to treat you" in whole
     explain = ("consent", "explain", cli.record, "--actor", doctor, "--as", cli.patient)
     assert cli.ok(*explain)["why"] == "author.duty_to_treat"
     assert not cli.ok(*explain, "--purpose", "HRESCH")["permit"]
 
     in_person = cli.ok("consent", "grant", doctor, *deny)
     assert len(in_person["exemptions"]) == 1
-    assert "emergency access" in in_person["exemptions"][0]
+    assert "open your emergency summary" in in_person["exemptions"][0]
     assert not cli.ok(*explain)["permit"]
 
 

@@ -119,7 +119,7 @@ def _check_group(group: ItemGroup, field: str) -> None:
     if group.stem.startswith(_TRADE_ITEM) and _PACKS.match(group.stem) is None:
         raise InvalidMessage("capture.unclear_item", f"{field}.stem", "01/GTIN/21")
     if len(group.stem) + 1 + max(map(len, names)) > ITEM_BYTES_MAX:
-        raise InvalidMessage("capture.unclear_item", f"{field}.names", "a name is too long")
+        raise InvalidMessage("capture.unclear_item", f"{field}.names", f"over {ITEM_BYTES_MAX}")
 
 
 def _check_stemless(group: ItemGroup, stems: set[str], field: str) -> None:

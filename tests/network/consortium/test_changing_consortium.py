@@ -96,7 +96,7 @@ async def test_a_fifth_member_is_admitted_gets_a_seat_and_reads_what_is_shared_w
             consortium.paths[A],
             exit_code=3,
         )
-        assert "the card was changed after it was signed" in rejected.err
+        assert "so it was modified after signing" in rejected.err
         opened = await consortium.by(A, "consortium", "organization", "admit", path / "card.json")
         await consortium.vote(opened, A, B, MAKER)
         await consortium.ready(NEW)
@@ -183,7 +183,7 @@ async def test_half_an_upgrade_activates_nothing_and_a_node_can_go_back(
         await consortium.wait_for_height((await consortium.status(B))["height"], NEW)
         rejected = await consortium.medlock(*deciding, "--dir", consortium.paths[NEW], exit_code=1)
         assert "rules.not_ready" in rejected.err
-        assert "medlock consortium rules show says who has to upgrade" in rejected.err
+        assert "medlock consortium rules show to see who must upgrade" in rejected.err
 
         rejections = []
         for name in (A, MAKER):

@@ -145,7 +145,7 @@ async def test_a_decision_explains_itself(node: Node) -> None:
 
     own = await decision(node, path)
     assert (own.permit, own.basis, own.why) == (True, "author", "author")
-    assert own.explanation.endswith("is the author.")
+    assert own.explanation.endswith("wrote this data.")
 
     nobody = await decision(node, f"{path}?actor={'0' * 32}")
     assert (nobody.permit, nobody.why) == (False, "reader.unknown")

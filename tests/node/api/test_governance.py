@@ -106,4 +106,4 @@ async def test_a_refusal_names_the_rule_and_the_way_out(node: Node) -> None:
     reply = await node.submit(node.transactions.finish(builder).raw)
     assert (reply.status, reply.code) == (422, "proposal.not_administrator")
     assert reply.document["field"] == "actions[0].proposal"
-    assert msgspec.json.decode(reply.body)["fix"] == "Have an administrator sign."
+    assert msgspec.json.decode(reply.body)["fix"] == "Send the transaction as an administrator."
