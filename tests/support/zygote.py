@@ -107,6 +107,7 @@ def _run(connection: socket.socket) -> NoReturn:
         os.environ.clear()
         os.environ.update(environment)
         time.tzset()
+        sys.argv = ["medlock", *arguments]
         main(arguments)
     except SystemExit as ended:
         code = int(ended.code or 0)
