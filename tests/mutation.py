@@ -1,7 +1,7 @@
-"""Mutation testing of what refuses: deletes one condition at a time, and some test has to fail.
+"""Mutation testing of validation code: deletes one condition at a time and expects a test to fail.
 
-Everything is imported once. Each mutant is a fork of that process in which one function has other
-bytecode: no file is changed, and a mutant takes no longer than its tests. `scripts/mutate` runs it.
+Everything is imported once. Each mutant is a fork of that process in which one function has
+different bytecode, so no file changes and a mutant costs only its tests. See `scripts/mutate`.
 """
 
 import ast
@@ -35,7 +35,7 @@ MODULES: Final = (
     "chain/readiness.py",
     "chain/certificate.py",
 )
-"""What decides whether a node believes a message, a proposal or a transaction."""
+"""The modules that decide whether a node accepts a message, a proposal or a transaction."""
 TESTS: Final = (
     "tests/node/test_signatures.py",
     "tests/node/test_refused_proposals.py",
@@ -47,16 +47,17 @@ TESTS: Final = (
     "tests/consensus/test_view_change.py",
     "tests/consensus/test_rules.py",
 )
-"""None depends on real time: it may fail by itself, and would seem to have noticed something."""
+"""The tests to run. None may depend on real time: a spurious failure would hide a surviving
+mutant."""
 CHECKS: Final = re.compile(r"_?(check|verify|authenticate|await_attachments)")
-"""How functions are named that are called only for what they refuse."""
-PATIENCE: Final = 5
-"""A mutant that takes this many times as long as all tests without it hangs, which is noticed."""
+"""Matches the names of functions that are called only to validate something."""
+TIMEOUT_FACTOR: Final = 5
+"""A mutant that runs this many times longer than the unmodified tests counts as caught."""
 Function = ast.FunctionDef | ast.AsyncFunctionDef
 
 
 class Deletion(NamedTuple):
-    """`delete` takes a condition out of the syntax tree of the module, in `function`."""
+    """A condition in `function`. Calling `delete` removes it from the module's syntax tree."""
 
     path: str
     function: str
@@ -69,7 +70,7 @@ class Deletion(NamedTuple):
 
 
 def deletions(path: str, tree: ast.Module) -> Iterator[Deletion]:
-    """Everything that can be deleted in a module, by function."""
+    """Yields every condition that can be deleted from a module."""
     scopes = [("", tree.body)]
     scopes += [(f"{each.name}.", each.body) for each in tree.body if isinstance(each, ast.ClassDef)]
     for prefix, body in scopes:
@@ -85,13 +86,13 @@ Found = tuple[int, str, Callable[[], None]]
 
 def _within(node: ast.AST, function: Function) -> Iterator[Found]:
     match node:
-        case ast.If(body=[*_, last]) if _refuses(last):
+        case ast.If(body=[*_, last]) if _rejects(last):
             yield from _conditions(node.test, partial(setattr, node, "test"), verdict=False)
         case ast.Return(value=ast.BoolOp() | ast.Compare() | ast.UnaryOp() as value) if (
             isinstance(function.returns, ast.Name) and function.returns.id == "bool"
         ):
             yield from _conditions(value, partial(setattr, node, "value"), verdict=True)
-        case ast.ExceptHandler(body=[*_, last]) | ast.match_case(body=[*_, last]) if _refuses(last):
+        case ast.ExceptHandler(body=[*_, last]) | ast.match_case(body=[*_, last]) if _rejects(last):
             yield _replaced(last, node, "body", [ast.Pass()])
         case ast.Expr(value=ast.Yield() | ast.YieldFrom()):
             nothing = ast.YieldFrom(ast.Tuple([], ast.Load()))
@@ -99,13 +100,13 @@ def _within(node: ast.AST, function: Function) -> Iterator[Found]:
         case ast.Expr(value=ast.Call() | ast.Await()) if any(map(_is_check, ast.walk(node))):
             yield _replaced(node, node, "value", ast.Constant(None))
         case ast.Match(cases=[*cases, ast.match_case(pattern=ast.MatchAs(pattern=None)) as rest]):
-            # Where every case is needed, its absence would be noticed by whoever comes by.
+            # Skip exhaustive matches, in which `assert_never` reports a missing case.
             for case in cases if "assert_never" not in ast.unparse(rest) else ():
                 others = [each for each in node.cases if each is not case]
                 yield _replaced(case.pattern, node, "cases", others, "case ")
 
 
-def _refuses(statement: ast.stmt) -> bool:
+def _rejects(statement: ast.stmt) -> bool:
     match statement:
         case (
             ast.Raise()
@@ -134,19 +135,19 @@ def _replaced(shown: Any, holder: ast.AST, name: str, new: Any, before: str = ""
 def _conditions(
     expression: ast.expr, put: Callable[[ast.expr], None], *, verdict: bool
 ) -> Iterator[Found]:
-    """Each condition in `expression` without which it is `verdict` more often."""
+    """Yields each condition whose deletion makes `expression` equal `verdict` more often."""
     decisive = ast.Or if verdict else ast.And
     match expression:
         case ast.BoolOp(op=op, values=values):
             for index, value in enumerate(values):
                 if not isinstance(op, decisive) or isinstance(value, ast.BoolOp):
-                    put_there = partial(values.__setitem__, index)
-                    yield from _conditions(value, put_there, verdict=verdict)
+                    put_operand = partial(values.__setitem__, index)
+                    yield from _conditions(value, put_operand, verdict=verdict)
             if not isinstance(op, decisive):
                 return
         case ast.UnaryOp(op=ast.Not(), operand=ast.BoolOp() as operand):
-            put_there = partial(setattr, expression, "operand")
-            yield from _conditions(operand, put_there, verdict=not verdict)
+            put_operand = partial(setattr, expression, "operand")
+            yield from _conditions(operand, put_operand, verdict=not verdict)
             return
         case ast.Compare(left=ast.Tuple(elts=left), ops=[op], comparators=[ast.Tuple(elts=right)]):
             for index, pair in enumerate(zip(left, right, strict=True)):
@@ -164,7 +165,7 @@ def _delete(index: int, *lists: list[ast.expr]) -> None:
 
 
 def install(deletion: Deletion, tree: ast.Module) -> None:
-    """Gives the function its new code, in this process."""
+    """Replaces the function's code in this process with the mutated code."""
     deletion.delete()
     module = compile(ast.fix_missing_locations(tree), deletion.path, "exec")
     code = next(each for each in _codes(module) if each.co_qualname == deletion.function)
@@ -184,7 +185,7 @@ def _codes(code: CodeType) -> Iterator[CodeType]:
 
 
 class Mutation:
-    """Runs the selected tests once for each mutant, instead of once."""
+    """A pytest plugin that runs the selected tests once per mutant."""
 
     def __init__(self, paths: Sequence[str], jobs: int) -> None:
         self._trees = {path: ast.parse((ROOT / path).read_text("utf-8")) for path in paths}
@@ -195,13 +196,13 @@ class Mutation:
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtestloop(self, session: pytest.Session) -> bool:
-        """In place of pytest's own."""
+        """Replaces pytest's main loop."""
         if session.testsfailed:
             return False
-        since_s = time.monotonic()
+        started_s = time.monotonic()
         if os.waitpid(self._fork(session, None, 0), 0)[1]:
             raise pytest.UsageError("the tests fail without any mutant")
-        limit_s = int(PATIENCE * (time.monotonic() - since_s)) + PATIENCE
+        limit_s = int(TIMEOUT_FACTOR * (time.monotonic() - started_s)) + TIMEOUT_FACTOR
         click.echo(f"\n{len(self.found)} conditions")
         for deletion in self.found:
             if len(self._running) == self._jobs:
@@ -209,25 +210,26 @@ class Mutation:
             self._running[self._fork(session, deletion, limit_s)] = deletion
         while self._running:
             self._reap()
-        click.echo(f"\n{len(self._survivors)} of {len(self.found)} can go and no test fails")
+        click.echo(f"\n{len(self._survivors)} of {len(self.found)} mutants survived")
         session.testsfailed = len(self._survivors)
         return True
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
-        """Pytest would tell it at the end, which no fork comes to."""
+        """Prints failures immediately, because a fork exits before pytest prints its summary."""
         if report.failed:
             click.echo(f"{report.nodeid}\n{report.longreprtext}")
 
     def _reap(self) -> None:
         pid, status = os.wait()
         deletion = self._running.pop(pid)
-        assert os.waitstatus_to_exitcode(status) != 2, f"no mutant can be made without {deletion}"
+        assert os.waitstatus_to_exitcode(status) != 2, f"cannot create the mutant for {deletion}"
         if status == 0:
             self._survivors.append(deletion)
         click.echo("." if status else f"\nno test fails without {deletion}", nl=status == 0)
 
     def _fork(self, session: pytest.Session, deletion: Deletion | None, limit_s: int) -> int:
-        """A process that ends with 0 where all tests pass, and with 1 where one fails."""
+        """Forks a process that exits with 0 if all tests pass and 1 if one fails. Returns its
+        pid."""
         sys.stdout.flush()
         if pid := os.fork():
             return pid
@@ -250,21 +252,21 @@ class Mutation:
 
 @click.command()
 @click.argument("modules", nargs=-1, metavar="[MODULE]...")
-@click.option("--jobs", default=2, show_default=True, help="Mutants at the same time.")
-@click.option("--list", "only_list", is_flag=True, help="Show the conditions, and run nothing.")
+@click.option("--jobs", default=2, show_default=True, help="Number of parallel mutants.")
+@click.option("--list", "only_list", is_flag=True, help="List the conditions and exit.")
 def main(modules: tuple[str, ...], jobs: int, *, only_list: bool) -> None:
-    """Delete each condition that refuses a message, a proposal or a transaction, one at a time:
-    some test has to fail each time.
+    """Delete each condition that rejects a message, a proposal or a transaction, one at a time, and
+    check that a test fails.
 
-    MODULE is a file, such as chain/certificate.py; by default all that decide what a node believes.
-    The exit status is 1 where a condition can go and no test fails.
+    MODULE is a file such as chain/certificate.py. The default is every module that decides what a
+    node accepts. Exits with 1 if a mutant survives.
     """
     mutation = Mutation(modules or MODULES, jobs)
     if only_list:
         click.echo("\n".join(map(str, mutation.found)))
         return
-    with TemporaryDirectory() as place:
-        os.environ["PYTEST_DEBUG_TEMPROOT"] = place  # the mutants clean nothing up
+    with TemporaryDirectory() as folder:
+        os.environ["PYTEST_DEBUG_TEMPROOT"] = folder  # Mutants exit without cleaning up.
         arguments = ["-q", "-s", "-p", "no:cacheprovider", *TESTS]
         sys.exit(pytest.main(arguments, plugins=[mutation]))
 

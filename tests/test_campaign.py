@@ -1,4 +1,4 @@
-"""Generated inputs are the same in every run of the suite."""
+"""Hypothesis generates the same inputs in every run of the suite."""
 
 import sys
 from pathlib import Path
@@ -20,7 +20,7 @@ def drawn() -> list[int]:
     return found
 
 
-def test_inputs_do_not_depend_on_what_was_imported(
+def test_inputs_do_not_depend_on_imported_modules(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     before = drawn()

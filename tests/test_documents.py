@@ -1,4 +1,4 @@
-"""What the documents point at is there: files, folders, and the tests that they name."""
+"""The files, folders and tests that the documentation refers to exist."""
 
 import re
 from pathlib import Path
@@ -30,9 +30,9 @@ def test_a_document_names_tests_and_links_to_files_that_exist(document: Path) ->
     assert not wrong
 
 
-def test_every_promise_about_privacy_names_its_test() -> None:
-    """In the last column of every row, in every table of docs/privacy.md. A file is not enough: it
-    still exists when the test that mattered has been deleted."""
+def test_every_privacy_guarantee_names_its_test() -> None:
+    """The last column of every table row must name a test function. Naming a file is not enough,
+    because the file still exists after the relevant test has been deleted."""
     page = (ROOT / "docs" / "privacy.md").read_text()
     tables = re.findall(r"(?:^\|.*\n)+", page, re.MULTILINE)
     rows = [row for table in tables for row in table.splitlines()[2:]]

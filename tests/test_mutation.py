@@ -1,4 +1,4 @@
-"""`scripts/mutate` finds each condition that refuses something; what it deletes refuses no more."""
+"""`scripts/mutate` finds every rejecting condition, and deleting one lets its input through."""
 
 import ast
 import sys
@@ -28,7 +28,7 @@ class Door:
             return False
         return one > 0 and (other < 9 or one > 99)
 """
-REFUSED = {
+REJECTED = {
     "not name": ("open", "", 20),
     "age < 18": ("open", "Ada", 3),
     "self.check_guest(name)": ("open", "nobody", 20),
@@ -38,24 +38,26 @@ REFUSED = {
     "one > 0": ("fits", 0, 0),
     "other < 9 or one > 99": ("fits", 10, 10),
 }
-"""What only this condition refuses."""
+"""For each condition, a call that only this condition rejects."""
 
 
-def refuses(function: str, *arguments: object) -> bool:
+def rejects(function: str, *arguments: object) -> bool:
     try:
         return not getattr(import_module("door").Door(), function)(*arguments)
     except PermissionError:
         return True
 
 
-def test_what_is_deleted_refuses_no_more(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_deleted_condition_no_longer_rejects(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     (tmp_path / "door.py").write_text(SOURCE, "utf-8")
     monkeypatch.syspath_prepend(tmp_path)
-    for text, refused in REFUSED.items():
+    for text, call in REJECTED.items():
         monkeypatch.delitem(sys.modules, "door", raising=False)
         tree = ast.parse(SOURCE)
         found = {each.text: each for each in deletions("door.py", tree)}
-        assert found.keys() == REFUSED.keys()
-        assert refuses(*refused)
+        assert found.keys() == REJECTED.keys()
+        assert rejects(*call)
         install(found[text], tree)
-        assert not refuses(*refused), text
+        assert not rejects(*call), text

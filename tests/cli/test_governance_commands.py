@@ -36,7 +36,7 @@ from tests.cli.member_commands import (
 )
 from tests.cli.terminal import Terminal
 from tests.ledger.governance_harness import card_of
-from tests.support import next_release
+from tests.support import next_version
 
 B_KEY = SigningKey(b"b" * 32)
 OTHER_KEY = SigningKey(b"o" * 32)
@@ -382,7 +382,7 @@ def test_a_parameter_outside_its_limits_is_refused_with_them(
 def test_rules_are_proposed_by_a_release_that_has_them(cli: GovernanceCommands) -> None:
     activating = ("consortium", "rules", "activate", 2, "--as", "regulator-administrator")
     assert "up to version 1, not 2" in cli.refused(*activating)["cause"]
-    with next_release.installed():
+    with next_version.installed():
         made = cli.ok(*activating)
     assert made["subject"] == {
         "type": "rules.activate",

@@ -1,4 +1,4 @@
-"""Goods on a running network, so that every operation about them has something to find."""
+"""Creates supply chain data on a running network, so that every operation has something to find."""
 
 import asyncio
 import json
@@ -19,16 +19,17 @@ from tests.support.randomness import random_bytes
 from tests.support.waiting import until
 
 LOT, EXPIRY = "FUZZED", "2031-12-31"
-PLACE = names.link("414/9521141000038")
+LOCATION = names.link("414/9521141000038")
 HOOK_HOST = "hook.example.com"
 
 
-def with_goods(network: Testnet) -> dict[str, list[str]]:
-    """A pack and its lot, product, party and recall, and a proposal; what a path names them by."""
-    return asyncio.run(_with_goods(network))
+def create_goods(network: Testnet) -> dict[str, list[str]]:
+    """Creates a pack with its lot, product, party and recall, and a proposal. Returns their ids by
+    path parameter."""
+    return asyncio.run(_create_goods(network))
 
 
-async def _with_goods(network: Testnet) -> dict[str, list[str]]:
+async def _create_goods(network: Testnet) -> dict[str, list[str]]:
     goods = await Goods.open(load_testnet(network.path))
     pack = names.pack(goods.product, "1")
     event = events.commissioning(MANUFACTURER, [pack], LOT, EXPIRY, time.time_ns() // 1_000_000)
@@ -48,18 +49,18 @@ async def _with_goods(network: Testnet) -> dict[str, list[str]]:
     }
 
 
-def with_events(
+def create_events(
     base: str, headers: dict[str, str], number: int, query_name: str
 ) -> dict[str, list[str]]:
-    """The logistic unit `number`, which the gateway at `base` captured, a query and a subscription:
-    what a path names them by."""
-    document = json.dumps(container(names.sscc(number))).encode()
+    """Captures logistic unit `number` at the gateway `base`, and creates a query and a
+    subscription. Returns their ids by path parameter."""
+    document = json.dumps(commissioning_document(names.sscc(number))).encode()
     job = _post(f"{base}/epcis/capture", headers, document).headers["Location"].rpartition("/")[2]
     query = {"name": query_name, "query": {"EQ_bizStep": ["commissioning"]}}
     _post(f"{base}/epcis/queries", headers, json.dumps(query).encode())
     where = f"{base}/epcis/queries/{query_name}/subscriptions"
     made = _post(where, headers, json.dumps(subscription()).encode())
-    found = until(lambda: _found(base, headers), "the captured event")
+    found = until(lambda: _find_events(base, headers), "the captured event")
     return {
         "epc": [names.sscc(number).replace("/", "%2F")],
         "captureID": [job],
@@ -67,17 +68,17 @@ def with_events(
         "eventType": ["ObjectEvent"],
         "bizStep": ["commissioning"],
         "disposition": ["active"],
-        "readPoint": [PLACE.replace("/", "%2F")],
-        "bizLocation": [PLACE.replace("/", "%2F")],
+        "readPoint": [LOCATION.replace("/", "%2F")],
+        "bizLocation": [LOCATION.replace("/", "%2F")],
         "queryName": [query_name],
         "subscriptionID": [made.json()["subscriptionID"]],
         "token": ["AAAA"],
     }
 
 
-def container(unit: str) -> dict[str, Any]:
-    """A document in which a logistic unit gets its label, at a place."""
-    labelled = {
+def commissioning_document(unit: str) -> dict[str, Any]:
+    """Returns an EPCIS document that commissions the logistic unit at a location."""
+    labeled = {
         "type": "ObjectEvent",
         "action": "ADD",
         "bizStep": "commissioning",
@@ -85,31 +86,31 @@ def container(unit: str) -> dict[str, Any]:
         "eventTime": "2026-01-02T03:04:05Z",
         "eventTimeZoneOffset": "+00:00",
         "epcList": [names.link(unit)],
-        "readPoint": {"id": PLACE},
-        "bizLocation": {"id": PLACE},
+        "readPoint": {"id": LOCATION},
+        "bizLocation": {"id": LOCATION},
     }
-    return events.document([labelled], time.time_ns() // 1_000_000)
+    return events.document([labeled], time.time_ns() // 1_000_000)
 
 
 def subscription() -> dict[str, Any]:
-    """To an address that nobody has (RFC 5737)."""
+    """Returns a subscription whose destination is a reserved example host."""
     return {"dest": f"https://{HOOK_HOST}/epcis", "signatureToken": "t" * 32, "stream": True}
 
 
-def _found(base: str, headers: dict[str, str]) -> list[dict[str, Any]]:
-    answer = requests.get(
-        f"{base}/epcis/events?EQ_bizLocation={PLACE}", headers=headers, timeout=30
+def _find_events(base: str, headers: dict[str, str]) -> list[dict[str, Any]]:
+    response = requests.get(
+        f"{base}/epcis/events?EQ_bizLocation={LOCATION}", headers=headers, timeout=30
     )
-    answer.raise_for_status()
-    listed: list[dict[str, Any]] = answer.json()["epcisBody"]["queryResults"]["resultsBody"][
+    response.raise_for_status()
+    listed: list[dict[str, Any]] = response.json()["epcisBody"]["queryResults"]["resultsBody"][
         "eventList"
     ]
     return listed
 
 
 def _post(url: str, headers: dict[str, str], body: bytes) -> requests.Response:
-    answer = requests.post(
+    response = requests.post(
         url, data=body, headers={**headers, "Content-Type": "application/json"}, timeout=30
     )
-    assert answer.ok, (url, answer.status_code, answer.text)
-    return answer
+    assert response.ok, (url, response.status_code, response.text)
+    return response

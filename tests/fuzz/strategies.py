@@ -1,4 +1,4 @@
-"""Hypothesis strategies from the shapes themselves: valid values, and bytes that almost are."""
+"""Hypothesis strategies derived from record types: valid values, and almost valid bytes."""
 
 import importlib
 import pkgutil
@@ -37,7 +37,7 @@ MORE_ITEMS_MAX: Final = 3
 
 
 def all_codecs() -> dict[str, Codec[Any]]:
-    """Every codec that a module of ours holds, by module and name."""
+    """Returns every codec in the product, keyed by module and name."""
     found: dict[int, tuple[str, Codec[Any]]] = {}
     for package in PACKAGES:
         for module in pkgutil.walk_packages(package.__path__, f"{package.__name__}."):
@@ -52,7 +52,7 @@ def all_codecs() -> dict[str, Codec[Any]]:
 
 
 def values(shape: Any) -> st.SearchStrategy[Any]:
-    """Any value of a shape, within its limits, of modest size."""
+    """Returns a strategy for small, valid values of the type."""
     return _strategy(inspect.type_info(shape))
 
 
@@ -111,13 +111,13 @@ GARBAGE: Final = st.recursive(
     lambda inner: st.lists(inner, max_size=6) | st.dictionaries(st.text(), inner, max_size=3),
     max_leaves=12,
 )
-"""Anything that MessagePack or JSON can say."""
+"""Any value that MessagePack or JSON can represent."""
 
 
 @st.composite
-def damaged(draw: st.DrawFn, whole: st.SearchStrategy[bytes]) -> bytes:
-    """Bytes that were valid before something happened to them."""
-    raw = bytearray(draw(whole))
+def damaged(draw: st.DrawFn, valid: st.SearchStrategy[bytes]) -> bytes:
+    """Draws valid bytes and applies one to three random corruptions."""
+    raw = bytearray(draw(valid))
     for _ in range(draw(st.integers(1, 3))):
         at = draw(st.integers(0, len(raw)))
         match draw(st.sampled_from(("flip", "insert", "cut", "drop", "repeat"))):
@@ -135,7 +135,7 @@ def damaged(draw: st.DrawFn, whole: st.SearchStrategy[bytes]) -> bytes:
 
 
 def garbage() -> st.SearchStrategy[bytes]:
-    """Noise, and well-formed MessagePack under the version byte that means nothing."""
+    """Returns a strategy for random bytes, or arbitrary MessagePack after a valid version byte."""
     return st.binary(max_size=200) | GARBAGE.map(
         lambda value: b"\1" + msgspec.msgpack.encode(value)
     )

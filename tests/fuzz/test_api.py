@@ -1,8 +1,8 @@
-"""The HTTP API of a running node, as its own description says it is, for everyone who may come.
+"""Fuzzes the HTTP API of a running node against its OpenAPI document, in every role.
 
-Requests are made from `/openapi.json`: right ones, wrong ones, ones that name what is there. No
-answer is a 5xx, none is another than described, strangers get what is public and nothing else, and
-every operation succeeds for somebody.
+Requests are generated from `/openapi.json`; some name existing objects. No response may be a 5xx or
+deviate from the document, anonymous callers may use only public operations, and every operation
+must succeed for some role.
 """
 
 import asyncio
@@ -38,7 +38,13 @@ from ledger.ids import organization_owner
 from ledger.schema.identity import PRINCIPAL
 from node.api.server.calls import CHAIN_BYTES
 from testnet.goods import names
-from tests.fuzz.goods import HOOK_HOST, container, subscription, with_events, with_goods
+from tests.fuzz.goods import (
+    HOOK_HOST,
+    commissioning_document,
+    create_events,
+    create_goods,
+    subscription,
+)
 from tests.network.harness import Testnet, in_half_an_hour_ms
 from tests.support import campaign
 from tests.support.randomness import random_bytes
@@ -46,9 +52,9 @@ from tests.support.randomness import random_bytes
 pytestmark = [pytest.mark.network, pytest.mark.long]
 AT: Final = "hospital-a"
 STAFF: Final = ("clinician", "auditor", "device")
-ROLES: Final = ("nobody", "administrator", "service", "patient", "foreign-administrator", *STAFF)
-WORKING: Final = ("service", "auditor")
-"""Between them they may use every operation but those of `ELSEWHERE`."""
+ROLES: Final = ("anonymous", "administrator", "service", "patient", "foreign-administrator", *STAFF)
+WORKING_ROLES: Final = ("service", "auditor")
+"""The roles that together may use every operation except those in `ELSEWHERE`."""
 CHECKS: Final = (
     not_a_server_error,
     status_code_conformance,
@@ -56,31 +62,31 @@ CHECKS: Final = (
     response_schema_conformance,
 )
 ELSEWHERE: Final = {
-    # With an identity provider: tests/gateway/http/test_oidc.py.
+    # These need an identity provider; see the gateway's OIDC tests.
     *("beginSignIn", "finishSignIn", "renewLease", "signOut"),
-    # As an administrator: tests/gateway/http/test_key_replacement.py.
+    # These need an administrator; see the gateway's key replacement tests.
     *("prepareServiceKeys", "prepareOrganizationKey"),
-    # With a second device: tests/node/api/test_cosigning.py.
+    # These need a second device; see the API's co-signing tests.
     *("openCosigning", "getCosigning", "cancelCosigning"),
     *("postCosigningCard", "postCosigningDraft", "postCosigningSignature"),
-    # After a recall with a note, and a dispensing: tests/gateway/epcis/http/test_staff_routes.py.
+    # These need a recall with a note and a dispensed pack; see the gateway's staff tests.
     *("findRecallPatients", "readRecallNote"),
 }
-"""Operations that succeed only as steps of an exchange, which other tests play."""
-ENDLESS: Final = "streamEvents"
+"""Operations that succeed only within a multi-step flow, which other tests cover."""
+STREAMING: Final = "streamEvents"
 EXAMPLES: Final = 2
-"""Requests of one role to one operation, in the suite."""
+"""The number of requests per role and operation, outside a campaign."""
 
 
 @schemathesis.serializer("application/msgpack")
-def as_it_is(_: Any, value: Any) -> bytes:
-    """The description knows these bodies as bytes only."""
+def serialize_msgpack(_: Any, value: Any) -> bytes:
+    """Encodes a body that the OpenAPI document describes only as bytes."""
     return value.encode() if isinstance(value, str) else msgspec.msgpack.encode(value)
 
 
 @dataclass
-class Visit:
-    """A node with something on its chain, and those who may come."""
+class Target:
+    """A node with data on its chain, and a wallet for each role."""
 
     network: Testnet
     wallets: dict[str, Wallet | None]
@@ -112,25 +118,26 @@ class Visit:
         }
 
     def headers(self, role: str) -> dict[str, str]:
-        """The caller's credentials, renewed in time."""
+        """Returns the role's `Authorization` header, renewing the token before it expires."""
         wallet = self.wallets[role]
         if wallet is None:
             return {}
         token, expiry = self._tokens.get(role, ("", 0.0))
         if time.monotonic() >= expiry:
             form = self.assertion(wallet)
-            answer = requests.post(self.base + TOKEN_PATH, data=form, timeout=10)
-            answer.raise_for_status()
-            token = answer.json()["access_token"]
+            response = requests.post(self.base + TOKEN_PATH, data=form, timeout=10)
+            response.raise_for_status()
+            token = response.json()["access_token"]
             self._tokens[role] = (token, time.monotonic() + 200)
         return {"Authorization": f"Bearer {token}"}
 
 
-def founded(network: Testnet) -> tuple[dict[str, Wallet | None], dict[str, list[str]]]:
-    """Enrols one of each kind, registers a patient, puts a record; who there is, and what."""
+def populate(network: Testnet) -> tuple[dict[str, Wallet | None], dict[str, list[str]]]:
+    """Enrolls staff of each kind and registers patients with records. Returns the wallets by role
+    and the ids by path parameter."""
     administrator, service = network.wallet(f"{AT}-administrator"), network.wallet(AT)
     wallets: dict[str, Wallet | None] = {
-        "nobody": None,
+        "anonymous": None,
         "administrator": administrator,
         "service": service,
         "foreign-administrator": network.wallet("hospital-b-administrator"),
@@ -197,83 +204,83 @@ def founded(network: Testnet) -> tuple[dict[str, Wallet | None], dict[str, list[
 
 
 @pytest.fixture(scope="module")
-def visit(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Visit]:
+def target(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Target]:
     network = Testnet(tmp_path_factory.mktemp("api") / "testnet")
     network.up("--set", f"gateway.epcis_hosts={HOOK_HOST}")
     try:
-        wallets, known = founded(network)
+        wallets, known = populate(network)
         schema = schemathesis.openapi.from_url(network.base(AT) + "/openapi.json")
-        visit = Visit(network, wallets, known, schema)
-        goods = with_goods(network)
+        target = Target(network, wallets, known, schema)
+        goods = create_goods(network)
         known["id"] += goods.pop("goods_id")
-        known |= goods | with_events(visit.base, visit.headers("service"), 1, "stored")
-        visit.known = known
-        yield visit
+        known |= goods | create_events(target.base, target.headers("service"), 1, "stored")
+        target.known = known
+        yield target
     finally:
         network.down()
 
 
-def call(visit: Visit, role: str, case: Any) -> None:
-    """Sends one request and judges the answer."""
+def call(target: Target, role: str, case: Any) -> None:
+    """Sends one request and validates the response."""
     operation = case.operation
     definition = operation.definition.raw
-    answer = case.call(base_url=visit.base, headers=visit.headers(role), timeout=30)
-    case.validate_response(answer, checks=CHECKS)
-    if 200 <= answer.status_code < 300:
-        assert definition["security"] == [] or role != "nobody", definition["operationId"]
+    response = case.call(base_url=target.base, headers=target.headers(role), timeout=30)
+    case.validate_response(response, checks=CHECKS)
+    if 200 <= response.status_code < 300:
+        assert definition["security"] == [] or role != "anonymous", definition["operationId"]
 
 
 @pytest.mark.parametrize("role", ROLES)
-def test_every_answer_is_one_that_the_description_knows(visit: Visit, role: str) -> None:
-    for result in visit.schema.get_all_operations():
+def test_every_response_matches_the_openapi_document(target: Target, role: str) -> None:
+    for result in target.schema.get_all_operations():
         operation = result.ok()
-        if operation.definition.raw["operationId"] == ENDLESS:
+        if operation.definition.raw["operationId"] == STREAMING:
             continue
 
         @campaign.budget(EXAMPLES)
         @given(case=operation.as_strategy(), data=st.data())
-        def try_it(case: Any, data: st.DataObject) -> None:
+        def fuzz(case: Any, data: st.DataObject) -> None:
             for name in case.path_parameters or {}:
                 if data.draw(st.booleans()):
-                    case.path_parameters[name] = data.draw(st.sampled_from(visit.known[name]))
-            call(visit, role, case)
+                    case.path_parameters[name] = data.draw(st.sampled_from(target.known[name]))
+            call(target, role, case)
 
-        try_it()
+        fuzz()
 
 
-def test_every_operation_succeeds_for_somebody(visit: Visit) -> None:
-    """With requests that mean something, where rng would need too long."""
-    service = visit.wallets["service"]
+def test_every_operation_succeeds_for_some_role(target: Target) -> None:
+    """Uses handwritten requests, because random ones would rarely be valid."""
+    service = target.wallets["service"]
     assert service is not None
-    signed = SUBMISSION.encode(Submission(visit.network.new_transaction().raw, ()))
+    submission = SUBMISSION.encode(Submission(target.network.new_transaction().raw, ()))
     upload = random_bytes(100)
     bodies: dict[str, dict[str, Any]] = {
-        "submitTransaction": {"data": signed, "type": "application/msgpack"},
+        "submitTransaction": {"data": submission, "type": "application/msgpack"},
         "submitBatch": {
-            "data": len(signed).to_bytes(4, "big") + signed,
+            "data": len(submission).to_bytes(4, "big") + submission,
             "type": "application/msgpack",
         },
         "putAttachment": {"data": upload, "type": "application/octet-stream"},
         **{
-            name: {"data": visit.assertion(service), "type": "application/x-www-form-urlencoded"}
+            name: {"data": target.assertion(service), "type": "application/x-www-form-urlencoded"}
             for name in ("getToken", "getTokenOfMember")
         },
         "cutLinks": {"data": b'{"cut":[]}', "type": "application/json"},
-        **fhir_bodies(visit),
+        **fhir_bodies(target),
         **epcis_bodies(),
-        **person_bodies(visit),
+        **person_bodies(target),
     }
-    known = visit.known | {"hash": [sha256(upload).hexdigest(), *visit.known["hash"]]}
-    # Of their own: rng may have deleted the others.
-    known |= with_events(visit.base, visit.headers("service"), 3, "kept")
+    known = target.known | {"hash": [sha256(upload).hexdigest(), *target.known["hash"]]}
+    # Use new objects, because the fuzzer may have deleted the earlier ones.
+    known |= create_events(target.base, target.headers("service"), 3, "kept")
     queries = {"getVerdict": f"?code={quote(names.sscc(1))}"}
     for verb in ("update", "patch", "delete"):
         queries[f"{verb}ResourceByCondition"] = f"?_id={known['id'][1]}"
     for name in ("findDocuments", "findDocumentsByPost"):
         queries[name] = f"?patient={known['owner'][0]}"
     missing = []
-    operations = [result.ok() for result in visit.schema.get_all_operations()]
-    # What is deleted is there for the others first, and what hangs on it before itself.
+    operations = [result.ok() for result in target.schema.get_all_operations()]
+    # Delete last, and delete children before their parents.
     operations.sort(key=lambda each: (each.method.upper() == "DELETE", -each.path.count("/")))
     for operation in operations:
         name = operation.definition.raw["operationId"]
@@ -285,7 +292,9 @@ def test_every_operation_succeeds_for_somebody(visit: Visit) -> None:
             path = operation.path + queries.get(name, "")
             for each in placeholders(operation.path):
                 path = path.replace(f"{{{each}}}", known[each][attempt % len(known[each])])
-            statuses += [status(visit, operation.method, path, body, role) for role in WORKING]
+            statuses += [
+                status(target, operation.method, path, body, role) for role in WORKING_ROLES
+            ]
             if any(200 <= each < 300 for each in statuses):
                 break
         else:
@@ -293,9 +302,9 @@ def test_every_operation_succeeds_for_somebody(visit: Visit) -> None:
     assert missing == [], str(missing)
 
 
-def fhir_bodies(visit: Visit) -> dict[str, dict[str, Any]]:
-    """Of the FHIR operations; the record that is updated is the one to be deleted after."""
-    record = visit.known["id"][1]
+def fhir_bodies(target: Target) -> dict[str, dict[str, Any]]:
+    """Returns request bodies for the FHIR operations. The updated record is deleted afterward."""
+    record = target.known["id"][1]
     patient: dict[str, Any] = {"resourceType": "Patient"}
     bundle = {
         "resourceType": "Bundle",
@@ -308,7 +317,7 @@ def fhir_bodies(visit: Visit) -> dict[str, dict[str, Any]]:
             "resourceType": "Binary",
             "contentType": "x/y",
             "data": "AAAA",
-            "securityContext": {"reference": f"Patient/{visit.known['owner'][0]}"},
+            "securityContext": {"reference": f"Patient/{target.known['owner'][0]}"},
         },
         "validateResource": patient,
         "createResource": patient,
@@ -324,9 +333,9 @@ def fhir_bodies(visit: Visit) -> dict[str, dict[str, Any]]:
     } | {"searchByForm": form}
 
 
-def person_bodies(visit: Visit) -> dict[str, dict[str, Any]]:
-    """Of the operations that merge and separate patients."""
-    (owner,), (other,) = visit.known["owner"], visit.known["other"]
+def person_bodies(target: Target) -> dict[str, dict[str, Any]]:
+    """Returns request bodies for the operations that merge and separate patients."""
+    (owner,), (other,) = target.known["owner"], target.known["other"]
     bodies = {
         "recognizePatient": {"resourceType": "Patient"},
         "mergePatients": {"patient": other, "into": owner},
@@ -339,11 +348,11 @@ def person_bodies(visit: Visit) -> dict[str, dict[str, Any]]:
 
 
 def epcis_bodies() -> dict[str, dict[str, Any]]:
-    """Of the operations that capture and subscribe."""
-    (labelled,) = (document := container(names.sscc(2)))["epcisBody"]["eventList"]
+    """Returns request bodies for the EPCIS capture and subscription operations."""
+    (labeled,) = (document := commissioning_document(names.sscc(2)))["epcisBody"]["eventList"]
     bodies = {
         "captureEvents": document,
-        "captureEvent": {**labelled, "@context": document["@context"]},
+        "captureEvent": {**labeled, "@context": document["@context"]},
         "createQuery": {"name": "another", "query": {"EQ_action": ["ADD"]}},
         "subscribe": subscription(),
     }
@@ -353,14 +362,14 @@ def epcis_bodies() -> dict[str, dict[str, Any]]:
     }
 
 
-def status(visit: Visit, method: str, path: str, body: dict[str, Any], role: str) -> int:
-    headers = visit.headers(role)
+def status(target: Target, method: str, path: str, body: dict[str, Any], role: str) -> int:
+    headers = target.headers(role)
     if body["type"]:
         headers |= {"Content-Type": body["type"]}
     with requests.request(
-        method, visit.base + path, data=body["data"], headers=headers, stream=True, timeout=30
-    ) as answer:
-        return answer.status_code
+        method, target.base + path, data=body["data"], headers=headers, stream=True, timeout=30
+    ) as response:
+        return response.status_code
 
 
 def placeholders(path: str) -> list[str]:

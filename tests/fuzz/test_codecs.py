@@ -1,5 +1,4 @@
-"""Every codec that there is: what it encodes it decodes to the same value, and whatever else comes
-is refused, or is the one encoding of what it decodes to. In bounded memory."""
+"""Every codec round-trips its values, rejects all other encodings, and uses bounded memory."""
 
 import tracemalloc
 from collections.abc import Iterator
@@ -19,7 +18,7 @@ from tests.support import campaign
 CODECS = all_codecs()
 BUDGET = campaign.budget(6)
 MEMORY_BYTES_MAX = 4 << 20
-LIES = {
+HOSTILE = {
     "an array of four billion": b"\xdd\xff\xff\xff\xff",
     "a map of four billion": b"\xdf\xff\xff\xff\xff",
     "four gigabytes of bytes": b"\xc6\xff\xff\xff\xff",
@@ -31,7 +30,7 @@ LIES = {
 }
 
 
-def test_all_codecs_are_tried_here() -> None:
+def test_finds_all_codecs() -> None:
     names = {name.partition(":")[2] for name in CODECS}
     assert {
         "signed_transaction",
@@ -49,13 +48,15 @@ every_codec = pytest.mark.parametrize("codec", CODECS.values(), ids=CODECS)
 
 
 def check(codec: Codec[Any], raw: bytes) -> None:
-    """Identity or refusal, and nothing else."""
+    """Asserts that `raw` is either rejected or the canonical encoding of its value."""
     try:
         value = codec.decode(raw)
     except InvalidMessage as error:
         rejection = error
     else:
-        assert codec.encode(value) == raw or codec is HANDSHAKE, "which later releases may extend"
+        assert codec.encode(value) == raw or codec is HANDSHAKE, (
+            "only the handshake may have extra fields"
+        )
         return
     assert rejection.code.startswith("codec.")
     assert rejection.field.startswith(codec.name)
@@ -64,7 +65,7 @@ def check(codec: Codec[Any], raw: bytes) -> None:
 @every_codec
 @BUDGET
 @given(st.data())
-def test_what_is_encoded_is_decoded(codec: Codec[Any], data: st.DataObject) -> None:
+def test_values_round_trip(codec: Codec[Any], data: st.DataObject) -> None:
     value = data.draw(values(codec.shape))
     assert codec.decode(codec.encode(value)) == value
 
@@ -73,7 +74,7 @@ def test_what_is_encoded_is_decoded(codec: Codec[Any], data: st.DataObject) -> N
 @BUDGET
 @given(st.data())
 @pytest.mark.long
-def test_damage_is_refused_or_means_what_it_says(codec: Codec[Any], data: st.DataObject) -> None:
+def test_damaged_input_is_rejected_or_canonical(codec: Codec[Any], data: st.DataObject) -> None:
     check(codec, data.draw(damaged(values(codec.shape).map(codec.encode)) | garbage()))
 
 
@@ -81,8 +82,7 @@ def test_damage_is_refused_or_means_what_it_says(codec: Codec[Any], data: st.Dat
 @BUDGET
 @given(st.data())
 @pytest.mark.long
-def test_a_document_says_the_same(codec: Codec[Any], data: st.DataObject) -> None:
-    """JSON for people and for the API, from the same shapes."""
+def test_values_round_trip_through_json(codec: Codec[Any], data: st.DataObject) -> None:
     value = data.draw(values(codec.shape))
     assert from_document(codec.shape, to_document(value)) == value
 
@@ -95,13 +95,13 @@ def memory() -> Iterator[None]:
 
 
 @every_codec
-@pytest.mark.parametrize("lie", LIES)
+@pytest.mark.parametrize("name", HOSTILE)
 @pytest.mark.long
-def test_a_lie_about_lengths_or_depths_costs_nothing(
-    codec: Codec[Any], lie: str, memory: None
+def test_false_lengths_and_deep_nesting_use_little_memory(
+    codec: Codec[Any], name: str, memory: None
 ) -> None:
     for prefix in (b"", b"\x91", b"\x92", b"\x99", b"\xdc\x00\x20"):
-        raw = b"\x01" + prefix + LIES[lie]
+        raw = b"\x01" + prefix + HOSTILE[name]
         tracemalloc.reset_peak()
         before, _ = tracemalloc.get_traced_memory()
         with pytest.raises(InvalidMessage):

@@ -1,6 +1,5 @@
-"""Everything else that reads what others wrote: frames, greetings, genesis, receipts, wallets,
-configuration, FHIR JSON, EPCIS, barcodes, request bodies. An answer, or the refusal of the room;
-nothing else."""
+"""Fuzzes the parsers of untrusted input: frames, handshakes, genesis, receipts, wallets, settings,
+FHIR, EPCIS, barcodes and request bodies. Each must return a value or raise its own error type."""
 
 import json
 import random
@@ -46,11 +45,11 @@ NAMES = st.sampled_from(sorted(setting.toml for setting in SETTINGS.values()))
 JSON_TEXT = GARBAGE.map(lambda value: json.dumps(value, default=repr).encode())
 
 
-def attempt(read: Callable[[], Any], rejection: type[Exception]) -> tuple[Any, Any]:
-    """The answer, or the refusal; every other exception is a failure."""
+def attempt(read: Callable[[], Any], expected: type[Exception]) -> tuple[Any, Any]:
+    """Returns (value, None) or (None, expected error). Any other exception propagates."""
     try:
         return read(), None
-    except rejection as error:
+    except expected as error:
         return None, error
 
 
@@ -68,13 +67,13 @@ def harness() -> Harness:
     | st.binary(max_size=64)
 )
 def test_frames(raw: bytes) -> None:
-    found, rejection = attempt(lambda: frames.decode(raw, frames_max=4, version=1), InvalidMessage)
-    assert frames.encode(found, 1) == raw if found else rejection.code.startswith("frame.")
+    found, error = attempt(lambda: frames.decode(raw, frames_max=4, version=1), InvalidMessage)
+    assert frames.encode(found, 1) == raw if found else error.code.startswith("frame.")
 
 
 @BUDGET
 @given(st.integers(0, 255), garbage())
-def test_messages_of_the_bulk_channel(kind: int, payload: bytes) -> None:
+def test_bulk_channel_messages(kind: int, payload: bytes) -> None:
     try:
         message = wire.decode(kind, payload)
     except InvalidMessage:
@@ -84,7 +83,7 @@ def test_messages_of_the_bulk_channel(kind: int, payload: bytes) -> None:
 
 @BUDGET
 @given(damaged(values(HANDSHAKE.shape).map(HANDSHAKE.encode)) | garbage())
-def test_greetings(raw: bytes) -> None:
+def test_handshakes(raw: bytes) -> None:
     try:
         hello = check_hello(raw, member="a")
     except (InvalidMessage, Refused):
@@ -95,8 +94,8 @@ def test_greetings(raw: bytes) -> None:
 @BUDGET
 @given(st.data())
 def test_validator_sets(data: st.DataObject) -> None:
-    whole = Harness().genesis.validators.encode()
-    raw = data.draw(damaged(st.just(whole)) | garbage())
+    valid = Harness().genesis.validators.encode()
+    raw = data.draw(damaged(st.just(valid)) | garbage())
     try:
         found = ValidatorSet.decode(raw)
     except InvalidMessage:
@@ -108,12 +107,12 @@ def test_validator_sets(data: st.DataObject) -> None:
 @given(st.data())
 def test_receipts(harness: Harness, data: st.DataObject) -> None:
     raw = RECEIPT.encode(harness.receipt())
-    bent = data.draw(damaged(st.just(raw)) | garbage())
-    if bent == raw:
-        verify(bent, harness.genesis)
+    corrupted = data.draw(damaged(st.just(raw)) | garbage())
+    if corrupted == raw:
+        verify(corrupted, harness.genesis)
         return
     with pytest.raises(NotVerified):
-        verify(bent, harness.genesis)
+        verify(corrupted, harness.genesis)
 
 
 @BUDGET
@@ -122,8 +121,8 @@ def test_genesis_files(
     harness: Harness, tmp_path_factory: pytest.TempPathFactory, data: st.DataObject
 ) -> None:
     path = tmp_path_factory.getbasetemp() / "fuzzed-genesis.json"
-    whole = json.dumps(to_document(harness.genesis)).encode()
-    path.write_bytes(data.draw(damaged(st.just(whole)) | JSON_TEXT | st.binary(max_size=80)))
+    valid = json.dumps(to_document(harness.genesis)).encode()
+    path.write_bytes(data.draw(damaged(st.just(valid)) | JSON_TEXT | st.binary(max_size=80)))
     try:
         genesis = load_genesis(path)
     except InvalidMessage:
@@ -138,10 +137,10 @@ def test_wallet_files(data: st.DataObject) -> None:
     wallet = new_wallet("clinician", "hospital-a", random.Random(1).randbytes)
     raw = encrypt_wallet(wallet, b"passphrase", CHEAP, random.Random(2).randbytes)
     assert decrypt_wallet(raw, b"passphrase") == wallet
-    bent = data.draw(damaged(st.just(raw)) | garbage())
-    if bent != raw:
+    corrupted = data.draw(damaged(st.just(raw)) | garbage())
+    if corrupted != raw:
         with pytest.raises(WalletError):
-            decrypt_wallet(bent, b"passphrase")
+            decrypt_wallet(corrupted, b"passphrase")
 
 
 @BUDGET
@@ -155,16 +154,16 @@ def test_configurations(
 ) -> None:
     path = tmp_path_factory.getbasetemp() / "fuzzed-node.toml"
     path.write_text(text, "utf-8", errors="surrogatepass")
-    _, rejection = attempt(lambda: load_file(path, {}, environ), OperatorError)
-    assert rejection is None or rejection.code in {"E002", "E003", "E004", "E005", "E012"}
+    _, error = attempt(lambda: load_file(path, {}, environ), OperatorError)
+    assert error is None or error.code in {"E002", "E003", "E004", "E005", "E012"}
 
 
 @BUDGET
 @given(JSON_TEXT | damaged(JSON_TEXT) | st.binary(max_size=80))
 def test_fhir_json(raw: bytes) -> None:
-    value, rejection = attempt(lambda: fhir_json.parse(raw), InvalidMessage)
-    if rejection is not None:
-        assert rejection.code.startswith("json.")
+    value, error = attempt(lambda: fhir_json.parse(raw), InvalidMessage)
+    if error is not None:
+        assert error.code.startswith("json.")
         return
     written = fhir_json.canonical(value)
     assert fhir_json.parse(written) == value
@@ -174,9 +173,9 @@ def test_fhir_json(raw: bytes) -> None:
 @BUDGET
 @given(damaged(st.just(written(document(*EVENTS)))) | JSON_TEXT | st.binary(max_size=80))
 def test_epcis_documents(raw: bytes) -> None:
-    found, rejection = attempt(lambda: parse_document(raw), InvalidMessage)
-    if rejection is not None:
-        assert 1 <= len(rejection.faults) <= 32
+    found, error = attempt(lambda: parse_document(raw), InvalidMessage)
+    if error is not None:
+        assert 1 <= len(error.faults) <= 32
         return
     for event in found.events:
         alone = {**event.raw, "@context": list(event.context)}
@@ -185,10 +184,10 @@ def test_epcis_documents(raw: bytes) -> None:
 
 @BUDGET
 @given(st.text("()0123456789\x1d]dCQe/:%.*abc", max_size=60) | st.text(max_size=60))
-def test_names_of_things(text: str) -> None:
+def test_identifiers_and_barcodes(text: str) -> None:
     for read in (parse_identifier, lambda label: read_barcode(label, 2026)):
-        found, rejection = attempt(lambda read=read: read(text), InvalidMessage)
-        assert found or rejection.code.startswith(("identifier.", "barcode."))
+        found, error = attempt(lambda read=read: read(text), InvalidMessage)
+        assert found or error.code.startswith(("identifier.", "barcode."))
 
 
 @BUDGET
@@ -204,18 +203,18 @@ def test_json_bodies(raw: bytes) -> None:
 @BUDGET
 @given(st.lists(st.binary(max_size=40), max_size=6))
 def test_batch_streams(chunks: list[bytes]) -> None:
-    """However a stream is cut, its frames are the same."""
-    assert cut(chunks) == cut([b"".join(chunks)])
+    """The frames of a stream do not depend on how it is split into chunks."""
+    assert split_frames(chunks) == split_frames([b"".join(chunks)])
 
 
-def cut(chunks: list[bytes]) -> list[bytes | str]:
+def split_frames(chunks: list[bytes]) -> list[bytes | str]:
     stream, found = Frames(), list[bytes | str]()
     for chunk in chunks:
         stream.feed(chunk)
         try:
             found += stream
-        except InvalidMessage as rejection:
-            return [*found, rejection.code]
+        except InvalidMessage as error:
+            return [*found, error.code]
     return found
 
 
@@ -240,9 +239,9 @@ CLAIMS = st.dictionaries(
     | st.text(alphabet="eyJ.-_09", max_size=60)
 )
 def test_assertions(text: str) -> None:
-    _, rejection = attempt(lambda: assertions.read(text, ["node"], 30.0, 0.0), Problem)
-    assert rejection is None or 400 <= rejection.status < 500
-    assert rejection is not None or assertions.signer(text, [bytes(32)]) is None
+    _, error = attempt(lambda: assertions.read(text, ["node"], 30.0, 0.0), Problem)
+    assert error is None or 400 <= error.status < 500
+    assert error is not None or assertions.signer(text, [bytes(32)]) is None
 
 
 def part(value: Any) -> str:

@@ -38,8 +38,8 @@ from tests.ledger.harness import (
     put,
     record_by,
 )
-from tests.support import next_release
-from tests.support.next_release import NoticePost
+from tests.support import next_version
+from tests.support.next_version import NoticePost
 
 THREE = ("admin-a", "admin-b", "admin-w")
 VALIDATORS = ("hospital-a", "hospital-b", "wholesaler")
@@ -141,7 +141,7 @@ def refusal(raw: bytes, parameters: Parameters) -> tuple[str, str, str]:
 
 @pytest.fixture
 def _next_release() -> Iterator[None]:
-    with next_release.installed():
+    with next_version.installed():
         yield
 
 
@@ -184,7 +184,7 @@ class TestRules:
     def test_before_the_activation_the_next_release_refuses_as_the_present_one(
         self, harness: Harness
     ) -> None:
-        with next_release.installed():
+        with next_version.installed():
             whole = harness.transaction("admin-a", NOTICE)
             raws = (
                 encoded(whole),
@@ -203,10 +203,10 @@ class TestRules:
             early = harness.prepared("admin-a", DEVICE)
             harness.commit()
         assert harness.submit("admin-a", NOTICE) == OK
-        assert harness.state.get(next_release.NOTICE.key(NOTICE.notice)) is not None
+        assert harness.state.get(next_version.NOTICE.key(NOTICE.notice)) is not None
         with pytest.raises(InvalidMessage, match=r"rules\.changed"):
             harness.commit(early)
-        with pytest.raises(InvalidMessage, match=next_release.STRICTER):
+        with pytest.raises(InvalidMessage, match=next_version.STRICTER):
             prepare_again(early, harness.parameters)
 
     def test_validators_do_not_change_so_that_too_few_have_a_decided_version(

@@ -3,7 +3,7 @@
 `recorded/rules-N` has the stories of `odd_stories`, with transactions that are rejected among them.
 If this test fails, the change would make a node part from an existing chain: it belongs to a new
 version of the rules. Only a version that is not released yet is recorded anew, with
-`--rewrite-transcripts`. Version 2 is that of `tests.support.next_release`.
+`--rewrite-transcripts`. Version 2 is that of `tests.support.next_version`.
 """
 
 import lzma
@@ -37,7 +37,7 @@ from tests.ledger.edge_cases.trials import Case
 from tests.ledger.edge_cases.values import odd_values, spots_of
 from tests.ledger.governance_harness import activation, card_of, change, joining
 from tests.ledger.harness import START_MS, digest, key
-from tests.support import next_release
+from tests.support import next_version
 
 RECORDED = Path(__file__).with_name("recorded")
 
@@ -150,14 +150,14 @@ def record(version: int) -> Recording:
     harness.decide(activation("two", 2, after=2), shown)
     harness.commit()
     if version == 2:
-        harness.enact(by("hospital-a-admin", next_release.NoticePost(digest("notice"))))
+        harness.enact(by("hospital-a-admin", next_version.NoticePost(digest("notice"))))
     return harness.recording
 
 
 @pytest.fixture(scope="module", autouse=True)
 def _recorded_anew(request: pytest.FixtureRequest) -> None:
     if request.config.getoption("--rewrite-transcripts"):
-        for version, release in ((1, nullcontext), (2, next_release.installed)):
+        for version, release in ((1, nullcontext), (2, next_version.installed)):
             with release():
                 raw = msgspec.msgpack.encode(record(version))
             (RECORDED / f"rules-{version}").write_bytes(lzma.compress(raw))
@@ -172,7 +172,7 @@ def recording_of(version: int) -> Recording:
     ("release", "version"),
     [
         *((nullcontext, each) for each in RULE_SETS),
-        *((next_release.installed, each) for each in (1, 2)),
+        *((next_version.installed, each) for each in (1, 2)),
     ],
 )
 def test_recorded_blocks_give_the_roots_in_their_headers(release, version: int) -> None:

@@ -1,4 +1,4 @@
-"""One network for all tests that leave it as they found it."""
+"""The network shared by all tests that leave it intact."""
 
 from collections.abc import Iterator
 
@@ -15,7 +15,7 @@ def network(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Testnet]:
 
 @pytest.fixture
 def faulty_network(network: Testnet) -> Iterator[Testnet]:
-    """The shared network for a test that breaks it; mended afterwards, however the test ended."""
+    """The shared network, for a test that injects faults. It is restored after the test."""
     yield network
     network.testnet("heal")
     network.up()

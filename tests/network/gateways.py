@@ -1,5 +1,5 @@
-"""The gateways of two hospitals on a network of real processes, as their staff and patients see
-them: FHIR with tokens, and transactions that wallets sign."""
+"""The gateways of two hospitals on real nodes, as staff and patients use them: FHIR requests with
+tokens, and transactions signed by wallets."""
 
 import json
 import time
@@ -54,12 +54,12 @@ T = TypeVar("T")
 
 @dataclass
 class Gateways:
-    """`ask` speaks FHIR at a node as one of `staff`, or as its organization's service."""
+    """A client that acts at any node as a member of `staff` or as the organization's service."""
 
     network: Testnet
     staff: dict[str, Wallet] = field(default_factory=dict)
     errors: list[Reply] = field(default_factory=list)
-    """Every answer that was no 2xx."""
+    """Every response with a status of 300 or above."""
     _tokens: dict[tuple[str, str], str] = field(default_factory=dict)
 
     async def enroll_staff(self) -> None:
@@ -81,7 +81,8 @@ class Gateways:
     async def request(
         self, node: str, method: str, path: str, who: str = "", **request: Any
     ) -> Reply:
-        """`who` is of the staff; `resource` goes as the body, `purpose` as the purpose of use."""
+        """Sends a request as `who`. `resource` becomes the body, and `purpose` the purpose of
+        use."""
         url = path if path.startswith("http") else self.network.base(node) + BASE + path
         headers = dict(request.pop("headers", {}))
         if (purpose := request.pop("purpose", None)) is not None:
@@ -96,7 +97,7 @@ class Gateways:
                     reply = Reply(response.status, response.headers, await response.read())
                 if reply.status != 401:
                     break
-                # The node has been restarted, or has given newer ones to the same principal.
+                # The node has restarted, or newer tokens have displaced this one.
                 del self._tokens[node, who or node]
         if reply.status >= 300:
             self.errors.append(reply)
@@ -109,13 +110,13 @@ class Gateways:
         return await self.request(node, "POST", path, who, resource=resource)
 
     async def create(self, node: str, resource: Any, who: str = "") -> bytes:
-        """The record that `resource` has become."""
+        """Creates `resource` and returns its record id."""
         reply = await self.post(node, f"/{resource['resourceType']}", resource, who)
         assert reply.status == 201, reply.body
         return bytes.fromhex(reply.document["id"])
 
     async def load(self, node: str, bundle: Any) -> list[str]:
-        """Where each entry of a transaction went: `Type/id`."""
+        """Posts a transaction bundle and returns the `Type/id` of each entry."""
         reply = await self.post(node, "", bundle)
         assert reply.status == 200, reply.body
         entries = reply.document["entry"]
@@ -145,7 +146,7 @@ class Gateways:
         return self._tokens[node, who]
 
     async def alerts(self, node: str, who: str, after: int) -> AsyncIterator[dict[str, Any]]:
-        """What `who` is alerted of from the block behind `after` on, without end."""
+        """Yields the alerts for `who` from the blocks above height `after`, forever."""
         url = f"{self.network.base(node)}/v1/events?after={after}"
         async with aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=TIMEOUT_S)) as session:
             headers = {"Authorization": f"Bearer {await self._token(session, node, who)}"}
@@ -162,7 +163,7 @@ class Gateways:
     # Transactions.
 
     def patient(self, pseudonym: bytes) -> Wallet:
-        """The wallet that registering her has left."""
+        """Returns the wallet that was created when the patient was registered."""
         return self.network.wallet(f"patient-{pseudonym.hex()}")
 
     def builder(self, sender: Wallet) -> TransactionBuilder:
@@ -176,7 +177,8 @@ class Gateways:
         *,
         read_at: tuple[str, ...] = (A, B),
     ) -> int:
-        """Submitted by the node's own service, whoever signed; the height."""
+        """Commits the transaction through `node`, waits until the nodes in `read_at` have its
+        block, and returns the height. The node's service submits it unless `wallet` is given."""
         built = builder.sign(in_half_an_hour_ms())
         async with self.network.api(node, wallet or node) as api:
             done = await api.submit(built.raw, built.attachments)
@@ -189,7 +191,7 @@ class Gateways:
         return done.height
 
     async def rejection_code(self, node: str, builder: TransactionBuilder, wallet: str = "") -> str:
-        """Why the ledger takes it not, neither at the node's door nor in a block."""
+        """Submits a transaction that must be rejected, and returns the error code."""
         with pytest.raises(ApiError) as rejected:
             await self.commit(node, builder, wallet)
         return rejected.value.code
@@ -200,7 +202,7 @@ class Gateways:
         provision: Provision,
         standing: tuple[CategoryKey, ...] = (),
     ) -> bytes:
-        """The patient permits hospital B something; the consent, once its node knows of it."""
+        """Grants hospital B a consent, and returns its id once B's node has it."""
         builder = self.builder(self.patient(pseudonym))
         reader = None
         if standing:
@@ -230,7 +232,7 @@ class Gateways:
         return proposal
 
     async def erase(self, pseudonym: bytes) -> bytes:
-        """She asks for it, and her hospital grants it, step by step; the erasure."""
+        """Requests erasure as the patient and approves it until it is complete. Returns its id."""
         builder = self.builder(self.patient(pseudonym))
         erasure = builder.request_erasure(pseudonym)
         await self.commit(A, builder)
@@ -246,10 +248,10 @@ class Gateways:
                 if entries[erasure].status == "erased":
                     return erasure
 
-    # What the chain says.
+    # Queries.
 
     async def general_key(self, pseudonym: bytes, node: str = A) -> CategoryName:
-        """The current key of what hospital A writes about her, the emergency summary aside."""
+        """Returns the name of the current key for the patient's general records at hospital A."""
         async with self.network.api(node) as api:
             found = [
                 CategoryName(each.owner, each.category, each.author, each.entry.epoch)
@@ -267,7 +269,7 @@ class Gateways:
             return [each async for each in api.items(endpoints.KEY_GRANTS, pseudonym)]
 
     async def wait_for_entry(self, node: str, key: bytes, codec: Codec[T]) -> T:
-        """What stands under a key of the state, proven, as soon as something does."""
+        """Waits until the state has `key`, verifies the proof and returns the entry."""
         genesis = load_genesis(self.network.path / "genesis.json")
         async with self.network.api(node) as api:
 
@@ -280,8 +282,7 @@ class Gateways:
 
 
 class StolenNode:
-    """Everything that an organization has: a copy of its node's directory, with its keys, opened by
-    somebody who cares for no rule."""
+    """An attacker's copy of a node's directory, including all of the organization's keys."""
 
     def __init__(self, network: Testnet, node: str, folder: Path) -> None:
         directory = Directory(network.path / node)
@@ -297,7 +298,7 @@ class StolenNode:
         self._attachments = tuple(self._every_attachment())
 
     def keys_of(self, names: Iterable[CategoryName]) -> set[CategoryKey]:
-        """Those of the keys `names` that any seal in the directory, or its vault, gives."""
+        """Returns those of the named keys that the vault or any seal in the directory yields."""
         wanted = tuple(names)
         vault = open_vault(self._copy.path, self._passphrase, self._wallet.author, random_bytes)
         try:
@@ -311,9 +312,9 @@ class StolenNode:
         return found
 
     def opens(self, record: bytes, entry: RecordEntry, keys: Iterable[CategoryKey]) -> bool:
-        """True where any of `keys`, under whatever name, opens the version `entry`."""
+        """Returns whether any of `keys`, whatever its name, decrypts the record version `entry`."""
         name = category_name(record, entry, entry.content) if entry.content else None
-        assert name is not None, "it has a content"
+        assert name is not None, "the record has no content"
         content = next(
             each
             for each in self._attachments
@@ -331,7 +332,7 @@ class StolenNode:
         return open_category_key(raw, name, chain_id, self._wallet.keyring())
 
     def _every_attachment(self) -> Iterator[bytes]:
-        """Every one that a block of the copied chain names, as far as it is here."""
+        """Yields every stored attachment that a block of the copied chain refers to."""
         store = open_store(self._copy.data_path, self._copy.genesis().hash)
         attachments = AttachmentStore.open(self._copy.attachments_path, lambda: 0)
         try:

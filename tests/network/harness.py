@@ -1,4 +1,4 @@
-"""A network of real node processes as an operator has it: the command line, a wallet's calls."""
+"""A network of real node processes, driven through the command line and the API client."""
 
 import asyncio
 import json
@@ -35,7 +35,7 @@ VALID_MS = 1_800_000
 
 @dataclass(frozen=True)
 class CommandResult:
-    """How a command ended and what it printed."""
+    """The exit code and output of a command."""
 
     exit_code: int
     out: bytes
@@ -47,7 +47,7 @@ class CommandResult:
 
 
 def run(command: list[str], environ: dict[str, str] | None = None) -> CommandResult:
-    """Runs a command without any `MEDLOCK_*` of ours."""
+    """Runs a command without this process's `MEDLOCK_*` variables."""
     ours = {name: text for name, text in os.environ.items() if not name.startswith("MEDLOCK_")}
     done = subprocess.run(
         command,
@@ -63,14 +63,16 @@ def run(command: list[str], environ: dict[str, str] | None = None) -> CommandRes
 def medlock(
     *arguments: object, exit_code: int = 0, environ: dict[str, str] | None = None
 ) -> CommandResult:
-    """Runs the command line; it must end with `exit_code`."""
+    """Runs a `medlock` command in a fork of the zygote, and checks its exit code."""
     output = run([str(zygote.program()), *map(str, arguments)], environ)
-    assert output.exit_code == exit_code, f"{arguments} ended with {output.exit_code}: {output.err}"
+    assert output.exit_code == exit_code, (
+        f"{arguments} exited with {output.exit_code}: {output.err}"
+    )
     return output
 
 
 class Testnet:
-    """Four nodes in `path`."""
+    """A test network in `path`. `names` lists its nodes and must be a prefix of `NODES`."""
 
     __test__ = False
 
@@ -80,11 +82,11 @@ class Testnet:
         self._wallets: dict[str, Wallet] = {}
 
     def make(self) -> None:
-        """The directories as `up` makes them, before any node has run."""
+        """Creates the node directories without starting the nodes."""
         make_testnet(self.path, Settings(len(self.names)))
 
     def up(self, *options: str) -> Any:
-        """Starts those nodes that do not run, and waits until all stand at one block."""
+        """Starts the nodes that are not running, and waits until all are at the same block."""
         if self.names != NODES:
             options += ("-n", str(len(self.names)))
         output = medlock(
@@ -99,20 +101,20 @@ class Testnet:
         return medlock("testnet", command, *arguments, "--dir", self.path, exit_code=exit_code)
 
     def run(self, group: str, *arguments: object, exit_code: int = 0) -> CommandResult:
-        """A command that takes `--node` and `--as`."""
+        """Runs a command against this network's directory."""
         return medlock(group, *arguments, "--dir", self.path, exit_code=exit_code)
 
     def kill(self, *names: str) -> None:
-        """SIGKILL to all of them, faster than one command for each could."""
+        """Sends SIGKILL to the nodes at nearly the same time."""
         self._signal(signal.SIGKILL, names)
 
     def kill_and_wait(self, *names: str) -> None:
-        """SIGKILL to all of them; at return they hold no file."""
+        """Sends SIGKILL to the nodes and waits until their files are closed."""
         pids = self._signal(signal.SIGKILL, names)
         until(lambda: not any(map(has_files, pids)), "the killed nodes to close their files")
 
     def pause(self, *names: str) -> None:
-        """SIGSTOP to all of them; at return all have stopped."""
+        """Sends SIGSTOP to the nodes and waits until all have stopped."""
         pids = self._signal(signal.SIGSTOP, names)
         until(lambda: all(map(is_stopped, pids)), "the nodes to stop")
 
@@ -124,7 +126,7 @@ class Testnet:
         return pids
 
     async def isolate(self, name: str) -> None:
-        """Cuts a node off; at return it knows that it is alone. `testnet("heal")` ends it."""
+        """Cuts a node off and waits until it notices. `testnet("heal")` reconnects it."""
         others = ",".join(each for each in NODES if each != name)
         self.testnet("partition", f"{name}/{others}")
 
@@ -137,7 +139,7 @@ class Testnet:
             await async_until(is_alone)
 
     def nodes(self) -> dict[str, Any]:
-        """What `testnet ps` tells of each."""
+        """Returns the output of `testnet ps` by node name."""
         document = medlock("testnet", "ps", "--json", "--dir", self.path).document
         return {each["name"]: each for each in document["nodes"]}
 
@@ -146,7 +148,7 @@ class Testnet:
         return str(next(each["api"] for each in state["nodes"] if each["name"] == name))
 
     def wallet(self, name: str) -> Wallet:
-        """A demo wallet, kept as it was when it was first asked for."""
+        """Returns a demo wallet. It is loaded once, so later changes to the file are not seen."""
         if name not in self._wallets:
             passphrase = (self.path / "wallets" / "passphrase").read_bytes().strip()
             path = self.path / "wallets" / f"{name}.wallet"
@@ -162,7 +164,7 @@ class Testnet:
     async def api(
         self, node: str, wallet: str | None = None, deadline_s: float = TIMEOUT_S
     ) -> AsyncIterator[Client]:
-        """The node's API as somebody; as its own organization's service where nobody is named."""
+        """Connects to a node with `wallet`, by default as the node's own service."""
         identity = self.wallet(wallet or node)
         retry_policy = RetryPolicy(deadline_s=deadline_s, attempt_s=deadline_s)
         async with connect(
@@ -171,15 +173,15 @@ class Testnet:
             yield api
 
     async def get(self, node: str, path: str = "/v1/status") -> dict[str, Any]:
-        """A document of the node's API, or an `ApiError` soon."""
+        """Returns the JSON response to a GET request. Retries while the node is unreachable."""
         async with self.api(node) as api:
             return await api.get_json(path)
 
     async def equivocation_count(self, node: str) -> int:
-        """How many proofs the node has counted that somebody said two things at once."""
+        """Returns the number of equivocation proofs that the node has recorded."""
         async with self.api(node) as api:
-            answer = await api._transport.call(Request("GET", "/metrics"))
-        counted = re.search(rb"^medlock_evidence_total (\S+)$", answer.body, re.MULTILINE)
+            response = await api._transport.call(Request("GET", "/metrics"))
+        counted = re.search(rb"^medlock_evidence_total (\S+)$", response.body, re.MULTILINE)
         assert counted is not None
         return int(float(counted[1]))
 
@@ -187,7 +189,7 @@ class Testnet:
         return await self.get(node, "/v1/why-stalled")
 
     def new_transaction(self) -> BuiltTransaction:
-        """A signed transaction that is valid on its own: hospital A enrols a clinician."""
+        """Returns an independent, valid transaction in which hospital A enrolls a clinician."""
         builder = TransactionBuilder(
             self.network, self.wallet("hospital-a-administrator"), random_bytes
         )
@@ -195,7 +197,7 @@ class Testnet:
         return builder.sign(in_half_an_hour_ms())
 
     async def commit(self, node: str, deadline_s: float = TIMEOUT_S) -> int:
-        """Has `node` commit something; the height."""
+        """Commits a new transaction through `node` and returns the block height."""
         async with self.api(node, "hospital-a-administrator", deadline_s) as api:
             submitted = await api.submit(self.new_transaction().raw)
         assert submitted.result is not None
@@ -204,16 +206,16 @@ class Testnet:
         return submitted.height
 
     async def wait_for_height(self, node: str, height: int) -> None:
-        """Waits until `node` has a block that another node has acknowledged."""
+        """Waits until `node` has the block at `height`."""
         async with self.api(node) as api:
 
-            async def has_it() -> bool:
+            async def has_block() -> bool:
                 return bool((await api.get_json("/v1/status"))["height"] >= height)
 
-            await async_until(has_it, f"height {height} at {node}", poll_s=POLL_S)
+            await async_until(has_block, f"height {height} at {node}", poll_s=POLL_S)
 
     async def wait_for_agreement(self, height: int = 0) -> dict[str, Any]:
-        """Waits until all four stand at one block, at `height` or above; one of the answers."""
+        """Waits until all nodes are at the same block, at `height` or above. Returns one status."""
         async with AsyncExitStack() as stack:
             apis = [await stack.enter_async_context(self.api(name)) for name in self.names]
 
@@ -234,7 +236,7 @@ class Testnet:
         await async_until(is_waiting, f"a view change at {names}", poll_s=POLL_S)
 
     async def is_committed_on_all(self, transactions: list[bytes]) -> bool:
-        """True where every node has committed every one of `transactions`."""
+        """Returns whether every node has committed all of `transactions`."""
         for name in self.names:
             async with self.api(name) as api:
                 found = await asyncio.gather(*map(api.transaction, transactions))
@@ -255,18 +257,18 @@ def running(path: Path, *options: str, names: tuple[str, ...] = NODES) -> Iterat
 
 
 def has_files(pid: int) -> bool:
-    """False once the process is gone, or is nothing but an exit code."""
-    # Its main thread may end first: files are closed by the last one.
+    """Returns whether the process still exists and is not a zombie."""
+    # The main thread may exit first, but files are closed only when the last thread exits.
     return not _thread_states(pid) <= {b"Z", b"X"}
 
 
 def is_stopped(pid: int) -> bool:
-    """True where every thread has stopped, the one in the middle of a write included."""
+    """Returns whether every thread has stopped, including any that was in the middle of a write."""
     return _thread_states(pid) <= {b"T", b"t"}
 
 
 def _thread_states(pid: int) -> set[bytes]:
-    """As in proc(5). The process, or any of its threads, may end while they are read."""
+    """Returns the states of the threads (see proc(5)), ignoring threads that exit meanwhile."""
     states = set()
     with suppress(FileNotFoundError, ProcessLookupError):
         for each in Path(f"/proc/{pid}/task").iterdir():
@@ -281,10 +283,10 @@ def in_half_an_hour_ms() -> int:
 
 @asynccontextmanager
 async def load(network: Testnet, nodes: tuple[str, ...]) -> AsyncIterator[list[bytes]]:
-    """Clients that submit one transaction after the other at `nodes`, until the block ends.
+    """Runs one client per node that submits transactions in sequence.
 
-    The list grows by the ids of those that a node has acknowledged as committed. What is under way
-    at the end is given up, and so is a client whose node has died.
+    Yields a growing list of the ids that were acknowledged as committed. Transactions that are
+    still pending on exit are abandoned.
     """
     acknowledged: list[bytes] = []
 

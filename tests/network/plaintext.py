@@ -12,10 +12,12 @@ READABLE = re.compile(rb"[\x20-\x7e]{8,}")
 LENGTH_MIN = 8
 
 
-def personal_words(bundle: Any) -> Iterator[bytes]:
-    """Every string of eight bytes or more in a resource about a person or a place, and every name
-    by which another resource calls one; but not who issues record numbers, which node.toml says,
-    nor the names of resource types, by which searches are logged."""
+def personal_strings(bundle: Any) -> Iterator[bytes]:
+    """Yields the identifying strings of at least eight bytes in a bundle.
+
+    These are all strings in resources about a person or organization, and the display names in
+    references. Identifier systems (in node.toml) and resource types (in logs) are excluded.
+    """
     for entry in bundle["entry"]:
         resource = entry["resource"]
         for value in walk(resource, everything=resource["resourceType"] in PERSONAL_TYPES):
@@ -42,23 +44,23 @@ def walk(value: Any, *, everything: bool) -> Iterator[str]:
             yield str(value)
 
 
-def bytes_below(directory: Path) -> bytes:
-    """All files below `directory`, one after the other."""
+def read_all_files(directory: Path) -> bytes:
+    """Returns the concatenated contents of all files below `directory`."""
     chunks: list[bytes] = []
     for path in sorted(directory.rglob("*")):
         try:
             chunks.append(path.read_bytes() if path.is_file() else b"")
         except FileNotFoundError:
-            continue  # LevelDB has merged it into another
+            continue  # LevelDB compacted the file away.
     return b"\n".join(chunks)
 
 
-def found_in(directory: Path, words: set[bytes]) -> list[bytes]:
-    """Those of `words` that stand in a file below `directory`.
+def find_in_files(directory: Path, strings: set[bytes]) -> list[bytes]:
+    """Returns those of `strings` that occur in a file below `directory`.
 
-    Most are plain ASCII and can only stand where eight and more such bytes follow each other, which
-    is rare in ciphertext: that makes a thousand searches quick.
+    ASCII strings are searched only in runs of printable bytes. Such runs are rare in ciphertext,
+    which makes a thousand searches fast.
     """
-    raw = bytes_below(directory)
+    raw = read_all_files(directory)
     text = b"\n".join(READABLE.findall(raw))
-    return [word for word in words if word in (text if READABLE.fullmatch(word) else raw)]
+    return [string for string in strings if string in (text if READABLE.fullmatch(string) else raw)]

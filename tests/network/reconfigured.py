@@ -1,4 +1,4 @@
-"""A node of a test network with other settings, as its operator would give them."""
+"""Changes the settings of one node of a test network, as its operator would."""
 
 import sys
 import tomllib
@@ -16,7 +16,7 @@ AT: Final = "hospital-b"
 
 @contextmanager
 def reconfigured(network: Testnet, table: str = "", lines: str = "") -> Iterator[Directory]:
-    """`AT` with more `lines` in a table of its node.toml; as it was when the block ends."""
+    """Restarts `AT` with `lines` added to a table of node.toml, and restores the file afterward."""
     directory = Directory(network.path / AT)
     before = directory.config_path.read_text()
     if table:
@@ -30,7 +30,7 @@ def reconfigured(network: Testnet, table: str = "", lines: str = "") -> Iterator
 
 
 def write(directory: Directory, table: str, lines: str) -> None:
-    """Puts `lines` into a table of node.toml, in place of what it says of the same keys."""
+    """Writes `lines` into a table of node.toml, replacing existing values of the same keys."""
     tables = tomllib.loads(directory.config_path.read_text())
     tables.setdefault(table, {}).update(tomllib.loads(lines))
     flat = {
@@ -45,7 +45,7 @@ def restart(directory: Directory) -> None:
     if directory.running() is not None:
         medlock("stop", "--dir", directory.path)
     before = starts(directory)
-    # By a process that ends: the node is the network's to stop, and no child of the tests.
+    # Start the node from a process that exits. As a child of the tests it would have to be reaped.
     program = "import sys, testnet.processes as p; p.spawn(p.Directory(p.Path(sys.argv[1])))"
     assert run([sys.executable, "-c", program, str(directory.path)]).exit_code == 0
     until(lambda: starts(directory) > before)

@@ -1,7 +1,4 @@
-"""The wheel, installed as somebody has it who never saw the repository.
-
-Needs the package index, from which pip takes the dependencies.
-"""
+"""Tests the wheel as a user installs it, outside the repository. Requires the package index."""
 
 import json
 import os
@@ -30,8 +27,8 @@ SCENARIO = ROOT / "configs" / "scenarios" / "power-cut.toml"
 EXAMPLE = ROOT / "docs" / "testing-on-medlock.md"
 TUTORIAL = ROOT / "docs" / "tutorial.md"
 IMPORT = "import importlib, sys; [importlib.import_module(name) for name in sys.argv[1:]]"
-OURS = ("MEDLOCK_", "PYTEST_", "PYTHON", "VIRTUAL_ENV")
-"""How the variables begin that could lead from there to the checkout."""
+LEAKING = ("MEDLOCK_", "PYTEST_", "PYTHON", "VIRTUAL_ENV")
+"""Prefixes of the environment variables that could point to the checkout."""
 SDIST = "import setuptools.build_meta as backend; print(backend.build_sdist('dist'))"
 MISNAMED = """
 import node
@@ -55,11 +52,11 @@ class Project:
 
     @property
     def environ(self) -> dict[str, str]:
-        kept = {name: text for name, text in os.environ.items() if not name.startswith(OURS)}
-        return kept | {"PATH": str(self.programs)}  # so there is no Node.js
+        kept = {name: text for name, text in os.environ.items() if not name.startswith(LEAKING)}
+        return kept | {"PATH": str(self.programs)}  # This PATH has no Node.js.
 
     def run(self, *command: str | Path, exit_code: int = 0) -> str:
-        """What the command prints; it must end with `exit_code`."""
+        """Runs a command, checks its exit code and returns its output."""
         program = shutil.which(command[0], path=self.environ["PATH"])
         assert program is not None, f"{command[0]} is not installed"
         done = subprocess.run(
@@ -72,7 +69,7 @@ class Project:
             text=True,
             check=False,
         )
-        output = f"{' '.join(map(str, command))} ended with {done.returncode}:\n{done.stdout}"
+        output = f"{' '.join(map(str, command))} exited with {done.returncode}:\n{done.stdout}"
         assert done.returncode == exit_code, output
         return done.stdout
 
@@ -84,7 +81,7 @@ class Project:
         return {path.name for path in self.path.glob(".venv/lib/python*/site-packages/*")}
 
 
-def made(path: Path) -> Project:
+def create_project(path: Path) -> Project:
     subprocess.run([sys.executable, "-m", "venv", path / ".venv"], check=True)
     project = Project(path)
     (project.programs / "git").symlink_to(shutil.which("git") or "git")
@@ -93,13 +90,13 @@ def made(path: Path) -> Project:
 
 @pytest.fixture(scope="module")
 def source(tmp_path_factory: pytest.TempPathFactory) -> Project:
-    """A copy of the repository, without tests and history, that can build."""
+    """A copy of the repository without tests or history, with the build requirements installed."""
     path = tmp_path_factory.mktemp("source") / "medlock"
-    left_out = shutil.ignore_patterns(
+    ignored = shutil.ignore_patterns(
         ".*", "__pycache__", "*.egg-info", "build", "dist", "tests", "node_modules", "vendor"
     )
-    shutil.copytree(ROOT, path, ignore=left_out)
-    project = made(path)
+    shutil.copytree(ROOT, path, ignore=ignored)
+    project = create_project(path)
     settings = tomllib.loads((path / "pyproject.toml").read_text("utf-8"))
     project.pip("install", *settings["build-system"]["requires"], NODE_JS)
     for name in ("node", "npm", "npx"):
@@ -109,10 +106,10 @@ def source(tmp_path_factory: pytest.TempPathFactory) -> Project:
 
 @pytest.fixture(scope="module")
 def wheel(source: Project) -> Path:
-    return built(source, source.path, "dist")
+    return build_wheel(source, source.path, "dist")
 
 
-def built(source: Project, project: Path, folder: str) -> Path:
+def build_wheel(source: Project, project: Path, folder: str) -> Path:
     source.pip("wheel", "--no-deps", "--no-build-isolation", "-w", folder, project)
     (wheel,) = (source.path / folder).glob("*.whl")
     return wheel
@@ -120,8 +117,8 @@ def built(source: Project, project: Path, folder: str) -> Path:
 
 @pytest.fixture(scope="module")
 def installed(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Project:
-    """A project of its own, with a history of its own, in which the wheel alone is installed."""
-    project = made(tmp_path_factory.mktemp("project"))
+    """A separate project with its own Git history, in which the wheel is installed."""
+    project = create_project(tmp_path_factory.mktemp("project"))
     before = project.packages()
     project.pip("install", "--no-deps", wheel)
     added = project.packages() - before
@@ -159,7 +156,7 @@ def test_the_tutorial_works_with_the_installed_wheel(
             shell.check(block)
 
 
-def test_a_network_runs_with_its_samples_and_stories(testnet: Project) -> None:
+def test_a_network_runs_with_its_samples_and_demos(testnet: Project) -> None:
     assert "Committed demo-patient.json" in testnet.run("medlock", "testnet", "up", "--detach")
     assert "steps: held" in testnet.run("medlock", "testnet", "demo")
     assert "steps: held" in testnet.run("medlock", "testnet", "demo", "supply")
@@ -172,48 +169,48 @@ def test_every_page_is_served_without_node_js(testnet: Project) -> None:
     with sync_playwright() as playwright, launch(playwright) as browser:
         devices = Devices(browser, consortium)
         for page in every_page(devices, printed, "en-GB"):
-            if "/goods/scan" in page.url:  # what is loaded only when somebody scans
+            if "/goods/scan" in page.url:  # The barcode reader is loaded only on demand.
                 page.evaluate("import('/app/lib/barcodes.js').then(Boolean)")
         assert devices.faults() == []
 
 
-def test_the_simulator_runs_seeds_and_scenarios_and_draws_its_page(installed: Project) -> None:
+def test_the_simulator_runs_seeds_and_scenarios_and_writes_a_trace_page(installed: Project) -> None:
     installed.run("medlock", "simulate", "--seeds", "1..4", "--report", "report.json")
     report = json.loads((installed.path / "report.json").read_text("utf-8"))
     assert report["result"] == "pass"
-    assert report["commit"] == "unknown", "the project's commit is not Medlock's"
+    assert report["commit"] == "unknown", "the project's commit must not be reported as Medlock's"
     assert "holds" in installed.run("medlock", "simulate", SCENARIO)
     installed.run("medlock", "simulate", "--repro", "3", "--trace", "run.html")
     assert "</html>" in (installed.path / "run.html").read_text("utf-8")
 
 
-def test_the_fixture_serves_a_test_outside_of_the_repository(installed: Project) -> None:
+def test_the_pytest_fixture_works_outside_the_repository(installed: Project) -> None:
     example = re.search(r"```python\n(.*?)```", EXAMPLE.read_text("utf-8"), re.DOTALL)
     assert example is not None
     (installed.path / "test_example.py").write_text(example[1], "utf-8")
     assert "5 passed" in installed.run("pytest", "-q", "test_example.py")
 
 
-def test_its_help_is_there_at_once(installed: Project) -> None:
+def test_help_starts_quickly(installed: Project) -> None:
     check_help(installed.programs / "python", installed.path, installed.environ)
 
 
 def test_a_source_distribution_builds_the_same_wheel(source: Project, wheel: Path) -> None:
     archive = source.run("python", "-c", SDIST).splitlines()[-1]
-    again = built(source, source.path / "dist" / archive, "again")
+    again = build_wheel(source, source.path / "dist" / archive, "again")
     assert contents(again) == contents(wheel)
 
 
 def contents(wheel: Path) -> dict[str, int]:
-    """Each file's name and checksum."""
+    """Returns the checksum of each file in the wheel, by name."""
     with zipfile.ZipFile(wheel) as archive:
         return {each.filename: each.CRC for each in archive.infolist()}
 
 
-def test_what_would_not_be_found_when_installed_fails_the_build(
+def test_an_import_that_would_break_after_installation_fails_the_build(
     source: Project, wheel: Path
 ) -> None:
-    """After `wheel`, which is built without it."""
+    """Depends on `wheel` so that the wheel is built before the broken module is added."""
     module = source.path / "node" / "misnamed.py"
     module.write_text(MISNAMED, "utf-8")
     output = source.pip(

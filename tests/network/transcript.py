@@ -1,8 +1,8 @@
-"""Runs the console blocks of a document, and compares what they print with what it says.
+"""Runs the console blocks of a document, and compares their output with the documented output.
 
-`…` stands for anything in a line, a line of it for any number of lines, `<NAME>` for a word that
-later commands use as `$NAME`. Runs of spaces count as one, so that columns need not be as wide as
-ids are.
+`…` matches any text within a line, or any number of lines if it is alone on its line. `<NAME>`
+captures a word that later commands can use as `$NAME`. Consecutive spaces count as one, so that
+columns need not be as wide as real ids.
 """
 
 import asyncio
@@ -26,14 +26,14 @@ _PART = re.compile(r"(…|<[A-Z]+>| +)")
 
 @dataclass(frozen=True)
 class Command:
-    """A command and what it prints, line by line."""
+    """A documented command and its expected lines of output."""
 
     command: str
     output: tuple[str, ...]
 
 
 def console_blocks(text: str) -> list[list[Command]]:
-    """The commands of each console block."""
+    """Returns the commands of each console block."""
     return [list(_commands(match[1].splitlines())) for match in _BLOCK.finditer(text)]
 
 
@@ -43,13 +43,13 @@ def _commands(lines: list[str]) -> list[Command]:
         if line.startswith("$ "):
             found.append(Command(line[2:], ()))
         else:
-            assert found, f"no command prints {line!r}"
+            assert found, f"output without a command: {line!r}"
             found[-1] = Command(found[-1].command, (*found[-1].output, line))
     return found
 
 
 def output_pattern(output: tuple[str, ...]) -> re.Pattern[str]:
-    """What matches the whole output of a command."""
+    """Returns a pattern that matches the whole output of a command."""
     return re.compile("".join(map(_line, output)), re.DOTALL)
 
 
@@ -69,16 +69,17 @@ def _part(part: str) -> str:
 
 @dataclass
 class Shell:
-    """Where a reader types, in `folder`."""
+    """A shell that runs commands in `folder`."""
 
     folder: Path
     path: str
     variables: dict[str, str] = field(default_factory=dict)
     testnet: Testnet | None = None
-    """Its nodes get the time to reach the same block, as they do while a reader types."""
+    """If set, each command first waits for these nodes to agree, as they do while a reader
+    types."""
 
     def check(self, block: list[Command]) -> None:
-        """Types each command, and demands that it prints what the document says."""
+        """Runs each command and asserts that it prints the documented output."""
         for each in block:
             if self.testnet is not None:
                 asyncio.run(await_agreement(self.testnet, 0, lambda _: None, TIMEOUT_S))
@@ -91,7 +92,7 @@ class Shell:
             self.variables |= match.groupdict()
 
     def run(self, command: str) -> str:
-        """What `command` prints, on both streams."""
+        """Runs `command` and returns its combined stdout and stderr."""
         ours = {name: text for name, text in os.environ.items() if not name.startswith("MEDLOCK_")}
         done = subprocess.run(
             ["bash", "-c", command],
@@ -111,8 +112,11 @@ class Shell:
 def document_shell(
     blocks: list[list[Command]], folder: Path, program: Path | None = None
 ) -> Iterator[Shell]:
-    """A reader's terminal in a checkout (`folder`, empty as yet), where the first of `blocks` has
-    been typed, and the last one is at the end; no test network stays behind."""
+    """Yields a shell in the empty `folder`, set up like a checkout.
+
+    The first of `blocks` runs before and the last one after, and the test network is always
+    stopped. `program` is the `medlock` executable, by default the zygote's.
+    """
     (folder / "configs").symlink_to(ROOT / "configs")
     shell = Shell(folder, f"{(program or zygote.program()).parent}:{os.environ['PATH']}")
     try:

@@ -30,8 +30,8 @@ from simulator.consortium import VALID_MS, enroll_action
 from simulator.simulation import Simulation
 from tests.ledger.harness import ENCRYPTION, digest, key, person
 from tests.node.lone_validator import OTHERS, LoneValidator
-from tests.support import next_release
-from tests.support.next_release import NEW, OLD, NoticePost
+from tests.support import next_version
+from tests.support.next_version import NEW, OLD, NoticePost
 
 HOUR_MS = 3_600_000
 FAR_AHEAD = SoftwareVersion("0.3.0", 3, 2, 3)
@@ -79,7 +79,7 @@ class Voted(LoneValidator):
 
 @pytest.fixture
 def one() -> Iterator[Voted]:
-    with next_release.installed(), Voted() as made:
+    with next_version.installed(), Voted() as made:
         yield made
 
 
@@ -165,7 +165,7 @@ def test_a_peer_with_other_parameters_or_rules_is_not_punished(one: Voted) -> No
 def test_what_waits_at_an_activation_is_judged_by_the_new_rules(one: Voted) -> None:
     usual, strict = one.awaited(one.transaction()), one.awaited(one.signed(DEVICE))
     one.enact(RulesActivate(2, NEW.name, 1, forced=True))
-    assert strict.exception().code == next_release.STRICTER
+    assert strict.exception().code == next_version.STRICTER
     (waiting,) = one.node.parts.mempool
     one.decide(one.executed(waiting.prepared.raw, one.signed(NoticePost(digest("n")))).block)
     assert usual.result().result.ok

@@ -7,8 +7,8 @@ from p2p.handshake import HANDSHAKE, Hello
 from p2p.mesh import Channel
 from p2p.versions import SoftwareVersion
 from p2p.wire import Kind, TransactionBatch, TransactionItem, encode
-from tests.support import next_release
-from tests.support.next_release import NEW, OLD
+from tests.support import next_version
+from tests.support.next_version import NEW, OLD
 
 _, BATCH = encode(TransactionBatch((TransactionItem(b"transaction", ()),)))
 
@@ -19,7 +19,7 @@ _, BATCH = encode(TransactionBatch((TransactionItem(b"transaction", ()),)))
 async def test_two_nodes_speak_the_highest_version_that_both_have(
     harness, wait_until, releases, version
 ):
-    with next_release.installed():
+    with next_version.installed():
         alice = await harness.node("alice", release=releases[0])
         bob = await harness.node("bob", release=releases[1])
         alice.network.set_members([bob.card])

@@ -23,7 +23,7 @@ from simulator.simulation import Simulation
 from simulator.upgrade.coverage_goals import UPGRADE_COVERAGE_GOALS
 from simulator.upgrade.releases import Releases
 from simulator.upgrade.run import run_upgrade
-from tests.support.next_release import NEW, OLD, NoticePost, installed
+from tests.support.next_version import NEW, OLD, NoticePost, installed
 
 
 def _notice(fresh: bytes) -> Action:

@@ -6,7 +6,7 @@ from storage import formats, keyspace
 from storage.errors import StoreTooNew
 from storage.memory import MemoryKeyValues
 from storage.store import LedgerStore
-from tests.support import next_release
+from tests.support import next_version
 
 
 @pytest.fixture
@@ -17,14 +17,14 @@ def pairs() -> MemoryKeyValues:
 
 
 def test_the_previous_release_reads_a_store_until_the_new_rules_are_active(pairs) -> None:
-    with next_release.installed():
+    with next_version.installed():
         LedgerStore.open(pairs).convert(1)
-    assert pairs.get(next_release.CONVERTED) is None
+    assert pairs.get(next_version.CONVERTED) is None
     LedgerStore.open(pairs)
-    with next_release.installed():
+    with next_version.installed():
         LedgerStore.open(pairs).convert(2)
         LedgerStore.open(pairs)
-    assert pairs.get(next_release.CONVERTED) is not None
+    assert pairs.get(next_version.CONVERTED) is not None
     with pytest.raises(StoreTooNew):
         LedgerStore.open(pairs)
 

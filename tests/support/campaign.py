@@ -1,7 +1,4 @@
-"""How much a test does that can be made as long as one likes.
-
-Without the environment of `scripts/campaign` it is what the suite has time for.
-"""
+"""Sizes of the tests that `scripts/campaign` runs for longer. The suite uses the small defaults."""
 
 import os
 
@@ -14,23 +11,23 @@ SEED_VARIABLE = "CAMPAIGN_SEED"
 EXAMPLES_VARIABLE = "CAMPAIGN_EXAMPLES"
 
 
-def rounds(in_the_suite: int) -> int:
-    """How often to do it."""
-    return int(os.environ.get(ROUNDS_VARIABLE, str(in_the_suite)))
+def rounds(default: int) -> int:
+    """Returns the number of rounds to run."""
+    return int(os.environ.get(ROUNDS_VARIABLE, str(default)))
 
 
 def seed() -> int:
-    """Where rng begins; the suite always begins in the same place."""
+    """Returns the campaign's seed, which is always 1 in the suite."""
     return int(os.environ.get(SEED_VARIABLE, "1"))
 
 
-def examples(in_the_suite: int) -> int:
-    """How many inputs a fuzzing test tries."""
-    return int(os.environ.get(EXAMPLES_VARIABLE, str(in_the_suite)))
+def examples(default: int) -> int:
+    """Returns the number of inputs for a fuzzing test."""
+    return int(os.environ.get(EXAMPLES_VARIABLE, str(default)))
 
 
 def configure_hypothesis() -> None:
-    """In the suite a test gets the same inputs on every machine, in a campaign many others."""
+    """Makes Hypothesis generate the same inputs on every machine, except in a campaign."""
     is_suite = EXAMPLES_VARIABLE not in os.environ
     settings.register_profile(
         "medlock",
@@ -47,13 +44,13 @@ def configure_hypothesis() -> None:
         vars(providers)["_get_local_constants"] = Constants
 
 
-def budget(in_the_suite: int) -> settings:
-    """Hypothesis' settings for a test that tries more inputs in a campaign."""
-    return settings(max_examples=examples(in_the_suite), suppress_health_check=list(HealthCheck))
+def budget(default: int) -> settings:
+    """Returns Hypothesis settings for a test that tries more inputs in a campaign."""
+    return settings(max_examples=examples(default), suppress_health_check=list(HealthCheck))
 
 
-def machine(in_the_suite: int, steps: int) -> settings:
-    """`budget` for a machine that takes so many steps. A story that fails is told by the suite as
-    it was found, and comes again each time; a campaign takes the minutes to make it short."""
+def machine(default: int, steps: int) -> settings:
+    """Returns `budget` for a state machine. Only a campaign takes the minutes to shrink a failure;
+    the suite reports it as found, and reproduces it on every run."""
     phases = tuple(Phase) if EXAMPLES_VARIABLE in os.environ else (Phase.generate,)
-    return settings(budget(in_the_suite), stateful_step_count=steps, phases=phases)
+    return settings(budget(default), stateful_step_count=steps, phases=phases)

@@ -26,22 +26,24 @@ ENGINES: Final = ("sqlite", pytest.param("postgresql", marks=pytest.mark.long))
 
 
 class Server:
-    """Listens only on a socket in its own folder. PostgreSQL refuses to run as root."""
+    """A PostgreSQL server on a Unix socket. It runs as `nobody` if the tests run as root."""
 
     def __init__(self) -> None:
         found = sorted(Path("/usr/lib/postgresql").glob("*/bin/initdb"))
         initdb = found[-1] if found else shutil.which("initdb")
         assert initdb is not None, "these tests need PostgreSQL: apt-get install postgresql"
         self._programs = Path(initdb).parent
-        # Not below TMPDIR: another user must reach it, and the path of a socket must be short.
+        # Not in TMPDIR, because another user needs access and socket paths must be short.
         self._folder = Path(tempfile.mkdtemp(prefix="medlock-postgresql-", dir="/tmp"))
-        self._how: dict[str, Any] = {"cwd": self._folder, "env": {"LC_ALL": "C"}}
+        self._popen_options: dict[str, Any] = {"cwd": self._folder, "env": {"LC_ALL": "C"}}
         if os.getuid() == 0:
             user = pwd.getpwnam("nobody")
             os.chown(self._folder, user.pw_uid, user.pw_gid)
-            self._how |= {"user": user.pw_uid, "group": user.pw_gid, "extra_groups": []}
+            self._popen_options |= {"user": user.pw_uid, "group": user.pw_gid, "extra_groups": []}
         options = ["-D", "data", "-U", "medlock", "-A", "trust", "-E", "UTF8", "--no-sync"]
-        subprocess.run([initdb, *options], check=True, stdout=subprocess.DEVNULL, **self._how)
+        subprocess.run(
+            [initdb, *options], check=True, stdout=subprocess.DEVNULL, **self._popen_options
+        )
         self._url = f"postgresql://medlock@/postgres?port=5432&host={self._folder}"
         self._numbers = itertools.count()
         self.start()
@@ -57,7 +59,7 @@ class Server:
                 [self._programs / "postgres", "-D", "data", "-k", self._folder, *settings],
                 stdout=output,
                 stderr=output,
-                **self._how,
+                **self._popen_options,
             )
 
         def connect() -> Any:
@@ -69,7 +71,7 @@ class Server:
         self.admin = until(connect, f"PostgreSQL (see {log})")
 
     def crash(self) -> None:
-        """Ends the server without a checkpoint."""
+        """Stops the server without a checkpoint."""
         self.admin.close()
         self._process.send_signal(signal.SIGQUIT)
         self._process.wait(TIMEOUT_S)
@@ -79,7 +81,7 @@ class Server:
         shutil.rmtree(self._folder)
 
     def new_url(self) -> str:
-        """The URL of an empty schema, which is much cheaper than a database."""
+        """Returns the URL of an empty schema, which is much cheaper to create than a database."""
         name = f"test{next(self._numbers)}"
         self.admin.execute(f"CREATE SCHEMA {name}")
         return f"{self._url}&options={quote(f'-csearch_path={name}')}"
@@ -93,7 +95,7 @@ def server() -> Server:
 
 
 def url_of(engine: str, folder: Path) -> str | None:
-    """The setting for the gateway in `folder`: the same until that folder is deleted."""
+    """Returns the database setting for the gateway in `folder`, stable until that is deleted."""
     if engine == "sqlite":
         return None
     note = folder / "url"
@@ -104,8 +106,8 @@ def url_of(engine: str, folder: Path) -> str | None:
 
 
 def new_database(engine: str = "sqlite", folder: Path | None = None, key: bytes = KEY) -> Database:
-    """The database that belongs to `folder`, with what it held before. Without a folder an empty
-    one, for SQLite in memory. The caller closes it."""
+    """Opens the database of `folder`, or an empty one (in memory for SQLite) if that is None. The
+    caller must close it."""
     if folder is not None:
         return open_database(folder, key, url_of(engine, folder))
     if engine == "sqlite":
@@ -114,6 +116,6 @@ def new_database(engine: str = "sqlite", folder: Path | None = None, key: bytes 
 
 
 def leave_unencrypted(monkeypatch: pytest.MonkeyPatch) -> None:
-    """So that a test can search SQLite's files for bytes."""
+    """Disables SQLite's encryption, so that a test can search its files."""
     monkeypatch.setattr(SqliteDatabase, "_unlock", lambda *_: None)
     monkeypatch.setattr(SqliteDatabase, "_check_encrypted", lambda _: None)

@@ -1,5 +1,5 @@
-"""An OpenID Connect provider for tests, in a thread of its own. It is strict: it checks the
-client's secret, the redirect address and PKCE, and takes each code and refresh token once."""
+"""A strict OpenID Connect provider that runs in a thread. It checks the client secret, the redirect
+URI and PKCE, and accepts each code and refresh token only once."""
 
 import base64
 import json
@@ -30,8 +30,11 @@ def new_key() -> rsa.RSAPrivateKey:
 
 
 class IdentityProvider:
-    """`accounts` has the claims of each user. A test makes it misbehave with `claims`, which go
-    into each ID token, `sign`, and `changes` to the answer at a path (bytes replace it)."""
+    """The provider's state. `accounts` has each user's claims.
+
+    To make it misbehave, a test sets `claims` (added to each ID token), `sign`, or `changes`
+    (merged into the response for a path; bytes replace the response).
+    """
 
     def __init__(self) -> None:
         self.issuer = ""
@@ -46,18 +49,18 @@ class IdentityProvider:
         self._access_tokens: dict[str, str] = {}
 
     def authorize(self, url: str, user: str) -> dict[str, str]:
-        """The parameters with which `user` comes back from `url`."""
-        asked = dict(parse_qsl(urlsplit(url).query))
-        assert (asked["response_type"], asked["client_id"]) == ("code", CLIENT_ID)
-        assert asked["code_challenge_method"] == "S256"
-        assert "openid" in asked["scope"].split()
+        """Signs `user` in at `url`, and returns the parameters of the redirect."""
+        request = dict(parse_qsl(urlsplit(url).query))
+        assert (request["response_type"], request["client_id"]) == ("code", CLIENT_ID)
+        assert request["code_challenge_method"] == "S256"
+        assert "openid" in request["scope"].split()
         if user not in self.accounts:
-            return {"error": "access_denied", "state": asked["state"]}
+            return {"error": "access_denied", "state": request["state"]}
         code = random_bytes(32).hex()
-        self._codes[code] = asked | {"user": user}
-        return {"code": code, "state": asked["state"]}
+        self._codes[code] = request | {"user": user}
+        return {"code": code, "state": request["state"]}
 
-    def answer(self, path: str, authorization: str, form: dict[str, str]) -> dict[str, Any]:
+    def respond(self, path: str, authorization: str, form: dict[str, str]) -> dict[str, Any]:
         if path == "/token":
             return self._tokens(form) if authorization == _BASIC else {"error": "invalid_client"}
         if path == "/keys":
@@ -80,11 +83,11 @@ class IdentityProvider:
         if form["grant_type"] == "refresh_token":
             user = self._refresh_tokens.pop(form["refresh_token"], "")
         else:
-            asked = self._codes.pop(form["code"], {})
+            request = self._codes.pop(form["code"], {})
             digest = sha256(form["code_verifier"].encode()).digest()
             given = (base64.urlsafe_b64encode(digest).rstrip(b"=").decode(), form["redirect_uri"])
-            is_same = given == (asked.get("code_challenge"), asked.get("redirect_uri"))
-            user, claims["nonce"] = asked["user"] if is_same else "", asked.get("nonce")
+            is_same = given == (request.get("code_challenge"), request.get("redirect_uri"))
+            user, claims["nonce"] = request["user"] if is_same else "", request.get("nonce")
         if user not in self.accounts:
             return {"error": "invalid_grant"}
         access, refresh = random_bytes(32).hex(), random_bytes(32).hex()
@@ -114,11 +117,13 @@ def identity_provider() -> Iterator[IdentityProvider]:
                 redirect = dict(parse_qsl(url.query))["redirect_uri"]
                 self._send(303, "Location", f"{redirect}?{urlencode(back)}", b"")
             else:
-                answer = provider.answer(url.path, self.headers.get("Authorization", ""), form)
+                response = provider.respond(url.path, self.headers.get("Authorization", ""), form)
                 change = provider.changes.get(url.path, {})
-                raw = change if isinstance(change, bytes) else json.dumps(answer | change).encode()
+                raw = (
+                    change if isinstance(change, bytes) else json.dumps(response | change).encode()
+                )
                 self._send(
-                    400 if "error" in answer else 200, "Content-Type", "application/json", raw
+                    400 if "error" in response else 200, "Content-Type", "application/json", raw
                 )
 
         def do_POST(self) -> None:

@@ -1,4 +1,4 @@
-"""Four members whose nodes a test starts and stops one by one, each with either release."""
+"""Four members whose nodes a test starts and stops individually, on either software version."""
 
 import asyncio
 import contextlib
@@ -28,16 +28,16 @@ from tests.support import zygote
 from tests.support.randomness import random_bytes
 from tests.support.waiting import TIMEOUT_S, async_until
 
-A, B, MAKER, SELLER = NODES
+A, B, MANUFACTURER, WHOLESALER = NODES
 NEW = "clinic"
 ROOT = Path(__file__).parents[3]
-OLD_RELEASE, NEXT_RELEASE = "cli", "tests.support.next_release"
+OLD_VERSION, NEXT_VERSION = "cli", "tests.support.next_version"
 PAUSE_S = 0.4
-"""Between the transactions of a client, so that the commands get a processor too."""
+"""The pause between a client's transactions, which leaves CPU time for the commands."""
 
 
 class Consortium:
-    """Node directories, and the processes that run in them."""
+    """The members' node directories and their running processes."""
 
     def __init__(self, path: Path) -> None:
         self.testnet = Testnet(path / "testnet")
@@ -49,19 +49,21 @@ class Consortium:
         self.bases = {name: self.testnet.base(name) for name in NODES}
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
         self.accepted: list[bytes] = []
-        """What a node has said that it accepted, whether it was committed by then or not."""
+        """The ids of all transactions that a node accepted, whether or not they are committed
+        yet."""
         self.activation = ""
-        """The id of that proposal."""
+        """The id of the proposal to activate the next rules version."""
         self._wallets: dict[str, Wallet] = {}
 
-    def start(self, name: str, release: str = OLD_RELEASE) -> None:
+    def start(self, name: str, version: str = OLD_VERSION) -> None:
         command = ["run", "--dir", str(self.paths[name]), "--log-target", "file"]
         self.processes[name] = subprocess.Popen(
-            [sys.executable, "-m", release, *command], cwd=ROOT, stderr=subprocess.PIPE
+            [sys.executable, "-m", version, *command], cwd=ROOT, stderr=subprocess.PIPE
         )
 
-    async def ended(self, name: str, by: signal.Signals | None = None) -> tuple[int, str]:
-        """The exit code and the last words of a node."""
+    async def wait_for_exit(self, name: str, by: signal.Signals | None = None) -> tuple[int, str]:
+        """Sends the signal `by`, if given, and waits for the node. Returns its exit code and
+        stderr."""
         process = self.processes.pop(name)
         if by is not None:
             process.send_signal(by)
@@ -73,12 +75,12 @@ class Consortium:
             process.kill()
             process.communicate()
 
-    async def restart(self, name: str, release: str) -> None:
-        assert (await self.ended(name, signal.SIGTERM))[0] == 0
-        self.start(name, release)
-        await self.ready(name)
+    async def restart(self, name: str, version: str) -> None:
+        assert (await self.wait_for_exit(name, signal.SIGTERM))[0] == 0
+        self.start(name, version)
+        await self.wait_until_ready(name)
 
-    async def ready(self, *names: str) -> None:
+    async def wait_until_ready(self, *names: str) -> None:
         async def is_ready() -> bool:
             return not any([(await self.status(name))["reasons"] for name in names])
 
@@ -88,24 +90,26 @@ class Consortium:
         return "".join(path.read_text() for path in sorted((self.paths[name] / "log").iterdir()))
 
     async def medlock(
-        self, *arguments: object, release: str = OLD_RELEASE, exit_code: int = 0
+        self, *arguments: object, version: str = OLD_VERSION, exit_code: int = 0
     ) -> CommandResult:
         program = (
-            [str(zygote.program())] if release == OLD_RELEASE else [sys.executable, "-m", release]
+            [str(zygote.program())] if version == OLD_VERSION else [sys.executable, "-m", version]
         )
         command = [*program, *map(str, arguments)]
         output = await asyncio.to_thread(run, command, {"PYTHONPATH": str(ROOT)})
         assert output.exit_code == exit_code, (
-            f"{arguments} ended with {output.exit_code}: {output.err}"
+            f"{arguments} exited with {output.exit_code}: {output.err}"
         )
         return output
 
-    async def by(self, name: str, *arguments: object, **how: Any) -> Any:
-        """The document of a command of the member `name`, at its own node, once that has what
-        B's has."""
+    async def run_as(self, name: str, *arguments: object, **options: Any) -> Any:
+        """Runs a command at a member's own node, once that has caught up with B. Returns its
+        JSON."""
         if {name, B} <= self.processes.keys():
             await self.wait_for_height((await self.status(B))["height"], name)
-        return (await self.medlock(*arguments, "--dir", self.paths[name], "--json", **how)).document
+        return (
+            await self.medlock(*arguments, "--dir", self.paths[name], "--json", **options)
+        ).document
 
     def administrator(self, name: str) -> Wallet:
         if name not in self._wallets:
@@ -143,32 +147,33 @@ class Consortium:
         return SIGNED.encode(sign_transaction(body, wallet.signing_key, genesis_hash))
 
     async def submit(self, node: str, member: str, *actions: Any) -> int:
-        """Has `actions` committed; the height."""
+        """Commits `actions` and returns the block height."""
         async with self.api(node, member, TIMEOUT_S) as api:
             done = await api.submit(self.signed(member, *actions))
         assert done.result.ok
         return done.height
 
     async def vote(self, opened: dict[str, Any], *members: str) -> None:
-        """Votes that need no readiness, without a process for each, at B's node."""
+        """Submits votes that need no readiness statement directly to B's node."""
         await self.wait_for_height(opened["height"], B)
         proposal = opened["proposal"]
         for member in members:
             await self.submit(B, member, ProposalVote(bytes.fromhex(proposal), "for"))
 
-    def asking(self, *names: str) -> list[str]:
+    def readiness_options(self, *names: str) -> list[str]:
         return [word for name in names for word in ("--ask", self.bases[name])]
 
     @asynccontextmanager
     async def load(self) -> AsyncIterator[None]:
-        """A client for each founder's node, which does not wait for commits."""
+        """Runs one client per founding node, which submits transactions without awaiting
+        commits."""
 
         async def client(node: str) -> None:
             while True:
-                with contextlib.suppress(ApiError):  # Its node is down or stopping.
+                with contextlib.suppress(ApiError):  # The node is down or stopping.
                     async with self.api(node, deadline_s=1) as api:
                         while True:
-                            raw = self.signed(B, enrolment())
+                            raw = self.signed(B, enrollment())
                             self.accepted.append((await api.submit(raw, wait="accepted")).id)
                             await asyncio.sleep(PAUSE_S)
                 await asyncio.sleep(PAUSE_S)
@@ -181,8 +186,8 @@ class Consortium:
                 for each in clients:
                     each.cancel()
 
-    async def agree(self, *names: str) -> dict[str, Any]:
-        """Waits until all are at one block and nothing waits; one of their answers."""
+    async def wait_for_agreement(self, *names: str) -> dict[str, Any]:
+        """Waits until the nodes are at the same block with empty mempools. Returns one status."""
 
         async def agreed() -> dict[str, Any] | None:
             seen = [await self.status(name) for name in names]
@@ -193,5 +198,5 @@ class Consortium:
         return await async_until(agreed)
 
 
-def enrolment() -> PrincipalEnrol:
+def enrollment() -> PrincipalEnrol:
     return PrincipalEnrol(random_bytes(16), "clinician", key("anybody").public, ENCRYPTION)

@@ -1,8 +1,8 @@
-"""A consortium of four admits a fifth member, changes a limit, upgrades and releases its first
-member: over real processes, by the command line, and under load.
+"""A consortium of four admits a fifth member, changes a limit, upgrades, and removes its first
+member, through the command line and under load.
 
-One story, told by one network: each test goes on where the one before ended. The next release is
-`tests.support.next_release`.
+The tests share one network, and each continues where the previous one ended. The next software
+version is `tests.support.next_version`.
 """
 
 import shutil
@@ -19,19 +19,19 @@ from client.transport import Request
 from ledger.schema.consortium import ProposalVote
 from testnet.plan import free_ports
 from tests.network.consortium.harness import (
-    MAKER,
+    MANUFACTURER,
     NEW,
-    NEXT_RELEASE,
-    OLD_RELEASE,
+    NEXT_VERSION,
+    OLD_VERSION,
     ROOT,
-    SELLER,
+    WHOLESALER,
     A,
     B,
     Consortium,
-    enrolment,
+    enrollment,
 )
 from tests.network.harness import NODES
-from tests.support.next_release import NoticePost
+from tests.support.next_version import NoticePost
 from tests.support.waiting import async_until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
@@ -39,7 +39,7 @@ AFTER_BLOCKS = 20
 
 
 async def failing_routes(consortium: Consortium, node: str) -> list[str]:
-    """Of the documents that a node serves, those for which it meets an unexpected error."""
+    """Returns the parameterless GET routes for which the node responds with status 500."""
     failing = []
     async with consortium.api(node) as api:
         paths = (await api.get_json("/openapi.json"))["paths"]
@@ -62,10 +62,10 @@ def consortium(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Consortium]
     made.kill()
 
 
-async def test_a_fifth_member_is_admitted_gets_a_seat_and_reads_what_is_shared_with_it(
+async def test_a_fifth_member_becomes_a_validator_and_reads_shared_records(
     consortium: Consortium,
 ) -> None:
-    await consortium.ready(*NODES)
+    await consortium.wait_until_ready(*NODES)
     founders = {name: each.pid for name, each in consortium.processes.items()}
     testnet, path = ("--dir", consortium.testnet.path, "--json"), consortium.paths[NEW]
     sample = ROOT / "configs/samples/story/patient.json"
@@ -97,11 +97,13 @@ async def test_a_fifth_member_is_admitted_gets_a_seat_and_reads_what_is_shared_w
             exit_code=3,
         )
         assert "so it was modified after signing" in rejected.err
-        opened = await consortium.by(A, "consortium", "organization", "admit", path / "card.json")
-        await consortium.vote(opened, A, B, MAKER)
-        await consortium.ready(NEW)
+        opened = await consortium.run_as(
+            A, "consortium", "organization", "admit", path / "card.json"
+        )
+        await consortium.vote(opened, A, B, MANUFACTURER)
+        await consortium.wait_until_ready(NEW)
 
-        opened = await consortium.by(A, "consortium", "validator", "admit", NEW)
+        opened = await consortium.run_as(A, "consortium", "validator", "admit", NEW)
         await consortium.vote(opened, A, B)
         deciding = (
             "consortium",
@@ -109,9 +111,9 @@ async def test_a_fifth_member_is_admitted_gets_a_seat_and_reads_what_is_shared_w
             "vote",
             opened["proposal"],
             "for",
-            *consortium.asking(NEW),
+            *consortium.readiness_options(NEW),
         )
-        assert (await consortium.by(MAKER, *deciding))["status"] == "enacted"
+        assert (await consortium.run_as(MANUFACTURER, *deciding))["status"] == "enacted"
 
         reading = ("record", "get", record["id"], "--dir", path)
         await consortium.medlock(*reading, exit_code=5)
@@ -119,7 +121,7 @@ async def test_a_fifth_member_is_admitted_gets_a_seat_and_reads_what_is_shared_w
         granted = await consortium.medlock("consent", "grant", NEW, "--as", patient, *testnet)
         await consortium.wait_for_height(granted.document["height"], NEW)
         assert record["type"].encode() in (await consortium.medlock(*reading)).out
-    assert NEW in (await consortium.agree(*NODES, NEW))["validators"]
+    assert NEW in (await consortium.wait_for_agreement(*NODES, NEW))["validators"]
     assert {name: consortium.processes[name].pid for name in NODES} == founders
     assert all(each.poll() is None for each in consortium.processes.values())
 
@@ -127,58 +129,58 @@ async def test_a_fifth_member_is_admitted_gets_a_seat_and_reads_what_is_shared_w
 async def test_a_limit_changes_while_one_node_is_off_and_another_is_killed(
     consortium: Consortium,
 ) -> None:
-    many = [enrolment() for _ in range(65)]
+    many = [enrollment() for _ in range(65)]
     async with consortium.load():
-        await consortium.ended(SELLER, signal.SIGTERM)
+        await consortium.wait_for_exit(WHOLESALER, signal.SIGTERM)
         settings = ("actions_max=64", "term_blocks=20", "timeout_base_ms=800")
-        opened = await consortium.by(A, "consortium", "parameters", "propose", *settings)
-        await consortium.vote(opened, A, B, MAKER)
+        opened = await consortium.run_as(A, "consortium", "parameters", "propose", *settings)
+        await consortium.vote(opened, A, B, MANUFACTURER)
         deciding = consortium.signed(NEW, ProposalVote(bytes.fromhex(opened["proposal"]), "for"))
         async with consortium.api(B, NEW) as api:
             consortium.accepted.append((await api.submit(deciding, wait="accepted")).id)
-        await consortium.ended(NEW, signal.SIGKILL)
-        for name in (SELLER, NEW):
+        await consortium.wait_for_exit(NEW, signal.SIGKILL)
+        for name in (WHOLESALER, NEW):
             consortium.start(name)
-        await consortium.ready(*NODES, NEW)
-    await consortium.agree(*NODES, NEW)
-    assert (await consortium.by(NEW, "consortium", "parameters", "show"))["parameters"][
+        await consortium.wait_until_ready(*NODES, NEW)
+    await consortium.wait_for_agreement(*NODES, NEW)
+    assert (await consortium.run_as(NEW, "consortium", "parameters", "show"))["parameters"][
         "actions_max"
     ] == 64
     for name in (*NODES, NEW):
         with pytest.raises(ApiError, match="too_many_actions"):
             await consortium.submit(name, B, *many)
-    await consortium.submit(SELLER, B, *many[:64])
+    await consortium.submit(WHOLESALER, B, *many[:64])
 
 
-async def test_half_an_upgrade_activates_nothing_and_a_node_can_go_back(
+async def test_a_partial_upgrade_activates_nothing_and_can_be_rolled_back(
     consortium: Consortium,
 ) -> None:
     async with consortium.load():
         for name in (A, B):
-            await consortium.restart(name, NEXT_RELEASE)
-        await consortium.restart(A, OLD_RELEASE)
-        await consortium.restart(A, NEXT_RELEASE)
+            await consortium.restart(name, NEXT_VERSION)
+        await consortium.restart(A, OLD_VERSION)
+        await consortium.restart(A, NEXT_VERSION)
 
         async def is_connected() -> bool:
-            return len((await consortium.status(MAKER))["peers"]) == len(NODES)
+            return len((await consortium.status(MANUFACTURER))["peers"]) == len(NODES)
 
         await async_until(is_connected)
-        shown = await consortium.by(MAKER, "consortium", "rules", "show")
+        shown = await consortium.run_as(MANUFACTURER, "consortium", "rules", "show")
         highest = {each["member"]: each["rules_version"] for each in shown["nodes"]}
-        assert highest == {A: 2, B: 2, MAKER: 1, SELLER: 1, NEW: 1}
+        assert highest == {A: 2, B: 2, MANUFACTURER: 1, WHOLESALER: 1, NEW: 1}
 
-        opened = await consortium.by(
-            B, "consortium", "rules", "activate", 2, "--after", AFTER_BLOCKS, release=NEXT_RELEASE
+        opened = await consortium.run_as(
+            B, "consortium", "rules", "activate", 2, "--after", AFTER_BLOCKS, version=NEXT_VERSION
         )
         consortium.activation = opened["proposal"]
-        await consortium.vote(opened, A, B, MAKER)
+        await consortium.vote(opened, A, B, MANUFACTURER)
         deciding = (
             "consortium",
             "proposal",
             "vote",
             consortium.activation,
             "for",
-            *consortium.asking(*NODES, NEW),
+            *consortium.readiness_options(*NODES, NEW),
         )
         await consortium.wait_for_height((await consortium.status(B))["height"], NEW)
         rejected = await consortium.medlock(*deciding, "--dir", consortium.paths[NEW], exit_code=1)
@@ -186,91 +188,95 @@ async def test_half_an_upgrade_activates_nothing_and_a_node_can_go_back(
         assert "medlock consortium rules show to see who must upgrade" in rejected.err
 
         rejections = []
-        for name in (A, MAKER):
+        for name in (A, MANUFACTURER):
             with pytest.raises(ApiError) as caught:
                 await consortium.submit(name, B, NoticePost(bytes(32)))
             rejections.append((caught.value.status, caught.value.code, caught.value.field))
-        assert rejections[0] == rejections[1], "the next release refuses as the present one does"
+        assert rejections[0] == rejections[1], "both software versions must return the same error"
 
 
-async def test_the_rules_are_activated_and_a_node_that_went_back_stops_in_order(
+async def test_a_downgraded_node_stops_cleanly_when_new_rules_activate(
     consortium: Consortium,
 ) -> None:
     async with consortium.load():
-        for name in (MAKER, SELLER, NEW):
-            await consortium.restart(name, NEXT_RELEASE)
-    # Without load, so that the chain cannot reach the activation before the node has gone back.
+        for name in (MANUFACTURER, WHOLESALER, NEW):
+            await consortium.restart(name, NEXT_VERSION)
+    # No load here, so that the chain cannot reach the activation height before the downgrade.
     deciding = (
         "consortium",
         "proposal",
         "vote",
         consortium.activation,
         "for",
-        *consortium.asking(*NODES, NEW),
+        *consortium.readiness_options(*NODES, NEW),
     )
-    first = (await consortium.by(NEW, *deciding, release=NEXT_RELEASE))["height"] + AFTER_BLOCKS
-    await consortium.restart(SELLER, OLD_RELEASE)
+    first = (await consortium.run_as(NEW, *deciding, version=NEXT_VERSION))["height"] + AFTER_BLOCKS
+    await consortium.restart(WHOLESALER, OLD_VERSION)
     needs = f"this chain needs Medlock 0.2.0 or later from height {first}"
 
-    await async_until(lambda: needs in consortium.log(SELLER))
-    assert needs in (await consortium.status(SELLER))["warnings"][0]["cause"]
+    await async_until(lambda: needs in consortium.log(WHOLESALER))
+    assert needs in (await consortium.status(WHOLESALER))["warnings"][0]["cause"]
     async with consortium.load():
-        for again in (OLD_RELEASE, NEXT_RELEASE):
-            code, output = await consortium.ended(SELLER)
+        for again in (OLD_VERSION, NEXT_VERSION):
+            code, output = await consortium.wait_for_exit(WHOLESALER)
             assert (code, f"{needs}; install it and start again" in output) == (3, True)
-            consortium.start(SELLER, again)
+            consortium.start(WHOLESALER, again)
         await consortium.wait_for_height(first, *NODES, NEW)
-        assert "starting from genesis" not in consortium.log(SELLER).partition(needs)[2]
-        await consortium.submit(SELLER, B, NoticePost(bytes(32)))
-    assert (await consortium.agree(*NODES, NEW))["rules"]["version"] == 2
+        assert "starting from genesis" not in consortium.log(WHOLESALER).partition(needs)[2]
+        await consortium.submit(WHOLESALER, B, NoticePost(bytes(32)))
+    assert (await consortium.wait_for_agreement(*NODES, NEW))["rules"]["version"] == 2
 
 
-async def test_the_first_member_is_released(consortium: Consortium) -> None:
-    others = (B, MAKER, SELLER, NEW)
+async def test_the_first_member_is_removed(consortium: Consortium) -> None:
+    others = (B, MANUFACTURER, WHOLESALER, NEW)
     async with consortium.load():
-        opened = await consortium.by(
-            B, "consortium", "validator", "remove", A, release=NEXT_RELEASE
+        opened = await consortium.run_as(
+            B, "consortium", "validator", "remove", A, version=NEXT_VERSION
         )
-        await consortium.vote(opened, B, MAKER)
+        await consortium.vote(opened, B, MANUFACTURER)
         deciding = (
             "consortium",
             "proposal",
             "vote",
             opened["proposal"],
             "for",
-            *consortium.asking(*others),
+            *consortium.readiness_options(*others),
         )
-        assert (await consortium.by(NEW, *deciding, release=NEXT_RELEASE))["status"] == "enacted"
-    await consortium.agree(A, *others)
+        assert (await consortium.run_as(NEW, *deciding, version=NEXT_VERSION))[
+            "status"
+        ] == "enacted"
+    await consortium.wait_for_agreement(A, *others)
     leaving = ("consortium", "organization", "remove", A, "--loss", "It has no patients.")
-    opened = await consortium.by(B, *leaving, release=NEXT_RELEASE)
-    await consortium.vote(opened, B, MAKER, NEW)
-    await consortium.submit(B, B, enrolment())
-    assert A not in (await consortium.agree(*others))["peers"]
+    opened = await consortium.run_as(B, *leaving, version=NEXT_VERSION)
+    await consortium.vote(opened, B, MANUFACTURER, NEW)
+    await consortium.submit(B, B, enrollment())
+    assert A not in (await consortium.wait_for_agreement(*others))["peers"]
     with pytest.raises(ApiError):
-        await consortium.submit(B, A, enrolment())
-    assert (await consortium.ended(A, signal.SIGTERM))[0] == 0
+        await consortium.submit(B, A, enrollment())
+    assert (await consortium.wait_for_exit(A, signal.SIGTERM))[0] == 0
 
 
-async def test_a_node_without_a_chain_finds_members_that_genesis_does_not_name(
+async def test_a_node_without_a_chain_finds_members_admitted_after_genesis(
     consortium: Consortium,
 ) -> None:
-    """The only node that runs is the one that is not a founder's."""
+    """The only running node belongs to the member that is not in the genesis file."""
     height = (await consortium.status(NEW))["height"]
-    for name in (B, MAKER, SELLER):
-        await consortium.ended(name, signal.SIGTERM)
-    shutil.rmtree(consortium.paths[SELLER] / "data")
-    found = await consortium.by(SELLER, "node", "find-peers", "--api", consortium.bases[NEW])
-    assert found == {"height": height, "nodes": sorted((B, MAKER, SELLER, NEW))}
-    consortium.start(SELLER, NEXT_RELEASE)
-    await consortium.wait_for_height(height, SELLER)
-    await consortium.agree(SELLER, NEW)
+    for name in (B, MANUFACTURER, WHOLESALER):
+        await consortium.wait_for_exit(name, signal.SIGTERM)
+    shutil.rmtree(consortium.paths[WHOLESALER] / "data")
+    found = await consortium.run_as(
+        WHOLESALER, "node", "find-peers", "--api", consortium.bases[NEW]
+    )
+    assert found == {"height": height, "nodes": sorted((B, MANUFACTURER, WHOLESALER, NEW))}
+    consortium.start(WHOLESALER, NEXT_VERSION)
+    await consortium.wait_for_height(height, WHOLESALER)
+    await consortium.wait_for_agreement(WHOLESALER, NEW)
 
 
-async def test_all_that_was_accepted_has_a_receipt_that_verifies_offline(
+async def test_every_accepted_transaction_has_a_receipt_that_verifies_offline(
     consortium: Consortium, tmp_path: Path
 ) -> None:
-    """From the newest member's node, which has learnt the first blocks from the others."""
+    """Uses the newest member's node, which synced the first blocks from its peers."""
     genesis, on_chain = load_genesis(consortium.genesis), set()
     async with consortium.api(NEW) as api:
         for height in range(1, (await consortium.status(NEW))["height"] + 1):
@@ -281,8 +287,10 @@ async def test_all_that_was_accepted_has_a_receipt_that_verifies_offline(
     assert len(consortium.accepted) > AFTER_BLOCKS
     assert {each.hex() for each in consortium.accepted} - on_chain == set()
     export = tmp_path / "chain"
-    await consortium.by(NEW, "chain", "export", "-o", export, release=NEXT_RELEASE)
+    await consortium.run_as(NEW, "chain", "export", "-o", export, version=NEXT_VERSION)
     verifying = ("chain", "verify", export, "--genesis", consortium.genesis)
-    await consortium.medlock(*verifying, release=NEXT_RELEASE)
+    await consortium.medlock(*verifying, version=NEXT_VERSION)
     too_old = await consortium.medlock(*verifying, exit_code=3)
-    assert "this chain needs Medlock 0.2.0 or later" in too_old.err, "and not: it is forged"
+    assert "this chain needs Medlock 0.2.0 or later" in too_old.err, (
+        "the chain must not be reported as forged"
+    )

@@ -1,5 +1,4 @@
-"""A member that was admitted after genesis adds a node, loses it and makes another, as a founder
-can."""
+"""A member admitted after genesis can add a node and replace it after a loss, as a founder can."""
 
 import shutil
 import subprocess
@@ -20,7 +19,7 @@ pytestmark = [pytest.mark.network, pytest.mark.long]
 
 @dataclass
 class Machine:
-    """Commands run in this process, nodes in their own."""
+    """Runs commands in this process and nodes in their own processes."""
 
     terminal: Terminal
     nodes: dict[str, subprocess.Popen[bytes]] = field(default_factory=dict)
@@ -31,7 +30,7 @@ class Machine:
         return outcome.document
 
     def init_node(self, options: str) -> tuple[str, str]:
-        """Returns the node's API, and its address for peers."""
+        """Initializes a node, and returns its API URL and its peer address."""
         api, p2p = (f"127.0.0.1:{port}" for port in free_ports(2))
         self.ok(f"init {options} --api-listen {api} --p2p-listen {p2p}")
         return f"http://{api}", p2p

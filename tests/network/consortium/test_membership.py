@@ -1,6 +1,6 @@
-"""Nodes come, vote, get another key and go, over real processes and by the command line.
+"""Nodes join, vote, rotate keys and leave, through the command line.
 
-One story, told by one network: each test goes on where the one before ended.
+The tests share one network, and each continues where the previous one ended.
 """
 
 import asyncio
@@ -24,11 +24,17 @@ from tests.support.randomness import random_bytes
 from tests.support.waiting import TIMEOUT_S, async_until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
-A, B, MAKER, SELLER, NEW = "hospital-a", "hospital-b", "manufacturer", "wholesaler", "pharmacy"
+A, B, MANUFACTURER, WHOLESALER, NEW = (
+    "hospital-a",
+    "hospital-b",
+    "manufacturer",
+    "wholesaler",
+    "pharmacy",
+)
 
 
 class Newcomer:
-    """The pharmacy's node, which the test network was made without."""
+    """The pharmacy's node, which is not part of the initial test network."""
 
     def __init__(self, network: Testnet) -> None:
         self.network = network
@@ -58,7 +64,7 @@ class Newcomer:
         async with self.api() as api:
             return await api.get_json("/v1/status")
 
-    async def stands_at(self, height: int, phase: str | None = None) -> bool:
+    async def has_reached(self, height: int, phase: str | None = None) -> bool:
         status = await self.status()
         return status["height"] >= height and phase in {None, status["phase"]}
 
@@ -79,9 +85,9 @@ def newcomer(network: Testnet) -> Iterator[Newcomer]:
     made.kill()
 
 
-def vote(network: Testnet, proposal: str, voter: str, *asked: str) -> dict[str, Any]:
-    """An administrator votes for it, and shows the readiness of the nodes `asked`."""
-    options = [option for base in asked for option in ("--ask", base)]
+def vote(network: Testnet, proposal: str, voter: str, *urls: str) -> dict[str, Any]:
+    """Votes for the proposal, with readiness statements from the nodes at the given URLs."""
+    options = [option for base in urls for option in ("--ask", base)]
     output = network.run(
         "consortium",
         "proposal",
@@ -97,8 +103,8 @@ def vote(network: Testnet, proposal: str, voter: str, *asked: str) -> dict[str, 
     return document
 
 
-async def vote_quietly(network: Testnet, proposal: str, *voters: str) -> None:
-    """The votes that do not decide, without a process for each."""
+async def vote_directly(network: Testnet, proposal: str, *voters: str) -> None:
+    """Submits the votes before the deciding one directly through the API."""
     for voter in voters:
         name = f"{voter}-administrator"
         builder = TransactionBuilder(network.network, network.wallet(name), random_bytes)
@@ -109,14 +115,16 @@ async def vote_quietly(network: Testnet, proposal: str, *voters: str) -> None:
         assert done.result.ok
 
 
-def propose(network: Testnet, *words: str) -> str:
-    output = network.run("consortium", "validator", *words, "--json", "--as", f"{A}-administrator")
+def propose(network: Testnet, *arguments: str) -> str:
+    output = network.run(
+        "consortium", "validator", *arguments, "--json", "--as", f"{A}-administrator"
+    )
     proposal: str = output.document["proposal"]
     return proposal
 
 
 async def seals(network: Testnet, node: str, height: int) -> list[str]:
-    """Who signed the block."""
+    """Returns the validators that signed the block."""
     async with network.api(node) as api:
         block = await api.get_json(f"/v1/blocks/{height}")
     return [seal["validator"] for seal in block["certificate"]["seals"]]
@@ -127,7 +135,7 @@ async def validators(network: Testnet, node: str = A) -> list[str]:
     return found
 
 
-async def test_a_member_makes_a_node_announces_it_and_its_node_follows(
+async def test_a_member_creates_and_announces_a_node_that_then_follows_the_chain(
     network: Testnet, newcomer: Newcomer
 ) -> None:
     await network.commit(A)
@@ -135,27 +143,29 @@ async def test_a_member_makes_a_node_announces_it_and_its_node_follows(
     listening = ("--api-listen", newcomer.api_at, "--p2p-listen", newcomer.p2p_at)
     medlock("init", "--org", NEW, "--genesis", genesis, "--dir", newcomer.path, *listening)
     newcomer.start()
-    await async_until(lambda: newcomer.stands_at(0, "observing"))
+    await async_until(lambda: newcomer.has_reached(0, "observing"))
     assert "the consortium knows no node of pharmacy with this key yet" in newcomer.log()
     announce = ("node", "announce", "--dir", newcomer.path, "--json")
     alone = medlock(*announce, exit_code=2)
     assert "give --api URL" in alone.err
     made = medlock(*announce, "--api", network.base(A)).document
     assert (made["announced"], made["validator"]) == (True, False)
-    await async_until(lambda: newcomer.stands_at(made["height"], "observing"))
-    assert medlock(*announce).document["announced"] is False, "its own API knows it by now"
+    await async_until(lambda: newcomer.has_reached(made["height"], "observing"))
+    assert medlock(*announce).document["announced"] is False, (
+        "the node's own API must know it by now"
+    )
     height = await network.commit(B)
-    await async_until(lambda: newcomer.stands_at(height, "observing"))
+    await async_until(lambda: newcomer.has_reached(height, "observing"))
     assert NEW not in await validators(network)
 
 
-async def test_it_is_admitted_while_it_is_killed_and_votes_when_it_is_back(
+async def test_a_validator_admitted_while_down_votes_after_its_restart(
     network: Testnet, newcomer: Newcomer
 ) -> None:
     proposal = propose(network, "admit", NEW)
-    await vote_quietly(network, proposal, A, B, MAKER)
+    await vote_directly(network, proposal, A, B, MANUFACTURER)
     await network.wait_for_agreement()
-    decides = partial(vote, network, proposal, SELLER, newcomer.base)
+    decides = partial(vote, network, proposal, WHOLESALER, newcomer.base)
     deciding = asyncio.create_task(asyncio.to_thread(decides))
 
     async def changed() -> bool:
@@ -168,13 +178,15 @@ async def test_it_is_admitted_while_it_is_killed_and_votes_when_it_is_back(
     assert NEW not in await seals(network, A, height)
 
     newcomer.start()
-    await async_until(lambda: newcomer.stands_at(height))
-    network.kill_and_wait(SELLER)
+    await async_until(lambda: newcomer.has_reached(height))
+    network.kill_and_wait(WHOLESALER)
     height = await network.commit(A)
-    assert await seals(network, A, height) == sorted([A, B, MAKER, NEW]), "four of five decide"
+    assert await seals(network, A, height) == sorted([A, B, MANUFACTURER, NEW]), (
+        "the quorum is four of five"
+    )
 
 
-async def test_a_receipt_from_after_the_change_is_proven_offline(
+async def test_a_receipt_from_after_the_change_verifies_offline(
     network: Testnet, tmp_path: Path
 ) -> None:
     signed = network.new_transaction()
@@ -187,38 +199,38 @@ async def test_a_receipt_from_after_the_change_is_proven_offline(
     assert b"4 of 5 signatures" in output.out
 
 
-async def test_a_dead_validator_is_removed_and_follows_when_it_is_back(
+async def test_a_dead_validator_is_removed_and_returns_as_an_observer(
     network: Testnet, newcomer: Newcomer
 ) -> None:
-    proposal = propose(network, "remove", SELLER)
-    await vote_quietly(network, proposal, A, B, MAKER)
+    proposal = propose(network, "remove", WHOLESALER)
+    await vote_directly(network, proposal, A, B, MANUFACTURER)
     height = (await network.get(A))["height"]
     await network.wait_for_height(B, height)
-    await async_until(lambda: newcomer.stands_at(height))
+    await async_until(lambda: newcomer.has_reached(height))
     ready = (network.base(A), network.base(B), newcomer.base)
     voting = ("vote", proposal, "for", "--as", f"{NEW}-administrator")
     rejected = network.run("consortium", "proposal", *voting, "--ask", ready[0], exit_code=1)
-    assert "validator.not_ready" in rejected.err, "one of four is no quorum"
+    assert "validator.not_ready" in rejected.err, "one of four is not a quorum"
     done = vote(network, proposal, NEW, *ready)
     assert (done["status"], done["ready"]) == ("enacted", sorted([A, B, NEW]))
-    assert await validators(network) == sorted([A, B, MAKER, NEW])
+    assert await validators(network) == sorted([A, B, MANUFACTURER, NEW])
 
     network.up()
     height = await network.commit(A)
 
     async def follows() -> bool:
-        status = await network.get(SELLER)
+        status = await network.get(WHOLESALER)
         return status["height"] >= height and status["phase"] == "observing"
 
     await async_until(follows)
-    assert SELLER not in await seals(network, A, height)
+    assert WHOLESALER not in await seals(network, A, height)
 
 
 async def test_a_key_is_rotated_under_load(network: Testnet) -> None:
     path = network.path / B
     listed = network.run("consortium", "organization", "list", "--as", A, "--json").document
     (before,) = (each for each in listed["organizations"] if each["id"] == B)
-    async with load(network, (A, MAKER)) as acknowledged:
+    async with load(network, (A, MANUFACTURER)) as acknowledged:
         medlock("stop", "--dir", path)
         made = medlock("node", "rotate-key", "--dir", path, "--json").document
         assert made["made"]
@@ -228,7 +240,7 @@ async def test_a_key_is_rotated_under_load(network: Testnet) -> None:
         assert (announced["validator"], announced["consensus_key"]) == (True, made["consensus_key"])
         held = len(acknowledged)
         await async_until(lambda: len(acknowledged) > held + 5)
-    network.kill_and_wait(MAKER)
+    network.kill_and_wait(MANUFACTURER)
     height = await network.commit(A)
-    assert B in await seals(network, A, height), "without it there is no quorum"
+    assert B in await seals(network, A, height), "the quorum must include B"
     assert await network.equivocation_count(A) == 0

@@ -1,4 +1,4 @@
-"""A member that starts its node with another genesis file is told so, and so are the others."""
+"""If a member starts its node with a different genesis file, both sides log a warning."""
 
 import asyncio
 from pathlib import Path
@@ -19,18 +19,20 @@ async def test_both_sides_warn_with_both_fingerprints(tmp_path: Path) -> None:
     ours = load_genesis(consortium.genesis)
     theirs = replace(ours, time_ms=ours.time_ms + 1)
     save_genesis(consortium.paths[B] / "genesis.json", theirs)
-    prints = fingerprint(ours.hash), fingerprint(theirs.hash)
+    fingerprints = fingerprint(ours.hash), fingerprint(theirs.hash)
     try:
         for name in (A, B):
             consortium.start(name)
         for name in (A, B):
-            await async_until(lambda: asyncio.to_thread(has_logged, consortium, name, prints))  # noqa: B023
+            await async_until(lambda: asyncio.to_thread(has_logged, consortium, name, fingerprints))  # noqa: B023
             output = await consortium.medlock("status", "--dir", consortium.paths[name])
             (line,) = (each for each in output.out.decode().splitlines() if "other_genesis" in each)
-            assert all(each in line for each in prints)
+            assert all(each in line for each in fingerprints)
     finally:
         consortium.kill()
 
 
-def has_logged(consortium: Consortium, name: str, prints: tuple[str, str]) -> bool:
-    return any(all(each in line for each in prints) for line in consortium.log(name).splitlines())
+def has_logged(consortium: Consortium, name: str, fingerprints: tuple[str, str]) -> bool:
+    return any(
+        all(each in line for each in fingerprints) for line in consortium.log(name).splitlines()
+    )

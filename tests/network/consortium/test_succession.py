@@ -1,4 +1,4 @@
-"""Hospital A leaves a network of real nodes, by the command line; hospital B succeeds it."""
+"""Hospital A leaves a network of real nodes, and hospital B becomes its successor."""
 
 import asyncio
 from collections.abc import Iterator
@@ -31,13 +31,13 @@ async def test_records_of_a_former_member_stay_readable_through_its_successor(
 ) -> None:
     gateways = Gateways(network)
 
-    async def command(wallet: str, *words: str, exit_code: int = 0) -> CommandResult:
-        arguments = (*words, "--as", wallet, "--node", B)
-        return await asyncio.to_thread(network.run, *arguments, exit_code=exit_code)
+    async def command(wallet: str, *arguments: str, exit_code: int = 0) -> CommandResult:
+        full = (*arguments, "--as", wallet, "--node", B)
+        return await asyncio.to_thread(network.run, *full, exit_code=exit_code)
 
-    async def agree(proposal: bytes) -> None:
+    async def pass_proposal(proposal: bytes) -> None:
         for each in VOTERS:
-            # A node that is behind when the others drop it never learns why.
+            # A node that is behind when its peers disconnect it would never learn why.
             await network.wait_for_height(A, (await network.get(B))["height"])
             builder = gateways.builder(network.wallet(f"{each}-administrator"))
             builder.add(ProposalVote(proposal, "for"))
@@ -48,7 +48,7 @@ async def test_records_of_a_former_member_stay_readable_through_its_successor(
     builder = gateways.builder(network.wallet(administrator))
     removal = builder.open_proposal(ValidatorRemove(A, forced=True))
     await gateways.commit(B, builder)
-    await agree(removal)
+    await pass_proposal(removal)
 
     opened = await command(
         administrator, "consortium", "organization", "remove", A, "--successor", B, "--json"
@@ -65,13 +65,13 @@ async def test_records_of_a_former_member_stay_readable_through_its_successor(
         return entry is not None and entry.accepted
 
     await async_until(is_accepted)
-    await agree(bytes.fromhex(proposal))
+    await pass_proposal(bytes.fromhex(proposal))
 
-    async def knows_it() -> Any:
+    async def knows_it_left() -> Any:
         async with aiohttp.request("GET", f"{network.base(A)}/readyz") as response:
             return "member.former" in await response.text()
 
-    await async_until(knows_it)
+    await async_until(knows_it_left)
     logs = "".join(each.read_text() for each in (network.path / A / "log").iterdir())
     assert "a vote has released this organization" in logs
     assert A not in (await network.get(B))["peers"]

@@ -1,5 +1,4 @@
-"""Members suspend one of theirs, over real node processes: what its clinicians, its gateway and its
-node can still do, and that all of it comes back."""
+"""What a suspended member's clinicians, gateway and node can still do, and its reinstatement."""
 
 import asyncio
 from collections.abc import Iterator
@@ -39,7 +38,7 @@ async def suspended_members(gateways: Gateways) -> list[str]:
     return found
 
 
-async def test_a_suspended_hospital_reads_and_writes_nothing_until_it_is_let_back_in(
+async def test_a_suspended_hospital_cannot_read_or_write_until_it_is_reinstated(
     gateways: Gateways,
 ) -> None:
     network, doctor = gateways.network, gateways.staff["doctor-b"]
@@ -73,7 +72,7 @@ async def test_a_suspended_hospital_reads_and_writes_nothing_until_it_is_let_bac
     assert (own.status, own.reason) == (403, "organization.suspended"), own.body
     assert len(await gateways.accesses(pseudonym)) == logged
 
-    # It still owes a deletion, and says so; and its node still takes part.
+    # A suspended member still attests erasures, and its node still takes part in consensus.
     leaving = await gateways.load(A, transaction(patient("Gone", "leaving"), observation()))
     erasure = await gateways.erase(bytes.fromhex(leaving[0].partition("/")[2])[:16])
     key = ATTESTATION.key(erasure, organization_owner(B))
@@ -87,7 +86,7 @@ async def test_a_suspended_hospital_reads_and_writes_nothing_until_it_is_let_bac
     assert len(await gateways.accesses(pseudonym)) == logged + 2
 
 
-async def test_its_patients_decide_on_and_what_it_wrote_waits_for_its_return(
+async def test_patients_of_a_suspended_hospital_still_consent_but_keys_wait_for_it(
     gateways: Gateways,
 ) -> None:
     places = await gateways.load(B, transaction(patient("Bea", "of-b"), observation()))
@@ -95,7 +94,7 @@ async def test_its_patients_decide_on_and_what_it_wrote_waits_for_its_return(
     pseudonym, path = owner[:16], f"/Observation/{record.hex()}"
 
     async def permitted() -> bytes:
-        """The patient of hospital B permits hospital A; the consent."""
+        """Grants hospital A a consent from hospital B's patient, and returns its id."""
         builder = gateways.builder(gateways.patient(pseudonym))
         consent = builder.grant_consent(pseudonym, organization_owner(A), Provision())
         await gateways.commit(A, builder)

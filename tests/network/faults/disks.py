@@ -1,9 +1,8 @@
-"""A file system whose power can be cut: ext4 on an image, mounted through a loop device.
+"""Simulates power loss with an ext4 image on a loop device. Requires root.
 
-The kernel keeps what a process has not synced in its own memory, and the backing file holds what
-has reached the device. A copy of that file, mounted again, is what a machine finds after its power
-came back. Killing processes shows nothing of this, for their writes stay with the kernel. Needs
-root, loop devices and ext4.
+Unsynced writes stay in the kernel's page cache, and the image has only what reached the device.
+Mounting a copy of the image therefore shows what a machine finds after a power loss. Killing a
+process does not show this, because the kernel keeps its writes.
 """
 
 import os
@@ -18,20 +17,20 @@ from tests.support.waiting import until
 
 IMAGE_BYTES = 96 << 20
 COMMIT_S = 3_600
-"""How often ext4 would sync of itself; far above what a test takes, so that nothing is durable but
-what was asked to be."""
+"""The interval at which ext4 syncs by itself. It is far longer than a test, so only explicitly
+synced data is durable."""
 COPIES_MAX = 50
 
 
 class Disk:
-    """An image beside its mount point. One file system, or its copy, is mounted at a time."""
+    """A disk image and its mount point."""
 
-    def __init__(self, place: Path) -> None:
-        self.image = place / "disk.img"
-        self.mounted = place / "mounted"
+    def __init__(self, path: Path) -> None:
+        self.image = path / "disk.img"
+        self.mounted = path / "mounted"
 
     def make(self) -> None:
-        """An empty file system, mounted."""
+        """Creates and mounts an empty file system."""
         self.image.parent.mkdir(exist_ok=True)
         with self.image.open("wb") as file:
             file.truncate(IMAGE_BYTES)
@@ -40,10 +39,9 @@ class Disk:
         self._mount()
 
     def copy(self) -> Path:
-        """What the device holds at one instant.
+        """Returns a snapshot of the device. The caller must pause all writers first.
 
-        A copy takes time, so it is read twice: if both are alike, nothing was written meanwhile and
-        the first is of one instant. Whoever writes is paused by the caller.
+        Copying takes time, so the image is copied until two consecutive copies are equal.
         """
         copies = [self.image.with_name("first"), self.image.with_name("second")]
         shutil.copyfile(self.image, copies[0])
@@ -52,16 +50,16 @@ class Disk:
             if copies[0].read_bytes() == copies[1].read_bytes():
                 return copies[0]
             copies.reverse()
-        raise AssertionError("the device is never still")
+        raise AssertionError("the device keeps changing")
 
     def replace(self, copy: Path) -> None:
-        """Unmounts, and mounts `copy` where this was. Nobody may have files open."""
+        """Mounts `copy` in place of the current image. No file may be open."""
         self.unmount()
         copy.replace(self.image)
         self._mount()
 
     def unmount(self) -> None:
-        """Waits for processes that are about to end."""
+        """Unmounts the disk, waiting for exiting processes to close their files."""
         unmount = partial(subprocess.run, ["umount", self.mounted], capture_output=True)
         until(lambda: unmount(check=False).returncode == 0, f"{self.mounted} to be unmounted")
 
@@ -70,9 +68,9 @@ class Disk:
 
 
 @contextmanager
-def disk(place: Path) -> Iterator[Disk]:
-    """A disk in `place`, unmounted at the end."""
-    made = Disk(place)
+def disk(path: Path) -> Iterator[Disk]:
+    """Mounts a new disk in `path`, and unmounts it afterward."""
+    made = Disk(path)
     made.make()
     try:
         yield made
@@ -81,29 +79,29 @@ def disk(place: Path) -> Iterator[Disk]:
 
 
 @contextmanager
-def small_memory_disk(place: Path, size_bytes: int) -> Iterator[Path]:
-    """A tmpfs of that size, mounted on `place`."""
-    place.mkdir(exist_ok=True)
-    command("mount", "-t", "tmpfs", "-o", f"size={size_bytes}", "medlock-test", place)
+def tmpfs(path: Path, size_bytes: int) -> Iterator[Path]:
+    """Mounts a tmpfs of the given size on `path`."""
+    path.mkdir(exist_ok=True)
+    command("mount", "-t", "tmpfs", "-o", f"size={size_bytes}", "medlock-test", path)
     try:
-        yield place
+        yield path
     finally:
-        command("umount", place)
+        command("umount", path)
 
 
-def no_mounts(place: Path) -> str | None:
-    """Why this machine cannot mount an image in `place`; None where it can."""
+def cannot_mount(path: Path) -> str | None:
+    """Returns the reason why this machine cannot mount an image, or None if it can."""
     if os.geteuid() != 0:
         return "mounting needs root"
     try:
-        with disk(place):
+        with disk(path):
             pass
-    except (AssertionError, OSError) as rejection:
-        return f"no image can be mounted: {rejection}"
+    except (AssertionError, OSError) as error:
+        return f"cannot mount an image: {error}"
     return None
 
 
-def command(*words: str | Path) -> None:
-    """Runs it; it must succeed."""
-    done = subprocess.run(words, capture_output=True, check=False)
-    assert done.returncode == 0, f"{' '.join(map(str, words))}: {done.stderr.decode().strip()}"
+def command(*arguments: str | Path) -> None:
+    """Runs a command and asserts that it succeeds."""
+    done = subprocess.run(arguments, capture_output=True, check=False)
+    assert done.returncode == 0, f"{' '.join(map(str, arguments))}: {done.stderr.decode().strip()}"

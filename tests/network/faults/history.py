@@ -1,8 +1,8 @@
-"""What clients saw of a register on the chain, and what must hold of it.
+"""Checks that the operations that clients performed on a register are linearizable.
 
-The order of transactions is public, so linearizability needs no search: acknowledged writes respect
-real time in (height, index), a write that nobody acknowledged appears at most once, every read is
-the register at the height that it names, and one node never goes back. Pure: knows no network.
+The chain publishes the order of transactions, so no search is needed. Acknowledged writes must
+respect real time in (height, index), an unacknowledged write appears at most once, every read
+returns the value at the height that it reports, and a node's height never decreases.
 """
 
 from bisect import bisect_right
@@ -12,25 +12,25 @@ from dataclasses import dataclass, field
 from itertools import accumulate
 from math import inf
 
-Place = tuple[int, int]
-"""Height and index."""
+Position = tuple[int, int]
+"""A transaction's block height and index."""
 
 
 @dataclass(frozen=True, slots=True)
 class Write:
-    """`place` is where its acknowledgement says it stands; None where none came."""
+    """A write. `position` comes from its acknowledgment, and is None if there was none."""
 
     node: str
     transaction: bytes
     value: bytes
     begun_s: float
     ended_s: float
-    place: Place | None
+    position: Position | None
 
 
 @dataclass(frozen=True, slots=True)
 class Read:
-    """The register was `value` at `height`, as `node` says."""
+    """A read in which `node` reported `value` at `height`."""
 
     node: str
     begun_s: float
@@ -41,16 +41,16 @@ class Read:
 
 @dataclass(frozen=True, slots=True)
 class OnChain:
-    """A transaction of the chain; one that the ledger rejected changes nothing."""
+    """A committed transaction. If `ok` is false, the ledger rejected it and nothing changed."""
 
-    place: Place
+    position: Position
     transaction: bytes
     ok: bool
 
 
 @dataclass(slots=True)
 class History:
-    """Calls as they ended, in any order; `initial` is the register before all writes."""
+    """Finished operations in any order. `initial` is the register's value before all writes."""
 
     initial: bytes
     writes: list[Write] = field(default_factory=list)
@@ -58,20 +58,20 @@ class History:
 
     @property
     def acknowledged(self) -> list[Write]:
-        """Writes that a node has said are committed."""
-        return [each for each in self.writes if each.place is not None]
+        """The writes that a node has confirmed as committed."""
+        return [each for each in self.writes if each.position is not None]
 
     def violations(self, chain: Sequence[OnChain]) -> list[str]:
-        """One sentence for everything that a linearizable register could not have shown."""
-        chain = sorted(chain, key=lambda each: each.place)
-        places = {each.transaction: each.place for each in chain}
+        """Returns one message for each observation that violates linearizability."""
+        chain = sorted(chain, key=lambda each: each.position)
+        positions = {each.transaction: each.position for each in chain}
         return [
             *_committed_twice(chain),
-            *_misplaced(self.acknowledged, places),
-            *_against_real_time(self.writes, places),
+            *_misplaced(self.acknowledged, positions),
+            *_against_real_time(self.writes, positions),
             *_wrong_reads(self, chain),
-            *_from_the_future(self, places),
-            *_gone_back(self),
+            *_premature_reads(self, positions),
+            *_decreasing_heights(self),
         ]
 
 
@@ -81,40 +81,42 @@ def _committed_twice(chain: Iterable[OnChain]) -> list[str]:
     return [f"{each.hex()[:8]} is committed {counts[each]} times" for each in twice]
 
 
-def _misplaced(acknowledged: Iterable[Write], places: dict[bytes, Place]) -> list[str]:
+def _misplaced(acknowledged: Iterable[Write], positions: dict[bytes, Position]) -> list[str]:
     return [
-        f"{each.transaction.hex()[:8]} was acknowledged at {each.place} and stands at {found}"
+        f"{each.transaction.hex()[:8]} was acknowledged at {each.position} but is at {found}"
         for each in acknowledged
-        if (found := places.get(each.transaction)) != each.place
+        if (found := positions.get(each.transaction)) != each.position
     ]
 
 
-def _against_real_time(writes: Iterable[Write], places: dict[bytes, Place]) -> list[str]:
-    """A write that began after another was acknowledged stands behind it, however it ended."""
+def _against_real_time(writes: Iterable[Write], positions: dict[bytes, Position]) -> list[str]:
+    """Checks that a write that began after another was acknowledged comes later in the chain."""
     ended = sorted(
-        (each.ended_s, places[each.transaction]) for each in writes if _counts(each, places)
+        (each.ended_s, positions[each.transaction])
+        for each in writes
+        if _is_acknowledged(each, positions)
     )
     times = [when for when, _ in ended]
-    last_by_then = list(accumulate((place for _, place in ended), max))
+    last_by_then = list(accumulate((position for _, position in ended), max))
     found = []
     for write in writes:
-        place = places.get(write.transaction)
+        position = positions.get(write.transaction)
         before = bisect_right(times, write.begun_s)
-        if place is not None and before and last_by_then[before - 1] >= place:
+        if position is not None and before and last_by_then[before - 1] >= position:
             found.append(
-                f"a write at {place} began after one at {last_by_then[before - 1]} had ended"
+                f"a write at {position} began after one at {last_by_then[before - 1]} had ended"
             )
     return found
 
 
-def _counts(write: Write, places: dict[bytes, Place]) -> bool:
-    return write.place is not None and write.transaction in places
+def _is_acknowledged(write: Write, positions: dict[bytes, Position]) -> bool:
+    return write.position is not None and write.transaction in positions
 
 
 def _wrong_reads(history: History, chain: Iterable[OnChain]) -> list[str]:
     values = {each.transaction: each.value for each in history.writes}
     steps = [each for each in chain if each.ok and each.transaction in values]
-    heights = [each.place[0] for each in steps]
+    heights = [each.position[0] for each in steps]
     found = []
     for read in history.reads:
         done = bisect_right(heights, read.height)
@@ -127,12 +129,12 @@ def _wrong_reads(history: History, chain: Iterable[OnChain]) -> list[str]:
     return found
 
 
-def _from_the_future(history: History, places: dict[bytes, Place]) -> list[str]:
-    """Nobody has seen a height that holds a write which had not begun."""
+def _premature_reads(history: History, positions: dict[bytes, Position]) -> list[str]:
+    """Checks that no read saw a height that contains a write that had not yet begun."""
     first: dict[int, float] = {}
     for write in history.writes:
-        if (place := places.get(write.transaction)) is not None:
-            first[place[0]] = max(first.get(place[0], -inf), write.begun_s)
+        if (position := positions.get(write.transaction)) is not None:
+            first[position[0]] = max(first.get(position[0], -inf), write.begun_s)
     heights = sorted(first)
     begun = list(accumulate((first[each] for each in heights), max))
     found = []
@@ -143,15 +145,15 @@ def _from_the_future(history: History, places: dict[bytes, Place]) -> list[str]:
     return found
 
 
-def _gone_back(history: History) -> list[str]:
-    """Once a node has shown a height, by a read or by an acknowledgement, it shows none below."""
+def _decreasing_heights(history: History) -> list[str]:
+    """Checks that no node reports a height below one that it has reported or acknowledged."""
     found = []
     for node in sorted({each.node for each in (*history.reads, *history.writes)}):
         shown = [(each.ended_s, each.height) for each in history.reads if each.node == node]
         shown += [
-            (each.ended_s, each.place[0])
+            (each.ended_s, each.position[0])
             for each in history.writes
-            if each.node == node and each.place is not None
+            if each.node == node and each.position is not None
         ]
         shown.sort()
         times = [when for when, _ in shown]

@@ -1,10 +1,9 @@
-"""Lets a test into a network namespace: listens on loopback where it is started, and passes every
-connection on to the same port of loopback in the namespace.
+"""Forwards a loopback port to the same loopback port inside a network namespace. Requires root.
 
     python -m tests.network.faults.port_forwarder NAMESPACE PORT
 
-Prints a line when it is open. A listening socket stays where it was made; whatever is made after
-`setns` belongs to the namespace, so one process stands on both sides. Needs root.
+Prints a line once it is listening. A socket stays in the namespace in which it was created, so one
+process can listen outside, call `setns`, and then connect inside.
 """
 
 import asyncio
@@ -20,7 +19,7 @@ CHUNK_BYTES = 1 << 16
 
 
 def enter(namespace: str) -> None:
-    """Moves this process into the network namespace of that name."""
+    """Moves this process into the named network namespace."""
     libc = ctypes.CDLL(None, use_errno=True)
     with Path("/run/netns", namespace).open("rb") as file:
         if libc.setns(file.fileno(), CLONE_NEWNET) != 0:
@@ -28,7 +27,7 @@ def enter(namespace: str) -> None:
 
 
 async def pump(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    """Everything from `reader` to `writer`, then the end of it."""
+    """Copies everything from `reader` to `writer`, then closes `writer`."""
     with suppress(OSError):
         while chunk := await reader.read(CHUNK_BYTES):
             writer.write(chunk)

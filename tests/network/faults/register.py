@@ -1,5 +1,5 @@
-"""Clients of one register on the chain: the encryption key of a clinician, which an administrator
-replaces again and again while others read it. What they saw is a `History`."""
+"""Clients of a register on the chain: a clinician's encryption key, which an administrator keeps
+replacing while others read it. Their operations are recorded in a `History`."""
 
 import asyncio
 import time
@@ -22,19 +22,19 @@ from tests.support.waiting import async_until
 ADMINISTRATOR = "hospital-a-administrator"
 PROGRESS_WRITES = 6
 GIVE_UP_S = 3.0
-"""After this a client calls the outcome of a write unknown, and goes on."""
+"""The time after which a client records the outcome of a write as unknown and continues."""
 
 
 @dataclass
 class Register:
-    """The clinician, and what was seen of its key."""
+    """The clinician whose key is the register, and the recorded history."""
 
     network: Testnet
     clinician: bytes
     history: History
 
     def write(self) -> tuple[bytes, BuiltTransaction]:
-        """A value that nobody else writes, and the transaction that writes it."""
+        """Returns a unique value and the transaction that writes it."""
         value = random_bytes(32)
         builder = TransactionBuilder(
             self.network.network, self.network.wallet(ADMINISTRATOR), random_bytes
@@ -43,57 +43,57 @@ class Register:
         return value, builder.sign(in_half_an_hour_ms())
 
     async def keep_writing(self, node: str) -> None:
-        """One write after the other at `node`, for ever."""
+        """Writes through `node` until canceled."""
         async with self.network.api(node, ADMINISTRATOR, GIVE_UP_S) as api:
             while True:
                 value, built = self.write()
                 begun_s = time.monotonic()
-                place = None
+                position = None
                 try:
                     submitted = await api.submit(built.raw)
                     assert submitted.height is not None
                     assert submitted.index is not None
-                    place = (submitted.height, submitted.index)
+                    position = (submitted.height, submitted.index)
                 except ApiError as error:
                     if error.status == 500:
                         raise
                 except asyncio.CancelledError:
-                    self._wrote(Write(node, built.id, value, begun_s, time.monotonic(), None))
+                    self._record(Write(node, built.id, value, begun_s, time.monotonic(), None))
                     raise
-                self._wrote(Write(node, built.id, value, begun_s, time.monotonic(), place))
+                self._record(Write(node, built.id, value, begun_s, time.monotonic(), position))
 
     async def wait_for_progress(self) -> None:
         """Waits until a few more writes have been acknowledged."""
         wanted = len(self.history.acknowledged) + PROGRESS_WRITES
         await async_until(lambda: len(self.history.acknowledged) >= wanted, "more writes")
 
-    def _wrote(self, write: Write) -> None:
+    def _record(self, write: Write) -> None:
         self.history.writes.append(write)
 
     async def keep_reading(self, node: str) -> None:
-        """One read after the other at `node`, for ever."""
+        """Reads from `node` until canceled."""
         async with self.network.api(node, ADMINISTRATOR, GIVE_UP_S) as api:
             while True:
                 begun_s = time.monotonic()
                 try:
-                    height, value = await self.look(api)
+                    height, value = await self.read(api)
                 except ApiError as error:
                     if error.status == 500:
                         raise
                 else:
                     self.history.reads.append(Read(node, begun_s, time.monotonic(), height, value))
 
-    async def look(self, api: Client) -> tuple[int, bytes]:
-        """The height, and the register there: the node's word, which is what is on trial."""
+    async def read(self, api: Client) -> tuple[int, bytes]:
+        """Returns the height and value that the node reports, without verifying the proof."""
         key = PRINCIPAL.key(self.clinician).hex()
-        answer = await api.get_json(f"/v1/state/{key}")
-        entry = PRINCIPAL.decode(from_base64url(answer["value"], "value"))
-        return answer["header"]["height"], entry.encryption_key.public
+        response = await api.get_json(f"/v1/state/{key}")
+        entry = PRINCIPAL.decode(from_base64url(response["value"], "value"))
+        return response["header"]["height"], entry.encryption_key.public
 
     async def check(self) -> None:
-        """Once all nodes stand at one block: they have one chain, and it explains the history.
+        """Asserts that all nodes have the same chain and that the history is linearizable.
 
-        What nobody has acknowledged may be committed while this looks, above that block.
+        An unacknowledged write may still be committed during the check, above the checked height.
         """
         tip = (await self.network.wait_for_agreement())["height"]
         chains = [await self.chain(name, tip) for name in NODES]
@@ -101,7 +101,7 @@ class Register:
         assert self.history.violations(chains[0]) == []
 
     async def chain(self, node: str, tip: int) -> list[OnChain]:
-        """Every transaction up to `tip`, as `node` tells it."""
+        """Returns every transaction up to height `tip`, according to `node`."""
         found = []
         async with self.network.api(node) as api:
             for height in range(1, tip + 1):
@@ -117,7 +117,7 @@ class Register:
 
 @asynccontextmanager
 async def register(network: Testnet) -> AsyncIterator[Register]:
-    """A register with a writer and a reader at every node, until the block ends."""
+    """Creates a register and runs a writer and a reader at every node."""
     clinician = new_wallet("clinician", "hospital-a", random_bytes, suite=Suite.X25519)
     builder = TransactionBuilder(network.network, network.wallet(ADMINISTRATOR), random_bytes)
     builder.enrol(card(clinician))
@@ -129,9 +129,9 @@ async def register(network: Testnet) -> AsyncIterator[Register]:
     made = Register(network, clinician.principal, History(initial))
     async with asyncio.TaskGroup() as tasks:
         clients = [
-            tasks.create_task(signed(name))
+            tasks.create_task(client(name))
             for name in NODES
-            for signed in (made.keep_writing, made.keep_reading)
+            for client in (made.keep_writing, made.keep_reading)
         ]
         try:
             yield made

@@ -1,4 +1,4 @@
-"""Processes that die, links that fail, and what the network keeps and does in spite of it."""
+"""The network loses nothing and recovers when processes crash and links fail."""
 
 import asyncio
 import json
@@ -29,7 +29,7 @@ async def test_the_primary_is_killed_under_load(faulty_network: Testnet) -> None
     assert await faulty_network.is_committed_on_all(acknowledged)
 
 
-async def test_a_network_in_two_halves_commits_nothing_and_says_why(
+async def test_a_network_split_in_half_commits_nothing_and_reports_why(
     faulty_network: Testnet,
 ) -> None:
     before = await faulty_network.wait_for_agreement()
@@ -44,9 +44,9 @@ async def test_a_network_in_two_halves_commits_nothing_and_says_why(
     assert output["stalled"]
     assert (output["quorum"], output["votes_needed"]) == (3, 1)
     assert output["missing"] == ["manufacturer", "wholesaler"]
-    words = faulty_network.run("why-stalled", "--node", "wholesaler").out.decode()
+    text = faulty_network.run("why-stalled", "--node", "wholesaler").out.decode()
     for name in ("hospital-a", "hospital-b"):
-        assert f"{name}: the link is cut by the development switch." in words
+        assert f"{name}: the link is cut by the development switch." in text
     assert {node["height"] for node in faulty_network.nodes().values()} == {before["height"]}
 
     async def committed() -> bool:
@@ -76,7 +76,9 @@ async def test_a_bundle_put_without_a_quorum_is_finished_by_the_next_put(
     assert set((faulty_network.path / "wallets").glob("patient-*")) - before == {wallet}
 
 
-async def test_three_go_on_without_the_fourth_and_it_catches_up(faulty_network: Testnet) -> None:
+async def test_three_nodes_continue_without_the_fourth_which_catches_up_later(
+    faulty_network: Testnet,
+) -> None:
     before = await faulty_network.wait_for_agreement()
     faulty_network.testnet("partition", "wholesaler/hospital-a,hospital-b,manufacturer")
     heights = [await faulty_network.commit("hospital-b") for _ in range(5)]
@@ -86,7 +88,7 @@ async def test_three_go_on_without_the_fourth_and_it_catches_up(faulty_network: 
     await faulty_network.wait_for_agreement(heights[-1])
 
 
-async def test_all_four_are_killed_at_once_under_load(faulty_network: Testnet) -> None:
+async def test_all_nodes_are_killed_together_under_load(faulty_network: Testnet) -> None:
     async with load(faulty_network, NODES) as acknowledged:
         await async_until(lambda: len(acknowledged) >= 40)
         faulty_network.kill(*NODES)

@@ -1,4 +1,4 @@
-"""Stores and vote records that are not what was written: the node says so, and keeps silent."""
+"""A node with a damaged store or vote record reports the damage and does not vote."""
 
 import re
 import shutil
@@ -22,7 +22,7 @@ def flip_a_bit(data: Path) -> None:
 
 
 def cut_the_tail(data: Path) -> None:
-    """What LevelDB itself takes for a normal end."""
+    """Truncates the log, which LevelDB itself does not treat as an error."""
     path = max(data.glob("*.log"), key=lambda each: each.name)
     path.write_bytes(path.read_bytes()[:-40])
 
@@ -38,14 +38,14 @@ def largest(data: Path) -> Path:
 
 @pytest.fixture
 def stopped(faulty_network: Testnet, tmp_path: Path) -> Path:
-    """A copy of the directory of a node that was killed after it had committed."""
+    """A copy of the directory of a node that was killed after committing."""
     faulty_network.up()
     faulty_network.testnet("kill", DAMAGED)
     return Path(shutil.copytree(faulty_network.path / DAMAGED, tmp_path / DAMAGED))
 
 
 @pytest.mark.parametrize("damage", [flip_a_bit, cut_the_tail, lose_a_file])
-async def test_a_damaged_store_is_named_and_the_node_does_not_start(
+async def test_a_node_reports_a_damaged_store_and_does_not_start(
     network: Testnet, stopped: Path, damage: Callable[[Path], None]
 ) -> None:
     await network.commit("hospital-a")
@@ -56,13 +56,13 @@ async def test_a_damaged_store_is_named_and_the_node_does_not_start(
     assert "(store." in output.err
     repair = re.search(r"fix: (rm -r .*) \(", output.err)
     assert repair is not None
-    assert repair[1] == f"rm -r {stopped / 'data'}", "never keys/ or votes/"
+    assert repair[1] == f"rm -r {stopped / 'data'}", "the fix must not delete keys/ or votes/"
     inspected = medlock("inspect", "--dir", stopped, "--json", exit_code=7).document
     assert not inspected["chain"]["whole"]
     assert inspected["votes"]["whole"]
 
 
-async def test_a_wiped_store_is_learnt_again_and_wiped_attachments_alone_are_not(
+async def test_a_wiped_store_is_resynced_but_wiped_attachments_alone_are_an_error(
     faulty_network: Testnet,
 ) -> None:
     height = await faulty_network.commit("hospital-a")
@@ -76,12 +76,12 @@ async def test_a_wiped_store_is_learnt_again_and_wiped_attachments_alone_are_not
     shutil.rmtree(directory / "data")
     faulty_network.testnet("restart", DAMAGED)
     await faulty_network.wait_for_agreement(height)
-    assert (await faulty_network.get(DAMAGED))["phase"] != "abstaining", "its votes were kept"
+    assert (await faulty_network.get(DAMAGED))["phase"] != "abstaining", "the vote record was kept"
     faulty_network.testnet("kill", "manufacturer")
     await faulty_network.commit("hospital-a")
 
 
-async def test_a_node_with_a_damaged_vote_record_keeps_silent(faulty_network: Testnet) -> None:
+async def test_a_node_with_a_damaged_vote_record_does_not_vote(faulty_network: Testnet) -> None:
     await faulty_network.wait_for_agreement(await faulty_network.commit("hospital-a"))
     faulty_network.testnet("kill", DAMAGED)
     for slot in (faulty_network.path / DAMAGED / "votes").glob("slot-*"):
@@ -101,7 +101,7 @@ async def test_a_node_with_a_damaged_vote_record_keeps_silent(faulty_network: Te
         await api.submit(signed.raw, wait="accepted")
 
     async def given_up() -> bool:
-        """Two ask for another primary; a third vote would be enough for a quorum."""
+        """Returns whether the view change lacks only the damaged node's vote for a quorum."""
         stalled = await faulty_network.why_stalled("hospital-b")
         return stalled["waiting_for"] == "view-changes" and DAMAGED in stalled["missing"]
 

@@ -1,7 +1,7 @@
-"""The disks of all members fill in the same week, for they store the same bytes: the consortium can
-still decide, and goes on when there is room.
+"""All members store the same data, so their disks fill at about the same time. The consortium can
+still vote then, and resumes once space is freed.
 
-The nodes take a quota for their disk, so no disk has to be full for this.
+The nodes use a storage quota, so no real disk has to be filled.
 """
 
 from collections.abc import Iterator
@@ -34,8 +34,8 @@ def network(tmp_path: Path) -> Iterator[Testnet]:
         yield made
 
 
-def leave(directory: Directory, percent: float) -> None:
-    """Fills the disk of a node up to that much room."""
+def fill_up(directory: Directory, percent: float) -> None:
+    """Fills the node's quota until `percent` of it is free."""
     ballast = directory.path / "ballast"
     ballast.unlink(missing_ok=True)
     _, free = disk_capacity(directory.path, QUOTA_BYTES)
@@ -43,36 +43,36 @@ def leave(directory: Directory, percent: float) -> None:
         file.truncate(free - int(QUOTA_BYTES * percent / 100))
 
 
-def await_words(directories: list[Directory], words: str, count: int = 1) -> None:
-    until(lambda: all(log(each).count(words) >= count for each in directories))
+def wait_for_log(directories: list[Directory], text: str, count: int = 1) -> None:
+    until(lambda: all(log(each).count(text) >= count for each in directories))
 
 
-def await_reports(directory: Directory, room: str) -> None:
-    """Until one member sees that the disks of all others have that much room, as its own has."""
+def wait_for_disk_level(directory: Directory, level: str) -> None:
+    """Waits until the node reports `level` for its own disk and for those of all its peers."""
 
-    def rooms() -> set[str | None]:
+    def levels() -> set[str | None]:
         peers = medlock("peers", "--json", "--dir", directory.path).document["peers"]
         return {each["disk"] and each["disk"]["level"] for each in peers}
 
-    until(lambda: rooms() == {room})
-    assert medlock("status", "--json", "--dir", directory.path).document["disk"]["level"] == room
+    until(lambda: levels() == {level})
+    assert medlock("status", "--json", "--dir", directory.path).document["disk"]["level"] == level
 
 
-async def test_members_decide_with_full_disks_and_go_on_when_there_is_room(
+async def test_members_can_vote_with_full_disks_and_resume_when_space_is_freed(
     network: Testnet,
 ) -> None:
     directories = [Directory(network.path / name) for name in NODES]
     await network.wait_for_agreement(await network.commit(AT))
     for each in directories:
-        leave(each, 10)
-    await_words(directories, "the disk fills up")
-    await_reports(directories[0], "scarce")
+        fill_up(each, 10)
+    wait_for_log(directories, "the disk fills up")
+    wait_for_disk_level(directories[0], "scarce")
     assert medlock("peers", "--dir", directories[0].path).out.count(b"% free (scarce)") == 3
     await network.wait_for_agreement(await network.commit(AT))
 
     for each in directories:
-        leave(each, 3)
-    await_words(directories, "writes of clients are refused")
+        fill_up(each, 3)
+    wait_for_log(directories, "writes of clients are refused")
     for name in NODES:
         with pytest.raises(ApiError) as rejected:
             await network.commit(name, deadline_s=3.0)
@@ -81,12 +81,12 @@ async def test_members_decide_with_full_disks_and_go_on_when_there_is_room(
 
     for each in directories:
         (each.path / "ballast").unlink()
-    await_words(directories, "the disk has room again")
-    await_reports(directories[0], "enough")
+    wait_for_log(directories, "the disk has room again")
+    wait_for_disk_level(directories[0], "enough")
     await network.wait_for_agreement(await network.commit(AT))
 
     full = Directory(network.path / AT)
-    leave(full, 0.5)
+    fill_up(full, 0.5)
     until(lambda: full.running() is None)
     output = medlock("run", "--dir", full.path, exit_code=3).err
     assert "error[E028]" in output

@@ -1,4 +1,4 @@
-"""The checker of histories sees what it is there to see."""
+"""The linearizability checker detects each kind of violation."""
 
 from collections.abc import Callable
 from dataclasses import replace
@@ -11,8 +11,8 @@ A, B, C = (bytes([each]) * 32 for each in (1, 2, 3))
 CHAIN = (OnChain((1, 0), A, True), OnChain((2, 0), B, True), OnChain((2, 1), C, False))
 
 
-def honest() -> History:
-    """A, then B at another node, C beside B and rejected; reads of all heights."""
+def valid_history() -> History:
+    """Returns a valid history: A, then B at another node, with C concurrent and rejected."""
     return History(
         b"nothing",
         [
@@ -30,7 +30,7 @@ def honest() -> History:
 
 
 def acknowledged_elsewhere(history: History) -> None:
-    history.writes[0] = replace(history.writes[0], place=(1, 1))
+    history.writes[0] = replace(history.writes[0], position=(1, 1))
 
 
 def acknowledged_and_lost(history: History) -> None:
@@ -42,7 +42,7 @@ def later_before_earlier(history: History) -> None:
     history.reads.clear()
 
 
-def an_unanswered_one_before_its_time(history: History) -> None:
+def unacknowledged_write_out_of_order(history: History) -> None:
     history.writes[2] = replace(history.writes[2], begun_s=3.5)
     history.writes.append(Write("two", b"\4" * 32, b"d", 2.0, 3.2, (3, 0)))
     history.reads.clear()
@@ -52,7 +52,7 @@ def a_stale_read(history: History) -> None:
     history.reads[2] = replace(history.reads[2], value=b"a")
 
 
-def a_read_of_what_was_rejected(history: History) -> None:
+def a_read_of_a_rejected_write(history: History) -> None:
     history.reads[3] = replace(history.reads[3], value=b"c")
 
 
@@ -60,7 +60,7 @@ def a_node_that_goes_back(history: History) -> None:
     history.reads.append(Read("one", 5.0, 5.1, 1, b"a"))
 
 
-def a_node_that_forgets_its_own_word(history: History) -> None:
+def a_read_below_an_acknowledged_height(history: History) -> None:
     history.reads[2] = replace(history.reads[2], height=1, value=b"a")
 
 
@@ -69,8 +69,8 @@ def a_height_known_too_early(history: History) -> None:
     history.reads = history.reads[:1]
 
 
-def test_an_honest_history_is_left_in_peace() -> None:
-    assert honest().violations(CHAIN) == []
+def test_accepts_a_linearizable_history() -> None:
+    assert valid_history().violations(CHAIN) == []
 
 
 @pytest.mark.parametrize(
@@ -80,25 +80,25 @@ def test_an_honest_history_is_left_in_peace() -> None:
         acknowledged_and_lost,
         later_before_earlier,
         a_stale_read,
-        a_read_of_what_was_rejected,
+        a_read_of_a_rejected_write,
         a_node_that_goes_back,
-        a_node_that_forgets_its_own_word,
+        a_read_below_an_acknowledged_height,
         a_height_known_too_early,
     ],
 )
-def test_what_no_register_could_have_shown_is_reported(spoil: Callable[[History], None]) -> None:
-    history = honest()
+def test_reports_each_violation(spoil: Callable[[History], None]) -> None:
+    history = valid_history()
     spoil(history)
     assert len(history.violations(CHAIN)) == 1, history.violations(CHAIN)
 
 
-def test_an_unanswered_write_respects_real_time_too() -> None:
-    history = honest()
-    an_unanswered_one_before_its_time(history)
+def test_an_unacknowledged_write_must_also_respect_real_time() -> None:
+    history = valid_history()
+    unacknowledged_write_out_of_order(history)
     chain = (*CHAIN, OnChain((3, 0), b"\4" * 32, True))
     assert history.violations(chain) == ["a write at (2, 1) began after one at (3, 0) had ended"]
 
 
 def test_a_transaction_that_is_committed_twice_is_reported() -> None:
     chain = (*CHAIN, OnChain((3, 0), C, False))
-    assert honest().violations(chain) == ["03030303 is committed 2 times"]
+    assert valid_history().violations(chain) == ["03030303 is committed 2 times"]

@@ -1,4 +1,4 @@
-"""What clients at all nodes see of one register while nodes die, sleep and lose each other."""
+"""A register stays linearizable while nodes crash, pause and are partitioned."""
 
 import asyncio
 import random
@@ -14,49 +14,49 @@ pytestmark = [pytest.mark.network, pytest.mark.long]
 Fault = Callable[[Register, random.Random], Awaitable[None]]
 
 
-async def order(network: Testnet, command: str, *arguments: str) -> None:
-    """An order of the operator, while the clients go on."""
+async def run_testnet(network: Testnet, command: str, *arguments: str) -> None:
+    """Runs a `testnet` command in a thread, so that the clients keep running."""
     await asyncio.to_thread(network.testnet, command, *arguments)
 
 
 async def kill_the_primary(seen: Register, rng: random.Random) -> None:
-    """SIGKILL; it comes back once the others have gone on."""
+    """Kills the primary, and restarts it once the others have made progress."""
     primary = str((await seen.network.get(rng.choice(NODES)))["primary"])
-    await order(seen.network, "kill", primary)
+    await run_testnet(seen.network, "kill", primary)
     await seen.wait_for_progress()
-    await order(seen.network, "restart", primary)
+    await run_testnet(seen.network, "restart", primary)
 
 
 async def pause_the_primary(seen: Register, rng: random.Random) -> None:
-    """SIGSTOP: its links stay open, and it wakes up in the belief that no time has passed."""
+    """Pauses the primary with SIGSTOP, so its links stay open and it resumes with stale state."""
     primary = str((await seen.network.get(rng.choice(NODES)))["primary"])
-    await order(seen.network, "pause", primary)
+    await run_testnet(seen.network, "pause", primary)
     await seen.wait_for_progress()
-    await order(seen.network, "resume", primary)
+    await run_testnet(seen.network, "resume", primary)
 
 
 async def pause_a_backup(seen: Register, rng: random.Random) -> None:
     primary = (await seen.network.get(rng.choice(NODES)))["primary"]
     backup = rng.choice([name for name in NODES if name != primary])
-    await order(seen.network, "pause", backup)
+    await run_testnet(seen.network, "pause", backup)
     await seen.wait_for_progress()
-    await order(seen.network, "resume", backup)
+    await run_testnet(seen.network, "resume", backup)
 
 
 async def isolate_one(seen: Register, rng: random.Random) -> None:
     alone = rng.choice(NODES)
     others = ",".join(name for name in NODES if name != alone)
-    await order(seen.network, "partition", f"{alone}/{others}")
+    await run_testnet(seen.network, "partition", f"{alone}/{others}")
     await seen.wait_for_progress()
-    await order(seen.network, "heal")
+    await run_testnet(seen.network, "heal")
 
 
 async def cut_in_halves(seen: Register, rng: random.Random) -> None:
-    """No quorum anywhere, until both sides have given their primary up."""
+    """Splits the network so that neither half has a quorum, until both want a view change."""
     names = rng.sample(NODES, len(NODES))
-    await order(seen.network, "partition", f"{','.join(names[:2])}/{','.join(names[2:])}")
+    await run_testnet(seen.network, "partition", f"{','.join(names[:2])}/{','.join(names[2:])}")
     await seen.network.wait_for_view_change(*NODES)
-    await order(seen.network, "heal")
+    await run_testnet(seen.network, "heal")
 
 
 async def kill_all(seen: Register, _: random.Random) -> None:

@@ -1,10 +1,10 @@
-"""Cables that are cut: frames are lost and nobody is told."""
+"""Links that fail silently: packets are dropped while the sockets stay open."""
 
 from collections.abc import Iterator
 
 import pytest
 
-from tests.network.faults.namespaces import Switch, apart, unavailable
+from tests.network.faults.namespaces import Switch, in_namespaces, unavailable
 from tests.network.faults.register import register
 from tests.network.harness import NODES, Testnet
 
@@ -16,11 +16,11 @@ Joined = tuple[Testnet, Switch]
 def joined(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Joined]:
     if (reason := unavailable()) is not None:
         pytest.skip(reason)
-    with apart(tmp_path_factory.mktemp("namespaces") / "testnet") as network_and_switch:
+    with in_namespaces(tmp_path_factory.mktemp("namespaces") / "testnet") as network_and_switch:
         yield network_and_switch
 
 
-async def test_a_cable_is_cut_and_mended_while_clients_watch(joined: Joined) -> None:
+async def test_a_register_stays_linearizable_while_links_fail_silently(joined: Joined) -> None:
     network, switch = joined
     async with register(network) as seen:
         await seen.wait_for_progress()
@@ -35,7 +35,7 @@ async def test_a_cable_is_cut_and_mended_while_clients_watch(joined: Joined) -> 
     await seen.check()
 
 
-async def test_one_that_sends_and_cannot_hear_does_not_stop_the_others(joined: Joined) -> None:
+async def test_a_primary_that_cannot_receive_does_not_stop_the_others(joined: Joined) -> None:
     network, switch = joined
     deaf = str((await network.wait_for_agreement())["primary"])
     hearing = next(name for name in NODES if name != deaf)

@@ -1,7 +1,6 @@
-"""The power fails: what was not synced is gone, whatever the process believed.
+"""Acknowledged transactions, attachments and votes survive a power loss.
 
-Acknowledged transactions, sealed content and votes are on the device, or these tests find what is
-missing from a copy of it.
+The tests restart the nodes from a copy of the device, which lacks everything that was not synced.
 """
 
 import asyncio
@@ -15,7 +14,7 @@ import pytest
 from client.builder import BuiltTransaction
 from consensus.votes import VOTE_RECORD, VoteRecord
 from storage.votes import VoteStore
-from tests.network.faults.disks import Disk, command, disk, no_mounts
+from tests.network.faults.disks import Disk, cannot_mount, command, disk
 from tests.network.faults.register import register
 from tests.network.faults.writers import keep_putting
 from tests.network.harness import NODES, Testnet, load, medlock, running
@@ -24,19 +23,19 @@ from tests.support.waiting import async_until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 CUT = ("hospital-a", "manufacturer")
-WITNESSES = ("hospital-b", "wholesaler")
+SURVIVORS = ("hospital-b", "wholesaler")
 
 
 @pytest.fixture
 def mounted(tmp_path: Path) -> Iterator[Disk]:
-    if (reason := no_mounts(tmp_path / "try")) is not None:
+    if (reason := cannot_mount(tmp_path / "try")) is not None:
         pytest.skip(reason)
     with disk(tmp_path / "disk") as made:
         yield made
 
 
 @pytest.mark.parametrize("cut", range(campaign.rounds(1)))
-async def test_what_was_acknowledged_survives_the_power_loss_of_all_nodes(
+async def test_acknowledged_writes_survive_a_power_loss_of_all_nodes(
     mounted: Disk, cut: int
 ) -> None:
     with running(mounted.mounted / "testnet") as network:
@@ -56,8 +55,10 @@ async def test_what_was_acknowledged_survives_the_power_loss_of_all_nodes(
         for name in NODES:
             output = medlock("inspect", "--dir", network.path / name, "--json").document
             assert all(output[part]["whole"] for part in ("chain", "votes", "attachments")), name
-            told = [each.place[0] for each in written if each.node == name and each.place]
-            assert output["chain"]["height"] >= max(told), name
+            acknowledged_heights = [
+                each.position[0] for each in written if each.node == name and each.position
+            ]
+            assert output["chain"]["height"] >= max(acknowledged_heights), name
         await asyncio.to_thread(network.up)
         await seen.check()
         assert put
@@ -68,28 +69,30 @@ async def test_what_was_acknowledged_survives_the_power_loss_of_all_nodes(
 
 
 @pytest.mark.parametrize("cut", range(campaign.rounds(1)))
-async def test_no_vote_that_was_heard_is_forgotten(mounted: Disk, tmp_path: Path, cut: int) -> None:
-    """Two of four lose their power. What the other two have heard of them stands on their disk,
-    so they can only repeat it (persist before send)."""
+async def test_every_sent_vote_survives_a_power_loss(
+    mounted: Disk, tmp_path: Path, cut: int
+) -> None:
+    """Two of four nodes lose power. Every vote that the other two received from them must be on
+    their disks, so that they cannot contradict it (persist before send)."""
     made = Testnet(tmp_path / "testnet")
     made.make()
     move_to(mounted, made)
     with running(made.path) as network:
-        async with load(network, WITNESSES) as acknowledged:
+        async with load(network, SURVIVORS) as acknowledged:
             await async_until(lambda: len(acknowledged) >= 40 + cut)
             await asyncio.to_thread(network.pause, *NODES)
             certain = list(acknowledged)
             copy = await asyncio.to_thread(mounted.copy)
             await asyncio.to_thread(network.kill_and_wait, *CUT)
-            for name in WITNESSES:
+            for name in SURVIVORS:
                 await asyncio.to_thread(network.testnet, "resume", name)
-            heard = [await network.why_stalled(name) for name in WITNESSES]
+            received = [await network.why_stalled(name) for name in SURVIVORS]
         mounted.replace(copy)
         for name in CUT:
             kept = vote_record(network.path / name)
-            for witness in heard:
-                vote = next(each for each in witness["validators"] if each["member"] == name)
-                check(kept, witness["next_height"], vote)
+            for survivor in received:
+                vote = next(each for each in survivor["validators"] if each["member"] == name)
+                check(kept, survivor["next_height"], vote)
         for name in CUT:
             network.testnet("restart", name)
 
@@ -102,7 +105,7 @@ async def test_no_vote_that_was_heard_is_forgotten(mounted: Disk, tmp_path: Path
 
 
 def move_to(mounted: Disk, network: Testnet) -> None:
-    """Puts the directories of `CUT` on the disk, durably."""
+    """Moves the directories of the `CUT` nodes to the disk and syncs it."""
     for name in CUT:
         shutil.move(network.path / name, mounted.mounted / name)
         (network.path / name).symlink_to(mounted.mounted / name)
@@ -120,15 +123,15 @@ def vote_record(directory: Path) -> VoteRecord:
     return VOTE_RECORD.decode(stored.record)
 
 
-def check(kept: VoteRecord, height: int, heard: dict[str, object]) -> None:
-    """`kept` tells at least what a witness at `height` has heard of this voter."""
-    assert kept.height >= height - 1 if heard["vote"] is None else kept.height >= height
-    if kept.height > height or heard["vote"] is None:
+def check(kept: VoteRecord, height: int, received: dict[str, object]) -> None:
+    """Asserts that the vote record `kept` covers the vote that a peer at `height` received."""
+    assert kept.height >= height - 1 if received["vote"] is None else kept.height >= height
+    if kept.height > height or received["vote"] is None:
         return
-    view = heard["vote_view"]
+    view = received["vote_view"]
     assert isinstance(view, int)
     assert kept.view >= view
-    match heard["vote"]:
+    match received["vote"]:
         case "prepare":
             assert kept.view > view or kept.accepted is not None
         case "commit":

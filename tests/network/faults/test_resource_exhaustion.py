@@ -1,6 +1,6 @@
-"""A node that is short of something: descriptors that strangers take, room on its disk, its store.
+"""A node that runs out of file descriptors or disk space, or loses its store.
 
-It keeps what a vote needs, or stops and says why; the others go on.
+It either keeps voting or stops with a clear error, and the other nodes continue.
 """
 
 import asyncio
@@ -14,7 +14,7 @@ import pytest
 
 from client.errors import ApiError
 from client.transport import Request
-from tests.network.faults.disks import no_mounts, small_memory_disk
+from tests.network.faults.disks import cannot_mount, tmpfs
 from tests.network.faults.writers import keep_putting
 from tests.network.harness import NODES, Testnet, has_files, load, medlock, running
 from tests.support import campaign
@@ -23,15 +23,15 @@ from tests.support.waiting import async_until
 pytestmark = [pytest.mark.network, pytest.mark.long]
 CROWDED = "hospital-b"
 FULL = "wholesaler"
-FILLERS = ("blocks", "attachments")
+FILLED_BY = ("blocks", "attachments")
 CROWD = 100
-"""Silent sockets at each port; more than the node may have open."""
+"""The number of idle sockets per port, which exceeds the node's descriptor limit."""
 MEMORY_GROWTH_KIB_MAX = 64 << 10
 
 
 @contextmanager
 def crowd(network: Testnet, name: str) -> Iterator[None]:
-    """Strangers who connect to both ports of `name` and never say a word."""
+    """Opens idle connections to both ports of the node."""
     node = network.nodes()[name]
     with ExitStack() as sockets:
         for address in (node["api"].removeprefix("http://"), node["p2p"]):
@@ -46,7 +46,9 @@ def peak_memory_kib(pid: int) -> int:
     return next(int(line.split()[1]) for line in lines if line.startswith("VmHWM:"))
 
 
-async def test_a_node_with_64_descriptors_goes_on_voting_in_a_crowd(tmp_path: Path) -> None:
+async def test_a_node_with_64_descriptors_keeps_voting_under_a_connection_flood(
+    tmp_path: Path,
+) -> None:
     limited = ("--launcher", "prlimit --nofile=64:64")
     with running(tmp_path / "testnet", *limited) as network, crowd(network, CROWDED):
         others = [name for name in NODES if name != CROWDED]
@@ -57,20 +59,20 @@ async def test_a_node_with_64_descriptors_goes_on_voting_in_a_crowd(tmp_path: Pa
         await network.wait_for_agreement(await network.commit(CROWDED))
 
 
-async def test_a_length_of_four_gigabytes_costs_nothing(network: Testnet) -> None:
+async def test_an_announced_length_of_four_gigabytes_allocates_no_memory(network: Testnet) -> None:
     pid = network.nodes()[CROWDED]["pid"]
     before_kib = peak_memory_kib(pid)
 
-    async def lies() -> AsyncIterator[bytes]:
+    async def oversized() -> AsyncIterator[bytes]:
         yield b"\xff\xff\xff\xff" + bytes(1 << 16)
 
     body = {"Content-Type": "application/msgpack"}
     async with network.api(CROWDED, CROWDED) as api:
-        call = Request("POST", "/v1/transactions/batch", {}, lies, body)
+        call = Request("POST", "/v1/transactions/batch", {}, oversized, body)
         with pytest.raises(ApiError, match=r"batch\.frame_too_large"):
             await api._transport.call(call)
         call = Request(
-            "POST", "/v1/transactions", {}, lies, body | {"Content-Length": str(1 << 32)}
+            "POST", "/v1/transactions", {}, oversized, body | {"Content-Length": str(1 << 32)}
         )
         with pytest.raises(ApiError) as rejected:
             await api._transport.call(call)
@@ -79,15 +81,15 @@ async def test_a_length_of_four_gigabytes_costs_nothing(network: Testnet) -> Non
     await network.wait_for_agreement(await network.commit(CROWDED))
 
 
-@pytest.mark.parametrize("filled_by", FILLERS[: campaign.rounds(1)])
-async def test_a_full_disk_stops_its_node_loudly_until_there_is_room(
+@pytest.mark.parametrize("filled_by", FILLED_BY[: campaign.rounds(1)])
+async def test_a_full_disk_stops_the_node_with_an_error_until_space_is_freed(
     tmp_path: Path, filled_by: str
 ) -> None:
-    if (reason := no_mounts(tmp_path / "try")) is not None:
+    if (reason := cannot_mount(tmp_path / "try")) is not None:
         pytest.skip(reason)
     made = Testnet(tmp_path / "net")
     made.make()
-    with small_memory_disk(tmp_path / "full", 8 << 20) as full:
+    with tmpfs(tmp_path / "full", 8 << 20) as full:
         shutil.move(made.path / FULL, full / FULL)
         (made.path / FULL).symlink_to(full / FULL)
         with running(made.path) as network:
@@ -95,7 +97,7 @@ async def test_a_full_disk_stops_its_node_loudly_until_there_is_room(
 
 
 async def fill(network: Testnet, full: Path, filled_by: str) -> None:
-    """The disk of `FULL` fills up; the node ends, says so, and comes back when there is room."""
+    """Fills the disk of `FULL`, and checks that the node stops, reports why, and recovers."""
     pid = network.nodes()[FULL]["pid"]
     await network.commit(FULL)
 
@@ -103,7 +105,8 @@ async def fill(network: Testnet, full: Path, filled_by: str) -> None:
         heights = (await network.get(FULL))["gateway"]["consumers"]
         return min(heights.values(), default=0) > 0
 
-    await async_until(has_its_tables)  # Else the gateway takes room while the ballast is written.
+    # Otherwise the gateway would take space while the ballast is being written.
+    await async_until(has_its_tables)
     ballast = full / "ballast"
     ballast.write_bytes(bytes(shutil.disk_usage(full).free - (64 << 10)))
 
@@ -132,8 +135,8 @@ async def fill(network: Testnet, full: Path, filled_by: str) -> None:
     medlock("inspect", "--dir", network.path / FULL)
 
 
-async def test_two_of_four_lose_their_stores_and_learn_them_again(faulty_network: Testnet) -> None:
-    """Their vote records, which are kept apart, are what makes this safe."""
+async def test_two_of_four_nodes_lose_their_stores_and_resync(faulty_network: Testnet) -> None:
+    """This is safe because vote records are stored separately."""
     height = await faulty_network.commit("hospital-a")
     await faulty_network.wait_for_agreement(height)
     lost = ("hospital-b", "manufacturer")

@@ -8,7 +8,7 @@ from tests.support.randomness import random_bytes
 
 
 def record(network: Testnet) -> BuiltTransaction:
-    """A record of hospital A's own: sealed content and sealed keys travel as attachments."""
+    """Returns a transaction that writes a record, with content and seals as attachments."""
     wallet = network.wallet("hospital-a")
     owner = organization_owner("hospital-a")
     builder = TransactionBuilder(network.network, wallet, random_bytes)
@@ -18,7 +18,7 @@ def record(network: Testnet) -> BuiltTransaction:
 
 
 async def keep_putting(network: Testnet, node: str, acknowledged: list[BuiltTransaction]) -> None:
-    """One record after the other at `node`, until the node dies."""
+    """Writes records through `node` until canceled, and appends them to `acknowledged`."""
     async with network.api(node, "hospital-a") as api:
         while True:
             built = record(network)

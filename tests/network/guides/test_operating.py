@@ -1,6 +1,6 @@
-"""The operator's guide, typed block by block on an empty machine.
+"""Runs every console block of the operator's guide on a machine without Medlock.
 
-Needs the package indexes, from which pip takes the dependencies.
+Requires access to the package indexes.
 """
 
 import asyncio
@@ -32,7 +32,7 @@ NOT_IN_A_CLONE = (".*", "__pycache__", "*.egg-info", "build", "dist", "node_modu
 
 @dataclass
 class OperatorShell(Shell):
-    """Keeps its variables and its working directory from one command to the next."""
+    """A shell that keeps its variables and working directory between commands."""
 
     def run(self, command: str) -> str:
         until(self._has_settled)
@@ -45,7 +45,8 @@ class OperatorShell(Shell):
         return [each for each in found if each.running() is not None]
 
     def _has_settled(self) -> bool:
-        """While a reader types, the nodes connect with each other and reach the same block."""
+        """Returns whether all nodes are connected and at the same height, as a reader finds
+        them."""
         found = [status for each in self.nodes() if (status := asyncio.run(_status(each)))]
         return all(
             one["height"] == other["height"] and other["node"] in one["peers"]
@@ -54,7 +55,7 @@ class OperatorShell(Shell):
 
 
 async def _status(directory: Directory) -> dict[str, Any] | None:
-    """None for a node that is starting, or whose organization is no member."""
+    """Returns the node's status, or None if it is starting or its organization is not a member."""
     config = directory.load_config({}, {}).config
     async with own_address(directory, config, 1).connect(directory.load_wallet(config)) as (api, _):
         try:
@@ -71,7 +72,7 @@ def with_free_ports(text: str) -> str:
 
 @pytest.fixture
 def shell(tmp_path: Path) -> Iterator[OperatorShell]:
-    """In a clone, on a machine that has Python and no Medlock."""
+    """A shell in a fresh clone, with Python but without Medlock on the PATH."""
     shutil.copytree(ROOT, tmp_path / "clone", ignore=shutil.ignore_patterns(*NOT_IN_A_CLONE))
     (tmp_path / "bin").mkdir()
     (tmp_path / "bin" / "python3").symlink_to(Path(sys.executable).resolve())
@@ -84,7 +85,7 @@ def shell(tmp_path: Path) -> Iterator[OperatorShell]:
             stop(directory)
 
 
-def test_every_block_of_the_guide_prints_what_it_says(shell: OperatorShell) -> None:
+def test_the_operators_guide_prints_the_documented_output(shell: OperatorShell) -> None:
     assert "not found" in shell.run("medlock --version")
     blocks = console_blocks(with_free_ports(GUIDE))
     assert len(blocks) > 15

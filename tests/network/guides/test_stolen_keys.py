@@ -1,4 +1,4 @@
-"""docs/keys.md as it stands, against a network of real processes."""
+"""Runs the console blocks of the guide to stolen keys against real nodes."""
 
 from pathlib import Path
 
@@ -9,7 +9,9 @@ from tests.network.transcript import ROOT, console_blocks, document_shell
 pytestmark = [pytest.mark.network, pytest.mark.long]
 
 
-def test_every_block_prints_what_it_says_and_the_keys_outlast_a_restart(tmp_path: Path) -> None:
+def test_the_keys_guide_prints_the_documented_output_and_keys_survive_a_restart(
+    tmp_path: Path,
+) -> None:
     blocks = console_blocks((ROOT / "docs" / "keys.md").read_text("utf-8"))
     with document_shell(blocks, tmp_path) as shell:
         for block in blocks[1:-1]:

@@ -1,5 +1,4 @@
-"""Goods over real node processes: the document about them as it stands, and the story that the test
-network tells, with every fraud that it knows."""
+"""Runs the supply chain guide and the supply chain demo, with all its frauds, on real nodes."""
 
 from collections.abc import Iterator
 
@@ -27,22 +26,22 @@ FRAUDS = {
 
 @pytest.fixture(scope="module")
 def shell(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shell]:
-    with document_shell(BLOCKS, tmp_path_factory.mktemp("supply")) as reader:
-        yield reader
+    with document_shell(BLOCKS, tmp_path_factory.mktemp("supply")) as shell:
+        yield shell
 
 
-def test_every_block_about_goods_prints_what_it_says(shell: Shell) -> None:
+def test_the_supply_guide_prints_the_documented_output(shell: Shell) -> None:
     assert len(BLOCKS) > 10
     for block in BLOCKS[1:-1]:
         shell.check(block)
 
 
-def test_the_story_of_goods_holds_and_every_fraud_is_kept_and_told(shell: Shell) -> None:
+def test_the_supply_demo_passes_and_every_fraud_is_recorded(shell: Shell) -> None:
     path = shell.folder / ".medlock" / "testnet"
-    told = medlock("testnet", "demo", "supply", "--dir", path, "--json").document
-    broken = [each for each in told["steps"] if not each["as_expected"]]
-    assert (told["verdict"], broken) == ("held", [])
-    outcomes = " / ".join(each["outcome"] for each in told["steps"])
+    demo = medlock("testnet", "demo", "supply", "--dir", path, "--json").document
+    broken = [each for each in demo["steps"] if not each["as_expected"]]
+    assert (demo["verdict"], broken) == ("held", [])
+    outcomes = " / ".join(each["outcome"] for each in demo["steps"])
     assert all(code in outcomes for code in FRAUDS)
     for node in ("hospital-a", "manufacturer"):
         alerts = medlock(

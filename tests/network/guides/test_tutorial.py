@@ -1,5 +1,4 @@
-"""The tutorial as it stands, and the story that the test network tells of itself, both against one
-network of real processes."""
+"""Runs the tutorial and the demo against one network of real nodes."""
 
 from collections.abc import Iterator
 
@@ -21,11 +20,11 @@ BLOCKS = console_blocks((ROOT / "docs" / "tutorial.md").read_text("utf-8"))
 
 @pytest.fixture(scope="module")
 def shell(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shell]:
-    with document_shell(BLOCKS, tmp_path_factory.mktemp("tutorial")) as reader:
-        yield reader
+    with document_shell(BLOCKS, tmp_path_factory.mktemp("tutorial")) as shell:
+        yield shell
 
 
-def test_every_block_of_the_tutorial_prints_what_it_says(shell: Shell) -> None:
+def test_the_tutorial_prints_the_documented_output(shell: Shell) -> None:
     assert len(BLOCKS) > 15
     for block in BLOCKS[1:-1]:
         shell.check(block)
@@ -33,13 +32,13 @@ def test_every_block_of_the_tutorial_prints_what_it_says(shell: Shell) -> None:
     assert {path.name for path in directory.iterdir()} >= set(NODES)
 
 
-def test_the_demo_tells_a_story_that_holds(shell: Shell) -> None:
+def test_every_step_of_the_demo_passes(shell: Shell) -> None:
     path = shell.folder / ".medlock" / "testnet"
-    told = medlock("testnet", "demo", "--dir", path, "--json").document
-    assert told["verdict"] == "held"
-    assert all(each["as_expected"] for each in told["steps"])
-    assert [each["step"] for each in told["steps"]] == list(range(1, len(told["steps"]) + 1))
-    outcomes = " / ".join(each["outcome"] for each in told["steps"])
+    demo = medlock("testnet", "demo", "--dir", path, "--json").document
+    assert demo["verdict"] == "held"
+    assert all(each["as_expected"] for each in demo["steps"])
+    assert [each["step"] for each in demo["steps"]] == list(range(1, len(demo["steps"]) + 1))
+    outcomes = " / ".join(each["outcome"] for each in demo["steps"])
     for wanted in (
         "key.not_sealed_to_us",
         "hospital-b asks: Seen in our outpatient clinic",
@@ -54,7 +53,7 @@ def test_the_demo_tells_a_story_that_holds(shell: Shell) -> None:
         assert wanted in outcomes
 
 
-def test_a_transcript_that_is_not_so_is_found_out() -> None:
+def test_output_that_differs_from_the_document_is_detected() -> None:
     (block,) = console_blocks("x\n```console\n$ a\none  <ID> …\n…\nend\n$ b\n```\n")
     assert block == [Command("a", ("one  <ID> …", "…", "end")), Command("b", ())]
     pattern = output_pattern(block[0].output)

@@ -1,4 +1,4 @@
-"""The command line against real processes: up, asked, read, proven, stopped."""
+"""The command line against real nodes: starting, querying, reading, verifying and stopping."""
 
 import asyncio
 import json
@@ -22,7 +22,7 @@ def error_of(err: str) -> Any:
     return json.loads(err.splitlines()[-1])["error"]
 
 
-def test_every_node_tells_where_it_stands(network: Testnet) -> None:
+def test_nodes_report_their_status_and_peers(network: Testnet) -> None:
     status = network.run("status", "--node", "wholesaler", "--json").document
     assert {
         *("chain_id", "node", "height", "block_hash", "state_root", "view", "primary"),
@@ -47,12 +47,12 @@ def test_up_again_leaves_a_running_network_alone(network: Testnet) -> None:
         assert error_of(rejected.err)["code"] == "E062"
 
 
-def test_a_running_nodes_store_is_not_inspected(network: Testnet) -> None:
+def test_inspect_rejects_the_store_of_a_running_node(network: Testnet) -> None:
     output = medlock("inspect", "--dir", network.path / "hospital-a", "--json", exit_code=3)
     assert error_of(output.err)["code"] == "E014"
 
 
-def test_a_record_goes_in_and_comes_out_for_its_patient_only(network: Testnet) -> None:
+def test_a_record_is_readable_only_by_its_patient(network: Testnet) -> None:
     put = network.run("record", "put", SAMPLE, "--as", "hospital-a", "--json").document
     asyncio.run(network.wait_for_height("hospital-b", put["height"]))
     patient = put["records"][0]["patient"]
@@ -77,7 +77,7 @@ def test_a_record_goes_in_and_comes_out_for_its_patient_only(network: Testnet) -
     assert {each["patient"] for each in again["records"]} == {patient}
 
 
-def test_an_exported_chain_verifies_and_no_byte_of_it_is_idle(
+def test_an_exported_chain_verifies_and_any_corruption_is_detected(
     network: Testnet, tmp_path: Path
 ) -> None:
     network.run("record", "put", SAMPLE, "--as", "hospital-a")
@@ -96,7 +96,7 @@ def test_an_exported_chain_verifies_and_no_byte_of_it_is_idle(
     medlock(*check, "--trusted", f"1:{'00' * 32}", exit_code=7)
 
 
-def test_a_node_is_killed_paused_and_brought_back(faulty_network: Testnet) -> None:
+def test_a_node_can_be_killed_paused_and_restarted(faulty_network: Testnet) -> None:
     faulty_network.testnet("kill", "wholesaler")
     faulty_network.testnet("pause", "hospital-b")
     assert {name: node["state"] for name, node in faulty_network.nodes().items()} == {
@@ -113,7 +113,7 @@ def test_a_node_is_killed_paused_and_brought_back(faulty_network: Testnet) -> No
     assert json.loads(faulty_network.testnet("logs", "wholesaler", "--json").out)["lines"]
 
 
-def test_a_stopped_store_is_inspected_and_left_as_it_is(tmp_path: Path) -> None:
+def test_inspect_does_not_modify_a_stopped_store(tmp_path: Path) -> None:
     path = tmp_path / "net"
     started = medlock("testnet", "up", "-n", "1", "--detach", "--json", "--dir", path).document
     medlock("testnet", "down", "--dir", path)
@@ -127,7 +127,7 @@ def test_a_stopped_store_is_inspected_and_left_as_it_is(tmp_path: Path) -> None:
     assert "CURRENT" in damaged["chain"]["problem"]
 
 
-def test_in_the_foreground_a_network_ends_with_its_command(tmp_path: Path) -> None:
+def test_a_foreground_network_stops_with_its_command(tmp_path: Path) -> None:
     path = tmp_path / "net"
     command = [sys.executable, "-P", "-m", "cli", "testnet", "up", "-n", "1"]
     with subprocess.Popen(

@@ -1,4 +1,4 @@
-"""What a node that is not for development refuses to start with."""
+"""A production node does not start with development settings."""
 
 from pathlib import Path
 
@@ -24,12 +24,12 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return directory
 
 
-def test_every_development_switch_is_tried_here() -> None:
+def test_every_development_setting_is_tested() -> None:
     assert SWITCHES.keys() == VALUES.keys()
 
 
 @pytest.mark.parametrize("switch", VALUES)
-def test_a_switch_in_the_file_is_refused(node: Path, switch: str, tmp_path: Path) -> None:
+def test_rejects_a_development_setting_in_the_file(node: Path, switch: str, tmp_path: Path) -> None:
     config = tmp_path / "node.toml"
     table, _, key = switch.rpartition(".")
     config.write_text((f"[{table}]\n" if table else "") + f"{key} = {VALUES[switch]}\n")
@@ -42,7 +42,7 @@ def test_a_switch_in_the_file_is_refused(node: Path, switch: str, tmp_path: Path
 
 
 @pytest.mark.parametrize("switch", VALUES)
-def test_a_switch_in_the_environment_stops_the_node(node: Path, switch: str) -> None:
+def test_rejects_a_development_setting_in_the_environment(node: Path, switch: str) -> None:
     given = {variable(SWITCHES[switch]): VALUES[switch]}
     output = medlock("run", "--dir", node, exit_code=3, environ=given)
     assert "error[E005]" in output.err

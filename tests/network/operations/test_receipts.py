@@ -1,4 +1,4 @@
-"""Receipts of a real network: what they prove without it, and that no byte of one can be bent."""
+"""Receipts from a real network verify offline, and any change to one is detected."""
 
 import asyncio
 import sys
@@ -27,8 +27,8 @@ main(sys.argv[1:])
 
 
 @dataclass(frozen=True)
-class Kept:
-    """A receipt as `receipt get` wrote it."""
+class SavedReceipt:
+    """A receipt file written by `receipt get`."""
 
     path: Path
     genesis_path: Path
@@ -43,20 +43,20 @@ class Kept:
 
 
 @pytest.fixture
-async def kept(network: Testnet, tmp_path: Path) -> Kept:
+async def receipt(network: Testnet, tmp_path: Path) -> SavedReceipt:
     signed = network.new_transaction()
     async with network.api("hospital-a", "hospital-a-administrator") as api:
         await api.submit(signed.raw)
     path = tmp_path / "receipt"
     network.run("receipt", "get", signed.id.hex(), "-o", path)
-    return Kept(path, network.path / "genesis.json")
+    return SavedReceipt(path, network.path / "genesis.json")
 
 
-def test_a_receipt_is_valid_without_a_network(kept: Kept) -> None:
-    arguments = ("receipt", "verify", kept.path, "--genesis", kept.genesis_path)
+def test_a_receipt_verifies_offline(receipt: SavedReceipt) -> None:
+    arguments = ("receipt", "verify", receipt.path, "--genesis", receipt.genesis_path)
     output = run([sys.executable, "-P", "-c", WITHOUT_NETWORK, *map(str, arguments)])
     assert output.exit_code == 0, output.err
-    proven = verify(kept.raw, kept.genesis)
+    proven = verify(receipt.raw, receipt.genesis)
     assert proven.signatures in {3, 4}
     assert output.out.decode() == (
         f"VALID height {proven.height}, {proven.signatures} of 4 signatures, result ok\n"
@@ -66,19 +66,21 @@ def test_a_receipt_is_valid_without_a_network(kept: Kept) -> None:
     medlock(*arguments, "--trusted", f"{proven.height}:{'0' * 64}", exit_code=7)
 
 
-def test_no_byte_of_a_receipt_can_be_flipped(kept: Kept) -> None:
-    raw, genesis = kept.raw, kept.genesis
-    for place in range(len(raw)):
+def test_flipping_any_byte_invalidates_a_receipt(receipt: SavedReceipt) -> None:
+    raw, genesis = receipt.raw, receipt.genesis
+    for offset in range(len(raw)):
         for flip in (0x01, 0x80, 0xFF):
             with pytest.raises(NotVerified):
-                verify(flipped(raw, place, flip), genesis)
+                verify(flipped(raw, offset, flip), genesis)
 
 
 @pytest.mark.parametrize("share", [0.0, 0.3, 0.7, 1.0])
-def test_the_command_refuses_a_flipped_byte(kept: Kept, share: float) -> None:
-    raw = kept.raw
-    kept.path.write_bytes(flipped(raw, int(share * (len(raw) - 1)), 0x10))
-    output = medlock("receipt", "verify", kept.path, "--genesis", kept.genesis_path, exit_code=7)
+def test_the_command_rejects_a_flipped_byte(receipt: SavedReceipt, share: float) -> None:
+    raw = receipt.raw
+    receipt.path.write_bytes(flipped(raw, int(share * (len(raw) - 1)), 0x10))
+    output = medlock(
+        "receipt", "verify", receipt.path, "--genesis", receipt.genesis_path, exit_code=7
+    )
     assert b"VALID" not in output.out
     assert "error[E050]" in output.err
 
@@ -94,8 +96,8 @@ async def test_one_transaction_at_three_nodes_commits_once_with_one_receipt(
             submitted = await api.submit(signed.raw)
         return submitted.height, submitted.index
 
-    places = await asyncio.gather(*map(submit, NODES[1:]))
-    assert len(set(places)) == 1
+    positions = await asyncio.gather(*map(submit, NODES[1:]))
+    assert len(set(positions)) == 1
     after = (await network.wait_for_agreement(await network.commit("hospital-a")))["height"]
     committed: list[str] = []
     receipts = []
@@ -111,5 +113,5 @@ async def test_one_transaction_at_three_nodes_commits_once_with_one_receipt(
     assert len({msgspec.structs.replace(each, certificate=seals) for each in receipts}) == 1
 
 
-def flipped(raw: bytes, place: int, flip: int) -> bytes:
-    return raw[:place] + bytes([raw[place] ^ flip]) + raw[place + 1 :]
+def flipped(raw: bytes, offset: int, flip: int) -> bytes:
+    return raw[:offset] + bytes([raw[offset] ^ flip]) + raw[offset + 1 :]

@@ -1,4 +1,4 @@
-"""A node behind a reverse proxy that has another name and port, as most hospitals have one."""
+"""A node behind a reverse proxy with a different host name and port."""
 
 import asyncio
 import json
@@ -19,8 +19,8 @@ pytestmark = [pytest.mark.network, pytest.mark.long]
 HOP = frozenset(("connection", "host", "keep-alive", "transfer-encoding", "content-length"))
 
 
-class Outside(Testnet):
-    """The network of somebody who reaches its nodes through the proxy only."""
+class ProxiedTestnet(Testnet):
+    """The network as seen by a client that can reach it only through the proxy."""
 
     public = ""
 
@@ -30,21 +30,23 @@ class Outside(Testnet):
 
 @asynccontextmanager
 async def proxy(port: int, node: str) -> AsyncIterator[list[str]]:
-    """Forwards `port` of loopback to `node`, under the node's own name, as proxies do unless they
-    are told otherwise. The list grows by the paths that were asked for."""
-    asked: list[str] = []
+    """Forwards a loopback port to `node` and rewrites `Host`, as proxies do by default. Yields a
+    growing list of the requested paths."""
+    requested: list[str] = []
 
     async def forward(request: web.Request) -> web.Response:
-        asked.append(request.path)
+        requested.append(request.path)
         headers = {name: text for name, text in request.headers.items() if name.lower() not in HOP}
         headers["X-Forwarded-For"] = request.remote or ""
         url = node + request.raw_path
         body = await request.read()
         async with session.request(
             request.method, url, headers=headers, data=body or None, allow_redirects=False
-        ) as answer:
-            kept = {name: text for name, text in answer.headers.items() if name.lower() not in HOP}
-            return web.Response(status=answer.status, headers=kept, body=await answer.read())
+        ) as response:
+            kept = {
+                name: text for name, text in response.headers.items() if name.lower() not in HOP
+            }
+            return web.Response(status=response.status, headers=kept, body=await response.read())
 
     app = web.Application()
     app.router.add_route("*", "/{path:.*}", forward)
@@ -53,22 +55,22 @@ async def proxy(port: int, node: str) -> AsyncIterator[list[str]]:
     async with aiohttp.ClientSession(auto_decompress=False) as session:
         await web.TCPSite(runner, "127.0.0.1", port).start()
         try:
-            yield asked
+            yield requested
         finally:
             await runner.cleanup()
 
 
 async def test_sign_in_and_links_work_behind_a_proxy(faulty_network: Testnet) -> None:
     (port,), node = free_ports(1), faulty_network.base(AT)
-    outside = Outside(faulty_network.path)
+    outside = ProxiedTestnet(faulty_network.path)
     outside.public = f"http://localhost:{port}"
     lines = f'public_url = "{outside.public}"\ntrusted_proxies = ["127.0.0.1"]\n'
     with reconfigured(faulty_network, "api", lines) as directory:
-        async with proxy(port, node) as asked:
+        async with proxy(port, node) as requested:
             gateways = Gateways(outside)
             await fhir_pages(gateways)
             await epcis_links(gateways)
-            assert "/auth/token" in asked
+            assert "/auth/token" in requested
             wallet, passphrase = (
                 faulty_network.path / "wallets" / each for each in (f"{AT}.wallet", "passphrase")
             )
@@ -76,14 +78,14 @@ async def test_sign_in_and_links_work_behind_a_proxy(faulty_network: Testnet) ->
             environ = {"MEDLOCK_PASSPHRASE_FILE": str(passphrase)}
             outcome = await asyncio.to_thread(medlock, *command, environ=environ)
             assert outcome.document["node"] == AT
-        # On the node's own machine, without the proxy, its directory tells the public name.
+        # On the node's machine, the command reads the public URL from the node's directory.
         assert medlock("status", "--json", "--dir", directory.path).document["node"] == AT
         rejected = medlock("status", "--api", node, "--as", wallet, environ=environ, exit_code=2)
         assert "api.public_url" in rejected.err
 
 
 async def fhir_pages(gateways: Gateways) -> None:
-    """Three patients, one a page."""
+    """Checks the links in a search for three patients with one result per page."""
     made = set()
     for _ in range(3):
         family = random_bytes(8).hex()
@@ -103,7 +105,7 @@ async def fhir_pages(gateways: Gateways) -> None:
 
 
 async def epcis_links(gateways: Gateways) -> None:
-    """A named query is found where the answer to its making says."""
+    """Checks that a new named query is found at its `Location` header."""
     base = gateways.network.base(AT)
     name = random_bytes(4).hex()
     body = json.dumps({"name": name, "query": {"eventType": ["ObjectEvent"]}}).encode()

@@ -1,5 +1,5 @@
-"""What service managers, log rotation, terminals and operators send to a running node: it stops in
-order, or reads its configuration again, and nothing else."""
+"""Every signal from a service manager, log rotation or a terminal makes a node either stop cleanly
+or reload its configuration."""
 
 import asyncio
 import json
@@ -32,28 +32,28 @@ RELOADING: Final = ("SIGHUP", "SIGUSR1", "SIGUSR2")
 STOPPING: Final = ("SIGTERM", "SIGINT", "SIGQUIT", "SIGPWR")
 
 
-class Watched(Transport):
-    """Remembers the most attempts that a call has taken."""
+class CountingTransport(Transport):
+    """A transport that records the highest number of attempts that any request needed."""
 
     attempts_max = 0
 
     async def call(self, call: Request) -> Response:
-        answer = await super().call(call)
-        self.attempts_max = max(self.attempts_max, answer.attempts)
-        return answer
+        response = await super().call(call)
+        self.attempts_max = max(self.attempts_max, response.attempts)
+        return response
 
 
-def shown(base: str) -> str:
-    """The certificate that a new connection meets."""
+def presented_certificate(base: str) -> str:
+    """Returns the certificate that the node presents to a new connection."""
     host, port = base.removeprefix("https://").split(":")
     return ssl.get_server_certificate((host, int(port)))
 
 
 @asynccontextmanager
-async def client(network: Testnet, base: str, trusted: str) -> AsyncIterator[Watched]:
+async def client(network: Testnet, base: str, trusted: str) -> AsyncIterator[CountingTransport]:
     wallet = network.wallet(AT)
     async with aiohttp.ClientSession() as session:
-        yield Watched(
+        yield CountingTransport(
             base,
             session,
             (wallet.principal, wallet.signing_key),
@@ -63,13 +63,13 @@ async def client(network: Testnet, base: str, trusted: str) -> AsyncIterator[Wat
 
 
 async def view_changes(network: Testnet) -> list[bytes]:
-    """How many there have been, as each of the others counts."""
+    """Returns each other node's count of blocks that were decided after a view change."""
     counted: list[bytes] = []
     for name in OTHERS:
         async with network.api(name) as api:
-            answer = await api._transport.call(Request("GET", "/metrics"))
+            response = await api._transport.call(Request("GET", "/metrics"))
         counted += re.findall(
-            rb"^medlock_consensus_decided_above_view_zero_total (\S+)$", answer.body, re.MULTILINE
+            rb"^medlock_consensus_decided_above_view_zero_total (\S+)$", response.body, re.MULTILINE
         )
     assert len(counted) == len(OTHERS)
     return counted
@@ -84,7 +84,7 @@ def steady(tmp_path: Path) -> Iterator[Testnet]:
         yield network
 
 
-async def test_a_new_certificate_is_shown_without_a_failed_request_or_a_view_change(
+async def test_a_certificate_is_reloaded_without_a_failed_request_or_a_view_change(
     steady: Testnet, tmp_path: Path
 ) -> None:
     (tmp_path / "next").mkdir()
@@ -94,35 +94,39 @@ async def test_a_new_certificate_is_shown_without_a_failed_request_or_a_view_cha
     base = steady.base(AT).replace("http:", "https:")
     with reconfigured(steady, "api", lines) as directory:
         async with (
-            client(steady, base, both) as watched,
+            client(steady, base, both) as transport,
             load(steady, OTHERS[:1]) as acknowledged,
         ):
-            await async_until(lambda: answered(watched, acknowledged, 5))
+            await async_until(lambda: request_and_check(transport, acknowledged, 5))
             process = directory.running()
             before = await view_changes(steady)
-            first = await asyncio.to_thread(shown, base)
+            first = await asyncio.to_thread(presented_certificate, base)
             renewed.certificate.replace(files.certificate)
             renewed.key.replace(files.key)
             command = ("node", "reload", "--dir", directory.path, "--json")
             outcome = (await asyncio.to_thread(medlock, *command)).document
             assert (outcome["changed"], outcome["restart"]) == ([], [])
-            second = await asyncio.to_thread(shown, base)
+            second = await asyncio.to_thread(presented_certificate, base)
             more = len(acknowledged) + 5
-            await async_until(lambda: answered(watched, acknowledged, more))
-            assert watched.attempts_max == 1, "a request had to be made again"
+            await async_until(lambda: request_and_check(transport, acknowledged, more))
+            assert transport.attempts_max == 1, "a request had to be retried"
             assert await view_changes(steady) == before
             assert directory.running() == process
     assert first != second
     assert second.strip() in both
 
 
-async def answered(watched: Watched, acknowledged: list[bytes], count: int) -> bool:
-    """Asks the node once more; true when others have committed `count` transactions."""
-    await watched.call(Request("GET", "/v1/status"))
+async def request_and_check(
+    transport: CountingTransport, acknowledged: list[bytes], count: int
+) -> bool:
+    """Sends the node a request, and returns whether `count` transactions have been committed."""
+    await transport.call(Request("GET", "/v1/status"))
     return len(acknowledged) >= count
 
 
-def test_a_reload_changes_the_log_and_tells_what_needs_a_restart(faulty_network: Testnet) -> None:
+def test_a_reload_applies_log_settings_and_reports_those_that_need_a_restart(
+    faulty_network: Testnet,
+) -> None:
     with reconfigured(faulty_network) as directory:
         process = directory.running()
         log_path = directory.log_path / "node.log"
@@ -143,7 +147,7 @@ def test_a_reload_changes_the_log_and_tells_what_needs_a_restart(faulty_network:
         rejected = medlock("node", "reload", "--dir", directory.path, exit_code=3).err
         assert "log.levle" in rejected
         last = log(directory).splitlines()[-1]
-        assert json.loads(last)["code"] == "E003", "in the format of before, and at the end"
+        assert json.loads(last)["code"] == "E003", "a failed reload must keep the log format"
         assert directory.running() == process
 
 
@@ -174,7 +178,7 @@ def test_signals_of_log_rotation_and_closed_terminals_reload(
 
 
 @pytest.mark.parametrize("name", STOPPING)
-def test_signals_that_end_a_node_stop_it_in_order(faulty_network: Testnet, name: str) -> None:
+def test_termination_signals_stop_a_node_cleanly(faulty_network: Testnet, name: str) -> None:
     directory = Directory(faulty_network.path / AT)
     process = directory.running()
     assert process is not None

@@ -1,11 +1,11 @@
-"""Callers without a token who crowd the HTTP port of a node, from a thousand addresses of loopback.
+"""Floods a node's HTTP port with unauthenticated connections from 1,000 loopback addresses.
 
     python -m tests.network.overload.crowd HOST PORT STATE [PROXY [CERTIFICATE]]
 
-Holds `CONNECTIONS` in one state, makes each anew that the node ends, and prints a line when all
-were there once. Goes on until it is killed. With PROXY, all connections come from that address,
-and each names its caller as a reverse proxy does. With the CERTIFICATE of the node, they use TLS
-after a header of the PROXY protocol.
+Keeps `CONNECTIONS` connections in the given state until it is killed, and reopens those that the
+node closes. Prints a line once each has connected. With PROXY, all connections come from that
+address and name their caller as a reverse proxy would. With the node's CERTIFICATE, they send a
+PROXY protocol header and then use TLS.
 """
 
 import asyncio
@@ -21,14 +21,14 @@ from node.operator.descriptors import raise_limit
 CONNECTIONS = 5_000
 ADDRESSES = 1_000
 OPENING = 200
-"""Connections that are being made at a time."""
-AGAIN_S = 0.1
-"""Between the end of a connection and the next attempt."""
+"""The number of connection attempts in progress at one time."""
+RECONNECT_S = 0.1
+"""The pause before a closed connection is reopened."""
 DRIP_S = 0.5
 HOST = b"Host: node.example\r\n"
 FORM = b"Content-Type: application/x-www-form-urlencoded\r\n"
 
-Act = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
+Behavior = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
 
 
 async def until_closed(reader: asyncio.StreamReader) -> None:
@@ -36,8 +36,8 @@ async def until_closed(reader: asyncio.StreamReader) -> None:
         pass
 
 
-def saying(data: bytes) -> Act:
-    """Says something that is no whole request, and then nothing."""
+def sending(data: bytes) -> Behavior:
+    """Returns a behavior that sends `data` and then stays silent."""
 
     async def act(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(data)
@@ -46,8 +46,8 @@ def saying(data: bytes) -> Act:
     return act
 
 
-def dripping(head: bytes, chunk: bytes) -> Act:
-    """Always goes on, one piece at a time."""
+def dripping(head: bytes, chunk: bytes) -> Behavior:
+    """Returns a behavior that sends `head` and then repeats `chunk` slowly, forever."""
 
     async def act(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(head)
@@ -60,8 +60,8 @@ def dripping(head: bytes, chunk: bytes) -> Act:
     return act
 
 
-def asking(request: bytes) -> Act:
-    """One valid request after the other, as fast as they are answered."""
+def requesting(request: bytes) -> Behavior:
+    """Returns a behavior that repeats `request` as fast as the node responds."""
 
     async def act(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         while True:
@@ -72,8 +72,8 @@ def asking(request: bytes) -> Act:
     return act
 
 
-async def reading_nothing(_: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    """Asks for the largest answers that there are and takes none."""
+async def never_reading(_: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    """Requests the largest response that the node has, and never reads it."""
     writer.transport.pause_reading()  # type: ignore[attr-defined]
     while not writer.is_closing():
         writer.write(get("/docs"))
@@ -88,34 +88,34 @@ def get(path: str, more: bytes = b"") -> bytes:
 UPGRADE = b"Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n"
 KEY = b"Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n"
 POST = b"POST /auth/token HTTP/1.1\r\n" + HOST + FORM
-STATES: dict[str, Act] = {
-    "silent": saying(b""),
-    "in the TLS handshake": saying(b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03"),
-    "half a request line": saying(b"GET /heal"),
+STATES: dict[str, Behavior] = {
+    "silent": sending(b""),
+    "in the TLS handshake": sending(b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03"),
+    "half a request line": sending(b"GET /heal"),
     "headers byte by byte": dripping(b"GET /healthz HTTP/1.1\r\n" + HOST + b"X: ", b"x"),
     "body byte by byte": dripping(POST + b"Content-Length: 10000\r\n\r\n", b"x"),
     "chunks without end": dripping(POST + b"Transfer-Encoding: chunked\r\n\r\n", b"1\r\nx\r\n"),
-    "answer not read": reading_nothing,
-    "idle after an answer": saying(get("/healthz")),
-    "upgrade": saying(get("/healthz", UPGRADE + KEY) + b"\x81\x05hello"),
-    "event stream": saying(get("/v1/events", b"Accept: text/event-stream\r\n")),
-    "requests in a row": asking(get("/healthz")),
-    "refused requests in a row": asking(get("/v1/status", b"Authorization: Bearer x\r\n")),
-    "sign-ins in a row": asking(POST + b"Content-Length: 3\r\n\r\na=b"),
+    "response not read": never_reading,
+    "idle after a response": sending(get("/healthz")),
+    "upgrade": sending(get("/healthz", UPGRADE + KEY) + b"\x81\x05hello"),
+    "event stream": sending(get("/v1/events", b"Accept: text/event-stream\r\n")),
+    "requests in a row": requesting(get("/healthz")),
+    "rejected requests in a row": requesting(get("/v1/status", b"Authorization: Bearer x\r\n")),
+    "sign-ins in a row": requesting(POST + b"Content-Length: 3\r\n\r\na=b"),
 }
-"""Every state of a connection, from the accepted socket to the answer that is being read."""
+"""Every state of a connection, from the accepted socket to the response being read."""
 
 
-FORWARDED: dict[str, Callable[[bytes], Act]] = {
+FORWARDED: dict[str, Callable[[bytes], Behavior]] = {
     "body byte by byte": lambda by: dripping(POST + by + b"Content-Length: 10000\r\n\r\n", b"x"),
-    "idle after an answer": lambda by: saying(get("/healthz", by)),
-    "requests in a row": lambda by: asking(get("/healthz", by)),
+    "idle after a response": lambda by: sending(get("/healthz", by)),
+    "requests in a row": lambda by: requesting(get("/healthz", by)),
 }
-"""States behind a proxy, which connects only when it has all headers of a request."""
+"""The states behind a proxy, which connects only once it has all headers of a request."""
 
 
 async def start_tls(writer: asyncio.StreamWriter, caller: str, context: ssl.SSLContext) -> None:
-    """Names the caller by the PROXY protocol, and shakes hands."""
+    """Sends a PROXY protocol header that names `caller`, then performs the TLS handshake."""
     writer.write(f"PROXY TCP4 {caller} 127.0.0.1 50000 443\r\n".encode())
     await writer.start_tls(context, server_hostname="127.0.0.1")
 
@@ -124,13 +124,13 @@ async def crowd(
     host: str, port: int, state: str, proxy: str | None = None, certificate: str | None = None
 ) -> None:
     context = ssl.create_default_context(cafile=certificate) if certificate else None
-    # asyncio allocates this much for each connection: by default, over a gigabyte for all.
+    # asyncio allocates this much per connection; the default would add up to over a gigabyte.
     asyncio.sslproto.SSLProtocol.max_size = 1 << 12
     opening = asyncio.Semaphore(OPENING)
     arrived, everyone = count(1), asyncio.Event()
 
     async def hold(number: int) -> None:
-        """One of them, for ever."""
+        """Keeps one connection open, reconnecting forever."""
         address = f"127.{1 + number % ADDRESSES // 250}.0.{1 + number % 250}"
         forwarded_for = f"X-Forwarded-For: {address}\r\n".encode()
         act = FORWARDED[state](forwarded_for) if proxy else STATES[state]
@@ -150,7 +150,7 @@ async def crowd(
                     await act(reader, writer)
                 finally:
                     writer.close()
-            await asyncio.sleep(AGAIN_S)
+            await asyncio.sleep(RECONNECT_S)
 
     async with asyncio.TaskGroup() as tasks:
         for number in range(CONNECTIONS):

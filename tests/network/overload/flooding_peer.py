@@ -1,8 +1,9 @@
-"""A member with its node's keys that votes for nothing and, once told to, talks without end:
-`python -m tests.network.overload.flooding_peer DIRECTORY`. Its node must not run.
+"""A Byzantine member that never votes and floods its peers. Its real node must be stopped.
 
-Says "connected" when it is. From then on each line that it reads is the name of a table of its
-peers, which it fills until the next line.
+    python -m tests.network.overload.flooding_peer DIRECTORY
+
+Prints "connected" once it is. Each line of input then names a table of its peers, which it fills
+until the next line arrives.
 """
 
 import asyncio
@@ -34,16 +35,17 @@ def hashes(count: int = ANNOUNCED_IDS_MAX) -> tuple[bytes, ...]:
     return tuple(random_bytes(32) for _ in range(count))
 
 
-WORDS: dict[str, Callable[[], Iterable[BulkMessage]]] = {
+MESSAGES: dict[str, Callable[[], Iterable[BulkMessage]]] = {
     "announced transactions": lambda: [Announce(hashes()) for _ in range(5)],
     "offered attachments": lambda: [AttachmentOffer(each, 1_000) for each in hashes(100)],
     "announced attachments": lambda: [AttachmentHave(hashes())],
 }
-"""What it says twelve times a second. The last is more than any node has to say."""
+"""The messages that are sent twelve times a second. The last kind exceeds any honest node's
+rate."""
 
 
-class Deaf:
-    """Hears everything and answers nothing."""
+class IgnoringHandler:
+    """A peer handler that ignores everything."""
 
     def frame(
         self, member: str, channel: Channel, kind: int, payload: bytes
@@ -55,7 +57,7 @@ class Deaf:
     def disconnected(self, member: str, channel: Channel) -> None: ...
 
 
-async def talk(path: Path) -> None:
+async def flood(path: Path) -> None:
     directory = Directory(path)
     config = directory.load_config({}, {}).config
     keys, genesis = directory.load_keys(config), directory.genesis()
@@ -69,7 +71,7 @@ async def talk(path: Path) -> None:
         lambda: time.time_ns() // 1_000_000,
         rng,
         Limits(),
-        Deaf(),
+        IgnoringHandler(),
     )
     await mesh.start()
     mesh.set_members(
@@ -81,7 +83,7 @@ async def talk(path: Path) -> None:
     )
     async with asyncio.TaskGroup() as tasks:
         tasks.create_task(mesh.run())
-        while not all(  # noqa: ASYNC110 - the mesh tells its node, not its maker
+        while not all(  # noqa: ASYNC110 - the mesh has no event for this
             Channel.BULK in peer.channels for peer in mesh.peers()
         ):
             await asyncio.sleep(0.01)
@@ -92,10 +94,10 @@ async def talk(path: Path) -> None:
             name = (await following).strip()
             following = asyncio.ensure_future(asyncio.to_thread(sys.stdin.readline))
             while not following.done():
-                for message in WORDS[name]():
+                for message in MESSAGES[name]():
                     mesh.broadcast(Channel.BULK, *encode(message))
                 await asyncio.sleep(PAUSE_S)
 
 
 if __name__ == "__main__":
-    asyncio.run(talk(Path(sys.argv[1])))
+    asyncio.run(flood(Path(sys.argv[1])))

@@ -1,5 +1,5 @@
-"""Callers of the HTTP API who take as much of one table as they can get, and what another caller
-asks for meanwhile that needs room in the same table."""
+"""API callers that fill one of a node's bounded tables, and the requests of other callers that need
+capacity in the same table."""
 
 import asyncio
 import time
@@ -29,12 +29,12 @@ from tests.support.randomness import random_bytes
 AT: Final = B
 GREEDY: Final = "doctor-b"
 SIGNS_IN: Final = f"{AT}-administrator"
-"""Is greedy where tokens are concerned: they lose their own."""
+"""The greedy caller for token tables. It is separate because it displaces its own tokens."""
 PATIENTS: Final = 128
-"""As many as one search may name."""
-AT_ONCE: Final = 16
-MORE: Final = 10
-"""Than there is room for."""
+"""The most patients that one search may name."""
+CONCURRENCY: Final = 16
+EXCESS: Final = 10
+"""The number of attempts beyond a table's capacity."""
 OCTETS: Final = "application/octet-stream"
 FHIR: Final = "application/fhir+json"
 UPLOAD_BYTES: Final = 64 << 20
@@ -43,7 +43,7 @@ INLINE_BYTES: Final = 250_000
 
 
 class Table(NamedTuple):
-    """As `status` shows it; `share` is that of one caller."""
+    """A table's usage as `status` reports it. `share` is the limit for one caller."""
 
     held: int
     share: int
@@ -51,7 +51,7 @@ class Table(NamedTuple):
 
 
 class Callers:
-    """Those of one node, and its patients, whom they read."""
+    """The callers of one node, and the patients whose records they read."""
 
     def __init__(self, gateways: Gateways) -> None:
         self.gateways = gateways
@@ -59,15 +59,15 @@ class Callers:
         self.patients: list[str] = []
 
     async def register(self) -> None:
-        """Patients with nothing but a name."""
+        """Registers patients that have only a name."""
         for first in range(0, PATIENTS, APPROVALS_MAX):
             numbers = range(first, first + APPROVALS_MAX)
             made = transaction(*(patient("Liz", str(each)) for each in numbers))
-            places = await self.gateways.load(AT, made)
-            self.patients += [each.partition("/")[2] for each in places]
+            paths = await self.gateways.load(AT, made)
+            self.patients += [each.partition("/")[2] for each in paths]
 
     async def request(self, method: str, path: str, status: int, **request: Any) -> None:
-        """As the node's service, who is not greedy."""
+        """Sends a request as the node's service, which is not greedy, and checks the status."""
         reply = await self.gateways.request(AT, method, self.network.base(AT) + path, **request)
         assert reply.status == status, reply.body
 
@@ -77,7 +77,7 @@ class Callers:
 
 
 class Connection:
-    """One connection, kept as long as the node lets it."""
+    """A single HTTP connection that stays open for as long as the node allows."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._reader = reader
@@ -86,7 +86,7 @@ class Connection:
     async def request(
         self, method: str, path: str, headers: dict[str, str], body: bytes = b""
     ) -> int:
-        """The status of the answer, which is read to its end."""
+        """Sends a request, reads the whole response and returns its status."""
         headers = {"Host": "localhost", "Content-Length": str(len(body))} | headers
         lines = [
             f"{method} {path} HTTP/1.1",
@@ -100,7 +100,7 @@ class Connection:
 
 @asynccontextmanager
 async def connected(callers: Callers, count: int) -> AsyncIterator[list[Connection]]:
-    """So many connections to the node."""
+    """Opens `count` connections to the node."""
     host, port = callers.network.base(AT).removeprefix("http://").split(":")
     streams = [await asyncio.open_connection(host, int(port)) for _ in range(count)]
     try:
@@ -110,19 +110,19 @@ async def connected(callers: Callers, count: int) -> AsyncIterator[list[Connecti
             writer.close()
 
 
-# Who fills: each tries to get the whole table, so that nothing but their share limits them. What
-# would be gone with its request is held for ever; else the filler ends once it has tried.
+# Producers. Each tries to take the whole table, so that only its share limits it. A producer whose
+# entries end with their requests runs forever; the others return.
 
 
-async def for_ever(works: Iterable[Awaitable[Any]] = ()) -> None:
-    await asyncio.gather(*works)
+async def forever(awaitables: Iterable[Awaitable[Any]] = ()) -> None:
+    await asyncio.gather(*awaitables)
     await asyncio.Event().wait()
 
 
 async def unfinished(
     callers: Callers, count: int, method: str, path: str, media_type: str, size: int, sent: int
 ) -> None:
-    """Requests with bodies of `size` bytes, of which no more than `sent` ever come."""
+    """Starts requests that announce `size` bytes of body and send only `sent` bytes."""
 
     async def body() -> AsyncIterator[bytes]:
         yield bytes(sent)
@@ -139,23 +139,23 @@ async def unfinished(
 
         async def begin() -> None:
             url = path.format(random_bytes(32).hex())
-            async with session.request(method, url, data=body()) as answer:
-                await answer.read()
+            async with session.request(method, url, data=body()) as response:
+                await response.read()
 
-        await for_ever(begin() for _ in range(count))
+        await forever(begin() for _ in range(count))
 
 
 async def requests(callers: Callers, table: Table) -> None:
-    await unfinished(callers, table.share + MORE, "PUT", "/v1/attachments/{}", OCTETS, 2, 1)
+    await unfinished(callers, table.share + EXCESS, "PUT", "/v1/attachments/{}", OCTETS, 2, 1)
 
 
 async def uploads(callers: Callers, table: Table) -> None:
-    count = table.limit // UPLOAD_BYTES + MORE
+    count = table.limit // UPLOAD_BYTES + EXCESS
     await unfinished(callers, count, "PUT", "/v1/attachments/{}", OCTETS, UPLOAD_BYTES, 1)
 
 
 async def bodies(callers: Callers, table: Table) -> None:
-    count = table.limit // DOCUMENT_BYTES + MORE
+    count = table.limit // DOCUMENT_BYTES + EXCESS
     await unfinished(callers, count, "POST", "/fhir/R4", FHIR, DOCUMENT_BYTES, DOCUMENT_BYTES - 1)
 
 
@@ -164,35 +164,35 @@ async def streams(callers: Callers, table: Table) -> None:
     async with aiohttp.ClientSession(callers.network.base(AT), headers=headers) as session:
 
         async def listen() -> None:
-            async with session.get("/v1/events") as answer:
-                await answer.read()
+            async with session.get("/v1/events") as response:
+                await response.read()
 
-        await for_ever(listen() for _ in range(table.limit + MORE))
+        await forever(listen() for _ in range(table.limit + EXCESS))
 
 
 async def connections(callers: Callers, table: Table) -> None:
-    """Somebody with a token asks for something once on each."""
+    """Makes one authenticated request on each connection, and keeps them all open."""
     headers = {"Authorization": await callers.token(GREEDY)}
     async with connected(callers, table.share) as held:
         for each in held:
             await each.request("GET", f"/v1/transactions/{bytes(32).hex()}", headers)
-        await for_ever()
+        await forever()
 
 
 async def silent_connections(callers: Callers, table: Table) -> None:
-    async with connected(callers, table.share + MORE):
-        await for_ever()
+    async with connected(callers, table.share + EXCESS):
+        await forever()
 
 
 async def sign_ins(callers: Callers, _: Table) -> None:
-    """On connections that are known as theirs, where answers are not delayed."""
-    callers.gateways._tokens.pop((AT, SIGNS_IN), None)  # newer ones may have displaced it
+    """Signs in repeatedly on authenticated connections, where responses are not delayed."""
+    callers.gateways._tokens.pop((AT, SIGNS_IN), None)  # Newer tokens may have displaced it.
     wallet, token = callers.network.wallet(SIGNS_IN), await callers.token(SIGNS_IN)
     async with (
         aiohttp.ClientSession() as session,
-        session.get(callers.network.base(AT) + DISCOVERY_PATH) as answer,
+        session.get(callers.network.base(AT) + DISCOVERY_PATH) as response,
     ):
-        audience = (await answer.json())["token_endpoint"]
+        audience = (await response.json())["token_endpoint"]
     path = audience.removeprefix(callers.network.base(AT))
 
     async def sign_in(connection: Connection) -> None:
@@ -211,24 +211,24 @@ async def sign_ins(callers: Callers, _: Table) -> None:
             status = await connection.request("POST", path, headers, urlencode(form).encode())
         assert status == 503
 
-    async with connected(callers, AT_ONCE) as held:
-        await for_ever(map(sign_in, held))
+    async with connected(callers, CONCURRENCY) as held:
+        await forever(map(sign_in, held))
 
 
 async def transactions(callers: Callers, table: Table) -> None:
     url = callers.network.base(AT) + "/v1/transactions"
-    for _ in range(table.limit // INLINE_BYTES + MORE):
+    for _ in range(table.limit // INLINE_BYTES + EXCESS):
         body = SUBMISSION.encode(Submission(*opened_category(callers, SIGNS_IN, INLINE_BYTES)))
         headers = {"Content-Type": CONTENT_TYPE}
         await callers.gateways.request(AT, "POST", url, SIGNS_IN, data=body, headers=headers)
 
 
 async def posts(callers: Callers, path: str, made: Callable[[int], Any], count: int) -> None:
-    """Creates things that stay."""
-    places = asyncio.Semaphore(AT_ONCE)
+    """Posts `count` objects that the node stores."""
+    slots = asyncio.Semaphore(CONCURRENCY)
 
     async def post(number: int) -> None:
-        async with places:
+        async with slots:
             url = callers.network.base(AT) + path
             await callers.gateways.request(AT, "POST", url, GREEDY, json=made(number))
 
@@ -236,26 +236,29 @@ async def posts(callers: Callers, path: str, made: Callable[[int], Any], count: 
 
 
 async def captures(callers: Callers, table: Table) -> None:
-    await posts(callers, "/epcis/capture", captured, table.limit // JOB_BYTES_MIN + MORE)
+    await posts(callers, "/epcis/capture", captured, table.limit // JOB_BYTES_MIN + EXCESS)
 
 
 async def queries(callers: Callers, table: Table) -> None:
-    await posts(callers, "/epcis/queries", query, table.limit + MORE)
+    await posts(callers, "/epcis/queries", query, table.limit + EXCESS)
 
 
 async def cosignings(callers: Callers, table: Table) -> None:
-    await posts(callers, "/v1/cosignings", lambda _: invitation(callers), table.limit + MORE)
+    await posts(callers, "/v1/cosignings", lambda _: invitation(callers), table.limit + EXCESS)
 
 
 async def subscriptions(callers: Callers, table: Table) -> None:
     await callers.request("POST", "/epcis/queries", 201, json={"name": "all", "query": {}})
     path = "/epcis/queries/all/subscriptions"
-    await posts(callers, path, lambda _: SUBSCRIPTION, table.limit + MORE)
+    await posts(callers, path, lambda _: SUBSCRIPTION, table.limit + EXCESS)
 
 
 async def searches(callers: Callers, _: Table) -> None:
-    """Each search opens all patients, so each logs as many accesses. They come in bursts of twice
-    the usual share: a steady stream is logged as fast as it is answered, and fills nothing."""
+    """Runs searches that each read all patients, and so log one access per patient.
+
+    They come in bursts of twice the default share, because a steady stream is logged as fast as it
+    is served and fills nothing.
+    """
     form = {"_id": ",".join(callers.patients), "_count": str(PATIENTS)}
     url = callers.network.base(AT) + "/fhir/R4/Patient/_search"
     while True:
@@ -264,10 +267,10 @@ async def searches(callers: Callers, _: Table) -> None:
                 burst.create_task(callers.gateways.request(AT, "POST", url, GREEDY, data=form))
 
 
-# What others ask for: `number` is another one each time.
+# Requests of other callers. `number` differs on each call.
 
 
-async def asks_for_status(callers: Callers, _: int) -> None:
+async def gets_status(callers: Callers, _: int) -> None:
     await callers.request("GET", "/v1/status", 200)
 
 
@@ -276,7 +279,7 @@ async def sends_a_document(callers: Callers, _: int) -> None:
     await callers.request("POST", "/fhir/R4", 200, resource=batch)
 
 
-async def uploads_something(callers: Callers, number: int) -> None:
+async def uploads_an_attachment(callers: Callers, number: int) -> None:
     content = b"%d" % number
     headers = {"Content-Type": OCTETS}
     path = f"/v1/attachments/{sha256(content).hexdigest()}"
@@ -286,11 +289,11 @@ async def uploads_something(callers: Callers, number: int) -> None:
 async def listens(callers: Callers, _: int) -> None:
     async with aiohttp.ClientSession(callers.network.base(AT)) as session:
         headers = {"Authorization": await callers.token(AT)}
-        async with session.get("/v1/events", headers=headers) as answer:
-            assert answer.status == 200
+        async with session.get("/v1/events", headers=headers) as response:
+            assert response.status == 200
 
 
-async def asks_for_health(callers: Callers, number: int) -> None:
+async def gets_health(callers: Callers, number: int) -> None:
     await health(callers.network, number)
 
 
@@ -326,7 +329,7 @@ async def reads(callers: Callers, _: int) -> None:
     await callers.request("GET", f"/fhir/R4/Patient/{callers.patients[0]}", 200)
 
 
-# What they send.
+# Request bodies.
 
 SUBSCRIPTION: Final = {"dest": "http://127.0.0.1:1/", "stream": True}
 
@@ -344,7 +347,7 @@ def query(number: int) -> Any:
 
 
 def opened_category(callers: Callers, who: str, size: int) -> tuple[bytes, tuple[bytes, ...]]:
-    """A transaction with an attachment of `size` bytes, and that."""
+    """Returns a signed transaction and its attachment of `size` bytes."""
     builder = callers.gateways.builder(callers.network.wallet(who))
     seals = builder._attach(random_bytes(size))
     builder.add(CategoryOpen(organization_owner(AT), random_bytes(CATEGORY_BYTES), seals))
@@ -352,31 +355,32 @@ def opened_category(callers: Callers, who: str, size: int) -> tuple[bytes, tuple
     return built.raw, built.attachments
 
 
-class Filler(NamedTuple):
-    """`fill` takes what it can get of a table; `ask` is what others want to do. Without
-    a quorum where blocks would empty the table."""
+class Producer(NamedTuple):
+    """`fill` takes as much of a table as it can, and `request` is what another caller attempts.
+    `needs_quorum` is false if the node must be isolated because new blocks would drain the table.
+    """
 
     fill: Callable[[Callers, Table], Coroutine[Any, Any, None]]
     request: Callable[[Callers, int], Awaitable[None]]
     needs_quorum: bool = True
 
 
-FILLERS: Final = {
-    "HTTP requests": Filler(requests, asks_for_status),
-    "request bodies": Filler(bodies, sends_a_document),
-    "event streams": Filler(streams, listens),
-    "connections with a token": Filler(connections, asks_for_status),
-    "connections without a token": Filler(silent_connections, asks_for_health),
-    "uploads": Filler(uploads, uploads_something),
-    "named queries": Filler(queries, names_a_query),
-    "co-signings": Filler(cosignings, invites),
-    "subscriptions": Filler(subscriptions, subscribes),
-    "accesses to log": Filler(searches, reads),
-    "capture jobs": Filler(captures, captures_an_event, needs_quorum=False),
-    "mempool": Filler(transactions, submits, needs_quorum=False),
-    "tokens": Filler(sign_ins, signs_in),
-    "used assertions": Filler(sign_ins, signs_in),
-    "local log": Filler(searches, reads, needs_quorum=False),
+PRODUCERS: Final = {
+    "HTTP requests": Producer(requests, gets_status),
+    "request bodies": Producer(bodies, sends_a_document),
+    "event streams": Producer(streams, listens),
+    "connections with a token": Producer(connections, gets_status),
+    "connections without a token": Producer(silent_connections, gets_health),
+    "uploads": Producer(uploads, uploads_an_attachment),
+    "named queries": Producer(queries, names_a_query),
+    "co-signings": Producer(cosignings, invites),
+    "subscriptions": Producer(subscriptions, subscribes),
+    "accesses to log": Producer(searches, reads),
+    "capture jobs": Producer(captures, captures_an_event, needs_quorum=False),
+    "mempool": Producer(transactions, submits, needs_quorum=False),
+    "tokens": Producer(sign_ins, signs_in),
+    "used assertions": Producer(sign_ins, signs_in),
+    "local log": Producer(searches, reads, needs_quorum=False),
 }
-"""For every table that callers can fill. Those come last after which their filler can do
-nothing for minutes."""
+"""A producer for each table that callers can fill. Those that lock their caller out for minutes
+come last."""

@@ -1,5 +1,5 @@
-"""Callers with a token, and health checks, are answered within a second whatever 5,000 connections
-of callers without one do."""
+"""Authenticated requests and health checks stay prompt despite 5,000 unauthenticated
+connections."""
 
 import asyncio
 import ssl
@@ -42,18 +42,18 @@ def crowd(base: str, *arguments: str) -> Iterator[None]:
 
 
 async def newcomer(network: Testnet) -> None:
-    """Signs in, however long it takes."""
+    """Signs in as a new caller. The delay of this is not limited."""
     async with network.api(AT) as api:
         await api._transport.call(Request("GET", "/v1/status"))
 
 
 async def call(api: Client) -> None:
-    answer = await api._transport.call(Request("GET", "/v1/status"))
-    assert answer.attempts == 1, "the connection was lost"
+    response = await api._transport.call(Request("GET", "/v1/status"))
+    assert response.attempts == 1, "the connection was lost"
 
 
 @pytest.mark.parametrize("state", STATES)
-async def test_a_crowd_keeps_nobody_with_a_token_waiting(network: Testnet, state: str) -> None:
+async def test_a_crowd_does_not_delay_authenticated_callers(network: Testnet, state: str) -> None:
     meter, delays = Meter(network), []
     async with network.api(AT) as api:
         await call(api)
@@ -67,7 +67,7 @@ async def test_a_crowd_keeps_nobody_with_a_token_waiting(network: Testnet, state
 
 
 async def forward(base: str, request: bytes, caller: str, context: ssl.SSLContext | None) -> None:
-    """As a proxy does it, on a new connection and without a second attempt."""
+    """Sends a request as a proxy does: on a new connection and without retrying."""
     host, port = base.removeprefix("http://").split(":")
     reader, writer = await asyncio.open_connection(host, port, local_addr=(PROXY, 0))
     try:
@@ -81,10 +81,10 @@ async def forward(base: str, request: bytes, caller: str, context: ssl.SSLContex
 
 @pytest.mark.parametrize("scheme", ["http", "https"])
 @pytest.mark.parametrize("state", FORWARDED)
-async def test_nor_does_a_crowd_behind_the_same_proxy(
+async def test_a_crowd_behind_the_same_proxy_does_not_delay_authenticated_callers(
     faulty_network: Testnet, tmp_path: Path, state: str, scheme: str
 ) -> None:
-    """Each request comes on a new connection, from the same address as those of the crowd."""
+    """Each request uses a new connection from the same address as the crowd's."""
     settings, arguments, context = f'trusted_proxies = ["{PROXY}"]', [state, PROXY], None
     if scheme == "https":
         files = certificate_for(tmp_path, "127.0.0.1")

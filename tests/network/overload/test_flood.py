@@ -1,4 +1,4 @@
-"""A member that talks without end delays nobody's commits."""
+"""A member that floods its peers does not delay commits."""
 
 import subprocess
 import sys
@@ -10,27 +10,32 @@ import pytest
 from client.api import Client
 from tests.network.delays import NOISE, Meter
 from tests.network.harness import Testnet, running
-from tests.network.overload.flooding_peer import WORDS
+from tests.network.overload.flooding_peer import MESSAGES
 from tests.support.waiting import async_until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
-TALKER = "wholesaler"
+FLOODER = "wholesaler"
 PEERS = 3
 COMMITS = 15
 
 
 @pytest.fixture
 def own(tmp_path: Path) -> Iterator[Testnet]:
-    """A network of its own: a ban would outlast the test."""
+    """A separate network, because a ban would outlast the test."""
     with running(tmp_path / "testnet") as network:
         yield network
 
 
 @pytest.fixture
-def talker(own: Testnet) -> Iterator[subprocess.Popen[str]]:
-    """In place of its node, connected, and silent until it is given a line."""
-    own.kill_and_wait(TALKER)
-    command = [sys.executable, "-m", "tests.network.overload.flooding_peer", str(own.path / TALKER)]
+def flooder(own: Testnet) -> Iterator[subprocess.Popen[str]]:
+    """The flooding peer, connected in place of its node and silent until it receives a line."""
+    own.kill_and_wait(FLOODER)
+    command = [
+        sys.executable,
+        "-m",
+        "tests.network.overload.flooding_peer",
+        str(own.path / FLOODER),
+    ]
     with subprocess.Popen(
         command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
     ) as process:
@@ -40,10 +45,10 @@ def talker(own: Testnet) -> Iterator[subprocess.Popen[str]]:
         process.kill()
 
 
-async def test_who_talks_without_end_fills_their_own_share_and_delays_nobody(
-    own: Testnet, talker: subprocess.Popen[str]
+async def test_a_flooding_peer_fills_only_its_share_and_does_not_delay_commits(
+    own: Testnet, flooder: subprocess.Popen[str]
 ) -> None:
-    """And who says more than any node has to say is banned for a while."""
+    """A peer that exceeds the rate of any honest node is also banned temporarily."""
     meter = Meter(own, "hospital-a")
 
     async def commit_delay() -> float:
@@ -51,10 +56,10 @@ async def test_who_talks_without_end_fills_their_own_share_and_delays_nobody(
             return await meter.commit_delay(api, COMMITS)
 
     quiet = await commit_delay()
-    assert talker.stdin is not None
-    for table in WORDS:
-        talker.stdin.write(f"{table}\n")
-        talker.stdin.flush()
+    assert flooder.stdin is not None
+    for table in MESSAGES:
+        flooder.stdin.write(f"{table}\n")
+        flooder.stdin.flush()
         async with own.api("hospital-a") as api:
 
             async def is_full(table: str = table, api: Client = api) -> bool:
@@ -68,6 +73,6 @@ async def test_who_talks_without_end_fills_their_own_share_and_delays_nobody(
 
         async def is_banned() -> bool:
             peers = (await api.get_json("/v1/peers"))["peers"]
-            return any(each["member"] == TALKER and each["banned_s"] for each in peers)
+            return any(each["member"] == FLOODER and each["banned_s"] for each in peers)
 
         await async_until(is_banned)

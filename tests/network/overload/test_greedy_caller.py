@@ -1,4 +1,4 @@
-"""A caller with a token who takes all that one caller can get keeps nobody else from their work."""
+"""An authenticated caller that uses its full share of any resource does not block other callers."""
 
 import asyncio
 import time
@@ -14,7 +14,7 @@ from client.api import Client
 from tests.network.delays import DELAY_MAX, NOISE, Meter
 from tests.network.gateways import Gateways
 from tests.network.harness import Testnet
-from tests.network.overload.producers import FILLERS, PATIENTS, Callers, Table, asks_for_health
+from tests.network.overload.producers import PATIENTS, PRODUCERS, Callers, Table, gets_health
 from tests.support.waiting import TIMEOUT_S, async_until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
@@ -24,11 +24,11 @@ STREAMS = 8
 COMMITS = 5
 ROUNDS = 5
 FILL_S = 300.0
-"""Patience with a busy machine, for tens of thousands of requests."""
-LOOK_S = 0.1
-"""Between two looks at a table: whoever still gets more of it has more by then."""
+"""The timeout for filling a table, which can take tens of thousands of requests."""
+SAMPLE_S = 0.1
+"""The interval between samples of a table: long enough for an active producer to add to it."""
 FULL = 0.9
-"""Of a share: the next thing may be too large for the rest."""
+"""The fraction of a share that counts as full, because the next entry may not fit."""
 SHARES = {
     "HTTP requests": 0.1,
     "request bodies": 0.2,
@@ -36,18 +36,18 @@ SHARES = {
     "event streams": 0.1,
     "connections with a token": 0.4,
 }
-"""How much of the tables that callers share is in use then, at least."""
-LOWER = f"""
+"""The minimum usage of each shared table while the greedy caller is active."""
+LOWER_LIMITS = f"""
 import gateway.records.access_log, gateway.records.local_log
 gateway.records.access_log.WAITING_MAX = {2 * PATIENTS}
 gateway.records.local_log.FILE_BYTES_MAX = 4 << 20
 """
-"""Run in each node before anything else. The usual share of accesses fills only on a machine that
-searches faster than it commits, and that of the local log takes minutes."""
+"""Lowers two limits in each node at startup. The default share of accesses fills only on a machine
+that searches faster than it commits, and that of the local log takes minutes to fill."""
 
 
 async def begin_upload(session: aiohttp.ClientSession, base: str, token: str, number: int) -> None:
-    """Announces much, sends a byte, and goes on for ever."""
+    """Announces a large upload, sends one byte and stalls forever."""
 
     async def body() -> AsyncIterator[bytes]:
         yield b"x"
@@ -59,13 +59,13 @@ async def begin_upload(session: aiohttp.ClientSession, base: str, token: str, nu
         "Content-Length": str(UPLOAD_BYTES),
     }
     url = f"{base}/v1/attachments/{sha256(b'%d' % number).hexdigest()}"
-    async with session.put(url, data=body(), headers=headers) as answer:
-        await answer.read()
+    async with session.put(url, data=body(), headers=headers) as response:
+        await response.read()
 
 
 async def listen(session: aiohttp.ClientSession, base: str, token: str) -> None:
-    async with session.get(f"{base}/v1/events", headers={"Authorization": token}) as answer:
-        await answer.read()
+    async with session.get(f"{base}/v1/events", headers={"Authorization": token}) as response:
+        await response.read()
 
 
 @asynccontextmanager
@@ -76,9 +76,9 @@ async def greedy_caller(network: Testnet) -> AsyncIterator[None]:
     ):
         token = (await api._transport._authorization(time.monotonic() + TIMEOUT_S))["Authorization"]
         base = network.base(AT)
-        works = [begin_upload(session, base, token, number) for number in range(UPLOADS)]
-        works += [listen(session, base, token) for _ in range(STREAMS)]
-        tasks = [asyncio.ensure_future(each) for each in works]
+        awaitables = [begin_upload(session, base, token, number) for number in range(UPLOADS)]
+        awaitables += [listen(session, base, token) for _ in range(STREAMS)]
+        tasks = [asyncio.ensure_future(each) for each in awaitables]
         try:
             yield
         finally:
@@ -87,7 +87,7 @@ async def greedy_caller(network: Testnet) -> AsyncIterator[None]:
             await asyncio.gather(*tasks, return_exceptions=True)
 
 
-async def test_who_takes_all_that_one_caller_can_get_keeps_nobody_waiting(network: Testnet) -> None:
+async def test_a_caller_that_takes_all_its_shares_does_not_delay_others(network: Testnet) -> None:
     async with network.api(AT, HONEST) as api:
         meter = Meter(network)
         usual = await meter.commit_delay(api, COMMITS)
@@ -109,9 +109,9 @@ async def test_who_takes_all_that_one_caller_can_get_keeps_nobody_waiting(networ
 
 @pytest.fixture(scope="module")
 def callers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callers]:
-    """Of a network of their own: what fills its tables stays for minutes."""
+    """Callers on a separate network, because its tables stay full for minutes."""
     folder = tmp_path_factory.mktemp("callers")
-    (folder / "sitecustomize.py").write_text(LOWER)
+    (folder / "sitecustomize.py").write_text(LOWER_LIMITS)
     network = Testnet(folder / "testnet")
     network.up("--set", "gateway.epcis_hosts=127.0.0.1", "--launcher", f"env PYTHONPATH={folder}")
     gateways = Gateways(network)
@@ -125,50 +125,50 @@ def callers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callers]:
 
 
 async def tables(api: Client) -> dict[str, Table]:
-    """Those that callers can fill."""
+    """Returns the tables that callers can fill."""
     found = {}
     for each in (await api.get_json("/v1/status"))["tables"]:
         if "callers" in each["filled_by"]:
-            # Where members have shares, that of the node's own is for all of its callers.
+            # If members have shares, all callers of this node divide the node's own share.
             share = each["share"] // 2 if "members" in each["filled_by"] else each["share"]
             found[each["name"]] = Table(each["used"], share, each["limit"])
     return found
 
 
-@pytest.mark.parametrize("name", FILLERS)
-async def test_who_fills_their_share_of_a_table_keeps_nobody_waiting(
+@pytest.mark.parametrize("name", PRODUCERS)
+async def test_a_caller_that_fills_its_share_of_a_table_does_not_delay_others(
     callers: Callers, name: str
 ) -> None:
-    filler, network = FILLERS[name], callers.network
-    await filler.request(callers, 0)
-    if not filler.needs_quorum:
+    producer, network = PRODUCERS[name], callers.network
+    await producer.request(callers, 0)
+    if not producer.needs_quorum:
         await network.isolate(AT)
     async with network.api(AT) as api:
         table = (await tables(api))[name]
-        filling = asyncio.create_task(filler.fill(callers, table))
+        filling = asyncio.create_task(producer.fill(callers, table))
 
         async def is_full() -> bool:
-            """And its filler gets no more."""
+            """Returns whether the share is full and has stopped growing."""
             nonlocal table
             if filling.done():
                 filling.result()
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(SAMPLE_S)
             before, table = table, (await tables(api))[name]
             return FULL * table.share <= table.held <= before.held
 
         try:
             await async_until(is_full, timeout_s=FILL_S)
             meter = Meter(network)
-            for request in (filler.request, asks_for_health):
+            for request in (producer.request, gets_health):
                 delays = [await meter.delay(request(callers, n)) for n in range(1, ROUNDS + 1)]
                 assert median(delays) < DELAY_MAX, delays
         finally:
             filling.cancel()
             await asyncio.gather(filling, return_exceptions=True)
-            if not filler.needs_quorum:
+            if not producer.needs_quorum:
                 network.testnet("heal")
 
 
-async def test_there_is_a_filler_for_every_table_that_callers_can_fill(network: Testnet) -> None:
+async def test_every_table_that_callers_can_fill_has_a_producer(network: Testnet) -> None:
     async with network.api(AT, HONEST) as api:
-        assert set(await tables(api)) == set(FILLERS)
+        assert set(await tables(api)) == set(PRODUCERS)

@@ -50,7 +50,7 @@ async def in_one_block(gateways: Gateways, bundle: Any) -> None:
     await gateways.network.wait_for_agreement()
 
 
-async def test_each_entry_may_be_a_new_patient_with_a_condition(gateways: Gateways) -> None:
+async def test_every_entry_can_be_a_conditional_create_of_a_patient(gateways: Gateways) -> None:
     bundle = transaction(*(patient("Many", str(each)) for each in range(ENTRIES_MAX)))
     for entry in bundle["entry"]:
         (number,) = entry["resource"]["identifier"]
@@ -61,9 +61,7 @@ async def test_each_entry_may_be_a_new_patient_with_a_condition(gateways: Gatewa
     assert await count(gateways, "Patient") == before + ENTRIES_MAX
 
 
-async def test_a_long_history_is_written_whole_or_not_at_all(
-    gateways: Gateways, fhir: Path
-) -> None:
+async def test_a_large_bundle_is_written_atomically(gateways: Gateways, fhir: Path) -> None:
     for shared in ("hospitalInformation.json", "practitionerInformation.json"):
         await gateways.load(A, synthea(shared) | {"type": "transaction"})
     bundle = json.loads((fhir / "Liz_Conn.json").read_bytes())
@@ -83,7 +81,7 @@ async def test_a_long_history_is_written_whole_or_not_at_all(
     await in_one_block(gateways, bundle | {"entry": entries})
 
 
-async def test_there_is_no_step_where_attachments_stop_travelling_inline(
+async def test_cost_does_not_jump_at_the_inline_attachment_limit(
     gateways: Gateways,
 ) -> None:
     pids = [each["pid"] for each in gateways.network.nodes().values()]
@@ -103,7 +101,7 @@ async def test_there_is_no_step_where_attachments_stop_travelling_inline(
     assert above_s < 2.5 * below_s, rounds
 
 
-async def test_a_subscriber_hears_every_event_although_the_node_is_killed(
+async def test_a_subscriber_receives_every_event_although_the_node_is_killed(
     gateways: Gateways,
 ) -> None:
     network = gateways.network

@@ -1,4 +1,4 @@
-"""Real FHIR bundles: on every node, opened by the right keys only, and nowhere readable."""
+"""Real FHIR bundles reach every node, open only with the right keys, and are never in plaintext."""
 
 import asyncio
 import json
@@ -14,16 +14,16 @@ from client.errors import NotARecipient
 from client.reading import RecordReader
 from ledger.ids import organization_owner
 from tests.network.harness import NODES, ORGANIZATIONS, Testnet, running
-from tests.network.plaintext import LENGTH_MIN, bytes_below, found_in, personal_words
+from tests.network.plaintext import LENGTH_MIN, find_in_files, personal_strings, read_all_files
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
-OF_A_PATIENT = ("Buster_Hoeger", "Clemente_Kreiger", "Liz_Conn")
-OF_AN_ORGANIZATION = ("hospitalInformation", "practitionerInformation")
+PATIENT_BUNDLES = ("Buster_Hoeger", "Clemente_Kreiger", "Liz_Conn")
+ORGANIZATION_BUNDLES = ("hospitalInformation", "practitionerInformation")
 
 
 @pytest.fixture(scope="module")
 def uncompressed(fhir: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Testnet]:
-    """A network whose files hold what was written, byte for byte."""
+    """A network without LevelDB compression, so that its files can be searched for plaintext."""
     with running(
         tmp_path_factory.mktemp("bundles") / "testnet", "--set", "storage.leveldb_compression=none"
     ) as made:
@@ -32,12 +32,12 @@ def uncompressed(fhir: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterat
 
 @pytest.fixture(scope="module")
 def put(uncompressed: Testnet, fhir: Path) -> dict[str, Any]:
-    """What `record put` printed for every bundle."""
+    """The output of `record put` for each bundle."""
     printed = {
         name: uncompressed.run(
             "record", "put", fhir / f"{name}.json", "--as", "hospital-a", "--json"
         ).document
-        for name in (*OF_A_PATIENT, *OF_AN_ORGANIZATION)
+        for name in (*PATIENT_BUNDLES, *ORGANIZATION_BUNDLES)
     }
     asyncio.run(uncompressed.wait_for_agreement(max(each["height"] for each in printed.values())))
     return printed
@@ -68,15 +68,15 @@ async def test_every_node_has_every_record(uncompressed: Testnet, put: dict[str,
                     assert len(ciphertext) > LENGTH_MIN
 
 
-@pytest.mark.parametrize("name", OF_A_PATIENT)
-async def test_the_patient_opens_all_of_it_at_another_hospital(
+@pytest.mark.parametrize("name", PATIENT_BUNDLES)
+async def test_the_patient_reads_every_record_at_another_hospital(
     uncompressed: Testnet, put: dict[str, Any], fhir: Path, name: str
 ) -> None:
     printed = put[name]
     (patient,) = {record["patient"] for record in printed["records"]}
     wallet = f"patient-{patient}"
     contents = await read_all(uncompressed, "hospital-b", wallet, printed)
-    assert contents == [spelled(each) for each in resources(fhir / f"{name}.json")]
+    assert contents == [canonical(each) for each in resources(fhir / f"{name}.json")]
 
     first = printed["records"][0]["id"]
     output = uncompressed.run("record", "get", first, "--as", wallet, "--node", "hospital-b")
@@ -84,58 +84,58 @@ async def test_the_patient_opens_all_of_it_at_another_hospital(
 
 
 @pytest.mark.parametrize("stranger", ["hospital-b", "wholesaler"])
-async def test_other_members_hold_it_and_cannot_open_it(
+async def test_other_members_store_records_but_cannot_decrypt_them(
     uncompressed: Testnet, put: dict[str, Any], stranger: str
 ) -> None:
-    for name in OF_A_PATIENT:
+    for name in PATIENT_BUNDLES:
         async with uncompressed.api(stranger) as api:
             reader = RecordReader(api, uncompressed.wallet(stranger), uncompressed.network.chain_id)
             for record in put[name]["records"]:
                 with pytest.raises(NotARecipient):
                     await reader.open(bytes.fromhex(record["id"]))
-    first = put[OF_A_PATIENT[0]]["records"][0]["id"]
+    first = put[PATIENT_BUNDLES[0]]["records"][0]["id"]
     output = uncompressed.run("record", "get", first, "--as", stranger, exit_code=5)
     assert output.out == b""
 
 
-@pytest.mark.parametrize("name", OF_AN_ORGANIZATION)
-async def test_what_is_about_no_patient_opens_for_every_member(
+@pytest.mark.parametrize("name", ORGANIZATION_BUNDLES)
+async def test_every_member_can_read_records_without_a_patient(
     uncompressed: Testnet, put: dict[str, Any], fhir: Path, name: str
 ) -> None:
     printed = put[name]
     assert {record["patient"] for record in printed["records"]} == {None}
     owner = organization_owner("hospital-a").hex()
     assert all(record["id"].startswith(owner) for record in printed["records"])
-    expected = [spelled(each) for each in resources(fhir / f"{name}.json")]
+    expected = [canonical(each) for each in resources(fhir / f"{name}.json")]
     for organization in ORGANIZATIONS:
         node = organization if organization in NODES else "manufacturer"
         assert await read_all(uncompressed, node, organization, printed) == expected
 
 
-def test_no_node_keeps_a_readable_word_about_a_person(
+def test_no_node_stores_personal_data_in_plaintext(
     uncompressed: Testnet, put: dict[str, Any], fhir: Path, tmp_path: Path
 ) -> None:
-    words = {
-        word
+    strings = {
+        string
         for name in put
-        for word in personal_words(json.loads((fhir / f"{name}.json").read_bytes()))
+        for string in personal_strings(json.loads((fhir / f"{name}.json").read_bytes()))
     }
-    assert len(words) > 500
-    assert {b"Faith Tremblay", b"999-59-2277", b"555-866-2259", b"1988-03-16"} <= words
-    for spilled in (b"\0Liz Conn\0", b"\xff" + b"999-59-2277"):
-        (tmp_path / "spilled").write_bytes(bytes(range(256)) + spilled)
-        assert found_in(tmp_path, words), "else this test would find nothing anywhere"
+    assert len(strings) > 500
+    assert {b"Faith Tremblay", b"999-59-2277", b"555-866-2259", b"1988-03-16"} <= strings
+    for planted in (b"\0Liz Conn\0", b"\xff" + b"999-59-2277"):
+        (tmp_path / "spilled").write_bytes(bytes(range(256)) + planted)
+        assert find_in_files(tmp_path, strings), "the search must find planted plaintext"
 
-    assert b"medlock-testnet" in bytes_below(uncompressed.path / "hospital-a" / "data")
+    assert b"medlock-testnet" in read_all_files(uncompressed.path / "hospital-a" / "data")
     for node in NODES:
-        assert not found_in(uncompressed.path / node, words)
+        assert not find_in_files(uncompressed.path / node, strings)
     uncompressed.down()
     for node in NODES:
-        assert not found_in(uncompressed.path / node, words)
+        assert not find_in_files(uncompressed.path / node, strings)
 
 
 async def read_all(network: Testnet, node: str, wallet: str, printed: Any) -> list[bytes]:
-    """What the wallet opens at the node, in the order of the bundle."""
+    """Reads the records at `node` with `wallet`, and returns their contents in bundle order."""
     async with network.api(node, wallet) as api:
         reader = RecordReader(api, network.wallet(wallet), network.network.chain_id)
         ids = [bytes.fromhex(record["id"]) for record in printed["records"]]
@@ -145,7 +145,7 @@ async def read_all(network: Testnet, node: str, wallet: str, printed: Any) -> li
 
 
 def resources(path: Path) -> list[Any]:
-    """The bundle's resources; numbers stay text, between marks, so that none is rounded."""
+    """Returns the bundle's resources, with numbers kept as marked text so that none is rounded."""
     document = json.loads(path.read_bytes(), parse_float=marked, parse_int=marked)
     return [entry["resource"] for entry in document["entry"]]
 
@@ -154,7 +154,7 @@ def marked(number: str) -> str:
     return f"\0{number}\0"
 
 
-def spelled(resource: Any) -> bytes:
-    """Canonical JSON, made without a line of ours: keys sorted, no spaces, numbers as written."""
+def canonical(resource: Any) -> bytes:
+    """Returns canonical JSON without using product code: sorted keys, no spaces, exact numbers."""
     text = json.dumps(resource, sort_keys=True, separators=(",", ":"), ensure_ascii=False)
     return re.sub(r'"\\u0000([^"]*?)\\u0000"', r"\1", text).encode()

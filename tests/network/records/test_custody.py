@@ -1,4 +1,4 @@
-"""Keys over real node processes: nodes release, rotate, delete and attest by themselves."""
+"""Real nodes grant, rotate and delete keys, and attest erasures, without operator action."""
 
 from contextlib import suppress
 from http import HTTPStatus
@@ -31,7 +31,7 @@ CANARY = b'{"resourceType":"Condition","note":"a canary that is sealed"}'
 
 
 class Case:
-    """A patient of hospital A's, and what is done about her through the nodes' `/v1`."""
+    """A patient of hospital A, with helpers that act on their records through `/v1`."""
 
     def __init__(self, network: Testnet) -> None:
         self.network = network
@@ -43,7 +43,7 @@ class Case:
         return TransactionBuilder(self.network.network, sender, random_bytes)
 
     async def commit(self, node: str, builder: TransactionBuilder, wallet: str = "") -> int:
-        """Submitted by the node's own service, whoever signed; the height, once all have it."""
+        """Commits the transaction through `node`, and returns the height once all nodes have it."""
         built = builder.sign(in_half_an_hour_ms())
         self.attachments += built.attachments
         async with self.network.api(node, wallet or node) as api:
@@ -55,7 +55,7 @@ class Case:
         return done.height
 
     async def register(self) -> bytes:
-        """With a record; its id."""
+        """Registers the patient with one record, and returns the record id."""
         async with self.network.api(A) as api:
             members = {each.id: each for each in await api.members()}
         builder = self.builder(self.network.wallet(A))
@@ -76,7 +76,7 @@ class Case:
         return consent
 
     async def log(self, consent: bytes, record: bytes) -> bytes:
-        """Hospital B's service is about to read `record`; the id under which that stands."""
+        """Logs an access to `record` by hospital B's service, and returns the access id."""
         wallet = self.network.wallet(B)
         builder = self.builder(wallet)
         claim = AccessClaim(
@@ -89,19 +89,19 @@ class Case:
         return access_id(access, block["header"]["timestamp_ms"])
 
     async def entry(self, node: str, key: bytes, codec: Codec[T]) -> T | None:
-        """What stands under a key of the state, proven; None where nothing does."""
+        """Returns the proven state entry for `key`, or None if there is none."""
         async with self.network.api(node) as api:
-            answer = await api.state(key, load_genesis(self.network.path / "genesis.json"))
-        return None if answer.value is None else codec.decode(answer.value)
+            response = await api.state(key, load_genesis(self.network.path / "genesis.json"))
+        return None if response.value is None else codec.decode(response.value)
 
     async def wait_for_entry(self, node: str, key: bytes, codec: Codec[T]) -> T:
-        """The entry, as soon as there is one."""
+        """Waits until the state has `key`, and returns the entry."""
         found = await async_until(lambda: self.entry(node, key, codec))
         assert found is not None
         return found
 
     async def opened(self, by: str, digest: bytes, epoch: int) -> CategoryKey:
-        """The key of an epoch from an attachment in which it is sealed, by a hospital's wallet."""
+        """Unseals the key of `epoch` from an attachment with the wallet of hospital `by`."""
         async with self.network.api(by) as api:
             seals = await api.attachment(digest)
         keyring = self.network.wallet(by).keyring()
@@ -112,21 +112,23 @@ class Case:
         return CategoryName(each.owner, each.category, each.author, epoch)
 
 
-async def test_a_key_moves_after_its_log_entry_and_never_after_its_end(network: Testnet) -> None:
+async def test_a_key_is_granted_after_a_logged_access_and_rotated_after_revocation(
+    network: Testnet,
+) -> None:
     case = Case(network)
     record = await case.register()
     consent = await case.grant()
-    place = RELEASE.key(*_key(case.name(0)), organization_owner(B))
-    assert await case.entry(B, place, RELEASE) is None
+    state_key = RELEASE.key(*_key(case.name(0)), organization_owner(B))
+    assert await case.entry(B, state_key, RELEASE) is None
     access = await case.log(consent, record)
-    released = await case.wait_for_entry(B, place, RELEASE)
+    released = await case.wait_for_entry(B, state_key, RELEASE)
     assert released.access == access
     old = await case.opened(B, released.sealed, 0)
     builder = case.builder(case.patient)
     builder.add(ConsentRevoke(consent))
     await case.commit(B, builder)
     rotated = await case.wait_for_entry(B, EPOCH.key(*_key(case.name(1))), EPOCH)
-    # What is written from now on is under a key that B has no seal of, and opens with none it has.
+    # New records use a key that is not sealed to B, and B's old key does not decrypt them.
     with pytest.raises(NotARecipient):
         await case.opened(B, rotated.seals, 1)
     await network.wait_for_agreement()
@@ -142,10 +144,12 @@ async def test_a_key_moves_after_its_log_entry_and_never_after_its_end(network: 
         await case.entry(B, RELEASE.key(*_key(case.name(1)), organization_owner(B)), RELEASE)
         is None
     )
-    assert fresh.secret not in everything_of(network.path / B)
+    assert fresh.secret not in stored_bytes(network.path / B)
 
 
-async def test_an_erasure_leaves_nothing_on_any_disk_and_four_attest_it(network: Testnet) -> None:
+async def test_erasure_removes_the_data_from_every_disk_and_all_nodes_attest_it(
+    network: Testnet,
+) -> None:
     case = Case(network)
     record = await case.register()
     await case.log(await case.grant(), record)
@@ -155,7 +159,7 @@ async def test_an_erasure_leaves_nothing_on_any_disk_and_four_attest_it(network:
         case.attachments.append(await api.attachment(entry.sealed))
     await network.wait_for_agreement()
     for name in NODES:
-        held = everything_of(network.path / name)
+        held = stored_bytes(network.path / name)
         assert all(each in held for each in case.attachments), name
     builder = case.builder(case.patient)
     erasure = builder.new_case(case.patient.principal)
@@ -165,10 +169,10 @@ async def test_an_erasure_leaves_nothing_on_any_disk_and_four_attest_it(network:
     builder.add(ErasureApprove(erasure))
     await case.commit(A, builder, f"{A}-administrator")
     for name in NODES:
-        place = ATTESTATION.key(erasure, organization_owner(name))
-        attestation = await case.wait_for_entry(A, place, ATTESTATION)
+        state_key = ATTESTATION.key(erasure, organization_owner(name))
+        attestation = await case.wait_for_entry(A, state_key, ATTESTATION)
         assert attestation.organization == name
-        disk = everything_of(network.path / name)
+        disk = stored_bytes(network.path / name)
         for each in case.attachments:
             assert not any(each[at : at + 32] in disk for at in range(0, len(each) - 32, 32)), name
         async with network.api(name) as api:
@@ -180,10 +184,10 @@ async def test_an_erasure_leaves_nothing_on_any_disk_and_four_attest_it(network:
     assert {"release", "rotation", "erasure"} <= set(gateway["consumers"])
 
 
-def everything_of(directory: Path) -> bytes:
-    """Every byte that a node keeps, but for its keys and the organization's wallets."""
+def stored_bytes(directory: Path) -> bytes:
+    """Returns the contents of all files of a node, except its keys and wallets."""
     while True:
-        with suppress(FileNotFoundError):  # LevelDB has merged a file into another: read again.
+        with suppress(FileNotFoundError):  # LevelDB compacted a file away; read again.
             return b"".join(
                 each.read_bytes()
                 for each in sorted(directory.rglob("*"))

@@ -1,4 +1,4 @@
-"""FHIR client libraries against a real node, each with the requests that it makes by itself."""
+"""Third-party FHIR client libraries work against a real node."""
 
 import os
 import shutil
@@ -86,7 +86,7 @@ def test_fhirclient(base: str, assertion: str) -> None:
     client.wants_patient = False
     server = client.server
     with server.session:
-        assert not client.prepare(), "it has learnt that a token is needed"
+        assert not client.prepare(), "the client must discover that it needs a token"
         client.authorize()
         ids = {
             Patient({"name": [{"family": "Smartclient"}]}).create(server)["id"] for _ in range(2)

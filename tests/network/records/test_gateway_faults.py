@@ -1,5 +1,5 @@
-"""Gateways that lie, that are cut off or that have lost the other's node, over real processes: what
-nobody logged nobody opens, and what has to wait says why."""
+"""Dishonest, isolated and damaged gateways on real nodes. No record can be decrypted without a
+logged access, and a request that must wait reports why."""
 
 import asyncio
 import re
@@ -41,7 +41,7 @@ def gateways(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Gateways]:
 
 
 class Case:
-    """A patient of hospital A's with one observation."""
+    """A patient of hospital A with one observation."""
 
     def __init__(self, pseudonym: bytes, record: bytes, general: CategoryName) -> None:
         self.pseudonym = pseudonym
@@ -72,11 +72,11 @@ async def grant_briefly(gateways: Gateways, case: Case) -> tuple[bytes, int]:
         valid_ms *= 2
 
 
-async def test_a_gateway_that_never_logged_opens_nothing(
+async def test_a_gateway_that_logged_no_access_cannot_decrypt(
     gateways: Gateways, tmp_path: Path
 ) -> None:
     case = await registered(gateways, "never-logged")
-    # It may read by a consent, and still has no key before it says on the chain that it does.
+    # B has a consent, but gets no key until it logs an access on the chain.
     await gateways.grant(case.pseudonym, Provision())
     await gateways.network.wait_for_agreement()
     stolen = StolenNode(gateways.network, B, tmp_path)
@@ -85,12 +85,16 @@ async def test_a_gateway_that_never_logged_opens_nothing(
     keys = own.keys_of([case.general])
     async with gateways.network.api(B) as api:
         entry = (await api.get(endpoints.RECORD, case.record)).entry
-    assert own.opens(case.record, entry, keys), "else this test would find nothing anywhere"
-    assert stolen.opens(case.record, entry, keys), "it has the ciphertext, and only lacks the key"
+    assert own.opens(case.record, entry, keys), "the author's own keys must decrypt the record"
+    assert stolen.opens(case.record, entry, keys), (
+        "B must have the ciphertext and lack only the key"
+    )
     assert await gateways.key_grants(case.pseudonym) == []
 
 
-async def test_a_right_that_ended_or_fits_not_is_refused_by_every_node(gateways: Gateways) -> None:
+async def test_every_node_rejects_expired_revoked_and_inapplicable_consents(
+    gateways: Gateways,
+) -> None:
     case = await registered(gateways, "expired")
     other = await gateways.grant(case.pseudonym, Provision(purposes=("HRESCH",)))
     elsewhere = await gateways.grant(case.pseudonym, Provision(categories=(random_bytes(16),)))
@@ -123,7 +127,7 @@ async def test_a_right_that_ended_or_fits_not_is_refused_by_every_node(gateways:
     assert allowed.status == 200
 
 
-async def test_the_more_specific_consent_decides_and_where_none_is_it_is_a_denial(
+async def test_the_more_specific_consent_wins_and_a_tie_is_denied(
     gateways: Gateways,
 ) -> None:
     case = await registered(gateways, "contradicted")
@@ -156,7 +160,7 @@ async def test_the_more_specific_consent_decides_and_where_none_is_it_is_a_denia
     assert await gateways.rejection_code(A, builder) == "proxy.self_appointed"
 
 
-async def test_a_proxy_rules_within_his_powers_and_categories_only(gateways: Gateways) -> None:
+async def test_a_proxy_acts_only_within_its_permissions_and_categories(gateways: Gateways) -> None:
     case = await registered(gateways, "represented")
     patient_wallet = gateways.patient(case.pseudonym)
     daughter = new_wallet("proxy", None, random_bytes)
@@ -173,21 +177,21 @@ async def test_a_proxy_rules_within_his_powers_and_categories_only(gateways: Gat
 
     everything = granting(Provision())
     assert await gateways.rejection_code(A, everything) == "proxy.beyond_scope"
-    asking = gateways.builder(daughter)
-    asking.request_erasure(case.pseudonym, None, None)
-    assert await gateways.rejection_code(B, asking) == "proxy.beyond_scope"
+    requesting = gateways.builder(daughter)
+    requesting.request_erasure(case.pseudonym, None, None)
+    assert await gateways.rejection_code(B, requesting) == "proxy.beyond_scope"
     assert (await gateways.get(B, case.path, "doctor-b")).status == 403
     await gateways.commit(A, granting(Provision(categories=(case.general.category,))))
     await gateways.network.wait_for_agreement()
     assert (await gateways.get(B, case.path, "doctor-b")).status == 200
 
 
-async def test_an_index_made_anew_finds_what_the_old_one_found(gateways: Gateways) -> None:
+async def test_a_rebuilt_index_finds_the_same_records(gateways: Gateways) -> None:
     case = await registered(gateways, "indexed")
-    question = f"/Observation?patient={case.pseudonym.hex()}"
+    search_path = f"/Observation?patient={case.pseudonym.hex()}"
 
     async def found() -> int:
-        return int((await gateways.get(A, question)).document["total"])
+        return int((await gateways.get(A, search_path)).document["total"])
 
     assert await found() == 1
     gateways.network.run("gateway", "reindex", "--node", A, "--as", A)
@@ -198,7 +202,7 @@ async def test_an_index_made_anew_finds_what_the_old_one_found(gateways: Gateway
     await async_until(again)
 
 
-async def test_without_the_authors_node_a_standing_consent_serves_and_another_says_why_not(
+async def test_only_a_standing_consent_works_while_the_authors_node_is_down(
     gateways: Gateways, tmp_path: Path
 ) -> None:
     standing, ordinary = [await registered(gateways, number) for number in ("standing", "ordinary")]
@@ -223,14 +227,14 @@ async def test_without_the_authors_node_a_standing_consent_serves_and_another_sa
         gateways.network.up()
     await gateways.network.wait_for_agreement()
 
-    # Its node answers the entry that was committed meanwhile, as soon as it is back.
+    # Once A is back, it grants the key for the access that was logged meanwhile.
     async def is_served() -> bool:
         return (await gateways.get(B, ordinary.path, "doctor-b")).status == 200
 
     await async_until(is_served)
 
 
-async def test_without_a_quorum_own_records_are_read_and_the_accesses_come_later(
+async def test_own_records_are_readable_without_a_quorum_and_logged_later(
     gateways: Gateways,
 ) -> None:
     case = await registered(gateways, "alone")
@@ -263,7 +267,7 @@ async def test_without_a_quorum_own_records_are_read_and_the_accesses_come_later
     assert sum("urn:medlock:extension:deferred" in each for each in urls) == 2
 
 
-async def test_a_local_log_that_was_changed_is_found_and_nothing_is_skipped(
+async def test_a_tampered_local_log_is_detected_and_no_entry_is_skipped(
     gateways: Gateways,
 ) -> None:
     case = await registered(gateways, "changed")
@@ -290,7 +294,9 @@ async def test_a_local_log_that_was_changed_is_found_and_nothing_is_skipped(
     log = b"".join(each.read_bytes() for each in (gateways.network.path / A / "log").iterdir())
     assert b"local log" in log
     await gateways.network.commit(A)
-    assert len(await gateways.accesses(case.pseudonym)) == before, "nor is what stands before it"
+    assert len(await gateways.accesses(case.pseudonym)) == before, (
+        "entries before the gap must not be committed either"
+    )
 
 
 async def test_a_gateway_survives_a_kill_and_the_loss_of_its_database(gateways: Gateways) -> None:
@@ -300,7 +306,7 @@ async def test_a_gateway_survives_a_kill_and_the_loss_of_its_database(gateways: 
     subject = f"Patient/{case.pseudonym.hex()}"
     search = f"/Observation?subject={subject}&_count=100"
     settings, database = network.path / A / "node.toml", network.path / A / "gateway" / "gateway.db"
-    usual = settings.read_text()
+    original = settings.read_text()
 
     async def write() -> None:
         with suppress(aiohttp.ClientError, ConnectionError):
@@ -309,19 +315,19 @@ async def test_a_gateway_survives_a_kill_and_the_loss_of_its_database(gateways: 
                 if len(acknowledged) == 10:
                     network.kill_and_wait(A)
 
-    async def answer(node: str, path: str) -> Reply | None:
+    async def search_at(node: str, path: str) -> Reply | None:
         reply = await gateways.get(node, path)
         assert reply.status in {200, 503}, reply.body
         return reply if reply.status == 200 else None
 
-    async def is_whole() -> bool:
-        reply = await async_until(lambda: answer(A, search))
+    async def is_complete() -> bool:
+        reply = await async_until(lambda: search_at(A, search))
         return acknowledged <= {each["id"] for each in reply.resources}
 
     await asyncio.gather(write(), write(), write())
     network.up()
     assert len(acknowledged) >= 10
-    assert await is_whole()
+    assert await is_complete()
 
     network.kill_and_wait(A)
     for each in database.parent.glob("gateway.db*"):
@@ -331,26 +337,26 @@ async def test_a_gateway_survives_a_kill_and_the_loss_of_its_database(gateways: 
     assert (await gateways.get(A, search)).reason == "database.wrong_key"
     assert b"[database.wrong_key]" in medlock("status", "--dir", network.path / A).out
     await network.commit(A)
-    await async_until(lambda: answer(B, case.path))
+    await async_until(lambda: search_at(B, case.path))
     database.unlink()
-    assert await is_whole()
+    assert await is_complete()
 
     network.kill_and_wait(A)
     setting = f'[gateway]\ndatabase = "{server().new_url()}"'
-    changed = re.sub(r"(?m)^patient_systems = .*", 'patient_systems = ["urn:hospital-a"]', usual)
+    changed = re.sub(r"(?m)^patient_systems = .*", 'patient_systems = ["urn:hospital-a"]', original)
     settings.write_text(changed.replace("[gateway]", setting))
     try:
         network.up()
-        assert await is_whole()
+        assert await is_complete()
         server().crash()
         try:
             assert (await gateways.get(A, search)).reason == "database.unreachable"
             await network.commit(A)
         finally:
             server().start()
-        assert await is_whole()
+        assert await is_complete()
         assert (await registered(gateways, "rebuilt")).pseudonym == case.pseudonym
     finally:
-        settings.write_text(usual)
+        settings.write_text(original)
         network.kill_and_wait(A)
         network.up()

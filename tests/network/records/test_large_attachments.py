@@ -1,4 +1,4 @@
-"""A large attachment, from the upload at one member's API to the disk of every member."""
+"""A large attachment that is uploaded to one member reaches the disk of every member."""
 
 from collections.abc import Awaitable, Callable
 
@@ -15,11 +15,11 @@ from tests.support.waiting import async_until
 pytestmark = pytest.mark.network
 AT = "hospital-a"
 CONTENT_BYTES = 600_000
-"""More than twice what travels with a transaction."""
+"""More than twice the size that is sent inline with a transaction."""
 
 
 async def imaging(network: Testnet) -> BuiltTransaction:
-    """A record of the hospital's own that is too large to travel along."""
+    """Returns a transaction with a record that is too large to be sent inline."""
     async with network.api(AT) as api:
         members = await api.members()
     builder = TransactionBuilder(network.network, network.wallet(AT), random_bytes)
@@ -42,7 +42,9 @@ def held_by_all(network: Testnet, digests: list[bytes]) -> Callable[[], Awaitabl
     return held
 
 
-async def test_it_is_copied_at_once_committed_and_on_every_nodes_disk(network: Testnet) -> None:
+async def test_a_large_attachment_is_replicated_on_upload_and_then_committed(
+    network: Testnet,
+) -> None:
     built = await imaging(network)
     large = max(built.attachments, key=len)
     assert len(large) > CONTENT_BYTES
@@ -51,14 +53,16 @@ async def test_it_is_copied_at_once_committed_and_on_every_nodes_disk(network: T
         digest = await api.put_attachment(large)
 
     async def copied() -> bool:
-        """Asking for what a node does not hold is an error with a status, so ask the disk."""
+        """Checks the disks, because the API responds with an error for a missing attachment."""
         return all(
             (network.path / name / "attachments" / "large" / digest.hex()).exists()
             for name in NODES
         )
 
     await async_until(copied)
-    assert (await network.get(AT))["height"] == height, "no transaction has named it yet"
+    assert (await network.get(AT))["height"] == height, (
+        "no transaction refers to the attachment yet"
+    )
     async with network.api(AT) as api:
         done = await api.submit(built.raw, built.attachments)
     assert done.result is not None
@@ -69,7 +73,7 @@ async def test_it_is_copied_at_once_committed_and_on_every_nodes_disk(network: T
     await async_until(held_by_all(network, digests))
 
 
-async def test_it_is_committed_while_a_member_is_away_who_gets_it_later(
+async def test_a_member_that_was_down_fetches_the_attachment_later(
     faulty_network: Testnet,
 ) -> None:
     built = await imaging(faulty_network)

@@ -1,5 +1,5 @@
-"""A patient, two hospitals and her records, over real node processes and through their gateways:
-what she decides is what happens, and everybody can see that it did."""
+"""Patients, two hospitals and their gateways on real nodes: each patient's decisions are enforced,
+and can be audited."""
 
 import asyncio
 import json
@@ -30,48 +30,48 @@ from tests.gateway.http.harness import Reply, observation
 from tests.network.delays import DELAY_MAX, Meter
 from tests.network.gateways import A, B, Gateways, StolenNode
 from tests.network.harness import NODES, Testnet, medlock, running
-from tests.network.plaintext import found_in, personal_words
+from tests.network.plaintext import find_in_files, personal_strings
 from tests.support.waiting import async_until
 
 pytestmark = pytest.mark.network
-OF_AN_ORGANIZATION = ("hospitalInformation", "practitionerInformation")
+ORGANIZATION_BUNDLES = ("hospitalInformation", "practitionerInformation")
 SAMPLES = Path(__file__).parents[3] / "configs" / "samples" / "story"
 TERMINOLOGY = "http://terminology.hl7.org"
 RUN_BYTES = 16
 HEADER_BYTES_MAX = 256
-"""In front of a ciphertext: what a format says, the wrapped key."""
+"""The most bytes of format header and wrapped key that precede a ciphertext."""
 SEAL_FORMAT_BYTES_MAX = 16
-OF_A_PATIENT = ("Buster_Hoeger", "Clemente_Kreiger", "Liz_Conn")
+PATIENT_BUNDLES = ("Buster_Hoeger", "Clemente_Kreiger", "Liz_Conn")
 
 
 @dataclass(frozen=True)
 class Loaded:
-    """A patient's bundle: what was sent, and where each resource of it is (`Type/id`)."""
+    """A bundle as it was sent, and the `Type/id` of each of its resources."""
 
     bundle: Any
-    places: list[str]
+    paths: list[str]
 
     @property
     def pseudonym(self) -> bytes:
-        (patient,) = (each for each in self.places if each.startswith("Patient/"))
+        (patient,) = (each for each in self.paths if each.startswith("Patient/"))
         return bytes.fromhex(patient.partition("/")[2])[:16]
 
     @property
     def expected(self) -> dict[str, Any]:
-        """By place, but for what is the gateway's: ids, meta, and what references say."""
+        """The patient's resources by `Type/id`, without the ids, meta and references."""
         entries = self.bundle["entry"]
         return {
-            place: bare(entry["resource"])
-            for place, entry in zip(self.places, entries, strict=True)
-            if place[place.index("/") + 1 :].startswith(self.pseudonym.hex())
+            location: bare(entry["resource"])
+            for location, entry in zip(self.paths, entries, strict=True)
+            if location[location.index("/") + 1 :].startswith(self.pseudonym.hex())
         }
 
     def first(self, resource_type: str) -> str:
-        return next(each for each in self.places if each.startswith(f"{resource_type}/"))
+        return next(each for each in self.paths if each.startswith(f"{resource_type}/"))
 
 
 @dataclass(frozen=True)
-class Story:
+class Scenario:
     gateways: Gateways
     loaded: dict[str, Loaded]
 
@@ -85,42 +85,44 @@ class Story:
 
 
 @pytest.fixture(scope="module")
-def story(fhir: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Story]:
-    """Hospital A has loaded all bundles through its gateway."""
+def scenario(fhir: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Scenario]:
+    """A network in which hospital A has loaded all bundles through its gateway."""
     with running(
-        tmp_path_factory.mktemp("story") / "testnet", "--set", "storage.leveldb_compression=none"
+        tmp_path_factory.mktemp("patients") / "testnet", "--set", "storage.leveldb_compression=none"
     ) as network:
-        yield asyncio.run(told(Gateways(network), fhir))
+        yield asyncio.run(load_bundles(Gateways(network), fhir))
 
 
-async def told(gateways: Gateways, fhir: Path) -> Story:
+async def load_bundles(gateways: Gateways, fhir: Path) -> Scenario:
     await gateways.enroll_staff()
     loaded = {}
-    for name in (*OF_AN_ORGANIZATION, *OF_A_PATIENT):
+    for name in (*ORGANIZATION_BUNDLES, *PATIENT_BUNDLES):
         bundle = json.loads((fhir / f"{name}.json").read_bytes())
         loaded[name] = Loaded(bundle, await gateways.load(A, bundle))
     await gateways.network.wait_for_agreement()
-    return Story(gateways, loaded)
+    return Scenario(gateways, loaded)
 
 
-def by_place(reply: Reply) -> dict[str, Any]:
+def by_path(reply: Reply) -> dict[str, Any]:
     assert reply.status == 200, reply.body
     assert b"urn:uuid" not in reply.body
     return {f"{each['resourceType']}/{each['id']}": bare(each) for each in reply.resources}
 
 
-@pytest.mark.parametrize("name", OF_A_PATIENT)
-async def test_all_of_a_bundle_comes_back_as_it_was_written(story: Story, name: str) -> None:
-    loaded = story.loaded[name]
-    reply = await story.gateways.get(A, f"/Patient/{loaded.pseudonym.hex()}/$everything")
-    assert len(loaded.expected) >= len(loaded.bundle["entry"]) - 2, "all but who treats"
-    assert by_place(reply) == loaded.expected
+@pytest.mark.parametrize("name", PATIENT_BUNDLES)
+async def test_a_bundle_is_read_back_unchanged(scenario: Scenario, name: str) -> None:
+    loaded = scenario.loaded[name]
+    reply = await scenario.gateways.get(A, f"/Patient/{loaded.pseudonym.hex()}/$everything")
+    assert len(loaded.expected) >= len(loaded.bundle["entry"]) - 2, (
+        "only the providers are not the patient's records"
+    )
+    assert by_path(reply) == loaded.expected
 
 
-async def test_what_the_patient_permits_is_read_and_what_she_revokes_is_not(
-    story: Story, tmp_path: Path
+async def test_consent_allows_reading_and_revocation_ends_it(
+    scenario: Scenario, tmp_path: Path
 ) -> None:
-    gateways, network, liz = story.gateways, story.network, story.liz
+    gateways, network, liz = scenario.gateways, scenario.network, scenario.liz
     wallet = f"patient-{liz.pseudonym.hex()}"
     shown = network.run("wallet", "show", wallet, "--card", "--json").document
     everything = f"/Patient/{shown['id']}/$everything"
@@ -129,8 +131,8 @@ async def test_what_the_patient_permits_is_read_and_what_she_revokes_is_not(
     denied = await gateways.get(B, everything, "doctor-b")
     assert (denied.status, denied.reason) == (403, "access.denied.nothing_permits")
     assert denied.issue["diagnostics"]
-    asked = await gateways.post(B, "/Consent", proposed(liz.pseudonym), "doctor-b")
-    assert asked.status == 201, asked.body
+    requested = await gateways.post(B, "/Consent", proposed(liz.pseudonym), "doctor-b")
+    assert requested.status == 201, requested.body
     await network.wait_for_agreement()
     seen = network.run("access", "requests", "--as", wallet, "--json").document["requests"]
     assert [(each["organization"], each["purposes"]) for each in seen] == [(B, ["TREAT"])]
@@ -139,20 +141,20 @@ async def test_what_the_patient_permits_is_read_and_what_she_revokes_is_not(
         *("--days", "30", "--as", wallet, "--json"),
     ).document
     consent = bytes.fromhex(decided["consent"])
-    assert await gateways.key_grants(liz.pseudonym) == [], "a consent carries no key"
+    assert await gateways.key_grants(liz.pseudonym) == [], "a consent must not carry a key"
 
     await network.wait_for_agreement()
     before_ms = await tip_ms(network, B)
     read = await gateways.get(B, everything, "doctor-b")
     after_ms = await tip_ms(network, B)
-    assert by_place(read) == liz.expected
+    assert by_path(read) == liz.expected
     last = (await gateways.accesses(liz.pseudonym, B))[-1]
     assert (last.entry.organization, last.entry.cited) == (B, consent)
     assert last.entry.actor == gateways.staff["doctor-b"].principal
     assert last.entry.contents == (AccessedContent(general.category, general.author),)
     (release,) = await gateways.key_grants(liz.pseudonym)
     assert (release.entry.access, release.reader) == (last.id, organization_owner(B))
-    # Hospital B had no key before: what it showed comes from this release, and that from the entry.
+    # Hospital B had no key before, so the read needed this key grant, which needed the log entry.
     assert before_ms < logged_ms(last.id) < release.entry.released_ms <= after_ms
 
     await gateways.revoke(liz.pseudonym, consent)
@@ -166,19 +168,23 @@ async def test_what_the_patient_permits_is_read_and_what_she_revokes_is_not(
     stolen = StolenNode(network, B, tmp_path)
     names = [replace_epoch(general, epoch) for epoch in range(fresh.epoch + 1)]
     keys = stolen.keys_of(names)
-    assert {each.name for each in keys} == {general}, "what it was given, it keeps"
+    assert {each.name for each in keys} == {general}, "B keeps only the key that it was granted"
     async with network.api(B) as api:
         assert not stolen.opens(record, (await api.get(endpoints.RECORD, record)).entry, keys)
         earlier = bytes.fromhex(liz.first("Condition").partition("/")[2])
         assert stolen.opens(earlier, (await api.get(endpoints.RECORD, earlier)).entry, keys), (
-            "as was said"
+            "revocation does not take back earlier records"
         )
 
 
 async def test_an_emergency_opens_the_summary_and_nothing_else(
-    story: Story, tmp_path: Path
+    scenario: Scenario, tmp_path: Path
 ) -> None:
-    gateways, network, buster = story.gateways, story.network, story.loaded["Buster_Hoeger"]
+    gateways, network, buster = (
+        scenario.gateways,
+        scenario.network,
+        scenario.loaded["Buster_Hoeger"],
+    )
     pseudonym = buster.pseudonym
     tag = {"system": "urn:medlock:category", "code": "emergency-summary"}
     allergy = {
@@ -238,20 +244,20 @@ async def test_an_emergency_opens_the_summary_and_nothing_else(
     builder.add(EmergencyReview(emergency, "justified", None))
     await gateways.commit(B, builder)
     assert (await gateways.get(B, everything, "doctor-b", purpose="ETREAT")).status == 403
-    place = (pseudonym, emergency_summary(pseudonym), organization_owner(A), 1)
-    await gateways.wait_for_entry(B, EPOCH.key(*place), EPOCH)
+    location = (pseudonym, emergency_summary(pseudonym), organization_owner(A), 1)
+    await gateways.wait_for_entry(B, EPOCH.key(*location), EPOCH)
 
 
-async def test_a_care_plan_shows_what_the_patient_answered(story: Story) -> None:
-    gateways, network = story.gateways, story.network
-    pseudonym = story.loaded["Buster_Hoeger"].pseudonym.hex()
+async def test_a_care_plan_shows_the_patients_response(scenario: Scenario) -> None:
+    gateways, network = scenario.gateways, scenario.network
+    pseudonym = scenario.loaded["Buster_Hoeger"].pseudonym.hex()
     proposed_plan = network.run(
         *("careplan", "propose", SAMPLES / "care-plan.json", "--patient", pseudonym),
         *("--as", "doctor-a", "--json"),
     ).document
 
     async def shown() -> dict[str, Any] | None:
-        """Its extension, as soon as the gateway has taken notice of the plan."""
+        """Returns the plan's extension, or None until the gateway has indexed the plan."""
         found = await gateways.get(A, f"/CarePlan?patient={pseudonym}", "doctor-a")
         for each in found.resources:
             for extension in each.get("extension", ()):
@@ -269,11 +275,11 @@ async def test_a_care_plan_shows_what_the_patient_answered(story: Story) -> None
     assert answered["answeredBy"]["valueReference"]["reference"] == f"Patient/{pseudonym}"
 
 
-@pytest.mark.parametrize("name", OF_A_PATIENT)
-async def test_every_resource_is_found_where_it_may_be_seen_and_nowhere_else(
-    story: Story, name: str
+@pytest.mark.parametrize("name", PATIENT_BUNDLES)
+async def test_searches_find_every_resource_only_for_authorized_readers(
+    scenario: Scenario, name: str
 ) -> None:
-    gateways, loaded = story.gateways, story.loaded[name]
+    gateways, loaded = scenario.gateways, scenario.loaded[name]
     patient = loaded.pseudonym.hex()
     for resource_type in sorted({each.partition("/")[0] for each in loaded.expected}):
         wanted = [each for each in loaded.expected if each.startswith(f"{resource_type}/")]
@@ -281,17 +287,17 @@ async def test_every_resource_is_found_where_it_may_be_seen_and_nowhere_else(
         if resource_type in {"Organization", "Patient", "Practitioner"}:
             query = f"_id={','.join(each.partition('/')[2] for each in wanted)}"
         found = await gateways.get(A, f"/{resource_type}?{query}&_count=500")
-        assert set(wanted) <= set(by_place(found)), resource_type
+        assert set(wanted) <= set(by_path(found)), resource_type
         hidden = await gateways.get(B, f"/{resource_type}?{query}&_summary=count", "doctor-b")
         assert hidden.document["total"] == 0, resource_type
-    for place, entry in zip(loaded.places, loaded.bundle["entry"], strict=True):
+    for location, entry in zip(loaded.paths, loaded.bundle["entry"], strict=True):
         resource = entry["resource"]
-        resource_type, _, record = place.partition("/")
-        if resource_type not in SAMPLED or place != loaded.first(resource_type):
+        resource_type, _, record = location.partition("/")
+        if resource_type not in SAMPLED or location != loaded.first(resource_type):
             continue
         for query in SAMPLED[resource_type](resource):
             found = await gateways.get(A, f"/{resource_type}?{query}&_id={record}")
-            assert list(by_place(found)) == [place], query
+            assert list(by_path(found)) == [location], query
     for query in (
         f"/Patient?name={loaded.bundle['entry'][0]['resource']['name'][0]['family']}",
         f"/Patient?_has:Observation:patient:status=final&_id={loaded.pseudonym.hex()}",
@@ -302,24 +308,24 @@ async def test_every_resource_is_found_where_it_may_be_seen_and_nowhere_else(
         seen, hidden = await gateways.get(A, query), await gateways.get(B, query, "doctor-b")
         assert seen.document["total"] > 0, query
         assert (hidden.document["total"], hidden.resources) == (0, []), query
-    place = loaded.first("Observation")
-    for path in (f"/{place}", f"/{place}/_history", f"/Patient/{patient}/$everything"):
+    location = loaded.first("Observation")
+    for path in (f"/{location}", f"/{location}/_history", f"/Patient/{patient}/$everything"):
         assert (await gateways.get(A, path)).status == 200
         assert (await gateways.get(B, path, "doctor-b")).status == 403
 
 
 async def test_an_erasure_leaves_nothing_but_the_chain_and_four_attestations(
-    story: Story, tmp_path: Path
+    scenario: Scenario, tmp_path: Path
 ) -> None:
-    gateways, network = story.gateways, story.network
-    pseudonym = story.loaded["Clemente_Kreiger"].pseudonym
+    gateways, network = scenario.gateways, scenario.network
+    pseudonym = scenario.loaded["Clemente_Kreiger"].pseudonym
     await gateways.grant(pseudonym, Provision())
     everything = f"/Patient/{pseudonym.hex()}/$everything"
     assert (await gateways.get(B, everything, "doctor-b")).status == 200
     await network.wait_for_agreement()
     fragments = await sealed_about(gateways, pseudonym)
     for name in NODES:
-        assert blocks_below(network.path / name) & fragments, name
+        assert aligned_blocks(network.path / name) & fragments, name
 
     controller = network.wallet(f"{A}-administrator")
     builder = gateways.builder(controller)
@@ -334,11 +340,11 @@ async def test_an_erasure_leaves_nothing_but_the_chain_and_four_attestations(
     await gateways.commit(A, builder, f"{A}-administrator")
     erasure = await gateways.erase(pseudonym)
     for name in NODES:
-        place = ATTESTATION.key(erasure, organization_owner(name))
-        assert (await gateways.wait_for_entry(A, place, ATTESTATION)).organization == name
+        location = ATTESTATION.key(erasure, organization_owner(name))
+        assert (await gateways.wait_for_entry(A, location, ATTESTATION)).organization == name
     await network.wait_for_agreement()
     for name in NODES:
-        assert not blocks_below(network.path / name) & fragments, name
+        assert not aligned_blocks(network.path / name) & fragments, name
     for node in (A, B):
         assert (await gateways.get(node, everything)).status in {404, 410}
     exported = tmp_path / "chain"
@@ -350,19 +356,21 @@ async def test_an_erasure_leaves_nothing_but_the_chain_and_four_attestations(
     assert verified["height"] >= (await network.get(A))["height"] - 1
 
 
-async def test_nothing_of_it_is_readable_anywhere(story: Story) -> None:
-    gateways, network = story.gateways, story.network
-    words = {word for each in story.loaded.values() for word in personal_words(each.bundle)}
-    assert len(words) > 500
-    wrong = story.liz.bundle["entry"][0]["resource"]
+async def test_no_personal_data_appears_in_errors_metrics_or_files(scenario: Scenario) -> None:
+    gateways, network = scenario.gateways, scenario.network
+    strings = {
+        string for each in scenario.loaded.values() for string in personal_strings(each.bundle)
+    }
+    assert len(strings) > 500
+    wrong = scenario.liz.bundle["entry"][0]["resource"]
     name = wrong["name"][0]["family"] + wrong["identifier"][1]["value"]
-    words |= {name.encode(), wrong["identifier"][1]["value"].encode()}
-    words |= {b"severe allergy", b"amoxicillin", b"unconscious", b"Anticoagulation at home"}
+    strings |= {name.encode(), wrong["identifier"][1]["value"].encode()}
+    strings |= {b"severe allergy", b"amoxicillin", b"unconscious", b"Anticoagulation at home"}
     for node in (A, B):
         for reply in (
             await gateways.post(node, "/Patient", wrong | {"gender": name}),
             await gateways.post(node, "/Patient", wrong | {"gendre": name}),
-            await gateways.post(node, "", story.liz.bundle | {"type": name}),
+            await gateways.post(node, "", scenario.liz.bundle | {"type": name}),
             await gateways.get(node, f"/Patient?colour={name}"),
             await gateways.get(node, f"/Patient?{name}={name}"),
             await gateways.post(node, "/Patient", wrong | {name: name}),
@@ -374,15 +382,15 @@ async def test_nothing_of_it_is_readable_anywhere(story: Story) -> None:
             assert 400 <= reply.status < 500
     assert len(gateways.errors) >= 12
     for reply in gateways.errors:
-        assert [word for word in words if word in reply.body] == [], reply.body
+        assert [string for string in strings if string in reply.body] == [], reply.body
     for node in NODES:
         async with network.api(node) as api:
             metrics = (await api._transport.call(Request("GET", "/metrics"))).body
         assert b"medlock_" in metrics
-        assert [word for word in words if word in metrics] == []
+        assert [string for string in strings if string in metrics] == []
     network.down()
     for node in NODES:
-        assert not found_in(network.path / node, words), node
+        assert not find_in_files(network.path / node, strings), node
 
 
 def concept(system: str, code: str) -> dict[str, Any]:
@@ -425,12 +433,12 @@ SAMPLED: dict[str, Callable[[Any], list[str]]] = {
     "Claim": lambda each: [f"use={each['use']}&created=ge{each['created'][:10]}"],
     "ExplanationOfBenefit": lambda each: [f"created=ge{each['created'][:10]}"],
 }
-"""A few searches of each type that find what they were made of."""
+"""For each resource type, a function that returns searches that must find a given resource."""
 
 
 async def sealed_about(gateways: Gateways, pseudonym: bytes) -> set[bytes]:
-    """All runs of 16 bytes in the ciphertexts and seals about a patient, without the parts that
-    others' have as well (formats, names of recipients)."""
+    """Returns every 16-byte substring of a patient's ciphertexts and seals, excluding the headers
+    and recipient names that other patients' data shares."""
     chunks: list[bytes] = []
     async with gateways.network.api(B) as api:
         async for each in api.items(endpoints.RECORDS, pseudonym):
@@ -446,25 +454,25 @@ async def sealed_about(gateways: Gateways, pseudonym: bytes) -> set[bytes]:
     return {each[at : at + RUN_BYTES] for each in chunks for at in range(len(each) - RUN_BYTES + 1)}
 
 
-def blocks_below(directory: Path) -> set[bytes]:
-    """Whatever holds a run of 31 bytes in a file here, holds one of these, cut at every 16."""
+def aligned_blocks(directory: Path) -> set[bytes]:
+    """Returns the aligned 16-byte blocks of all files. Any 31-byte substring contains one."""
     found: set[bytes] = set()
     for path in sorted(directory.rglob("*")):
         try:
             raw = path.read_bytes() if path.is_file() else b""
         except FileNotFoundError:
-            continue  # LevelDB has merged it into another
+            continue  # LevelDB compacted the file away.
         found.update(raw[at : at + RUN_BYTES] for at in range(0, len(raw), RUN_BYTES))
     return found
 
 
 async def tip_ms(network: Testnet, node: str) -> int:
-    """The time of the last block."""
+    """Returns the timestamp of the latest block."""
     return int((await network.get(node, "/v1/blocks/latest"))["header"]["timestamp_ms"])
 
 
 def logged_ms(access: bytes) -> int:
-    """The time of the block that holds an access."""
+    """Returns the timestamp of the block in which an access was logged."""
     return int.from_bytes(access[OWNER_BYTES : OWNER_BYTES + TIME_BYTES], "big")
 
 

@@ -1,4 +1,4 @@
-"""A patient's unusable encryption key on the chain, over real processes: it harms nobody else."""
+"""A patient's unusable encryption key on the chain affects no other patient and stops no node."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -18,7 +18,7 @@ UNCHECKED = """
 import chain.keys
 chain.keys._is_x25519 = lambda public: True
 """
-"""Run in each node before anything else: its ledger accepts every key of the right length."""
+"""Runs in each node at startup, and makes its ledger accept any key of the right length."""
 
 
 @pytest.fixture
@@ -39,16 +39,16 @@ async def test_an_unusable_key_on_the_chain_stops_no_node(gateways: Gateways) ->
         found = (await network.get(A))["gateway"]["failures"]
         return found["first"] if found["count"] else None
 
-    odd, usual = [await registered(number) for number in ("odd", "usual")]
-    builder = gateways.builder(gateways.patient(odd))
-    builder.rotate_keys(odd, None, EncryptionKey(1, bytes(32)), 0)
+    affected, unaffected = [await registered(number) for number in ("affected", "unaffected")]
+    builder = gateways.builder(gateways.patient(affected))
+    builder.rotate_keys(affected, None, EncryptionKey(1, bytes(32)), 0)
     await gateways.commit(A, builder)
-    for each in (odd, usual):
+    for each in (affected, unaffected):
         await gateways.revoke(each, await gateways.grant(each, Provision()))
 
     async def rotated() -> bool:
-        # The new key ends an epoch, and so does the revocation: one rotation may serve both.
-        epochs = [(await gateways.general_key(each)).epoch for each in (odd, usual)]
+        # The new key and the revocation each end an epoch, and one rotation may cover both.
+        epochs = [(await gateways.general_key(each)).epoch for each in (affected, unaffected)]
         return epochs in ([1, 1], [2, 1])
 
     await async_until(rotated)

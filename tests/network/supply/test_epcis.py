@@ -1,6 +1,5 @@
-"""EPCIS 2.0 over real node processes: the standard's own documents, captured by one member under a
-recording policy, read back equal and found by whatever they name, there and at another member; and
-what is for some members only stays with them."""
+"""EPCIS 2.0 on real nodes. The standard's example documents are captured under the recording policy
+and can be queried unchanged at any member. Private events reach only their parties."""
 
 import json
 from collections.abc import Iterator
@@ -16,19 +15,19 @@ from testnet.goods import names
 from tests.gateway.http.harness import Reply
 from tests.network.gateways import A, B, Gateways
 from tests.network.harness import NODES, Testnet, running
-from tests.network.plaintext import bytes_below, found_in
+from tests.network.plaintext import find_in_files, read_all_files
 from tests.support.samples import EPCIS
 from tests.support.waiting import async_until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
-OURS = frozenset({"recordTime", "eventID", "@context"})
-"""Members of an event that only we say, or that say the same elsewhere."""
+GENERATED = frozenset({"recordTime", "eventID", "@context"})
+"""Event fields that the gateway adds or normalizes."""
 AS_SENT = {"GS1-EPC-Format": "Never_Translates"}
-THINGS = ("epcList", "childEPCs", "inputEPCList", "outputEPCList")
+EPC_FIELDS = ("epcList", "childEPCs", "inputEPCList", "outputEPCList")
 
 
 class Warehouse:
-    """A member's `/epcis`, as its service sees it."""
+    """A client for a member's `/epcis` endpoints, acting as the member's service."""
 
     def __init__(self, gateways: Gateways, node: str) -> None:
         self._gateways = gateways
@@ -43,7 +42,7 @@ class Warehouse:
         return await self._gateways.request(self._node, method, url, **request)
 
     async def captured(self, raw: bytes, **headers: str) -> Any:
-        """The finished job."""
+        """Captures a document and returns the finished job."""
         reply = await self.request("POST", "/capture", data=raw, headers=headers)
         assert reply.status == 202, reply.body
 
@@ -54,7 +53,7 @@ class Warehouse:
         return await async_until(finished)
 
     async def events(self, path: str) -> list[Any]:
-        """All pages of what is there."""
+        """Returns the events from all pages of `path`."""
         found: list[Any] = []
         link: str | None = path
         while link is not None:
@@ -85,11 +84,11 @@ def events_of(path: Path) -> list[Any]:
     return found
 
 
-def without_ours(event: Any) -> Any:
-    return {name: value for name, value in event.items() if name not in OURS}
+def as_sent(event: Any) -> Any:
+    return {name: value for name, value in event.items() if name not in GENERATED}
 
 
-async def test_the_standards_documents(gateways: Gateways) -> None:
+async def test_captures_and_finds_the_standards_example_documents(gateways: Gateways) -> None:
     here, there = Warehouse(gateways, A), Warehouse(gateways, B)
     sent = []
     for path in documents():
@@ -97,13 +96,13 @@ async def test_the_standards_documents(gateways: Gateways) -> None:
         assert job["success"], (path.name, job["errors"])
         assert job["eventsCaptured"] == len(events_of(path)), path.name
         sent += events_of(path)
-    distinct = {json.dumps(without_ours(each), sort_keys=True) for each in sent}
-    assert len(distinct) < len(sent), "two documents have one event in common, captured once"
+    distinct = {json.dumps(as_sent(each), sort_keys=True) for each in sent}
+    assert len(distinct) < len(sent), "two documents share an event, which is captured once"
     found = await here.events("/events")
     assert len(found) == len(distinct)
-    everything = [without_ours(each) for each in found]
+    everything = [as_sent(each) for each in found]
     for event in sent:
-        assert without_ours(event) in everything
+        assert as_sent(event) in everything
 
     async def arrived() -> bool:
         return len(await there.events("/events")) == len(distinct)
@@ -111,38 +110,38 @@ async def test_the_standards_documents(gateways: Gateways) -> None:
     await async_until(arrived)
     for warehouse in (here, there):
         for event in sent:
-            for path in _ways_to(event):
-                assert without_ours(event) in [
-                    without_ours(each) for each in await warehouse.events(path)
-                ], path
+            for path in _paths_to(event):
+                assert as_sent(event) in [as_sent(each) for each in await warehouse.events(path)], (
+                    path
+                )
     again = await here.captured(documents()[0].read_bytes())
     assert again["success"]
     assert len(await here.events("/events")) == len(distinct)
 
 
-def _ways_to(event: Any) -> list[str]:
-    """Resources below which an event has to be found."""
-    names = [each for member in THINGS for each in event.get(member, ())]
+def _paths_to(event: Any) -> list[str]:
+    """Returns the query paths that must find `event`."""
+    names = [each for member in EPC_FIELDS for each in event.get(member, ())]
     names += [event["parentID"]] if "parentID" in event else []
-    ways = [f"/epcs/{_encoded(each)}/events" for each in dict.fromkeys(names)]
-    ways += [f"/events?MATCH_anyEPC={_encoded(each)}" for each in names[:1]]
-    ways.append(f"/eventTypes/{event['type']}/events")
+    paths = [f"/epcs/{_encoded(each)}/events" for each in dict.fromkeys(names)]
+    paths += [f"/events?MATCH_anyEPC={_encoded(each)}" for each in names[:1]]
+    paths.append(f"/eventTypes/{event['type']}/events")
     for member, path in (("bizStep", "bizSteps"), ("disposition", "dispositions")):
         if member in event and ":" not in event[member].removeprefix("https:"):
-            ways.append(f"/{path}/{_encoded(event[member])}/events")
+            paths.append(f"/{path}/{_encoded(event[member])}/events")
     for member, path in (("readPoint", "readPoints"), ("bizLocation", "bizLocations")):
         if member in event:
-            ways.append(f"/{path}/{_encoded(event[member]['id'])}/events")
+            paths.append(f"/{path}/{_encoded(event[member]['id'])}/events")
     if "eventID" in event:
-        ways.append(f"/events/{_encoded(event['eventID'])}")
-    return ways
+        paths.append(f"/events/{_encoded(event['eventID'])}")
+    return paths
 
 
 def _encoded(text: str) -> str:
     return quote(text, safe="")
 
 
-async def test_what_the_standard_forbids(gateways: Gateways) -> None:
+async def test_rejects_documents_that_the_standard_forbids(gateways: Gateways) -> None:
     here = Warehouse(gateways, A)
     before = len(await here.events("/events"))
     for path in sorted((EPCIS / "invalid").glob("*.json")):
@@ -157,22 +156,22 @@ async def test_what_the_standard_forbids(gateways: Gateways) -> None:
 HIDDEN = names.gtin(10_104)
 SERIAL = "QX7VN2WK91"
 PACK = names.pack(HIDDEN, SERIAL)
-MAKER = "manufacturer"
+MANUFACTURER = "manufacturer"
 AT_MS = 1_700_000_000_000
 ONLY_PARTIES = {"Medlock-Visibility": "parties"}
 
 
 @pytest.fixture(scope="module")
 def hidden(gateways: Gateways) -> Testnet:
-    """The parties have their numbers, and a product's serial numbers are hidden but from its maker
-    and the wholesaler."""
+    """Registers the parties, and a product whose serial numbers only the manufacturer and the
+    wholesaler can see."""
     member = gateways.network.run
-    for each in (MAKER, "wholesaler", A):
+    for each in (MANUFACTURER, "wholesaler", A):
         number = names.gln(each)
         member("supply", "party", "register", number, "--as", f"{each}-administrator")
-    as_maker = ("--as", f"{MAKER}-administrator")
-    member("supply", "product", "register", HIDDEN, "--hidden", *as_maker)
-    member("supply", "product", "share", HIDDEN, "wholesaler", *as_maker)
+    as_manufacturer = ("--as", f"{MANUFACTURER}-administrator")
+    member("supply", "product", "register", HIDDEN, "--hidden", *as_manufacturer)
+    member("supply", "product", "share", HIDDEN, "wholesaler", *as_manufacturer)
     return gateways.network
 
 
@@ -180,12 +179,12 @@ def written(*events: Any) -> bytes:
     return json.dumps(made.document(events, AT_MS)).encode()
 
 
-async def test_a_hidden_pack_is_followed_by_its_parties_and_its_serial_number_is_nowhere(
+async def test_parties_track_a_hidden_pack_whose_serial_number_is_never_stored(
     gateways: Gateways, hidden: Testnet, tmp_path: Path
 ) -> None:
     steps = (
-        (MAKER, made.commissioning(MAKER, [PACK], "L1", "2031-06-30", AT_MS)),
-        (MAKER, made.shipping(MAKER, [PACK], "wholesaler", AT_MS + 1)),
+        (MANUFACTURER, made.commissioning(MANUFACTURER, [PACK], "L1", "2031-06-30", AT_MS)),
+        (MANUFACTURER, made.shipping(MANUFACTURER, [PACK], "wholesaler", AT_MS + 1)),
         ("wholesaler", made.receiving("wholesaler", [PACK], AT_MS + 2)),
     )
     file = tmp_path / "event.json"
@@ -200,47 +199,47 @@ async def test_a_hidden_pack_is_followed_by_its_parties_and_its_serial_number_is
         "supply", "locate", PACK, "--node", "wholesaler", "--as", "wholesaler", "--json"
     ).document
     assert (found["id"], found["custodian"]) == (PACK, "wholesaler")
-    for words in (("locate", PACK), ("verify", f"(01){HIDDEN}(21){SERIAL}")):
-        rejected = hidden.run("supply", *words, "--node", B, "--as", B, exit_code=5)
+    for arguments in (("locate", PACK), ("verify", f"(01){HIDDEN}(21){SERIAL}")):
+        rejected = hidden.run("supply", *arguments, "--node", B, "--as", B, exit_code=5)
         assert "product.key_not_shared" in rejected.err
 
     async def indexed() -> bool:
-        return len(await Warehouse(gateways, "wholesaler").events(_way_to(PACK))) == 2
+        return len(await Warehouse(gateways, "wholesaler").events(_path_to(PACK))) == 2
 
     await async_until(indexed)
-    assert await Warehouse(gateways, B).events(_way_to(PACK)) == []
+    assert await Warehouse(gateways, B).events(_path_to(PACK)) == []
     (tmp_path / "spilled").write_bytes(b"\0\1" + SERIAL.encode() + b"\xff")
-    assert found_in(tmp_path, {SERIAL.encode()}), "else this test would find nothing anywhere"
+    assert find_in_files(tmp_path, {SERIAL.encode()}), "the search must find planted plaintext"
     for node in NODES:
-        assert HIDDEN.encode() in bytes_below(hidden.path / node / "data")
-        assert not found_in(hidden.path / node, {SERIAL.encode()})
+        assert HIDDEN.encode() in read_all_files(hidden.path / node / "data")
+        assert not find_in_files(hidden.path / node, {SERIAL.encode()})
 
 
-def _way_to(pack: str) -> str:
+def _path_to(pack: str) -> str:
     return f"/events?MATCH_anyEPC={_encoded(pack)}"
 
 
-async def test_what_is_for_its_parties_is_read_at_the_receiver_and_not_at_a_third(
+async def test_a_private_event_is_visible_to_the_receiver_but_not_to_others(
     gateways: Gateways, hidden: Testnet
 ) -> None:
     pallet = names.sscc(104)
     sent = made.shipping("wholesaler", [pallet], A, AT_MS)
-    told = made.receiving("wholesaler", [pallet], AT_MS)
+    public = made.receiving("wholesaler", [pallet], AT_MS)
     sender, receiver, third = (Warehouse(gateways, each) for each in ("wholesaler", A, B))
     job = await sender.captured(written(sent), **ONLY_PARTIES)
     assert job["success"], job
-    job = await sender.captured(written(told))
+    job = await sender.captured(written(public))
     assert job["success"], job
 
     async def seen(warehouse: Warehouse) -> list[str]:
-        return [each["bizStep"] for each in await warehouse.events(_way_to(pallet))]
+        return [each["bizStep"] for each in await warehouse.events(_path_to(pallet))]
 
     async def arrived() -> bool:
         return len(await seen(receiver)) == 2 and bool(await seen(third))
 
     await async_until(arrived)
     assert await seen(receiver) == ["shipping", "receiving"]
-    assert await seen(third) == ["receiving"], "what came later is there"
+    assert await seen(third) == ["receiving"], "the later, public event must be visible"
     log = (Directory(hidden.path / B).log_path / "node.log").read_text()
     assert "an event" not in log
     assert "cannot be opened" not in log

@@ -1,6 +1,5 @@
-"""A recall of a large lot, over real node processes: all who hold some of it are named, and from
-the next block on nobody dispenses any. `--packs` says how large the lot is; how soon is for
-`scripts/bench` to say."""
+"""The recall of a large lot on real nodes names every holder, and blocks dispensing from the next
+block on. `--packs` sets the size of the lot; `scripts/bench` measures the speed."""
 
 import time
 from collections.abc import Iterator
@@ -33,10 +32,10 @@ def network(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Testnet]:
 
 
 class Shipments:
-    """A lot in cases on pallets: with its maker, under way, received, and opened."""
+    """A lot in cases on pallets: at the manufacturer, in transit, received and unpacked."""
 
     def __init__(self, goods: Goods, packs: int) -> None:
-        assert packs % (PALLETS * PACKS_CASE) == 0, "pallets of full cases, all alike"
+        assert packs % (PALLETS * PACKS_CASE) == 0, "--packs must give equal pallets of full cases"
         self.goods = goods
         self.cases_pallet = packs // (PALLETS * PACKS_CASE)
         cases = PALLETS * self.cases_pallet
@@ -48,42 +47,42 @@ class Shipments:
         ]
 
     async def make(self) -> None:
-        """Everything is commissioned and packed; four of the five pallets leave."""
+        """Commissions and packs the lot, and ships four of the five pallets."""
         commissioned = [
-            self.told(events.commissioning(MANUFACTURER, packs, LOT, EXPIRY, now_ms()))
+            self.sign(events.commissioning(MANUFACTURER, packs, LOT, EXPIRY, now_ms()))
             for packs in self.packs
         ]
         await load(self.goods.testnet, commissioned, PACKS_CASE)
         packed = [
-            self.told(events.packing(MANUFACTURER, case, packs, now_ms()))
+            self.sign(events.packing(MANUFACTURER, case, packs, now_ms()))
             for case, packs in zip(self.cases, self.packs, strict=True)
         ]
         await load(self.goods.testnet, packed, PACKS_CASE)
         for index, pallet in enumerate(self.pallets):
             inside = self.cases[index * self.cases_pallet : (index + 1) * self.cases_pallet]
-            await self.tell(MANUFACTURER, events.packing(MANUFACTURER, pallet, inside, now_ms()))
+            await self.capture(MANUFACTURER, events.packing(MANUFACTURER, pallet, inside, now_ms()))
         for pallet, receiver in zip(
             self.pallets[1:], ("wholesaler", "wholesaler", "hospital-a", "hospital-b"), strict=True
         ):
-            await self.tell(
+            await self.capture(
                 MANUFACTURER, events.shipping(MANUFACTURER, [pallet], receiver, now_ms())
             )
         for pallet, receiver in ((2, "wholesaler"), (3, "hospital-a"), (4, "hospital-b")):
             event = events.receiving(receiver, [self.pallets[pallet]], now_ms())
-            await self.tell(receiver, event)
+            await self.capture(receiver, event)
         for container in (self.pallets[4], self.cases[-1]):
-            await self.tell("hospital-b", events.unpacking("hospital-b", container, now_ms()))
+            await self.capture("hospital-b", events.unpacking("hospital-b", container, now_ms()))
 
-    def told(self, event: events.Event) -> BuiltTransaction:
+    def sign(self, event: events.Event) -> BuiltTransaction:
         return self.goods.capture(MANUFACTURER, event).sign(now_ms() + 600_000)
 
-    async def tell(self, member: str, event: events.Event) -> None:
+    async def capture(self, member: str, event: events.Event) -> None:
         builder = self.goods.capture(member, event)
         await self.goods.commit(member, builder.sign(now_ms() + 600_000))
         await await_agreement(self.goods.testnet, 0, lambda _: None)
 
     async def dispense(self, pack: str, at: str) -> str:
-        """What the node `at` answers when hospital B dispenses `pack`."""
+        """Dispenses `pack` as hospital B through the node `at`, and returns the result code."""
         event = events.dispensing("hospital-b", [pack], now_ms())
         built = self.goods.capture("hospital-b", event, random_bytes(16)).sign(now_ms() + 600_000)
         async with operating(self.goods.testnet, at) as transport:
@@ -99,7 +98,7 @@ def now_ms() -> int:
     return time.time_ns() // 1_000_000
 
 
-async def test_all_holders_of_a_large_lot_are_named_and_no_pack_is_dispensed(
+async def test_a_recall_names_all_holders_and_blocks_dispensing(
     network: Testnet, pytestconfig: pytest.Config
 ) -> None:
     goods = await Goods.open(load_testnet(network.path))
@@ -128,8 +127,8 @@ async def test_all_holders_of_a_large_lot_are_named_and_no_pack_is_dispensed(
         ("hospital-b", None, "in hand"): pallet - 1,
         ("hospital-b", None, "dispensed"): 1,
     }
-    told = {each["organization"]: each["held"][0]["mantissa"] for each in recalled["progress"]}
-    assert told == {
+    held = {each["organization"]: each["held"][0]["mantissa"] for each in recalled["progress"]}
+    assert held == {
         MANUFACTURER: pallet,
         "wholesaler": 2 * pallet,
         "hospital-a": pallet,

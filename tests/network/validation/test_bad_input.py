@@ -1,6 +1,6 @@
-"""Bad input over HTTP to a live node: a 4xx with code and field, the same state, the node alive.
+"""Invalid HTTP input gets a 4xx with a code and a field, and leaves the node running and unchanged.
 
-Frames that no honest peer sends are for the peer network's own tests.
+Invalid peer frames are covered in `tests/p2p`.
 """
 
 from collections.abc import AsyncIterator, Callable, Iterator
@@ -42,7 +42,7 @@ def network(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Testnet]:
 
 @dataclass(frozen=True)
 class Case:
-    """A body to post, and the refusal that it must meet."""
+    """A request body and the error that it must produce."""
 
     name: str
     body: bytes
@@ -53,7 +53,7 @@ class Case:
 
 
 class Forger:
-    """Makes what no client of ours would send."""
+    """Builds requests that the real client would never send."""
 
     def __init__(self, network: Testnet) -> None:
         self.network = network
@@ -63,7 +63,7 @@ class Forger:
         return TransactionBuilder(self.network.network, self.wallet, random_bytes)
 
     def bare(self, *actions: bytes, **changes: Any) -> bytes:
-        """A signed transaction of encoded actions, none of which the builder would make."""
+        """Returns a submission of already encoded actions, bypassing the builder's checks."""
         parts: dict[str, Any] = {
             "sender": self.wallet.principal,
             "nonce": random_bytes(16),
@@ -78,7 +78,7 @@ class Forger:
         return submission(SIGNED.encode(signed))
 
     def put(self) -> BuiltTransaction:
-        """A record of the hospital's own: its ciphertext and the seals come as attachments."""
+        """Returns a transaction that writes a record, with ciphertext and seals as attachments."""
         builder = self.builder()
         owner = organization_owner(AT)
         key = builder.open_category(
@@ -92,7 +92,7 @@ def submission(raw: bytes, *attachments: bytes) -> bytes:
     return SUBMISSION.encode(Submission(raw, attachments))
 
 
-def of_senders(forge: Forger) -> list[Case]:
+def sender_cases(forge: Forger) -> list[Case]:
     honest = SIGNED.decode(forge.network.new_transaction().raw)
     stranger = new_wallet("clinician", AT, random_bytes, suite=Suite.X25519)
     other_chain = forge.bare(genesis_hash=sha256(b"another chain").digest())
@@ -112,7 +112,7 @@ def of_senders(forge: Forger) -> list[Case]:
             "signature",
         ),
         Case(
-            "somebody else's key",
+            "another principal's key",
             forge.bare(key=SigningKey(random_bytes(32))),
             400,
             "transaction.wrong_signature",
@@ -126,14 +126,14 @@ def of_senders(forge: Forger) -> list[Case]:
             "signature",
         ),
         Case(
-            "an expired one",
+            "an expired transaction",
             forge.bare(valid_until_ms=1),
             400,
             "transaction.expired",
             "valid_until_ms",
         ),
         Case(
-            "one valid for a day",
+            "a transaction valid for a day",
             forge.bare(valid_until_ms=in_half_an_hour_ms() + 86_400_000),
             400,
             "transaction.valid_too_long",
@@ -142,7 +142,7 @@ def of_senders(forge: Forger) -> list[Case]:
     ]
 
 
-def of_sizes(forge: Forger) -> list[Case]:
+def size_cases(forge: Forger) -> list[Case]:
     retraction = ACTION.encode(RecordRetract(bytes(32), 2))
     large = forge.builder()
     for _ in range(NEW_NETWORK.transaction_bytes_max // 1_000):
@@ -166,7 +166,7 @@ def of_sizes(forge: Forger) -> list[Case]:
     ]
 
 
-def of_attachments(forge: Forger) -> list[Case]:
+def attachment_cases(forge: Forger) -> list[Case]:
     put = forge.put()
     unnamed = ACTION.encode(RecordPut(bytes(32), bytes(16), 0, bytes(32), bytes(32)))
     return [
@@ -185,14 +185,14 @@ def of_attachments(forge: Forger) -> list[Case]:
             "attachments",
         ),
         Case(
-            "an action that names none of the list",
+            "an action with an unlisted attachment",
             forge.bare(unnamed),
             400,
             "transaction.missing_attachment",
             "actions[0].ciphertext",
         ),
         Case(
-            "a list with one that no action names",
+            "a listed attachment that no action uses",
             forge.bare(attachments=(AttachmentRef(bytes(32), 1),)),
             400,
             "transaction.unused_attachment",
@@ -201,15 +201,15 @@ def of_attachments(forge: Forger) -> list[Case]:
     ]
 
 
-def of_encodings(forge: Forger) -> list[Case]:
+def encoding_cases(forge: Forger) -> list[Case]:
     signed = forge.network.new_transaction()
     text = to_base64url(signed.raw).encode()
     long_form = b"\x01\x93\xcd\x00\x01" + ACTION.encode(RecordRetract(bytes(32), 2))[2:]
     return [
         Case("noise", b"\xc1" * 64, 400, "codec.malformed", ""),
-        Case("bytes behind the end", submission(signed.raw + b"\0"), 400, "codec.malformed", ""),
+        Case("trailing bytes", submission(signed.raw + b"\0"), 400, "codec.malformed", ""),
         Case(
-            "a longer encoding of the same",
+            "a non-canonical encoding",
             b"\x01\x92\xc5\x00\x00\x90",
             400,
             "codec.not_canonical",
@@ -247,15 +247,15 @@ def of_encodings(forge: Forger) -> list[Case]:
             "transaction",
             JSON,
         ),
-        Case("an action of no kind", forge.bare(long_form), 400, "codec.", "actions[0]"),
+        Case("an unknown kind of action", forge.bare(long_form), 400, "codec.", "actions[0]"),
         Case(
             "text for an action", forge.bare(b"\x01\xa4text"), 400, "codec.wrong_type", "actions[0]"
         ),
     ]
 
 
-@pytest.mark.parametrize("cases", [of_senders, of_sizes, of_attachments, of_encodings])
-async def test_a_refusal_names_code_and_field_and_changes_nothing(
+@pytest.mark.parametrize("cases", [sender_cases, size_cases, attachment_cases, encoding_cases])
+async def test_an_error_names_code_and_field_and_changes_nothing(
     network: Testnet, cases: Callable[[Forger], list[Case]]
 ) -> None:
     before = await network.wait_for_agreement()
@@ -272,7 +272,7 @@ async def test_a_refusal_names_code_and_field_and_changes_nothing(
     await network.wait_for_agreement(await network.commit(AT))
 
 
-async def test_a_version_out_of_order_is_refused(network: Testnet) -> None:
+async def test_rejects_a_version_out_of_order(network: Testnet) -> None:
     forge = Forger(network)
     owner = organization_owner(AT)
     builder = forge.builder()
@@ -298,7 +298,7 @@ async def test_a_version_out_of_order_is_refused(network: Testnet) -> None:
 
 
 async def post(network: Testnet, body: bytes, content_type: str) -> ApiError:
-    """The refusal of a body at `AT`, which must come."""
+    """Posts `body` to `AT` and returns the error, which must occur."""
 
     async def chunks() -> AsyncIterator[bytes]:
         for start in range(0, len(body), CHUNK_BYTES):
@@ -312,5 +312,5 @@ async def post(network: Testnet, body: bytes, content_type: str) -> ApiError:
 
 
 def transport_of(api: Client) -> Transport:
-    """Calls that `Client` has no name for."""
+    """Returns the client's transport, for requests that the client has no method for."""
     return api._transport

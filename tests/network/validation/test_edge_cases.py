@@ -1,7 +1,7 @@
-"""Odd values for every field of every action, on four real nodes with gateways: whoever submits
-them, all nodes answer, and answer after a restart.
+"""Submits edge case values for every field of every action to four real nodes with gateways. All
+nodes must keep responding, also after a restart.
 
-`tests/ledger/test_edge_cases.py` pins which values are accepted, and the codes of the others.
+The ledger's edge case tests pin which values are accepted, and the error codes of the others.
 """
 
 import asyncio
@@ -47,7 +47,7 @@ from tests.support.randomness import random_bytes
 from tests.support.waiting import async_until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
-UNDER_WAY_MAX = 200
+CONCURRENCY = 200
 RESOURCES = ("AuditEvent", "Consent")
 LISTS = (
     "accesses",
@@ -59,25 +59,25 @@ LISTS = (
     "proxies",
     "requests",
 )
-OVERTAKEN = {
+RACE_CODES = {
     "access.local_log_broken",
     "key.released_already",
     "principal.exists",
     "supply.event_exists",
 }
-"""Another story, or a gateway, has used the same odd id or done the same before."""
+"""Errors that mean that another scenario or a gateway used the same id or acted first."""
 
 
 @pytest.fixture
 def network(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Testnet]:
-    """One of its own: what is committed here is in nobody else's way."""
-    with running(tmp_path_factory.mktemp("odd") / "testnet") as own:
+    """A separate network, so that the committed edge cases affect no other test."""
+    with running(tmp_path_factory.mktemp("edge-cases") / "testnet") as own:
         yield own
 
 
-class Teller:
-    """Tells stories on the nodes, each story at one of them: another may be a block behind, and
-    refuse a step for want of the one before."""
+class ScenarioRunner:
+    """Runs scenarios on the nodes. Each scenario uses a single node, because another one may be a
+    block behind and reject a step whose predecessor it has not seen."""
 
     def __init__(self, network: Testnet, apis: list[Client]) -> None:
         self.harness = EdgeCaseHarness()
@@ -86,13 +86,13 @@ class Teller:
         self._apis = cycle(apis)
         self._attachments = 0
         self._offered: dict[bytes, bytes] = {}
-        """The hashes of handovers on the chain, by those in the stories."""
+        """Maps the hash of each handover in a scenario to its hash on the chain."""
         self._log = asyncio.Lock()
-        """One access at a time: each names the one before in the local log."""
-        self._places = asyncio.Semaphore(UNDER_WAY_MAX)
+        """Serializes accesses, because each refers to the previous one in the local log."""
+        self._slots = asyncio.Semaphore(CONCURRENCY)
 
     async def enroll_staff(self) -> None:
-        """The people of the stories join the members of the network."""
+        """Enrolls the scenarios' principals in the network's organizations."""
         for organization in ROLES:
             administrator = self._network.wallet(f"{organization}-administrator")
             builder = TransactionBuilder(self._network.network, administrator, random_bytes)
@@ -102,43 +102,45 @@ class Teller:
             done = await next(self._apis).submit(builder.sign(in_half_an_hour_ms()).raw)
             assert done.result == OK
 
-    async def found(self) -> None:
-        """Commits what all stories need."""
+    async def set_up(self) -> None:
+        """Commits the setup that all scenarios need."""
         api = next(self._apis)
         self._pass_time()
         step = await self._until_example(api, founding(self.harness))
-        assert (await self._enact(api, step))[0] == "ok"
+        assert (await self._submit(api, step))[0] == "ok"
 
-    async def tell(self, case: Case, run: str) -> str:
-        """What becomes of the odd value: "ok", or the code of a refusal."""
+    async def run_case(self, case: Case, run: str) -> str:
+        """Runs one edge case and returns "ok" or the error code."""
         api = next(self._apis)
         chained = case.story is log_access_to_a_category
-        async with self._log if chained else self._places:
+        async with self._log if chained else self._slots:
             self._pass_time()
             step = await self._until_example(api, case.story(self.harness, run))
-            code, _ = await self._enact(api, case.change(step))
+            code, _ = await self._submit(api, case.change(step))
             for afterwards in change_of_mind(run):
-                await self._enact(api, afterwards)
+                await self._submit(api, afterwards)
             return code
 
     async def replace_key(self, case: Case, member: str) -> str:
-        """The same for a new key of `member`: each can have only one in an hour."""
+        """Runs an edge case that replaces the key of `member`, which is allowed once an hour."""
         self._pass_time()
         step = case.change(next(rekey(self.harness, "")))._replace(sender=f"{member}-admin")
-        return (await self._enact(next(self._apis), step))[0]
+        return (await self._submit(next(self._apis), step))[0]
 
-    async def _until_example(self, api: Client, story: Story) -> Step:
-        step = next(story)
+    async def _until_example(self, api: Client, scenario: Story) -> Step:
+        step = next(scenario)
         while not step.is_example:
-            code, at_ms = await self._enact(api, step)
+            code, at_ms = await self._submit(api, step)
             assert code == "ok", f"{code}: {step}"
             self._pass_time(at_ms)
-            step = story.send(at_ms)
+            step = scenario.send(at_ms)
         return step
 
     def _attached(self, sender: str, action: Action) -> Action:
-        """With attachments of its own, for no other transaction can name them. Category keys are
-        sealed to their author, so that its gateway can do what it would do for its patients."""
+        """Returns `action` with unique attachments, because transactions cannot share them.
+
+        Category keys are sealed to their author, so that the author's gateway does its usual work.
+        """
         if isinstance(action, HandoverAccept):
             return replace(action, sealed=self._offered.get(action.sealed, action.sealed))
         named = {hashed for _, hashed in attachments_of(action)}
@@ -158,7 +160,7 @@ class Teller:
         return action
 
     def _sealed(self, author: str, action: Action) -> bytes:
-        """The category key that `action` opens."""
+        """Returns the sealed category key for `action`."""
         match action:
             case PatientRegister(patient=owner) | CategoryOpen(owner=owner):
                 epoch = 0
@@ -173,15 +175,15 @@ class Teller:
         return seal_category_key(key, self._network.network.chain_id, [recipient]).raw
 
     def _pass_time(self, block_ms: int = 0) -> None:
-        """Stories take the time from their harness: now, and after the block before."""
+        """Sets the harness's clock to the current time, or to just after `block_ms` if later."""
         self.harness.timestamp_ms = max(time.time_ns() // 1_000_000, block_ms + 2 * A_LITTLE_MS)
 
-    async def _enact(self, api: Client, step: Step) -> tuple[str, int]:
-        """The result, and the time of the block."""
+    async def _submit(self, api: Client, step: Step) -> tuple[str, int]:
+        """Submits a step, and returns its result code and the block's timestamp."""
         actions = tuple(self._attached(step.sender, each) for each in step.actions)
         raw = self.harness.signed(step._replace(actions=actions))
         contents = []
-        with suppress(InvalidMessage):  # It is for the node to refuse what cannot be decoded.
+        with suppress(InvalidMessage):  # Undecodable input is for the node to reject.
             named = BODY.decode(SIGNED.decode(raw).body).attachments
             contents = [self.harness.contents.get(each.hash, b"?") for each in named]
         try:
@@ -196,79 +198,79 @@ class Teller:
         return done.result.code, RECEIPT.decode(done.receipt).header.timestamp_ms
 
 
-async def test_no_odd_value_that_the_ledger_accepts_ends_a_node(network: Testnet) -> None:
+async def test_no_accepted_edge_case_stops_a_node(network: Testnet) -> None:
     accepted = [each for each in try_all() if each.outcome == "ok"]
     codes = await submit_all(network, accepted)
     rejected = {
         f"{each.tag} {each.case.field} {each.value!r:.80}: {code}"
         for each, code in zip(accepted, codes, strict=True)
-        if code != "ok" and code not in OVERTAKEN
+        if code != "ok" and code not in RACE_CODES
     }
     assert rejected == set()
     assert await unreadable(network, len(accepted)) == set()
-    await everybody_answers(network)
+    await check_all_nodes(network)
     network.down()
     network.up()
-    await everybody_answers(network)
+    await check_all_nodes(network)
 
 
-async def test_nodes_refuse_the_odd_values_that_the_ledger_refuses(network: Testnet) -> None:
+async def test_nodes_reject_the_edge_cases_that_the_ledger_rejects(network: Testnet) -> None:
     rejected = [each for each in try_all() if each.outcome != "ok"]
     codes = await submit_all(network, rejected)
     differing = {
         f"{each.tag} {each.case.field} {each.value!r:.80}: {code}, not {each.outcome}"
         for each, code in zip(rejected, codes, strict=True)
-        if code != each.outcome and code not in OVERTAKEN
+        if code != each.outcome and code not in RACE_CODES
     }
     assert not differing, "\n".join(sorted(differing))
-    await everybody_answers(network)
+    await check_all_nodes(network)
     network.down()
     network.up()
-    await everybody_answers(network)
+    await check_all_nodes(network)
 
 
 async def submit_all(network: Testnet, tried: list[Tried]) -> list[str]:
-    """The code that each odd value gets from the nodes."""
+    """Submits each edge case and returns the result codes."""
     async with AsyncExitStack() as stack:
         apis = [await stack.enter_async_context(network.api(name)) for name in NODES]
-        teller = Teller(network, apis)
-        await teller.enroll_staff()
+        runner = ScenarioRunner(network, apis)
+        await runner.enroll_staff()
         await network.wait_for_agreement(await network.commit(NODES[0]))
-        await teller.found()
+        await runner.set_up()
         await network.wait_for_agreement(await network.commit(NODES[0]))
-        # A new key of a member ends the epochs of all other stories, so these come last.
+        # Replacing a member's key ends the epochs of all other scenarios, so do that last.
         last = [each.case for each in tried if each.case.story is rekey and each.outcome == "ok"]
         first = [each.case for each in tried if each.case not in last]
-        told = (teller.tell(case, str(run)) for run, case in enumerate(first, start=1))
-        codes = dict(zip(first, await asyncio.gather(*told), strict=True))
+        runs = (runner.run_case(case, str(run)) for run, case in enumerate(first, start=1))
+        codes = dict(zip(first, await asyncio.gather(*runs), strict=True))
         for case, member in zip(last, NODES[: len(last)], strict=True):
-            codes[case] = await teller.replace_key(case, member)
+            codes[case] = await runner.replace_key(case, member)
         return [codes[each.case] for each in tried]
 
 
 async def unreadable(network: Testnet, runs: int) -> set[str]:
-    """What hospital A's node does not show of the patients of all stories."""
+    """Returns the requests about the scenarios' patients that fail at hospital A's node."""
     gateways = Gateways(network)
-    places = asyncio.Semaphore(UNDER_WAY_MAX)
+    slots = asyncio.Semaphore(CONCURRENCY)
     api = network.base("hospital-a")
     found = set()
 
-    async def look(path: str) -> None:
-        async with places:
+    async def fetch(path: str) -> None:
+        async with slots:
             reply = await gateways.get("hospital-a", path)
         if reply.status != 200:
             found.add(f"{path}: {reply.status}")
 
-    await look("/metadata")  # signs in once for all
+    await fetch("/metadata")  # Signs in once for all requests.
     patients = [person(f"anna {run}").hex() for run in range(1, runs + 1)]
     lists = [f"{api}/v1/patients/{patient}/{name}" for patient in patients for name in LISTS]
     searches = [f"/{kind}?patient={patient}" for patient in patients for kind in RESOURCES]
-    await asyncio.gather(*map(look, lists + searches))
+    await asyncio.gather(*map(fetch, lists + searches))
     return found
 
 
-async def everybody_answers(network: Testnet) -> None:
-    """All nodes commit, and their gateways have dealt with every block."""
+async def check_all_nodes(network: Testnet) -> None:
+    """Checks that every node commits and that every gateway has processed all blocks."""
     heights = [await network.commit(name) for name in NODES]
     await network.wait_for_agreement(max(heights))
 

@@ -46,7 +46,7 @@ from tests.simulator.seeded_bugs.scripts import (
     start_connected,
 )
 from tests.simulator.upgrades import RELEASES, amended, upgrade
-from tests.support.next_release import installed
+from tests.support.next_version import installed
 
 SMALL: Final = FaultProfile(4, chaos_s=10, transactions=15, partitions=5)
 SETTING: Final = "an upgrade of four"

@@ -16,7 +16,7 @@ from simulator.upgrade.invariants import upgrade_invariants
 from simulator.upgrade.releases import Samples
 from tests.simulator.seeded_bugs.members import add_validator
 from tests.simulator.upgrades import RELEASES, amended, main, upgrade
-from tests.support.next_release import NEW, OLD, STRICTER, installed
+from tests.support.next_version import NEW, OLD, STRICTER, installed
 
 RARE = {"validators change", "rejected by new limit", "old node cannot start"}
 """Goals that a few dozen seeds may miss: each has a story below."""

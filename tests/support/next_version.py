@@ -1,9 +1,9 @@
-"""The next release, which only tests have: version 2 of the rules, the wire and the store.
+"""A hypothetical next software version, with version 2 of the rules, wire format and store.
 
-    python -m tests.support.next_release run --dir DIR
+    python -m tests.support.next_version run --dir DIR
 
-is the command `medlock` of that release. Its rules have one more action and one stricter check, its
-batches of transactions one more field, and its store one more key.
+runs that version's `medlock` command. Its rules add one action and one stricter check, its
+transaction batches add one field, and its store adds one key.
 """
 
 from collections.abc import Iterator, Sequence
@@ -34,7 +34,7 @@ from storage.protocols import KeyValues
 OLD: Final = software.installed_software()
 NEW: Final = SoftwareVersion("0.2.0", 2, 1, 2)
 STRICTER: Final = "principal.weak_device"
-"""Version 2 refuses to enrol a device whose encryption key is X25519 alone."""
+"""The error with which version 2 rejects a device whose encryption key is X25519 only."""
 CONVERTED: Final = b"m/converted"
 
 
@@ -49,7 +49,7 @@ class NoticeEntry(Record, frozen=True):
 
 
 class CountedBatch(TransactionBatch, frozen=True):
-    """`TransactionBatch` in version 2 of the wire."""
+    """`TransactionBatch` in version 2 of the wire format."""
 
     count: int
 
@@ -86,8 +86,7 @@ def _conversion(_: KeyValues) -> Iterator[Sequence[tuple[bytes, bytes | None]]]:
 
 @contextmanager
 def installed() -> Iterator[None]:
-    """Makes this process the next release. A node in it that is given `OLD` as its release uses
-    nothing of what is new."""
+    """Turns this process into the next version. A node that is given `OLD` uses nothing new."""
     rules = {**RULES, NoticePost: Rule(_post, 1, None, lambda _: (), Lane.NORMAL)}
     with ExitStack() as stack:
         for change in (
