@@ -192,7 +192,7 @@ def _unbase64url(text: str) -> bytes:
     return base64.b64decode(text + "=" * (-len(text) % 4), altchars=b"-_", validate=True)
 
 
-def _schema(kind: inspect.Type, components: dict[str, Any] | None) -> dict[str, Any]:  # noqa: C901, PLR0911, PLR0912 - one visible match
+def _schema(kind: inspect.Type, components: dict[str, Any] | None) -> dict[str, Any]:  # noqa: C901, PLR0911, PLR0912 - a single exhaustive match
     bare = _unwrap(kind)
     match bare:
         case inspect.StructType() | inspect.TypedDictType():

@@ -6,7 +6,7 @@ changes nothing else. Bugs in Medlock itself are assertion failures.
 """
 
 
-class InvalidMessage(Exception):  # noqa: N818 - named for whose fault it is
+class InvalidMessage(Exception):  # noqa: N818 - reads better without the suffix
     """Bytes, a message or a transaction that an honest sender would never produce.
 
     `code` is stable and machine-readable, `field` points to the invalid part ("" for the whole
@@ -20,7 +20,7 @@ class InvalidMessage(Exception):  # noqa: N818 - named for whose fault it is
         self.cause = cause
 
 
-class Rejected(Exception):  # noqa: N818 - the ledger's word for it
+class Rejected(Exception):  # noqa: N818 - reads better without the suffix
     """A transaction that breaks the ledger rule `code`. `field` points to the offending part."""
 
     def __init__(self, code: str, field: str = "") -> None:

@@ -55,7 +55,7 @@ class Candidates:
         """Marks a block as valid because this node built and executed it."""
         self._verdicts[block_hash] = _Verdict(ok=True, fresh=True)
 
-    def record_verdict(self, block_hash: bytes, ok: bool) -> None:  # noqa: FBT001 - the shell's one answer
+    def record_verdict(self, block_hash: bytes, ok: bool) -> None:  # noqa: FBT001 - the verdict is the argument
         """Records the response to `Validate`, unless no validation is pending."""
         fresh = self._checking.pop(block_hash, None)
         if fresh is not None:

@@ -79,7 +79,7 @@ class Replica:
     complete in order before its next call.
     """
 
-    def __init__(  # noqa: PLR0913 - all that a replica depends on, and nothing is fetched elsewhere
+    def __init__(  # noqa: PLR0913 - all dependencies are injected
         self,
         me: str,
         tip: Tip,

@@ -1,4 +1,4 @@
-"""The parameters and rules that the state sets for the next height, as a node applies them."""
+"""The parameters and rules version that apply to the next height."""
 
 import logging
 from typing import Final
@@ -20,10 +20,10 @@ _LOG: Final = logging.getLogger("medlock.node")
 
 
 class ActiveParameters:
-    """Read from the tip, and again after each block that changes any of it."""
+    """The parameters at the tip. A new instance is read after each block that changes them."""
 
     def __init__(self, store: Store, software: SoftwareVersion) -> None:
-        """Raises `OperatorError` if `software` does not have the rules of the next height."""
+        """Raises `OperatorError` if `software` does not implement the rules of the next height."""
         self._store = store
         self.height = self._tip().height + 1
         state = decoded(store.state)
@@ -35,7 +35,7 @@ class ActiveParameters:
 
     @property
     def timing(self) -> Timing:
-        """The replica's time-outs."""
+        """The replica's timeouts."""
         return Timing(
             base_s=self.parameters.timeout_base_ms / 1_000,
             cap_s=self.parameters.timeout_ms_max / 1_000,
@@ -44,29 +44,28 @@ class ActiveParameters:
 
     @property
     def window_ms(self) -> int:
-        """How long the ids of committed transactions have to be remembered, so that they are not
-        committed again."""
-        # Not by the present value: after it is lowered, a transaction that was valid for longer
-        # becomes admissible again shortly before it expires.
+        """How long the IDs of committed transactions must be remembered to prevent replays."""
+        # Use the highest value ever set, not the current one: after a decrease, a transaction with
+        # a longer validity becomes admissible again shortly before it expires.
         return 2 * self.highest.validity_ms_max
 
     def revalidate(self, prepared: Prepared, wall_ms: int) -> Prepared:
-        """A transaction that was admitted earlier, as it is under these parameters. Raises
-        `InvalidMessage` if the next block cannot carry it."""
+        """Rechecks an admitted transaction under these parameters. Raises `InvalidMessage` if the
+        next block cannot include it."""
         at_ms = next_block_ms(wall_ms, self._tip())
-        # Only the time of a block ends a transaction: this node's clock may be ahead.
+        # Only block time expires a transaction, because this node's clock may be ahead.
         if prepared.transaction.valid_until_ms > at_ms:
             check_validity(prepared, self.parameters, at_ms)
         return prepare_again(prepared, self.parameters)
 
     def log_changes(self, before: "ActiveParameters") -> None:
-        """Says which parameters differ from those `before`."""
+        """Logs the parameters that differ from `before`."""
         old = asdict(before.parameters)
         changes = [f"{k}={v}" for k, v in asdict(self.parameters).items() if v != old[k]]
         if changes:
-            _LOG.info("from height %d on: %s", self.height, ", ".join(changes))
+            _LOG.info("parameters changed from height %d: %s", self.height, ", ".join(changes))
 
     def _tip(self) -> Header:
         tip = self._store.tip()
-        assert tip is not None, "a node runs on a store with a genesis block"
+        assert tip is not None, "the store has no genesis block"
         return tip.header

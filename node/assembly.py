@@ -1,4 +1,4 @@
-"""From parts to a node that can run: the same for the real machine and for a simulated one."""
+"""Assembles a runnable node from its parts. The daemon and the simulator both use this."""
 
 import logging
 from collections.abc import Callable, Sequence
@@ -28,7 +28,7 @@ _LOG: Final = logging.getLogger("medlock.node")
 
 
 def begin_chain(store: Store, genesis: Genesis) -> None:
-    """Writes block 0, the same on every node: nobody proposed it, nobody votes for it."""
+    """Writes the genesis block, which every node derives identically and without a vote."""
     writes = genesis_writes(genesis)
     validators_hash = genesis.validators.hash
     header = Header(
@@ -47,11 +47,11 @@ def begin_chain(store: Store, genesis: Genesis) -> None:
 
 
 def assemble(parts: Parts, keys: Sequence[SigningKey], votes: VoteStore) -> MemberNode:
-    """A node on `parts` that holds the consensus `keys`: at each height the one that its seat has
-    there votes, and where none of them is the seat's, it observes.
+    """Builds a node. At each height it votes with whichever of `keys` the validator set names for
+    it, and otherwise observes.
 
-    Without a trustworthy vote record it abstains until that is safe. Raises `OperatorError` if the
-    next block needs a later release.
+    If the vote record is lost, the node abstains until voting is safe. Raises `OperatorError` if
+    the next block requires a newer software version.
     """
     active = ActiveParameters(parts.store, parts.software)
     parameters = active.parameters
@@ -60,14 +60,17 @@ def assemble(parts: Parts, keys: Sequence[SigningKey], votes: VoteStore) -> Memb
     stored = votes.load()
     if stored.condition != "ok":
         _LOG.error(
-            "vote record is %s: this node abstains until it is provably past what it may have said",
+            (
+                "vote record is %s: abstaining until this node is past every height it may have "
+                "voted at"
+            ),
             stored.condition,
         )
     override = latest(votes.overrides())
     if override is not None:
         _LOG.warning("%s", override.sentence(), extra={"reason": override.reason})
     found = parts.store.tip()
-    assert found is not None, "the chain has begun"
+    assert found is not None, "the store has no genesis block"
     drift_ms = active.highest.timestamp_drift_ms_max
     tip = Tip(found.header, found.certificate, validators_of(parts.store.state))
 

@@ -1,4 +1,4 @@
-"""What the HTTP API may ask of a node: the seam between web code and everything else."""
+"""The interface through which the HTTP API and the gateway use a node."""
 
 from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from dataclasses import dataclass
@@ -20,8 +20,8 @@ from storage.protocols import Store
 T = TypeVar("T")
 
 
-class Busy(Exception):  # noqa: N818 - the sender is not at fault and may come again
-    """The node cannot take this now. `code` says why, `retry_after_s` when to come again."""
+class Busy(Exception):  # noqa: N818 - a state, not an error
+    """The node is temporarily overloaded. The caller should retry after `retry_after_s`."""
 
     def __init__(self, code: str, cause: str, retry_after_s: int = 1) -> None:
         super().__init__(code)
@@ -30,8 +30,8 @@ class Busy(Exception):  # noqa: N818 - the sender is not at fault and may come a
         self.retry_after_s = retry_after_s
 
 
-class NotReady(Exception):  # noqa: N818 - a state, and nobody's fault
-    """This node could not vote on the next block; `cause` says why."""
+class NotReady(Exception):  # noqa: N818 - a state, not an error
+    """The node could not vote on the next block, for the reason in `cause`."""
 
     def __init__(self, cause: str) -> None:
         super().__init__(cause)
@@ -40,7 +40,7 @@ class NotReady(Exception):  # noqa: N818 - a state, and nobody's fault
 
 @dataclass(frozen=True, slots=True)
 class Committed:
-    """Where a transaction stands on the chain and what became of it."""
+    """The position of a committed transaction on the chain, and its result."""
 
     height: int
     index: int
@@ -48,7 +48,7 @@ class Committed:
 
 
 class FreshBlock(Value, frozen=True):
-    """A block that was committed a moment ago, its transactions still decoded."""
+    """A recently committed block whose transactions are still decoded in memory."""
 
     height: int
     timestamp_ms: int
@@ -57,7 +57,7 @@ class FreshBlock(Value, frozen=True):
 
 
 class Backend(Protocol):
-    """A running node, as its API sees it."""
+    """A running node, as seen by its API."""
 
     me: str
     version: str
@@ -68,90 +68,90 @@ class Backend(Protocol):
     tables: Tables
 
     async def submit(self, raw: bytes, attachments: Sequence[bytes]) -> bytes:
-        """Admits an encoded `SignedTransaction`; returns its id.
+        """Admits an encoded `SignedTransaction` and returns its ID. Resubmitting is not an error.
 
-        Raises `InvalidMessage` (malformed, unsigned, expired …), `Rejected` (the ledger's rules
-        refuse it at the tip) or `Busy`. A known or committed id is no error.
+        Raises `InvalidMessage` if it is malformed, badly signed or expired, `Rejected` if the
+        ledger would reject it now, or `Busy`.
         """
         ...
 
     async def submit_many(
         self, submissions: Sequence[tuple[bytes, Sequence[bytes]]]
     ) -> list[bytes | Exception]:
-        """`submit` for a batch: one outcome each, in order; signatures are checked together."""
+        """Submits a batch and returns an ID or an exception for each transaction, in order."""
         ...
 
     async def committed(self, transaction_id: bytes, timeout_s: float) -> Committed | None:
-        """Waits until the transaction is on the chain; None when `timeout_s` is over.
+        """Waits for the transaction to commit. Returns None after `timeout_s`.
 
-        Raises as `submit` does if the parameters change meanwhile, so that it no longer fits.
+        Raises the same errors as `submit` if a parameter change invalidates it in the meantime.
         """
         ...
 
     def pending(self, transaction_id: bytes) -> bool:
-        """True while the mempool holds the transaction."""
+        """Returns whether the transaction is in the mempool."""
         ...
 
     async def receipt(self, transaction_id: bytes) -> bytes | None:
-        """The canonical receipt; None where the transaction is not on the chain."""
+        """Returns the encoded receipt, or None if the transaction is not committed."""
         ...
 
     def heights(self, after: int) -> AsyncIterator[int]:
-        """Heights as they are committed, from `after` + 1 on, without a gap; never ends."""
+        """Yields every height above `after` as it is committed, without gaps or end."""
         ...
 
     def fresh(self, height: int) -> FreshBlock | None:
-        """The block of `height` where it is one of the latest; None where it must be read."""
+        """Returns the block at `height` if it is still in memory, otherwise None."""
         ...
 
     def announce(self, attachments: Sequence[bytes]) -> None:
-        """Tells the peers, in one message, that the attachments of a transaction that is about to
-        be submitted are on this node's disk. They fetch them when they get the transaction."""
+        """Announces to peers that this node stores the attachments of a transaction that is about
+        to be submitted. Peers fetch them when they receive the transaction."""
         ...
 
     def uploaded(self, attachment: bytes, size: int) -> None:
-        """A client's upload is complete: other nodes may copy it."""
+        """Offers a client's completed upload to peers for replication."""
         ...
 
     async def in_thread(self, work: Callable[[], T]) -> T:
-        """Runs storage or crypto work off the event loop."""
+        """Runs blocking storage or cryptographic work in a worker thread."""
         ...
 
     def status(self) -> dict[str, Any]:
-        """The document of `GET /v1/status`."""
+        """Returns the response body of `GET /v1/status`."""
         ...
 
     def consensus(self) -> dict[str, Any]:
-        """The document of `GET /v1/consensus`."""
+        """Returns the response body of `GET /v1/consensus` and `GET /v1/why-stalled`."""
         ...
 
     def peers(self) -> list[dict[str, Any]]:
-        """The document of `GET /v1/peers`."""
+        """Returns the response body of `GET /v1/peers`."""
         ...
 
     def reasons(self) -> tuple[Reason, ...]:
-        """Why the node cannot do its work; empty while it does."""
+        """Returns the reasons that the node is not ready; empty if it is healthy."""
         ...
 
     def list_evidence(self) -> tuple[VerifiedEvidence, ...]:
-        """The evidence of equivocation that the node has."""
+        """Returns the evidence of equivocation that the node has stored."""
         ...
 
     def can_commit(self) -> bool:
-        """False while, by these reasons, nothing that is submitted here can be committed."""
+        """Returns False while the node is cut off, so that nothing submitted to it can commit."""
         ...
 
     def readiness(self) -> tuple[SignedReadiness, ...]:
-        """The node's word that it is ready to vote, for each consensus key that it holds.
+        """Returns a signed readiness statement for each of this node's consensus keys.
 
-        Raises `NotReady`.
+        Raises `NotReady` if the node could not vote on the next block.
         """
         ...
 
     def cut_links(self, members: Collection[str]) -> None:
-        """Development only: drop and refuse links with `members`."""
+        """Drops and blocks connections to `members`. For development only."""
         ...
 
     def heal_links(self) -> None:
-        """Development only: undo `cut_links`."""
+        """Undoes `cut_links`. For development only."""
         ...

@@ -1,4 +1,4 @@
-"""Time as the node sees it, so that a simulation can bring its own."""
+"""The node's clock interface, which the simulator replaces with virtual time."""
 
 import time
 from typing import Protocol
@@ -7,34 +7,33 @@ from chain.block import Header
 
 
 class Clock(Protocol):
-    """Two clocks: one that only rises, for durations, and the wall's, for timestamps only."""
+    """A monotonic clock for durations and a wall clock for timestamps."""
 
     def monotonic_s(self) -> float:
-        """Seconds since some moment; never goes back."""
+        """Returns seconds since an arbitrary point. The value never decreases."""
         ...
 
     def wall_ms(self) -> int:
-        """UTC milliseconds since 1970-01-01."""
+        """Returns milliseconds since 1970-01-01 UTC."""
         ...
 
 
 class SystemClock:
-    """The machine's clocks; `offset_ms` is the development switch that makes the wall wrong."""
+    """The operating system's clocks. `offset_ms` skews the wall clock for testing."""
 
     def __init__(self, offset_ms: int = 0) -> None:
         self._offset_ms = offset_ms
 
     def monotonic_s(self) -> float:
-        """Seconds since some moment; never goes back."""
+        """Returns seconds since an arbitrary point. The value never decreases."""
         return time.monotonic()
 
     def wall_ms(self) -> int:
-        """UTC milliseconds since 1970-01-01, off by the offset."""
+        """Returns milliseconds since 1970-01-01 UTC, plus the offset."""
         return time.time_ns() // 1_000_000 + self._offset_ms
 
 
 def next_block_ms(wall_ms: int, tip: Header) -> int:
-    """The time that the block after `tip` has at least, by a clock that shows `wall_ms` (UTC
-    milliseconds): time on the chain only rises, so where the chain is ahead of the clock it is the
-    chain's time that counts, and rises by a millisecond a block until the clock has caught up."""
+    """Returns the timestamp for the block after `tip`. Block time must increase, so if the chain is
+    ahead of the clock, it advances by one millisecond per block until the clock catches up."""
     return max(wall_ms, tip.timestamp_ms + 1)

@@ -1,7 +1,7 @@
-"""Why this node cannot do its work: one list of reasons, which `/readyz`, `status`, `why-stalled`,
-the metrics and the commands show as it is. Nothing else decides whether a node is ready.
+"""Decides whether a node is ready and, if it is not, gives the reasons.
 
-Pure: what the node knows of itself comes in as `Facts` (`node.observations` gathers it).
+`/readyz`, `status`, `why-stalled` and the metrics all show this one list. The functions are pure;
+`node.health` gathers the `Facts` for them.
 """
 
 from collections.abc import Collection, Iterator, Sequence
@@ -30,23 +30,23 @@ CODES: Final[tuple[Code, ...]] = get_args(Code)
 CUT_OFF: Final = frozenset[Code](
     ("member.not_admitted", "member.former", "quorum.out_of_reach", "chain.behind")
 )
-"""While one of these holds, nothing that is submitted here can be committed."""
+"""The reasons that prevent anything submitted to this node from being committed."""
 SILENT: Final = CUT_OFF | {"votes.lost", "votes.unknown"}
-"""While one of these holds, the node would not vote on the next block."""
+"""The reasons that prevent the node from voting on the next block."""
 
 BEHIND_S: Final = 2.0
-"""Others are a block ahead for a moment all the time."""
+"""How long a node may lag before that is reported. Brief lags are normal."""
 STALLED_TIMEOUTS: Final = 20
-"""So many time-outs of view 0 let four primaries fail one after the other."""
+"""The stall threshold in view 0 timeouts: enough for four primaries to fail in a row."""
 RECENT_S: Final = 600.0
-"""What others refused, or this node did, says nothing of the present any more after that."""
+"""How long a rejected proposal continues to be reported."""
 UNACCEPTED_MIN: Final = 2
-"""One proposal is lost with any change of the view."""
+"""How many proposals in a row must fail, since any view change can cost one."""
 
 
 class Reason(Value, frozen=True):
-    """`code` is stable; `cause` and `fix` are sentences for a person; `values` are the numbers
-    in `cause`, for those who translate it."""
+    """A reason that the node is not ready. `code` is stable, `cause` and `fix` are for people, and
+    `values` has the numbers in `cause` for translations."""
 
     code: Code
     cause: str
@@ -54,29 +54,32 @@ class Reason(Value, frozen=True):
     values: dict[str, float] = msgspec.field(default_factory=dict)
 
     def document(self) -> dict[str, Any]:
-        """For the API and `--json`."""
+        """Returns the JSON form for the API and `--json`."""
         document: dict[str, Any] = msgspec.to_builtins(self)
         return document
 
 
 NOT_ADMITTED: Final = Reason(
     "member.not_admitted",
-    "waiting to be admitted: no node of the consortium has connected with this one yet",
-    "send card.json to a member, who runs medlock consortium organization admit CARD; the node goes on by "
-    "itself after the vote. If that is over, check that the members can reach its address, or "
-    "run medlock node find-peers",
+    "waiting to be admitted: no node of the consortium has connected to this one yet",
+    (
+        "send card.json to a member, who runs medlock consortium organization admit CARD; the node "
+        "continues automatically after the vote. If the vote has passed, check that the members "
+        "can reach this node's address, or run medlock node find-peers"
+    ),
 )
 FORMER: Final = Reason(
     "member.former",
-    "a vote has released this organization from the consortium: the other nodes no longer connect "
-    "with this one, and its chain ends there",
+    (
+        "this organization was removed from the consortium by a vote: the other nodes no longer "
+        "connect to this one, and it receives no more blocks"
+    ),
     "stop the node, and delete or keep its data as agreed with the consortium",
 )
 
 
 class Refused(NamedTuple):
-    """A quorum decided the block of `height`, which this node had refused `ago_s` seconds ago;
-    `code` says why."""
+    """A block at `height` that this node rejected with `code` and a quorum decided `ago_s` ago."""
 
     height: int
     code: str
@@ -84,7 +87,7 @@ class Refused(NamedTuple):
 
 
 class Unaccepted(NamedTuple):
-    """The last `blocks` proposals of this node were passed over, the latest `ago_s` seconds ago."""
+    """This node's last `blocks` proposals all failed, the latest of them `ago_s` seconds ago."""
 
     blocks: int
     ago_s: float
@@ -92,14 +95,13 @@ class Unaccepted(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Facts:
-    """What a node knows of itself.
+    """The measurements from which a node's readiness is decided.
 
-    `in_reach` counts the validators that are connected, itself included where it has a seat.
-    `behind_s` is how long too few of them have been no further than this node; None where enough
-    are. `vote_record` is what makes the node abstain, `abstains_until` the block that ends it, once
-    that is known. `stalled_s` is how long neither the chain nor a transaction held here has moved;
-    None where none waits.
-    `clock_ms` is how far the clocks of the others are ahead (`common_offset`).
+    `in_reach` counts connected validators, including this node if it is one. `behind_s` is how long
+    the node has been behind, or None. `vote_record` is the reason for an abstention, and
+    `abstains_until` the height that ends it, once known. `stalled_s` is how long a transaction has
+    waited without a new block, or None. `clock_ms` is how far the peers' clocks are ahead
+    (`common_offset`).
     """
 
     quorum: int
@@ -119,8 +121,8 @@ class Facts:
 
 
 def reasons(facts: Facts, *, behind_s: float = BEHIND_S) -> tuple[Reason, ...]:
-    """All reasons, the gravest first; none where the node does its work. `behind_s` is how long it
-    may be behind without a word."""
+    """Returns the reasons that the node is not ready, most severe first. A lag shorter than
+    `behind_s` is not reported."""
     if facts.is_former:
         return (FORMER,)
     if not facts.is_admitted:
@@ -133,14 +135,16 @@ def reasons(facts: Facts, *, behind_s: float = BEHIND_S) -> tuple[Reason, ...]:
 
 
 def is_any(found: Sequence[Reason], codes: Collection[str]) -> bool:
-    """True where one of `found` has one of these codes."""
+    """Returns whether any reason in `found` has one of `codes`."""
     return any(each.code in codes for each in found)
 
 
 def common_offset(offsets_ms: Collection[int], faulty_max: int) -> int:
-    """How far the clocks of the others are ahead of this node's, in milliseconds: the median, of
-    two the one nearer to zero, so that `faulty_max` liars cannot move it. 0 where fewer than twice
-    as many have told: then they could."""
+    """Returns how many milliseconds the peers' clocks are ahead of this node's.
+
+    This is the median, rounded toward zero, which `faulty_max` Byzantine nodes cannot skew. With
+    fewer than twice that many samples they could, so the result is then 0.
+    """
     if not offsets_ms or len(offsets_ms) < 2 * faulty_max:
         return 0
     ordered = sorted(offsets_ms)
@@ -149,62 +153,80 @@ def common_offset(offsets_ms: Collection[int], faulty_max: int) -> int:
 
 
 def _participation_problems(facts: Facts, behind_s: float) -> Iterator[Reason]:
-    """It cannot take part."""
+    """Yields the reasons that the node cannot take part in consensus."""
     if facts.vote_record != "ok":
-        until = "it is known how far the others are"
+        until = "it has caught up with the other validators"
         if facts.abstains_until is not None:
-            until = f"block {facts.abstains_until} is certified and here"
+            until = f"it has committed block {facts.abstains_until}"
         fix = (
-            f"it votes again by itself when {until}; where too few others vote to get there, stop "
-            "it, and medlock votes accept-loss --dir DIR"
+            f"the node will vote again once {until}; if too few other validators are voting to "
+            "reach that point, stop it and run medlock votes accept-loss --dir DIR"
         )
         if facts.vote_record == "contradicted":
             cause = (
-                "others have votes under this node's key that its vote record lacks: it abstains"
+                "this node is abstaining because peers have votes signed with its key that are "
+                "not in its vote record"
             )
-            yield Reason("votes.unknown", cause, f"make sure that no other node has its key; {fix}")
+            yield Reason(
+                "votes.unknown", cause, f"make sure that no other node uses this key; {fix}"
+            )
         else:
-            yield Reason("votes.lost", "this node lost its vote record, and abstains", fix)
+            yield Reason(
+                "votes.lost", "this node is abstaining because it lost its vote record", fix
+            )
     if facts.in_reach < facts.quorum:
         yield Reason(
             "quorum.out_of_reach",
-            f"{facts.in_reach} validators are connected, this node included; {facts.quorum} are "
-            "needed",
-            "medlock peers says who is unreachable, and why",
+            (
+                f"only {facts.in_reach} validators are connected, including this node; "
+                f"{facts.quorum} are needed"
+            ),
+            "run medlock peers to see which nodes are unreachable and why",
             {"in_reach": facts.in_reach, "quorum": facts.quorum},
         )
     elif facts.behind_s is not None and facts.behind_s >= behind_s:
         yield Reason(
             "chain.behind",
             "this node is catching up with the others",
-            "wait; if its height does not rise, medlock peers says what is wrong with its links",
+            "wait; if its height does not increase, run medlock peers to check its connections",
         )
 
 
 def _disagreements(facts: Facts) -> Iterator[Reason]:
-    """It takes part, and the others do not agree with it."""
+    """Yields the reasons that the node, although taking part, fails to agree with the others."""
     if facts.stalled_s is not None and facts.stalled_s >= STALLED_TIMEOUTS * facts.timeout_s:
         yield Reason(
             "transactions.stalled",
-            f"transactions wait here, and no block has come for {facts.stalled_s:.0f} s",
-            "medlock why-stalled says which votes are missing",
+            (
+                "transactions are waiting, but no block has been committed for "
+                f"{facts.stalled_s:.0f} s"
+            ),
+            "run medlock why-stalled to see which votes are missing",
             {"seconds": round(facts.stalled_s)},
         )
     if abs(facts.clock_ms) > facts.clock_ms_max:
         side = "behind" if facts.clock_ms > 0 else "ahead of"
         yield Reason(
             "clock.differs",
-            f"this node's clock is {abs(facts.clock_ms) / 1_000:.0f} s {side} the others', and "
-            f"{facts.clock_ms_max / 1_000:g} s are allowed: they refuse its blocks, and it theirs",
-            "set the clock of this machine, and keep it right with NTP",
+            (
+                f"this node's clock is {abs(facts.clock_ms) / 1_000:.0f} s {side} the others' "
+                f"(the limit is {facts.clock_ms_max / 1_000:g} s), so they reject each other's "
+                "blocks"
+            ),
+            "correct this machine's clock and keep it synchronized with NTP",
             {"seconds": round(abs(facts.clock_ms) / 1_000), "allowed": facts.clock_ms_max / 1_000},
         )
     if facts.refused is not None and facts.refused.ago_s < RECENT_S:
         yield Reason(
             "proposal.refused",
-            f"this node refused the block of height {facts.refused.height} "
-            f"({facts.refused.code}), and a quorum decided it",
-            "compare its clock and its version with those of the others; its log has the details",
+            (
+                f"this node rejected block {facts.refused.height} ({facts.refused.code}), but a "
+                "quorum accepted it"
+            ),
+            (
+                "compare its clock and software version with those of the other nodes; see its "
+                "log for details"
+            ),
             {"height": facts.refused.height},
         )
     unaccepted = facts.unaccepted
@@ -216,19 +238,21 @@ def _disagreements(facts: Facts) -> Iterator[Reason]:
         yield Reason(
             "proposals.not_accepted",
             f"the last {unaccepted.blocks} blocks that this node proposed were not accepted",
-            "the logs of the other nodes say why: look for proposals that they refused",
+            "look for rejected proposals in the other nodes' logs",
             {"blocks": unaccepted.blocks},
         )
 
 
 def _missing_data(facts: Facts) -> Iterator[Reason]:
-    """It does not hold what it should serve."""
+    """Yields a reason if the node lacks attachments that it should be able to serve."""
     if missing := facts.attachments_missing:
-        what = "attachment that a block names is" if missing == 1 else "attachments of blocks are"
+        what = "committed attachment has" if missing == 1 else "committed attachments have"
         yield Reason(
             "attachments.missing",
-            f"{missing} {what} still to be fetched",
-            "wait; if the number does not fall, no connected node has them: medlock peers says who "
-            "is unreachable",
+            f"{missing} {what} not been fetched yet",
+            (
+                "wait; if the number does not fall, no connected node has them: run medlock "
+                "peers to see which nodes are unreachable"
+            ),
             {"count": missing},
         )

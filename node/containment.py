@@ -1,8 +1,8 @@
-"""Keeps a failure to what caused it.
+"""Confines a failure to the item that caused it.
 
-Whatever members write reaches every node, and again after each restart. So an unusable value may
-cost its own action, patient or recipient, and nothing else. Not for consensus and storage: a
-replica that goes on after an unexpected error may vote against itself.
+Data written by a member reaches every node, and again after each restart, so an unusable value must
+affect only its own action, patient or recipient. Do not use this in consensus or storage: a replica
+that continues after an unexpected error could contradict its own votes.
 """
 
 import asyncio
@@ -21,11 +21,10 @@ async def failing(
     *,
     passing: tuple[type[Exception], ...] = (),
 ) -> list[tuple[Sequence[T], Exception]]:
-    """Does `work` for all `items` together; where that fails, for each half of them, and so on.
+    """Runs `work` on `items`, bisecting on failure, and returns the items that fail on their own.
 
-    Returns the items that fail by themselves, each with its exception; an empty sequence for work
-    that fails without items. Exceptions of the types `passing`, and those that this machine causes
-    (`is_local`), are raised. `work` must be repeatable.
+    Each is returned as a sequence of at most one item, with its exception. Exceptions of the
+    `passing` types and local faults (`is_local`) propagate. `work` must be idempotent.
     """
     try:
         await work(items)
@@ -46,32 +45,30 @@ async def failing(
 
 
 def message_failed(error: Exception, metrics: Metrics) -> None:
-    """Reports an unexpected exception while a peer's message was handled, so that only this message
-    fails. Raises it if it is a fault of this machine, or an assertion: these are about the node's
-    own state, with which it must not go on."""
+    """Reports an unexpected error from handling a peer's message, so that only that message fails.
+    Assertion failures and local faults are re-raised, because the node must not continue."""
     if isinstance(error, AssertionError) or is_local(error):
         raise error
     metrics.failed_messages.inc()
-    # Not a line in the log alone: a simulated run fails on whatever reaches this handler.
+    # Use the loop's handler instead of the log, so that a simulation run fails on it.
     asyncio.get_running_loop().call_exception_handler(
-        {"message": "a peer's message could not be handled", "exception": error}
+        {"message": "failed to handle a peer's message", "exception": error}
     )
 
 
 def is_local(error: BaseException) -> bool:
-    """True for a fault of this machine, which no data causes: a full disk, a damaged file. Whoever
-    goes on after one loses data, so it ends the node."""
+    """Returns whether `error` is a fault of this machine, such as a full disk or a damaged file.
+    Continuing after one would lose data, so it stops the node."""
     if isinstance(error, BaseExceptionGroup):
         return any(map(is_local, error.exceptions))
-    # A timeout is an OSError too, but says nothing about the disk.
+    # TimeoutError is a subclass of OSError, but does not indicate a disk fault.
     return isinstance(error, OSError | StoreProblem | MemoryError) and not isinstance(
         error, TimeoutError
     )
 
 
 def in_short(error: BaseException) -> str:
-    """The type of an exception, and its code if it has one: never its text, which may repeat what
-    somebody wrote."""
+    """Returns the exception's type and code. The message is omitted because it may quote input."""
     code = getattr(error, "code", None)
     name = type(error).__name__
     return f"{name} {code}" if isinstance(code, str) else name

@@ -1,8 +1,8 @@
-"""Room on the disk: a reserve for the day on which there is none, and writes that end before it.
+"""Monitors free disk space and degrades the node in stages as it runs out.
 
-All members store the same bytes on similar disks, which then fill in the same week. So a node first
-warns, then takes only what the consortium needs to decide, to erase and to read, and at last stops
-in order. Deleting the reserve lets it start once more, to make room.
+All members store the same data on similar disks, which tend to fill up in the same week. So a node
+first warns, then accepts only the actions needed to govern, erase and read, and finally shuts down
+cleanly. Deleting the reserve file lets it start once more in order to free space.
 """
 
 import asyncio
@@ -54,11 +54,11 @@ _READING: Final = (AccessLog, KeyRelease, EmergencyOpen, EmergencyClose)
 ESSENTIAL_ACTIONS: Final = frozenset(
     (*get_args(ConsortiumAction | SuccessionAction), *_ERASURES, *_READING)
 )
-"""Actions that are small, and without which nobody could decide, erase or read."""
+"""The small actions needed for governance, erasure and reading, accepted even on a low disk."""
 
 
 class Growth:
-    """How fast a disk fills, from hourly samples of the last week."""
+    """Estimates how fast a disk is filling from hourly samples over the last week."""
 
     def __init__(self) -> None:
         self._samples: deque[tuple[float, int]] = deque(maxlen=_WEEK_HOURS)
@@ -69,8 +69,8 @@ class Growth:
         if self._samples and now_s - self._samples[-1][0] < _HOUR_S:
             return
         self._samples.append((now_s, used_bytes))
-        # Over a day at least, so that a busy hour is no trend. The steepest counts, so that files
-        # which were deleted meanwhile do not hide the growth since.
+        # Measure over at least a day, so that one busy hour is not a trend. Take the steepest rate,
+        # so that deleted files do not hide the growth since.
         rates = (
             (used_bytes - then_bytes) * _DAY_S / (now_s - then_s)
             for then_s, then_bytes in self._samples
@@ -79,20 +79,20 @@ class Growth:
         self._bytes_a_day = max(rates, default=0.0)
 
     def days_for(self, size: int) -> int | None:
-        """The whole days until `size` more bytes are used; None if no growth is known."""
+        """Returns the whole days until `size` more bytes are used, or None without known growth."""
         if self._bytes_a_day <= 0:
             return None
         return min(int(max(size, 0) / self._bytes_a_day), DAYS_LEFT_MAX)
 
 
 class DiskSpace:
-    """The disk of a node's directory."""
+    """Monitors the disk that contains a node's directory."""
 
     def __init__(
         self, directory: Directory, config: NodeConfig, monotonic_s: Callable[[], float]
     ) -> None:
         self.report: DiskReport | None = None
-        """The result of the latest check; None if the operator has switched checks off."""
+        """The result of the latest check, or None if checks are disabled."""
         self._monotonic_s = monotonic_s
         self._growth = Growth()
         self._path = directory.path
@@ -102,12 +102,12 @@ class DiskSpace:
 
     @property
     def level(self) -> DiskLevel:
-        """As of the latest check."""
+        """The level found by the latest check."""
         return "enough" if self.report is None else self.report.level
 
     def check(self) -> None:
-        """Looks anew, in a thread; E028 where a node could not run. Makes the reserve, where it is
-        missing and there is plenty of room."""
+        """Measures the disk and creates the reserve file if it is missing and space allows. Blocks,
+        and raises E028 if the disk is too full to run a node."""
         if not self._reserve_bytes:
             return
         total, free = disk_capacity(self._path, self._quota_bytes)
@@ -116,18 +116,20 @@ class DiskSpace:
             free -= self._reserve_bytes
         self._growth.observe(self._monotonic_s(), total - free)
         days_left = self._growth.days_for(free - LOW_PERCENT * total // 100)
-        # Some network file systems report more free bytes than they have, which peers would refuse.
+        # Some network file systems report over 100% free, which peers would reject.
         percent = min(100 * free // total, 100)
         self._update(DiskReport(self._level_for(total, free, days_left), percent, days_left))
         if self.level == "full":
             raise DiskFull(
                 f"{self._path} is on a disk with {free >> 20} MiB free",
-                fix=f"make room on that disk; where that needs the node, rm {self._reserve} first",
+                fix=(
+                    "free up space on that disk; if the node must run for that, first rm "
+                    f"{self._reserve}"
+                ),
             )
 
     async def run(self, on_report: Callable[[DiskReport], None]) -> None:
-        """Looks from time to time and tells the result, until cancelled. E028 ends the node in
-        order."""
+        """Checks the disk periodically and reports each result. Raises E028 when it is full."""
         while True:
             if self.report is not None:
                 on_report(self.report)
@@ -135,13 +137,13 @@ class DiskSpace:
             await asyncio.to_thread(self.check)
 
     def check_writable(self) -> None:
-        """`Busy` while there is too little room for what clients write."""
+        """Raises `Busy` if there is too little space for client writes."""
         if self.level in {"low", "full"}:
             raise Busy("storage.low", "the node's disk is nearly full", RETRY_S)
 
     def _level_for(self, total: int, free: int, days_left: int | None) -> DiskLevel:
         full_bytes = FULL_PERCENT * total // 100
-        if not self._reserve.exists():  # it was deleted to be used
+        if not self._reserve.exists():  # the operator deleted it to gain space
             full_bytes = min(full_bytes, self._reserve_bytes // 4)
         if free < full_bytes:
             return "full"
@@ -156,10 +158,10 @@ class DiskSpace:
         if level == before:
             return
         message = {
-            "enough": "the disk has room again",
-            "scarce": "the disk fills up",
-            "low": "the disk is nearly full: writes of clients are refused",
-            "full": "the disk is full: the node stops",
+            "enough": "the disk has enough free space again",
+            "scarce": "the disk is filling up",
+            "low": "the disk is nearly full: rejecting client writes",
+            "full": "the disk is full: stopping the node",
         }[level]
         log_level = logging.INFO if level == "enough" else logging.WARNING
         _LOG.log(
@@ -170,7 +172,7 @@ class DiskSpace:
 
 
 class DiskAwareBackend(NodeBackend):
-    """A node's backend that takes only what is always taken while the disk is nearly full."""
+    """A backend that accepts only essential transactions while the disk is nearly full."""
 
     def __init__(self, node: MemberNode, space: DiskSpace) -> None:
         super().__init__(node)
@@ -179,7 +181,7 @@ class DiskAwareBackend(NodeBackend):
     async def submit_many(
         self, submissions: Sequence[tuple[bytes, Sequence[bytes]]]
     ) -> list[bytes | Exception]:
-        """See `Backend.submit_many`."""
+        """Submits a batch, returning `Busy` for nonessential transactions if the disk is low."""
         try:
             self._space.check_writable()
         except Busy as busy:
@@ -190,8 +192,8 @@ class DiskAwareBackend(NodeBackend):
 
 
 def is_essential(raw: bytes) -> bool:
-    """Whether the signed transaction is taken on a disk that is nearly full. What is none is left
-    to admission, which says what is wrong with it."""
+    """Returns whether a transaction has only essential actions. A malformed one counts as
+    essential, so that admission reports the real error."""
     try:
         kinds = {kind_of(each) for each in BODY.decode(SIGNED.decode(raw).body).actions}
     except InvalidMessage:
@@ -200,25 +202,24 @@ def is_essential(raw: bytes) -> bool:
 
 
 def disk_capacity(path: Path, quota_bytes: int) -> tuple[int, int]:
-    """Bytes of the disk below `path`, and those that are free; of a quota for that directory, where
-    there is one."""
+    """Returns the total and free bytes of the disk at `path`, or of its quota if one is set."""
     if not quota_bytes:
         usage = shutil.disk_usage(path)
         return usage.total, usage.free
     used = 0
     for file in path.rglob("*"):
-        with suppress(FileNotFoundError):  # LevelDB has just replaced it
+        with suppress(FileNotFoundError):  # LevelDB has just replaced the file
             used += file.stat().st_size
     return quota_bytes, max(0, quota_bytes - used)
 
 
 def _allocate(path: Path, size: int) -> None:
-    """A file that really takes `size` bytes."""
+    """Creates a file that occupies `size` bytes on disk, not a sparse one."""
     descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
         os.posix_fallocate(descriptor, 0, size)
     except OSError as error:
         path.unlink()
-        _LOG.warning("no reserve could be made: %s", error.strerror)
+        _LOG.warning("cannot create the reserve file: %s", error.strerror)
     finally:
         os.close(descriptor)

@@ -1,9 +1,8 @@
-"""Evidence of equivocation: kept on disk, told to every member, shown to operators.
+"""Stores evidence of equivocation, shares it with peers and lists it for operators.
 
-A member that signs two different votes where one is allowed (rule 26 of docs/consensus.md) convicts
-itself by them: whoever has both can check it. So each node keeps what it found or was told, and
-tells it to whoever connects. Each author has a small share of what is kept: a few pairs say as much
-as a thousand.
+Anyone can verify a pair of conflicting votes (rule 26 of docs/consensus.md), so each node stores
+the pairs it finds or receives and sends them to every peer that connects. Only a few are kept for
+each author, since one is already proof.
 """
 
 import asyncio
@@ -27,11 +26,11 @@ from storage.protocols import Store
 
 _LOG: Final = logging.getLogger("medlock.node")
 EARLY_S_MAX: Final = 86_400.0
-"""How long evidence waits for its height. Whoever has checked it tells it again on reconnecting."""
+"""How long evidence for a future height is kept. Peers resend it when they reconnect."""
 
 
 class EvidencePool:
-    """All in the event loop; what is new is written at once, and there is little of it."""
+    """This node's evidence. It is rare, so it is written to disk directly from the event loop."""
 
     def __init__(
         self,
@@ -43,7 +42,7 @@ class EvidencePool:
         metrics: Metrics,
         deliver: Callable[[str, bytes], None],
     ) -> None:
-        """`deliver` gives the engine a packet that a member has passed on."""
+        """`deliver` passes a packet to the engine as if a member had relayed it."""
         self._me = me
         self._genesis = genesis
         self._store = store
@@ -53,33 +52,33 @@ class EvidencePool:
         self._early: defaultdict[str, deque[tuple[float, Evidence]]] = defaultdict(
             lambda: deque(maxlen=EVIDENCE_ITEMS_MAX)
         )
-        """By peer: of heights whose validators are not known here yet, with the time of arrival."""
+        """For each peer, evidence for heights whose validators are unknown, with arrival times."""
         self._known: dict[str, dict[bytes, Evidence]] = defaultdict(dict)
-        """By author and key in the store."""
+        """The stored evidence, by author and slot."""
         for raw in store.evidence():
             evidence = EVIDENCE.decode(raw)
             self._known[evidence.author][evidence.slot] = evidence
 
     @property
     def authors(self) -> tuple[str, ...]:
-        """The members that evidence convicts."""
+        """The members against which there is evidence."""
         return tuple(sorted(self._known))
 
     def __len__(self) -> int:
         return sum(map(len, self._known.values()))
 
     def list_evidence(self) -> tuple[VerifiedEvidence, ...]:
-        """All evidence, by author, height and view."""
+        """Returns all evidence, ordered by author, height and view."""
         found = []
         for author in self.authors:
             for _, evidence in sorted(self._known[author].items()):
                 key = validators_at(self._store, self._genesis, evidence.height).key(author)
-                assert key is not None, "it was checked before it was kept"
+                assert key is not None, "stored evidence was verified"
                 found.append(VerifiedEvidence(evidence, key))
         return tuple(found)
 
     def usage(self) -> tuple[Usage, ...]:
-        """What others can make grow here."""
+        """Returns the usage of the tables that peers can fill."""
         early = sum(map(len, self._early.values()))
         rows = (
             ("kept evidence", len(self), EVIDENCE_AUTHOR_MAX, len(self._known)),
@@ -90,14 +89,12 @@ class EvidencePool:
             for name, held, share, owners in rows
         )
 
-    # What comes.
-
     def found(self, evidence: Evidence) -> None:
-        """This node has seen both messages."""
+        """Adds evidence that this node detected itself."""
         self._add_valid(self._me, [evidence])
 
     def on_connect(self, member: str) -> None:
-        """Tells a member that has just connected what it may have missed."""
+        """Sends all stored evidence to a member that has just connected."""
         every = [each for slots in self._known.values() for each in slots.values()]
         for start in range(0, len(every), EVIDENCE_ITEMS_MAX):
             self._mesh.send(
@@ -105,15 +102,15 @@ class EvidencePool:
             )
 
     def on_share(self, member: str, share: EvidenceShare) -> None:
-        """`member` passes evidence on. `InvalidMessage` where it is none."""
+        """Adds evidence received from `member`. Raises `InvalidMessage` if it is bogus."""
         for raw in share.items:
             evidence = EVIDENCE.decode(raw)
             if not evidence.is_contradiction:
-                raise InvalidMessage("evidence.none", "items", "honest members may say both")
+                raise InvalidMessage("evidence.none", "items", "the messages do not conflict")
             self._add(member, evidence)
 
     def decided(self) -> None:
-        """A block is committed: the validators of one more height are known."""
+        """Verifies early evidence after a commit has revealed the next height's validators."""
         for member, early in self._early.items():
             due = [each for each in early if self._can_check(each[1])]
             for each in due:
@@ -121,7 +118,7 @@ class EvidencePool:
             self._add_valid(member, [evidence for _, evidence in due])
 
     def expire(self) -> None:
-        """Drops evidence for heights that have not come in time."""
+        """Drops evidence for heights that were not reached in time."""
         before_s = asyncio.get_running_loop().time() - EARLY_S_MAX
         for early in self._early.values():
             while early and early[0][0] < before_s:
@@ -129,12 +126,12 @@ class EvidencePool:
 
     def _can_check(self, evidence: Evidence) -> bool:
         tip = self._store.tip()
-        assert tip is not None, "a running node has a genesis block"
+        assert tip is not None, "the store has no genesis block"
         return evidence.height <= tip.header.height + 1
 
     def _add_valid(self, member: str, waiting: Iterable[Evidence]) -> None:
         for evidence in waiting:
-            # Signed for a height that came to have other validators, or keys, it convicts nobody.
+            # If the height ended up with other validators or keys, the evidence proves nothing.
             with suppress(InvalidMessage):
                 self._add(member, evidence)
 
@@ -153,7 +150,7 @@ class EvidencePool:
             check_signature(signed, validators, self._genesis.hash)
         self._keep(evidence)
         if evidence.author == self._me:
-            # At the present height, the own vote record may show that it was not this node.
+            # Let the replica compare them with its vote record; another node may have our key.
             for signed in votes:
                 self._deliver(member, PACKET.encode(Packet(signed, None)))
 
@@ -162,14 +159,14 @@ class EvidencePool:
         return evidence.slot not in known and len(known) < EVIDENCE_AUTHOR_MAX
 
     def _keep(self, evidence: Evidence) -> None:
-        """Durable first: whoever is told relies on its coming from somewhere."""
+        """Stores the evidence durably and then broadcasts it, so that a crash cannot lose it."""
         author = evidence.author
         self._store.keep_evidence(author.encode() + evidence.slot, EVIDENCE.encode(evidence))
         self._known[author][evidence.slot] = evidence
         self._metrics.evidence.inc()
         whose = "this node's own key" if author == self._me else author
         _LOG.error(
-            "equivocation: %s signed two contradicting messages for height %d, view %d",
+            "equivocation: %s signed two conflicting messages for height %d, view %d",
             whose,
             evidence.height,
             evidence.first.message.view,

@@ -1,4 +1,4 @@
-"""What keeps a node from its work: gathers what its parts know, for `node.condition` to judge."""
+"""Gathers the facts from which `node.condition` decides whether a node is ready."""
 
 import logging
 from collections.abc import Callable, Iterator, Sequence
@@ -26,15 +26,15 @@ from storage.votes import Condition
 
 _LOG: Final = logging.getLogger("medlock.node")
 MOVING_S: Final = 1.0
-"""While blocks come, nobody needs to look at what waits."""
+"""If a block was committed this recently, the node is not stalled."""
 SAMPLED_MAX: Final = 100
-"""Waiting transactions that are looked at: one that could be proposed is enough."""
+"""How many waiting transactions of each member are examined when looking for a stall."""
 
 
 class Health:
-    """The node is told what it notices about itself here, and asked for the reasons."""
+    """Collects a node's observations about itself and reports its readiness."""
 
-    def __init__(  # noqa: PLR0913 - its ports, each by name
+    def __init__(  # noqa: PLR0913 - dependencies are injected by keyword
         self,
         *,
         mesh: Mesh,
@@ -64,27 +64,26 @@ class Health:
         self._observed = Observations(clock.monotonic_s())
 
     def reasons(self) -> tuple[Reason, ...]:
-        """Why this node cannot do its work; empty where it does."""
+        """Returns the reasons that the node is not ready; empty if it is healthy."""
         return reasons(self._facts())
 
     def check_voting(self) -> None:
-        """Raises `NotReady` where this node would not vote on the next block, even if that may be
-        over in a moment."""
+        """Raises `NotReady` if this node would not vote on the next block, however briefly."""
         for reason in reasons(self._facts(), behind_s=0.0):
             if reason.code in SILENT:
                 raise NotReady(reason.cause)
 
     def is_caught_up(self) -> bool:
-        """True if a quorum is connected, and not ahead of this node."""
+        """Returns whether a quorum is connected and not ahead of this node."""
         return not is_any(reasons(self._facts(), behind_s=0.0), CUT_OFF)
 
     def warnings(self) -> tuple[NodeWarning, ...]:
-        """What its operator has to act on, although it may be ready."""
+        """Returns the problems that need an operator's attention even if the node is ready."""
         active, peers = self._active(), self._mesh.peers()
         return tuple(warnings_of(active.software, self._genesis_hash, active.activation, peers))
 
     def measure(self) -> None:
-        """Updates the metrics, and logs warnings that are new."""
+        """Updates the metrics and logs any new warnings."""
         found, warnings = self.reasons(), self.warnings()
         for code in CODES:
             self._metrics.not_ready.labels(code).set(is_any(found, (code,)))
@@ -96,18 +95,16 @@ class Health:
                 _LOG.warning("%s; %s", each.cause, each.fix, extra={"code": each.code})
         self._warned = warnings
 
-    # What the node notices.
-
     @contextmanager
     def recording_verdict(self, header: Header) -> Iterator[None]:
-        """Around the validation of a proposal: notes the verdict. It may be the proposal that is
-        wrong, or this node."""
+        """Records whether the enclosed validation of a proposal succeeds. If it fails, either the
+        proposal or this node may be at fault."""
         try:
             yield
         except InvalidBlock as error:
             tip = self._store.tip()
-            assert tip is not None, "a running node has a genesis block"
-            # Where the height was decided meanwhile, it was judged on another state.
+            assert tip is not None, "the store has no genesis block"
+            # If the height was decided meanwhile, validation ran against the wrong state.
             if tip.header.height < header.height:
                 self._refused(header, error)
             raise
@@ -116,18 +113,16 @@ class Health:
     def _refused(self, header: Header, error: InvalidBlock) -> None:
         self._observed.record_verdict(header.hash, error.code)
         self._metrics.refused_proposals.labels(error.code).inc()
-        # As text: the log omits messages of exceptions, unless it knows them as harmless.
-        _LOG.warning("proposal for height %d refused: %s", header.height, str(error))
+        # Pass a string: the log omits exception messages unless it knows that they are safe.
+        _LOG.warning("rejected the proposal for height %d: %s", header.height, str(error))
 
     def proposed(self, block_hash: bytes) -> None:
-        """This node has built a block for the height being decided."""
+        """Records that this node built a block for the current height."""
         self._observed.proposed(block_hash)
 
     def decided(self, height: int, block_hash: bytes, missing: Sequence[bytes]) -> None:
-        """A block is committed, and `missing` are those of its attachments that are not here."""
+        """Records a committed block and its attachments that are `missing` locally."""
         self._observed.decided(height, block_hash, missing, self._clock.monotonic_s())
-
-    # What follows.
 
     def _facts(self) -> Facts:
         replica, parameters, observed = self._replica(), self._active().parameters, self._observed
@@ -149,7 +144,7 @@ class Health:
         return Facts(
             quorum=validators.quorum,
             in_reach=(replica.phase != "observing") + len(connected),
-            # Peers connect with members only: a node that has one is admitted, and may be behind.
+            # Peers connect only to members, so a connected node is admitted even if it is behind.
             is_admitted=any(peer.channels for peer in peers)
             or organization(self._store.state, replica.me) is not None,
             is_former=former_member(decoded(self._store.state), replica.me) is not None,
@@ -166,8 +161,8 @@ class Health:
         )
 
     def _stalled_s(self, now_s: float) -> float | None:
-        """How long neither the chain nor the oldest transaction has moved that this node answers
-        for: one that it could propose, or that was submitted to it."""
+        """Returns how long a transaction has waited without a new block. Only transactions that
+        this node could propose, or that were submitted to it, count."""
         idle_s = self._observed.idle_s(now_s)
         if idle_s < MOVING_S:
             return None

@@ -1,6 +1,6 @@
-"""What a node counts. Names follow Prometheus' conventions: unit and `_total` last.
+"""The node's Prometheus metrics. Names end with the unit and, for counters, `_total`.
 
-No label ever carries an id of a person, a record or a transaction.
+Labels must never contain the ID of a person, record or transaction.
 """
 
 from collections.abc import Iterable, Iterator
@@ -15,19 +15,19 @@ _SECONDS = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 
 
 
 class TableCollector(Collector):
-    """How full each bounded table is, at the moment of the question."""
+    """Reports the usage of each bounded table at scrape time."""
 
     def __init__(self, tables: Iterable[Usage]) -> None:
         self._tables = tables
 
     def collect(self) -> Iterator[GaugeMetricFamily]:
-        """Called by the registry."""
+        """Yields the usage and limit gauges."""
         used = GaugeMetricFamily(
             "medlock_table_used",
-            "What a table holds that others can fill",
+            "Current usage of a bounded table",
             labels=["table"],
         )
-        limit = GaugeMetricFamily("medlock_table_limit", "What it can hold", labels=["table"])
+        limit = GaugeMetricFamily("medlock_table_limit", "Capacity of the table", labels=["table"])
         for table in self._tables:
             used.add_metric([table.name], table.used)
             limit.add_metric([table.name], table.limit)
@@ -35,7 +35,7 @@ class TableCollector(Collector):
 
 
 class Metrics:
-    """The node's own registry: two nodes in one process do not share it."""
+    """A node's metrics, in a private registry so that several nodes can share a process."""
 
     def __init__(self) -> None:
         self.registry = CollectorRegistry()
@@ -43,7 +43,7 @@ class Metrics:
             "medlock_height_blocks", "Height of the last committed block", registry=self.registry
         )
         self.view = Gauge(
-            "medlock_consensus_view", "View at the height being decided", registry=self.registry
+            "medlock_consensus_view", "Current view of the next height", registry=self.registry
         )
         self.view_changes = Counter(
             "medlock_consensus_decided_above_view_zero_total",
@@ -52,11 +52,11 @@ class Metrics:
         )
         self.observing = Gauge(
             "medlock_observing",
-            "1 where this node has no seat in consensus, or not its key",
+            "1 if this node is not a validator or lacks its consensus key",
             registry=self.registry,
         )
         self.peers = Gauge(
-            "medlock_peers_connected", "Members with both connections", registry=self.registry
+            "medlock_peers_connected", "Peers with a consensus connection", registry=self.registry
         )
         self.transactions = Counter(
             "medlock_transactions_committed_total",
@@ -66,19 +66,19 @@ class Metrics:
         )
         self.refused_proposals = Counter(
             "medlock_proposals_refused_total",
-            "Proposed blocks that this node does not vote for",
+            "Proposed blocks that this node rejected",
             ["code"],
             registry=self.registry,
         )
         self.refused = Counter(
             "medlock_transactions_refused_total",
-            "Submitted transactions that were refused",
+            "Transactions that were not admitted to the mempool",
             ["code"],
             registry=self.registry,
         )
         self.failed_messages = Counter(
             "medlock_messages_failed_total",
-            "Messages of peers on which this node failed unexpectedly",
+            "Peer messages that caused an unexpected error",
             registry=self.registry,
         )
         self.mempool_bytes = Gauge(
@@ -91,13 +91,13 @@ class Metrics:
         )
         self.execution = Histogram(
             "medlock_block_execution_seconds",
-            "Executing a block",
+            "Time to execute a block",
             buckets=_SECONDS,
             registry=self.registry,
         )
         self.commit = Histogram(
             "medlock_block_commit_seconds",
-            "Making a block durable",
+            "Time to write a block to disk",
             buckets=_SECONDS,
             registry=self.registry,
         )
@@ -112,13 +112,13 @@ class Metrics:
         )
         self.not_ready = Gauge(
             "medlock_not_ready",
-            "1 for each reason for which this node cannot do its work",
+            "1 for each reason that this node is not ready",
             ["reason"],
             registry=self.registry,
         )
         self.warnings = Gauge(
             "medlock_warnings",
-            "Warnings of each kind that the status of this node shows",
+            "Current warnings in this node's status, by code",
             ["code"],
             registry=self.registry,
         )

@@ -1,5 +1,4 @@
-"""Implements the interface for the API and the gateway (`node.backend.Backend`) with the node's
-components."""
+"""Implements `node.backend.Backend`, where the methods are documented, on a running node."""
 
 from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from typing import Any, Final, TypeVar
@@ -23,9 +22,9 @@ from p2p.mesh import Channel
 
 T = TypeVar("T")
 BACKLOG_BLOCKS: Final = 2
-"""The number of full blocks of own transactions above which submissions are delayed."""
+"""Submissions are delayed once this many full blocks of this member's transactions wait."""
 BACKLOG_S: Final = 1.0
-"""The longest delay: without a quorum the mempool fills up, and then refuses."""
+"""The longest delay. Without a quorum the mempool eventually fills and rejects submissions."""
 
 
 class NodeBackend:
@@ -45,12 +44,11 @@ class NodeBackend:
         self._receipts = ReceiptWriter(parts.store)
         self._removal = RemovalStatus(parts.me, parts.genesis, parts.store)
         self.gateway: Callable[[], dict[str, Any]] | None = None
-        """The gateway's part of `status`, if the node has one."""
+        """Returns the gateway's part of `status`, if the node has a gateway."""
 
     # Transactions.
 
     async def submit(self, raw: bytes, attachments: Sequence[bytes]) -> bytes:
-        """See `Backend.submit`."""
         outcome = (await self.submit_many([(raw, attachments)]))[0]
         if isinstance(outcome, Exception):
             raise outcome
@@ -59,7 +57,6 @@ class NodeBackend:
     async def submit_many(
         self, submissions: Sequence[tuple[bytes, Sequence[bytes]]]
     ) -> list[bytes | Exception]:
-        """See `Backend.submit_many`."""
         node, parts = self._node, self._node.parts
         await self._await_capacity()
         known = [parts.mempool.find(raw) for raw, _ in submissions]
@@ -89,9 +86,8 @@ class NodeBackend:
         return outcomes
 
     async def _await_capacity(self) -> None:
-        """Delays submissions while blocks do not keep up with those of this member: checking new
-        ones would take processor time from the votes that reduce the backlog. Whatever others have
-        waiting delays nobody here."""
+        """Delays submissions while this member has a backlog, because validating more would take
+        CPU time from the votes that clear it. Other members' backlogs cause no delay."""
         backlog = BACKLOG_BLOCKS * self._node.parameters.block_transactions_max
         if self._node.parts.mempool.backlog(self.me) >= backlog:
             await self._node.waiting.next_height(BACKLOG_S)
@@ -135,7 +131,6 @@ class NodeBackend:
         return entry.id
 
     async def committed(self, transaction_id: bytes, timeout_s: float) -> Committed | None:
-        """See `Backend.committed`."""
         commit = self._find_commit(transaction_id)
         if commit is not None:
             return commit
@@ -151,37 +146,29 @@ class NodeBackend:
         return Committed(height, index, results[index])
 
     def pending(self, transaction_id: bytes) -> bool:
-        """See `Backend.pending`."""
         return transaction_id in self._node.parts.mempool
 
     async def receipt(self, transaction_id: bytes) -> bytes | None:
-        """See `Backend.receipt`."""
         return await self.in_thread(lambda: self._receipts.write(transaction_id))
 
     def heights(self, after: int) -> AsyncIterator[int]:
-        """See `Backend.heights`."""
         return self._node.waiting.heights(after)
 
     def fresh(self, height: int) -> FreshBlock | None:
-        """See `Backend.fresh`."""
         return self._node.waiting.fresh(height)
 
     def announce(self, attachments: Sequence[bytes]) -> None:
-        """Tells the peers that these are here."""
         self._node.replication.announce(attachments)
 
     def uploaded(self, attachment: bytes, size: int) -> None:
-        """See `Backend.uploaded`."""
         self._node.replication.uploaded(attachment, size)
 
     async def in_thread(self, work: Callable[[], T]) -> T:
-        """See `Backend.in_thread`."""
         return await CHOSEN.get(self._node.parts.api_workers).run(work)
 
     # Status.
 
     def status(self) -> dict[str, Any]:
-        """See `Backend.status`."""
         node = self._node
         replica, tip = node.engine.replica, node.engine.tip
         return {
@@ -235,7 +222,6 @@ class NodeBackend:
         }
 
     def consensus(self) -> dict[str, Any]:
-        """See `Backend.consensus`."""
         explanation = self._node.engine.replica.explain()
         now = self._node.parts.clock.monotonic_s()
         peers, override = self._node.parts.mesh.peers(), self._node.vote_override
@@ -243,7 +229,6 @@ class NodeBackend:
         return {**stall, "reasons": [reason.document() for reason in self.reasons()]}
 
     def peers(self) -> list[dict[str, Any]]:
-        """See `Backend.peers`."""
         now = self._node.parts.clock.monotonic_s()
         return [
             {
@@ -275,25 +260,19 @@ class NodeBackend:
         return None if report is None else asdict(report)
 
     def reasons(self) -> tuple[Reason, ...]:
-        """See `Backend.reasons`."""
         return self._node.health.reasons()
 
     def list_evidence(self) -> tuple[VerifiedEvidence, ...]:
-        """See `Backend.list_evidence`."""
         return self._node.evidence_pool.list_evidence()
 
     def can_commit(self) -> bool:
-        """See `Backend.can_commit`."""
         return not is_any(self.reasons(), CUT_OFF)
 
     def readiness(self) -> tuple[SignedReadiness, ...]:
-        """See `Backend.readiness`."""
         return self._node.readiness()
 
     def cut_links(self, members: Collection[str]) -> None:
-        """See `Backend.cut_links`."""
         self._node.parts.mesh.cut(members)
 
     def heal_links(self) -> None:
-        """See `Backend.heal_links`."""
         self._node.parts.mesh.heal()

@@ -1,4 +1,4 @@
-"""Passes the mesh's events on to a node, and contains what goes wrong while it handles them."""
+"""Forwards mesh events to a node and contains errors in its handlers."""
 
 from collections.abc import Awaitable
 
@@ -9,16 +9,15 @@ from p2p.mesh import Channel
 
 
 class PeerEvents:
-    """Forwards the mesh's events to the node: the mesh is created first, and calls nothing before
-    `node` is set."""
+    """Implements `NetworkEvents`. The mesh is created first, so set `node` before it runs."""
 
     node: MemberNode
 
     def frame(
         self, member: str, channel: Channel, kind: int, payload: bytes
     ) -> Awaitable[None] | None:
-        """See `MemberNode.frame`. An unexpected exception fails this message only, except in
-        consensus: a replica in an unknown state must not vote."""
+        """Dispatches a frame. An unexpected error fails only this message, except on the consensus
+        channel, where it propagates because a replica in an unknown state must not vote."""
         try:
             return self.node.frame(member, channel, kind, payload)
         except InvalidMessage:
@@ -30,9 +29,9 @@ class PeerEvents:
             return None
 
     def connected(self, member: str, channel: Channel) -> None:
-        """See `MemberNode.connected_to`."""
+        """Forwards an opened connection to the node."""
         self.node.connected_to(member, channel)
 
     def disconnected(self, member: str, channel: Channel) -> None:
-        """See `MemberNode.disconnected_from`."""
+        """Forwards a closed connection to the node."""
         self.node.disconnected_from(member, channel)

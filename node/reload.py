@@ -1,8 +1,7 @@
-"""What an operator changes while a node runs: its log, the certificate of its API, the keys of its
-clients, the addresses of its peers.
+"""Reloads a running node's logging, API certificate, client keys and peer addresses.
 
-All of it is read and checked first, so a configuration with an error changes nothing. How it went
-stands in the log and in `DIR/log/reload.json`, where `medlock node reload` reads it.
+Everything is read and validated first, so an invalid configuration changes nothing. The outcome is
+logged and written to `DIR/log/reload.json`, where the reload command reads it.
 """
 
 import asyncio
@@ -27,10 +26,8 @@ _TLS: Final = frozenset(("api_tls_certificate", "api_tls_key"))
 
 
 class Outcome(msgspec.Struct, frozen=True):
-    """How a reload went. Settings are named as in node.toml; `error` is an `OperatorError`'s.
-
-    `changed` ones are in force, those in `restart` take effect when the node starts again.
-    """
+    """The outcome of a reload. `changed` lists the node.toml settings that were applied, and
+    `restart` those that need a restart. `error` has the fields of an `OperatorError`."""
 
     pid: int
     number: int
@@ -40,7 +37,7 @@ class Outcome(msgspec.Struct, frozen=True):
 
 
 def read_outcome(directory: Directory) -> Outcome | None:
-    """How the last reload in `directory` went; None where there was none."""
+    """Returns the outcome of the last reload in `directory`, or None if there was none."""
     try:
         return msgspec.json.decode(directory.reload_path.read_bytes(), type=Outcome)
     except (FileNotFoundError, msgspec.DecodeError):
@@ -49,7 +46,7 @@ def read_outcome(directory: Directory) -> Outcome | None:
 
 @dataclass(frozen=True, slots=True)
 class _Prepared:
-    """Everything that a reload needs, read and checked."""
+    """The loaded and validated inputs of a reload."""
 
     config: NodeConfig
     certificate: Certificate | None
@@ -57,7 +54,7 @@ class _Prepared:
 
 
 class Reloader:
-    """Reloads whenever it is asked to; no failure of that ends the node."""
+    """Reloads the configuration on request. A failed reload never stops the node."""
 
     def __init__(
         self,
@@ -68,8 +65,8 @@ class Reloader:
         runner: Runner,
         readdress: Callable[[Mapping[str, str]], None],
     ) -> None:
-        """`config` is what the node runs with, `reread` what it would start with now; `readdress`
-        takes the addresses that replace those in the ledger."""
+        """`config` is the running configuration, and `reread` loads the current one. `readdress`
+        receives the peer addresses that override those on the chain."""
         self._directory = directory
         self._config = config
         self._reread = reread
@@ -79,7 +76,7 @@ class Reloader:
         self._count = 0
 
     async def run(self, wanted: asyncio.Event) -> None:
-        """Reloads each time that `wanted` is set, until cancelled."""
+        """Reloads each time that `wanted` is set, until canceled."""
         while True:
             await wanted.wait()
             wanted.clear()
@@ -95,22 +92,22 @@ class Reloader:
         try:
             prepared = await asyncio.to_thread(self._prepare)
             changed, restart = self._apply(prepared)
-        except Exception as error:  # noqa: BLE001 - a node goes on whatever is wrong with its files
+        except Exception as error:  # noqa: BLE001 - a bad file must not stop the node
             explained = _as_operator_error(error)
             _LOG.error(
-                "the configuration was not reloaded, and nothing has changed: %s",
+                "reload failed, and nothing was changed: %s",
                 explained.cause,
                 extra={"code": explained.code},
             )
             shown = {name: getattr(explained, name) for name in ("code", "cause", "why", "fix")}
             return Outcome(os.getpid(), self._count, error=shown)
-        _LOG.info("the configuration was reloaded", extra={"changed": ", ".join(changed)})
+        _LOG.info("configuration reloaded", extra={"changed": ", ".join(changed)})
         if restart:
             _LOG.warning("these settings need a restart: %s", ", ".join(restart))
         return Outcome(os.getpid(), self._count, changed, restart)
 
     def _prepare(self) -> _Prepared:
-        """In a thread: files can be slow."""
+        """Loads and validates all files. Runs in a thread, because disk I/O can be slow."""
         config = self._reread()
         self._registered.check()
         files = tls_files(config)
@@ -122,12 +119,12 @@ class Reloader:
         return _Prepared(config, certificate, sink)
 
     def _apply(self, prepared: _Prepared) -> tuple[tuple[str, ...], tuple[str, ...]]:
-        """The settings that are in force now, and those that need a restart."""
+        """Applies the settings. Returns those that changed and those that need a restart."""
         old, new = self._config, prepared.config
         differing = {name for name in SETTINGS if getattr(old, name) != getattr(new, name)}
         changed = {name for name in differing if SETTINGS[name].reloads}
         if (tls_files(old) is None) != (prepared.certificate is None):
-            changed -= _TLS  # an open port cannot begin or cease to speak it
+            changed -= _TLS  # TLS cannot be switched on or off for an open port
         elif prepared.certificate is not None:
             self._runner.renew(prepared.certificate)
         self._readdress(new.peers)
@@ -141,7 +138,7 @@ def _toml_names(names: Set[str]) -> tuple[str, ...]:
 
 
 def tls_files(config: NodeConfig) -> TlsFiles | None:
-    """The files of the API's certificate; None where it speaks no TLS."""
+    """Returns the API's certificate and key files, or None if TLS is disabled."""
     if config.api_tls_certificate is None or config.api_tls_key is None:
         return None
     return TlsFiles(config.api_tls_certificate, config.api_tls_key)

@@ -1,5 +1,4 @@
-"""This release beside the chain and the peers: what it has, where they differ, and when it has to
-stop (docs/adr/0048)."""
+"""Checks this software version for compatibility with the chain and with peers (ADR 0048)."""
 
 from collections.abc import Iterator, Sequence
 from importlib.metadata import version
@@ -19,7 +18,7 @@ WARNING_CODES: Final[tuple[WarningCode, ...]] = get_args(WarningCode)
 
 
 class NodeWarning(Value, frozen=True):
-    """What an operator has to act on, although the node may still do its work."""
+    """A problem that needs an operator's attention, although the node may still be working."""
 
     code: WarningCode
     cause: str
@@ -27,15 +26,15 @@ class NodeWarning(Value, frozen=True):
 
 
 def installed_software() -> SoftwareVersion:
-    """What this installation has."""
+    """Returns the installed version, with the rules and wire versions that it supports."""
     return SoftwareVersion(VERSION, max(RULE_SETS), min(WIRE_VERSIONS), max(WIRE_VERSIONS))
 
 
 def check_software(
     software: SoftwareVersion, version: int, activation: ActivationEntry | None
 ) -> None:
-    """Raises `OperatorError` (E037) if `software` lacks the rules of `version`, which is that of the
-    next block; `activation` is the latest one."""
+    """Raises `OperatorError` (E037) if `software` does not implement rules `version`, which the
+    next block requires. `activation` is the latest activation on the chain."""
     if version > software.rules_version:
         needs = f"this chain needs version {version} of the rules"
         if activation is not None:
@@ -49,29 +48,35 @@ def warnings_of(
     activation: ActivationEntry | None,
     peers: Sequence[PeerView],
 ) -> Iterator[NodeWarning]:
-    """For a node of `software`, whose state has `activation` as its latest one."""
+    """Yields warnings about upcoming rules and peers that `software` is incompatible with."""
     if activation is not None and activation.version > software.rules_version:
         yield NodeWarning(
             "software.too_old",
-            f"{_needs(activation)}; this node runs {software.name}, and will stop there",
-            "stop the node, install that release, and start the node again",
+            f"{_needs(activation)}; this node runs {software.name} and will stop at that height",
+            "stop the node, install that version and start the node again",
         )
     for peer in peers:
         if peer.genesis_hash is not None and peer.genesis_hash != genesis_hash:
             yield NodeWarning(
                 "peer.other_genesis",
-                f"{peer.member} has the genesis {fingerprint(peer.genesis_hash)}, and this node "
-                f"has {fingerprint(genesis_hash)}: they cannot connect",
-                "compare the fingerprints of medlock genesis show with the other members; whoever "
-                "differs needs the consortium's genesis.json, and an empty data/",
+                (
+                    f"{peer.member} has genesis {fingerprint(peer.genesis_hash)} but this node "
+                    f"has {fingerprint(genesis_hash)}, so they cannot connect"
+                ),
+                (
+                    "compare the fingerprint from medlock genesis show with the other members; "
+                    "the node that differs needs the consortium's genesis.json and an empty data/"
+                ),
             )
         elif peer.software is not None and common_version(software, peer.software) is None:
             older = peer.member if peer.software.wire_max < software.wire_min else "this node"
             yield NodeWarning(
                 "peer.other_version",
-                f"{peer.member} runs Medlock {peer.software.name}, and this node runs "
-                f"{software.name}: they are too far apart to connect",
-                f"upgrade {older}; its store is kept",
+                (
+                    f"{peer.member} runs Medlock {peer.software.name} and this node runs "
+                    f"{software.name}; these versions are too far apart to connect"
+                ),
+                f"upgrade {older}; its data is kept",
             )
 
 

@@ -1,9 +1,8 @@
-"""Who had a seat in consensus at which height, and when the node of a member that lost its own may
-be switched off.
+"""Looks up the validator set by height, and decides when a removed validator can shut down safely.
 
-The vote that removes a validator may need that validator itself: of two, both decide it. If it has
-decided the block and is switched off at once, those who remain may lack its vote, and can never
-decide anything any more. So it stays until they have the block.
+The block that removes a validator may need that validator's own vote. If it shut down right after
+deciding the block, the others could be left without a quorum forever. So it must stay up until they
+have the block too.
 """
 
 from typing import Any
@@ -15,13 +14,13 @@ from storage.protocols import Store
 
 
 def validators_at(store: Store, genesis: Genesis, height: int) -> ValidatorSet:
-    """Who votes at `height`, which is at most one above the tip."""
+    """Returns the validator set of `height`, which must be at most one above the tip."""
     raw = store.validators_at(height)
     return genesis.validators if raw is None else ValidatorSet.decode(raw)
 
 
 class RemovalStatus:
-    """Knows since when this member has no seat; looks anew where the validators change."""
+    """Finds the block that removed this member from the validator set, and caches the result."""
 
     def __init__(self, me: str, genesis: Genesis, store: Store) -> None:
         self._me = me
@@ -30,8 +29,8 @@ class RemovalStatus:
         self._seen: tuple[ValidatorSet, int | None] | None = None
 
     def document(self, replica: Replica) -> dict[str, Any] | None:
-        """For `status`: the block that took the seat, and whether the others can go on without this
-        node. None for a validator, and for a member that never was one."""
+        """Returns the height of the removal and whether the node can stop safely, for `status`.
+        Returns None if the member is a validator or never was one."""
         validators = replica.tip.validators
         if self._seen is None or self._seen[0] != validators:
             self._seen = validators, self._lost_at(validators, replica.tip.header.height)

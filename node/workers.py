@@ -1,4 +1,4 @@
-"""Threads for work that would hold up the event loop: crypto, LevelDB, fsync."""
+"""Worker threads for work that would block the event loop: cryptography, LevelDB and fsync."""
 
 import asyncio
 from collections.abc import Callable, Iterator
@@ -11,20 +11,20 @@ T = TypeVar("T")
 
 
 class Workers(Protocol):
-    """Somewhere to run blocking work; a simulation runs it on the spot."""
+    """An executor for blocking work. The simulator's version runs it inline."""
 
     async def run(self, work: Callable[[], T]) -> T:
-        """The result of `work()`; its exceptions pass through."""
+        """Runs `work` and returns its result or raises its exception."""
         ...
 
 
 CHOSEN: Final = ContextVar[Workers]("workers")
-"""Where `Backend.in_thread` runs the work of the current task, if not in the API's threads."""
+"""Overrides the workers that `Backend.in_thread` uses for the current task."""
 
 
 @contextmanager
 def using(workers: Workers) -> Iterator[None]:
-    """Chooses `workers` for the current task, and for the tasks that it starts."""
+    """Uses `workers` for the current task and any tasks that it starts."""
     token = CHOSEN.set(workers)
     try:
         yield
@@ -33,15 +33,15 @@ def using(workers: Workers) -> Iterator[None]:
 
 
 class ThreadWorkers:
-    """A pool of threads."""
+    """A `Workers` implementation backed by a thread pool."""
 
     def __init__(self, threads: int) -> None:
         self._pool = ThreadPoolExecutor(threads, thread_name_prefix="medlock")
 
     async def run(self, work: Callable[[], T]) -> T:
-        """The result of `work()`, computed in a thread."""
+        """Runs `work` in a thread and returns its result."""
         return await asyncio.get_running_loop().run_in_executor(self._pool, work)
 
     def close(self) -> None:
-        """Waits for what runs; nothing new is taken."""
+        """Stops accepting work and waits for the running work to finish."""
         self._pool.shutdown(wait=True)

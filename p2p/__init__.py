@@ -1,1 +1,1 @@
-"""Connections between members' nodes: mutual TLS 1.3 over WebSocket, dialling, limits, gossip."""
+"""The peer network: WebSocket over mutual TLS 1.3, with dialing, rate limits and gossip."""

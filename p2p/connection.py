@@ -1,7 +1,6 @@
-"""One open connection: reads frames, writes what its outbox holds, notices when it is dead.
+"""One open connection: reads frames, writes its outbox and detects a dead peer.
 
-Lives from the accepted Hello to the last byte. Must not know what frames mean, who else is
-connected, or what becomes of a peer that misbehaves.
+It exists from the completed handshake until the socket closes, and does not interpret frames.
 """
 
 import asyncio
@@ -20,20 +19,20 @@ from p2p.outbox import Outbox
 from p2p.rate import Bucket
 
 Socket = web.WebSocketResponse[Literal[False]] | ClientWebSocketResponse[Literal[False]]
-"""Both ends of aiohttp's WebSocket, with text left undecoded."""
+"""Either end of an aiohttp WebSocket, with text left undecoded."""
 
 FRAME_COST_BYTES: Final = 256
-"""What a received frame costs beside its bytes, in the count of the rate limit."""
+"""The fixed cost that each received frame adds to the rate limit."""
 LONG_S: Final = 0.001
-"""After a frame that took so long, others have their turn."""
+"""After a frame that takes longer than this to handle, the reader yields to other tasks."""
 CLOSE_GOING_AWAY: Final = 1001
 CLOSE_POLICY: Final = 1008
 
 
 class Connection:
-    """Exactly one `serve` a connection; everything else is synchronous and never blocks."""
+    """An open connection. Call `serve` exactly once; all other methods are non-blocking."""
 
-    def __init__(  # noqa: PLR0913 - what a connection is; made in one place
+    def __init__(  # noqa: PLR0913 - constructed in one place
         self,
         socket: Socket,
         *,
@@ -48,9 +47,9 @@ class Connection:
         wall_ms: Callable[[], int],
         frame: Callable[["Connection", int, bytes], Awaitable[None] | None],
     ) -> None:
-        """`dialer` is the member that dialled, `instance` the peer's nonce, `version` that of the
-        wire. `frame` is called for each frame; it may raise `InvalidMessage` and may return what to
-        wait for."""
+        """`dialer` is the member that dialed, `instance` the peer's nonce and `version` the wire
+        version. `frame` handles each frame; it may raise `InvalidMessage` or return an awaitable.
+        """
         self.member = member
         self.channel = channel
         self.dialer = dialer
@@ -61,9 +60,9 @@ class Connection:
         self.bytes_in = self.bytes_out = 0
         self.rtt_s: float | None = None
         self.clock_offset_ms: int | None = None
-        """How far the peer's wall clock is ahead of ours, by its last pong."""
+        """How far the peer's wall clock is ahead of ours, according to its last pong."""
         self.delay_s = 0.0
-        """Development switch: how long a frame waits before it leaves."""
+        """An artificial delay for outgoing frames, for development."""
         self.ended: str | None = None
         self.fault: InvalidMessage | None = None
         self.outbox = Outbox(limits.queue_bytes_max(channel))
@@ -83,10 +82,10 @@ class Connection:
         self._writing_since: float | None = None
 
     def send(self, frame: frames.Frame, *, droppable: bool) -> bool:
-        """Queues a frame; False where the connection is ending or full."""
+        """Queues a frame. Returns False if the connection is closing or its queue is full."""
         frame = frame[0], versions.outgoing(self.version, *frame)
         size = len(frame[1]) + frames.HEADER_BYTES
-        assert size <= self._limits.frame_bytes_max(self.channel), "the peer would refuse it"
+        assert size <= self._limits.frame_bytes_max(self.channel), "the frame is too large"
         if self.ended is not None:
             return False
         if not self.outbox.put(frame, self._due_s(), droppable=droppable):
@@ -97,7 +96,7 @@ class Connection:
         return True
 
     def close(self, reason: str, *, fault: InvalidMessage | None = None) -> None:
-        """Ends `serve` soon; the first reason is the one that counts."""
+        """Makes `serve` return soon. Only the first reason is recorded."""
         if self.ended is None:
             self.ended = reason
             self.fault = fault
@@ -105,13 +104,14 @@ class Connection:
         self._closing.set()
 
     def probe(self) -> None:
-        """The peer behaves as if this connection were dead: it must answer soon."""
+        """Pings a peer that seems to consider this connection dead; `tick` enforces the
+        deadline."""
         if self._probe_from is None:
             self._probe_from = self._clock()
             self._ping()
 
     def tick(self) -> None:
-        """Called every `Limits.tick_s`: sends pings, closes what is silent or stuck."""
+        """Sends pings and closes a silent or stalled connection. Called every `Limits.tick_s`."""
         now = self._clock()
         limits = self._limits
         if self._probe_from is not None and self.last_heard > self._probe_from:
@@ -119,22 +119,22 @@ class Connection:
         if now - self.last_heard > limits.silence_s:
             self.close("silent")
         elif self._probe_from is not None and now - self._probe_from > limits.probe_s:
-            self.close("silent when asked")
+            self.close("no response to a probe")
         elif self._writing_since is not None and now - self._writing_since > limits.stalled_write_s:
-            self.close("takes no bytes")
+            self.close("write stalled")
         elif not self._ping_open and now - self._ping_sent >= limits.ping_s:
             self._ping()
 
     async def serve(self) -> None:
-        """Until the connection ends; `ended` and `fault` then say why."""
+        """Runs until the connection ends. `ended` and `fault` then give the reason."""
         try:
             async with asyncio.TaskGroup() as tasks:
                 parts = [
                     tasks.create_task(self._close_on_error(self._read())),
                     tasks.create_task(self._close_on_error(self._write())),
                 ]
-                # No exception ends this group: in Python 3.11 one that meets a cancellation from
-                # outside would swallow it, and the node could not be stopped.
+                # Never end this group with an exception: in Python 3.11, one that coincides with an
+                # outside cancellation swallows it, and the node could not be stopped.
                 await self._closing.wait()
                 for part in parts:
                     part.cancel()
@@ -152,7 +152,7 @@ class Connection:
 
     async def _close_socket(self) -> None:
         reason = (self.ended or "").encode()[:100]
-        with suppress(ClientError, OSError):  # a time-out is an OSError too
+        with suppress(ClientError, OSError):  # includes TimeoutError
             async with asyncio.timeout(self._limits.close_s):
                 await self._socket.close(code=self._close_code, message=reason)
 
@@ -198,11 +198,11 @@ class Connection:
         elif kind is WSMsgType.ERROR and isinstance(content, WebSocketError):
             too_large = content.code == 1009
             code = "frame.too_large" if too_large else "frame.malformed"
-            raise InvalidMessage(code, "frame", "refused by the WebSocket reader")
+            raise InvalidMessage(code, "frame", "rejected by the WebSocket reader")
         elif kind is WSMsgType.ERROR:
             self.close(f"lost: {type(content).__name__}")
         else:
-            raise InvalidMessage("frame.not_binary", "frame", "neither text nor control frames")
+            raise InvalidMessage("frame.not_binary", "frame", "expected a binary message")
 
     async def _write(self) -> None:
         loop = asyncio.get_running_loop()
@@ -235,7 +235,7 @@ class Connection:
         token, remote = payload[:PING_TOKEN_BYTES], payload[PING_TOKEN_BYTES:]
         latest = self._ping_count.to_bytes(PING_TOKEN_BYTES, "big")
         if not self._ping_open or token > latest:
-            raise InvalidMessage("frame.unasked_pong", "frame", "answers no ping")
+            raise InvalidMessage("frame.unasked_pong", "frame", "no matching ping was sent")
         if token == latest:
             self.rtt_s = self._clock() - self._ping_sent
             remote_ms = int.from_bytes(remote, "big") + round(500 * self.rtt_s)

@@ -1,7 +1,4 @@
-"""The dialling side of a connection: back-off, and one attempt at TLS and HTTP upgrade.
-
-Must not know who is connected already or what a Hello says.
-"""
+"""Outbound connections: retry backoff, and a single attempt at TLS and the HTTP upgrade."""
 
 from random import Random
 from ssl import SSLContext
@@ -14,14 +11,13 @@ from p2p.limits import Limits
 from p2p.mesh import Channel
 
 PATH = "/medlock/peer/"
-"""Followed by the channel."""
+"""The URL path prefix, which is followed by the channel name."""
 
 
 class Backoff:
-    """Jittered exponential delays: between half of, and the whole of, base × 2^failures, capped.
+    """Capped exponential backoff, jittered to between 50% and 100% of base × 2^failures.
 
-    The jitter keeps the nodes of a consortium, which lose a peer at the same moment, from calling
-    it back at the same moment.
+    Nodes tend to lose a peer at the same time; the jitter keeps them from redialing in lockstep.
     """
 
     def __init__(self, base_s: float, cap_s: float, rng: Random) -> None:
@@ -31,22 +27,22 @@ class Backoff:
         self._next_s = base_s
 
     def next_s(self) -> float:
-        """How long to wait before the next attempt."""
+        """Returns the delay before the next attempt."""
         ceiling_s = min(self._cap_s, self._next_s)
         self._next_s = min(self._cap_s, ceiling_s * 2)
         return ceiling_s * self._rng.uniform(0.5, 1.0)
 
     def reset(self) -> None:
-        """An attempt went well, or there is a reason to believe that the next one will."""
+        """Returns to the base delay."""
         self._next_s = self._base_s
 
 
 async def dial(
     session: ClientSession, address: str, channel: Channel, context: SSLContext, limits: Limits
 ) -> tuple[ClientWebSocketResponse[Literal[False]], bytes | None]:
-    """An upgraded socket to `address` ("host:port") and the certificate (DER) at its other end.
+    """Connects to "host:port" and returns the WebSocket and the peer's DER certificate.
 
-    Raises `aiohttp.ClientError` or `OSError`, whatever the address is. The caller bounds the time.
+    Raises only `aiohttp.ClientError` or `OSError`. The caller must apply a timeout.
     """
     try:
         check_address(address, "address")
@@ -62,8 +58,8 @@ async def dial(
     except (ClientError, OSError):
         raise
     except Exception as error:
-        # Other members choose the address. Whatever exception it causes, in the URL parser or in
-        # the resolver for example, must not end this node.
-        raise ConnectionError(f"not an address ({type(error).__name__})") from error
+        # Other members choose the address, so no exception that it causes (in the URL parser or the
+        # resolver, for example) may stop this node.
+        raise ConnectionError(f"invalid address ({type(error).__name__})") from error
     tls = socket.get_extra_info("ssl_object")
     return socket, tls.getpeercert(binary_form=True) if tls else None

@@ -1,8 +1,7 @@
-"""Frames: version byte ‖ kind byte ‖ payload, one WebSocket message each.
+"""The frame format: version byte ‖ kind byte ‖ payload, one frame per WebSocket message.
 
-Small frames share a message: a batch's payload is a row of (kind byte ‖ length, 4 bytes big-endian
-‖ payload). Kinds below 16 belong to this layer. The version is the one that the greeting agreed on.
-Pure.
+Small frames are batched; a batch's payload is a sequence of (kind byte ‖ 4-byte big-endian length ‖
+payload). Kinds below 16 are reserved for this layer. The handshake sets the version.
 """
 
 from collections.abc import Sequence
@@ -26,27 +25,24 @@ Frame = tuple[int, bytes]
 
 
 def encode(frames: Sequence[Frame], version: int) -> bytes:
-    """One WebSocket message with `frames`, of which there is at least one.
-
-    A `PING` or `PONG` travels alone.
-    """
+    """Encodes one or more frames as a WebSocket message. `PING` and `PONG` must be sent alone."""
     if len(frames) == 1:
         kind, payload = frames[0]
         return bytes((version, kind)) + payload
-    assert all(kind >= FIRST_KIND for kind, _ in frames), "control frames travel alone"
+    assert all(kind >= FIRST_KIND for kind, _ in frames), "control frames cannot be batched"
     parts = ((_ENTRY.pack(kind, len(payload)), payload) for kind, payload in frames)
     return b"".join((bytes((version, BATCH)), *chain.from_iterable(parts)))
 
 
 def decode(raw: bytes, frames_max: int, version: int) -> list[Frame]:
-    """The frames in a WebSocket message, or `InvalidMessage` (`frame.*`)."""
+    """Returns the frames in a WebSocket message. Raises `InvalidMessage` (`frame.*`)."""
     if len(raw) < HEADER_BYTES:
         raise InvalidMessage("frame.malformed", "frame", "shorter than its header")
     if raw[0] != version:
         raise InvalidMessage(
             "frame.version_unsupported",
             "frame.version",
-            f"frame version {raw[0]}, the greeting agreed on {version}",
+            f"frame version {raw[0]}, but the handshake agreed on {version}",
         )
     kind = raw[1]
     if kind >= FIRST_KIND:
@@ -54,7 +50,7 @@ def decode(raw: bytes, frames_max: int, version: int) -> list[Frame]:
     if kind == BATCH:
         return _decode_batch(raw, frames_max)
     if len(raw) - HEADER_BYTES != _CONTROL_BYTES.get(kind):
-        raise InvalidMessage("frame.malformed", "frame.kind", "no such control frame")
+        raise InvalidMessage("frame.malformed", "frame.kind", "invalid control frame")
     return [(kind, raw[HEADER_BYTES:])]
 
 
@@ -64,15 +60,17 @@ def _decode_batch(raw: bytes, frames_max: int) -> list[Frame]:
     while position < len(raw):
         start = position + _ENTRY.size
         if start > len(raw):
-            raise InvalidMessage("frame.malformed", "frame.batch", "cut inside an entry")
+            raise InvalidMessage("frame.malformed", "frame.batch", "truncated entry header")
         kind, length = _ENTRY.unpack_from(raw, position)
         position = start + length
         if position > len(raw):
-            raise InvalidMessage("frame.malformed", "frame.batch", "an entry ends behind the frame")
+            raise InvalidMessage("frame.malformed", "frame.batch", "truncated entry payload")
         if kind < FIRST_KIND:
             raise InvalidMessage("frame.malformed", "frame.batch", "a control frame in a batch")
         if len(frames) == frames_max:
-            raise InvalidMessage("frame.too_many", "frame.batch", f"at most {frames_max}")
+            raise InvalidMessage(
+                "frame.too_many", "frame.batch", f"at most {frames_max} are allowed"
+            )
         frames.append((kind, raw[start:position]))
     if len(frames) < 2:
         raise InvalidMessage("frame.malformed", "frame.batch", "fewer than two frames")

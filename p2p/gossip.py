@@ -1,17 +1,13 @@
-"""Decides which transactions are sent to which peer, in which batches. Pure: ids, bytes and a given
-`now_s`.
+"""The gossip protocol: decides which transactions are sent to which peer, in which batches.
 
-In a mesh of at most `full_push_members_max` nodes, the node to which a transaction was submitted
-sends it to all others. In a larger one, its id is announced to all, and nodes without it request it
-from collections import OrderedDict
-from one announcer at a time. A node that received a transaction forwards it only to peers that are
-not connected to its source, so each transaction is sent once over a connection.
+In a mesh of at most `full_push_members_max` nodes, the node that receives a transaction from a
+client pushes it to all others. In a larger mesh it announces the ID, and nodes that lack the
+transaction request it from one announcer at a time. A node forwards a transaction only to peers
+that are not connected to its source, so it crosses each connection once.
 
-All of this may be lost or forgotten: a queue is full, an announcer slow, a mempool has no room. So
-whatever is still held after a while is offered again (`Reminders`), always by its id: an overloaded
-mesh in which everyone sent everything again would stay overloaded.
-
-Must not know transactions: the caller knows which are held (the mempool) and which were seen.
+Any of these messages can be dropped, so transactions that remain pending are offered again
+(`Reminders`). Repeated offers carry only IDs, because resending everything would keep an overloaded
+mesh overloaded. This module does no I/O and treats transactions as opaque.
 """
 
 import math
@@ -26,31 +22,30 @@ from p2p.wire import Announce, Request, TransactionBatch, TransactionItem
 
 @dataclass(frozen=True, slots=True)
 class GossipLimits:
-    """Counts are of ids, for one peer unless the name says otherwise."""
+    """Limits for gossip. Unless the name says otherwise, they apply to each peer."""
 
     full_push_members_max: int = 8
     batch_bytes_max: int = 1 << 20
-    """Reached by several items together; one item may be larger."""
+    """The size limit of a batch. A single transaction may exceed it."""
     batch_items_max: int = 1_024
     waiting_ids_max: int = 65_536
     asked_ids_max: int = 8_192
     bytes_per_s: int = 64 << 20
-    """Of transactions for one peer, after one second's worth at once: it may ask again and again
-    for what it has."""
+    """The send rate, with a one-second burst. It stops a peer from requesting without end."""
     response_s: float = 2.0
-    """How long an announcer may take before the next one is asked."""
+    """How long to wait for one announcer before asking the next."""
 
 
 @dataclass(slots=True)
 class _Peer:
-    """What has to be sent to one peer, oldest first, and how many ids were requested from it."""
+    """One peer's send queues, oldest first, and the number of IDs requested from it."""
 
     full: OrderedDict[bytes, None] = field(default_factory=OrderedDict)
     announced: OrderedDict[bytes, None] = field(default_factory=OrderedDict)
     requested: OrderedDict[bytes, None] = field(default_factory=OrderedDict)
     asked_count: int = 0
     throttled_until_s: float = -math.inf
-    """What it has got is within its `bytes_per_s` from then on."""
+    """The time until which sending is paused to stay within `bytes_per_s`."""
 
 
 @dataclass(slots=True)
@@ -61,11 +56,11 @@ class _Wanted:
 
 
 Send = Callable[[str, int, bytes], bool]
-"""(member, kind, payload) -> whether the frame was queued."""
+"""Takes (member, kind, payload) and returns whether the frame was queued."""
 
 
 class Gossip:
-    """One node's side of the gossip."""
+    """One node's gossip state."""
 
     def __init__(
         self,
@@ -73,29 +68,29 @@ class Gossip:
         held: Callable[[bytes], TransactionItem | None],
         arriving: Container[bytes],
     ) -> None:
-        """`held` returns a transaction that other nodes should still get, by its id.
-        `arriving` are the ids of those that came and are still to be checked."""
+        """`held` looks up a pending transaction by ID. `arriving` contains the IDs that have been
+        received but not yet validated."""
         self._limits = limits
         self._held = held
         self._arriving = arriving
         self._peers: dict[str, _Peer] = {}
-        # Ordered: in a dict, finding the first entry skips all that were removed before it.
+        # OrderedDict, because finding the first entry of a plain dict scans past deleted ones.
         self._wanted: OrderedDict[bytes, _Wanted] = OrderedDict()
         self._members_count = 1
 
     def set_members_count(self, count: int) -> None:
-        """How many nodes the mesh has, this one included: decides between push and announcement."""
+        """Sets the mesh size, including this node, which selects pushing or announcing."""
         self._members_count = count
 
     def connected(self, member: str, held_ids: Iterable[bytes] = ()) -> None:
-        """A peer has connected; `held_ids` are announced to it first."""
+        """Adds a peer and queues an announcement of `held_ids` for it."""
         self.disconnected(member)
         self._peers[member] = _Peer()
         for identifier in held_ids:
             self._enqueue(self._peers[member].announced, identifier)
 
     def disconnected(self, member: str) -> None:
-        """A peer has disconnected; what was requested from it is requested from others."""
+        """Removes a peer and redirects its outstanding requests to other announcers."""
         if self._peers.pop(member, None) is None:
             return
         for identifier, wanted in list(self._wanted.items()):
@@ -105,8 +100,8 @@ class Gossip:
     def add(
         self, identifier: bytes, *, source: str | None = None, direct: Collection[str] = ()
     ) -> None:
-        """This node has the transaction now. `source` is the peer that sent it (None: submitted
-        here), `direct` are the peers that get it from that source themselves."""
+        """Spreads a transaction that this node now has. `source` is the peer that sent it (None for
+        a client), and `direct` are the peers that the source reaches itself."""
         if self._wanted:
             self._settle(identifier)
         for member in self._peers:
@@ -114,13 +109,13 @@ class Gossip:
                 self._queue_for(member, identifier)
 
     def offer(self, ids: Collection[bytes]) -> None:
-        """Announces `ids` to all peers, whatever the size of the mesh: most of them have these."""
+        """Announces `ids` to all peers. They are never pushed, as most peers already have them."""
         for peer in self._peers.values():
             for identifier in ids:
                 self._enqueue(peer.announced, identifier)
 
     def announced(self, member: str, ids: Iterable[bytes], now_s: float) -> None:
-        """A peer announces `ids`, none of which this node has seen."""
+        """Requests the unseen `ids` from `member`, or records it as a fallback source."""
         if member not in self._peers:
             return
         for identifier in ids:
@@ -131,20 +126,19 @@ class Gossip:
                 wanted.others.append(member)
 
     def requested(self, member: str, ids: Iterable[bytes]) -> None:
-        """A peer requests `ids`."""
+        """Queues the transactions that a peer has requested."""
         peer = self._peers.get(member)
         if peer is not None:
             for identifier in ids:
                 self._enqueue(peer.full, identifier)
 
     def forget(self, identifier: bytes) -> None:
-        """The transaction is committed, refused or expired: it is not requested any more."""
+        """Stops requesting a transaction that was committed, rejected or has expired."""
         if self._wanted:
             self._settle(identifier)
 
     def flush(self, now_s: float, send: Send) -> None:
-        """Sends what is queued. What `send` refuses stays queued; the order for each peer is
-        kept."""
+        """Sends what is queued. Anything that `send` does not accept stays queued, in order."""
         self._ask_others(now_s)
         encoded: dict[tuple[bytes, ...], tuple[int, bytes]] = {}
         for member, peer in self._peers.items():
@@ -155,12 +149,12 @@ class Gossip:
 
     @property
     def waiting_ids(self) -> int:
-        """The number of queued ids, over all peers."""
+        """The total number of IDs queued for all peers."""
         return sum(len(n.full) + len(n.announced) for n in self._peers.values())
 
     @property
     def wanted_ids(self) -> int:
-        """The number of requested ids."""
+        """The number of IDs with an outstanding request."""
         return len(self._wanted)
 
     def _queue_for(self, member: str, identifier: bytes) -> None:
@@ -173,7 +167,7 @@ class Gossip:
             row.popitem(last=False)
         row[identifier] = None
 
-    # -- asking --------------------------------------------------------------------------------
+    # Requesting.
 
     def _ask(self, member: str, identifier: bytes, others: list[str], due_s: float) -> None:
         peer = self._peers[member]
@@ -194,26 +188,26 @@ class Gossip:
         self._settle(identifier)
         others = [member for member in wanted.others if member in self._peers]
         if others:
-            # Whoever is slow, or invents ids, has the most questions open.
+            # Peers that are slow or announce bogus IDs have the most outstanding requests.
             quickest = min(others, key=lambda member: self._peers[member].asked_count)
             others.remove(quickest)
             self._ask(quickest, identifier, others, due_s)
 
     def _ask_others(self, now_s: float) -> None:
-        # In order of time, for everyone gets equally long: what is not due yet costs nothing.
+        # All requests have the same timeout, so insertion order is also deadline order.
         while self._wanted:
             identifier, wanted = next(iter(self._wanted.items()))
             if wanted.due_s > now_s:
                 return
             due_s = now_s + self._limits.response_s
             if identifier in self._arriving:
-                # The peer is not slow, this node is: another copy would make it slower.
+                # The delay is local, and another copy would only add to it.
                 wanted.due_s = due_s
                 self._wanted.move_to_end(identifier)
             else:
                 self._ask_next(identifier, wanted, due_s)
 
-    # -- sending -------------------------------------------------------------------------------
+    # Sending.
 
     def _flush_ids(
         self,
@@ -237,7 +231,7 @@ class Gossip:
         now_s: float,
         send: Send,
     ) -> None:
-        """Peers that get the same batch get the same bytes, encoded once (`encoded`)."""
+        """Sends queued transactions. `encoded` caches batches that several peers receive."""
         for ids, items in self._batches(tuple(peer.full)):
             if peer.throttled_until_s > now_s:
                 return
@@ -274,22 +268,20 @@ class Gossip:
 
 
 class Reminders:
-    """When what a node holds is to be offered again: once every `interval_s`, in the order in which
-    that falls due."""
+    """Schedules pending transactions to be offered again every `interval_s`."""
 
     def __init__(self, interval_s: float) -> None:
         self._interval_s = interval_s
         self._rows: deque[tuple[float, Sequence[bytes]]] = deque()
-        """When they are due, and ids: in batches, for most are committed long before."""
+        """(due time, IDs) rows. IDs are batched because most are committed before they are due."""
 
     def add(self, ids: Sequence[bytes], now_s: float) -> None:
-        """These are held since now, or were just offered."""
+        """Schedules `ids` to be offered again one interval from now."""
         if ids:
             self._rows.append((now_s + self._interval_s, ids))
 
     def due(self, now_s: float, count_max: int, held: Container[bytes]) -> list[bytes]:
-        """At most `count_max` ids that are due and `held`; they are due again after another
-        interval. What is no longer held is forgotten."""
+        """Returns and reschedules up to `count_max` due IDs. Drops those no longer in `held`."""
         due: list[bytes] = []
         while self._rows and self._rows[0][0] <= now_s and len(due) < count_max:
             due_s, ids = self._rows.popleft()
@@ -303,14 +295,14 @@ class Reminders:
 
 
 class Seen:
-    """Remembers the last `count_max` ids added; the oldest is forgotten first."""
+    """A set of the last `count_max` IDs added."""
 
     def __init__(self, count_max: int) -> None:
         self._count_max = count_max
         self._ids: OrderedDict[bytes, None] = OrderedDict()
 
     def add(self, identifier: bytes) -> bool:
-        """Remembers the id; True where it is new. A repeated one keeps its age."""
+        """Adds the ID and returns whether it is new. Adding it again does not refresh it."""
         if identifier in self._ids:
             return False
         if len(self._ids) == self._count_max:
@@ -319,7 +311,7 @@ class Seen:
         return True
 
     def discard(self, identifier: bytes) -> None:
-        """Forgets the id, so that it is new again."""
+        """Removes the ID if it is present."""
         self._ids.pop(identifier, None)
 
     def __contains__(self, identifier: bytes) -> bool:

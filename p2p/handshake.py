@@ -1,8 +1,7 @@
-"""The greeting that opens a connection: who speaks, for which chain, on which channel.
+"""The handshake that opens a connection and identifies the member, chain and channel.
 
-The dialler says Hello first; the other side answers with its own Hello, or with a Refusal and the
-reason. Every release has to read the Hello of every other, so later ones only add fields at its
-end. Pure.
+The dialer sends a Hello, and the listener responds with its own Hello or a Rejection. Every
+software version must be able to read every other's Hello, so fields may only be appended.
 """
 
 from typing import Annotated, Final, Literal
@@ -19,7 +18,7 @@ RejectionCode = Annotated[str, Meta(max_length=64)]
 
 
 class Hello(Record, frozen=True, tag="hello", forbid_unknown_fields=False):
-    """`instance` is drawn at every start of a node, so that a restarted peer is recognised."""
+    """A node's introduction. `instance` is random for each start, which reveals a restart."""
 
     genesis_hash: Hash
     member: MemberId
@@ -29,7 +28,7 @@ class Hello(Record, frozen=True, tag="hello", forbid_unknown_fields=False):
 
 
 class Rejection(Record, frozen=True, tag="refusal"):
-    """Why the answering side does not want the connection (`hello.*`, `codec.*`)."""
+    """The listener's reason for rejecting a connection (`hello.*`, `codec.*`)."""
 
     code: RejectionCode
     cause: Annotated[str, Meta(max_length=256)]
@@ -50,8 +49,8 @@ BANNED: Final = "hello.banned"
 CUT: Final = "hello.cut"
 
 
-class Refused(Exception):  # noqa: N818 - an answer, not a failure
-    """The other side refused our Hello."""
+class Refused(Exception):  # noqa: N818 - a response, not an error
+    """The peer rejected our Hello."""
 
     def __init__(self, code: str, cause: str) -> None:
         super().__init__(f"{code}: {cause}" if cause else code)
@@ -59,24 +58,24 @@ class Refused(Exception):  # noqa: N818 - an answer, not a failure
 
 
 def check_hello(raw: bytes, *, member: str, channel: str | None = None) -> Hello:
-    """The Hello in `raw`, which `member`'s certificate vouches for.
+    """Decodes the Hello of `member`, whom the TLS certificate identified.
 
-    `channel` is the one that we dialled; None where the dialler chooses. Raises `Refused` where the
-    other side refuses us, `InvalidMessage` where we refuse it.
+    `channel` is the expected channel, if any. Raises `Refused` if the peer rejected us, and
+    `InvalidMessage` if its Hello is invalid.
     """
     hello = HANDSHAKE.decode(raw)
     if isinstance(hello, Rejection):
         raise Refused(hello.code, hello.cause)
     if hello.member != member:
-        raise InvalidMessage(WRONG_MEMBER, "handshake.member", "the certificate is of another")
+        raise InvalidMessage(WRONG_MEMBER, "handshake.member", "does not match the certificate")
     if channel is not None and hello.channel != channel:
-        raise InvalidMessage(WRONG_CHANNEL, "handshake.channel", "not the channel asked for")
+        raise InvalidMessage(WRONG_CHANNEL, "handshake.channel", "not the requested channel")
     return hello
 
 
 def agree(ours: Hello, theirs: Hello) -> int:
-    """The version of the wire for a connection; `InvalidMessage` if there can be none. The other
-    side comes to the same result."""
+    """Returns the wire version for a connection, or raises `InvalidMessage` if the nodes are
+    incompatible. Both sides compute the same result."""
     if theirs.genesis_hash != ours.genesis_hash:
         raise InvalidMessage(OTHER_GENESIS, "handshake.genesis_hash", "another chain")
     version = common_version(ours.software, theirs.software)

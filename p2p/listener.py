@@ -1,7 +1,7 @@
-"""Accepts inbound connections: TLS and HTTP upgrade, with a deadline for both.
+"""Accepts inbound connections and performs TLS and the HTTP upgrade under a deadline.
 
-Clients without a member's certificate fail in the TLS handshake; until then, their number and time
-are limited. Must not know members, or the content of a Hello.
+Clients without a member's certificate fail the TLS handshake. Until then, both their number and
+their time are limited.
 """
 
 import asyncio
@@ -29,7 +29,7 @@ ServerSocket = web.WebSocketResponse[Literal[False]]
 
 @dataclass(frozen=True, slots=True)
 class Arrival:
-    """An upgraded inbound socket. `address` is where it comes from."""
+    """An upgraded inbound socket and its remote `address`."""
 
     socket: ServerSocket
     certificate_der: bytes | None
@@ -39,16 +39,16 @@ class Arrival:
 
 Serve = Callable[[], Awaitable[None]]
 Handshake = Callable[[Arrival], Awaitable[Serve | None]]
-"""Greets within the handshake's deadline; what it returns is then awaited, however long."""
+"""Runs within the handshake deadline. The function that it returns then runs without one."""
 
 
 class Listener:
-    """Owns the listening socket and everything inbound that is not yet a connection."""
+    """Owns the listening socket and all inbound sockets that are still in the handshake."""
 
     def __init__(
         self, listen: tuple[str, int], limits: Limits, context: Callable[[], SSLContext]
     ) -> None:
-        """`context` is asked anew for each socket, so that a change of members counts at once."""
+        """`context` is called for each socket, so that membership changes apply immediately."""
         self.refused_count = 0
         self._listen = listen
         self._limits = limits
@@ -62,26 +62,26 @@ class Listener:
 
     @property
     def address(self) -> tuple[str, int]:
-        """Where it listens: the port is real where 0 was asked for."""
+        """The bound host and port. If port 0 was requested, this is the assigned one."""
         assert self._socket is not None, "not open"
         host, port = self._socket.getsockname()[:2]
         return host, port
 
     def open(self) -> None:
-        """Binds. Raises `OSError`."""
+        """Binds the socket. Raises `OSError`."""
         family = sockets.AF_INET6 if ":" in self._listen[0] else sockets.AF_INET
         self._socket = sockets.create_server(self._listen, family=family, backlog=_BACKLOG)
         self._socket.setblocking(False)
 
     async def close(self) -> None:
-        """Stops listening and drops what is inbound."""
+        """Stops listening and drops all inbound sockets."""
         if self._socket is not None:
             self._socket.close()
             self._socket = None
         await self._web.shutdown(timeout=self._limits.close_s)
 
     async def run(self, handshake: Handshake) -> None:
-        """Accepts until cancelled."""
+        """Accepts connections until canceled."""
         assert self._socket is not None, "not open"
         async with asyncio.TaskGroup() as tasks:
             while True:
@@ -103,7 +103,7 @@ class Listener:
                 task.add_done_callback(self._forget)
 
     def _evict_oldest(self) -> None:
-        """An honest handshake takes milliseconds, so the oldest one is the least likely to be."""
+        """Drops the oldest handshake, the least likely to be honest: those take milliseconds."""
         oldest, _ = self._handshakes.popitem(last=False)
         oldest.cancel()
         self.refused_count += 1
@@ -111,7 +111,7 @@ class Listener:
     def _forget(self, task: asyncio.Task[None]) -> None:
         self._handshakes.pop(task, None)
         accepted = self._unstarted.pop(task, None)
-        if accepted is not None:  # cancelled before it ran: nothing else closes it
+        if accepted is not None:  # canceled before it ran, so nothing else closes it
             accepted.close()
 
     async def _inbound(self, accepted: sockets.socket, address: str, handshake: Handshake) -> None:
@@ -143,7 +143,7 @@ class Listener:
         finally:
             del self._requests[protocol], self._finished[protocol]
             finished.set_result(response)
-            if transport is not None:  # uvloop's transports are no subclasses of asyncio's
+            if transport is not None:  # uvloop's transports do not subclass asyncio's
                 cast("asyncio.WriteTransport", transport).abort()
 
     async def _upgraded(
@@ -164,7 +164,7 @@ class Listener:
         return Arrival(socket, certificate, channel, address)
 
     async def _requested(self, request: web.BaseRequest) -> web.StreamResponse:
-        """aiohttp's side of it: hands the request over, and keeps it open until it is done."""
+        """Passes an aiohttp request to `_inbound`, and keeps it open until that has finished."""
         waiting = self._requests.get(request.protocol)
         if waiting is None or waiting.done():
             return web.Response(status=400)
@@ -176,8 +176,8 @@ class Listener:
 
 
 async def readable(socket: sockets.socket) -> None:
-    """Waits for the next inbound socket without taking it: `sock_accept` loses the one that it
-    holds when it is cancelled."""
+    """Waits for an inbound connection without accepting it. `sock_accept` would leak the accepted
+    socket if it were canceled."""
     loop = asyncio.get_running_loop()
     arrived = asyncio.Event()
     loop.add_reader(socket, arrived.set)

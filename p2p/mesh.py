@@ -1,7 +1,4 @@
-"""What the node sees of its peers, whatever carries the frames: sockets here, or a simulation.
-
-Must not know sockets, TLS or any message.
-"""
+"""The interface between a node and its peers, implemented by real sockets and by the simulator."""
 
 from collections.abc import Awaitable, Collection, Mapping, Sequence
 from dataclasses import dataclass
@@ -12,7 +9,7 @@ from p2p.versions import SoftwareVersion
 
 
 class Channel(Enum):
-    """The two connections of a pair of peers, so that bulk never delays a vote."""
+    """The two connections between a pair of peers, so that bulk data never delays a vote."""
 
     CONSENSUS = "consensus"
     BULK = "bulk"
@@ -20,9 +17,9 @@ class Channel(Enum):
 
 @dataclass(frozen=True, slots=True)
 class PeerAddress:
-    """A member's node as the chain names it.
+    """A member's node as recorded on the chain.
 
-    `addresses` are "host:port" (an IPv6 host in brackets), tried in turn.
+    `addresses` are "host:port" strings (IPv6 hosts in brackets) and are tried in order.
     """
 
     member: str
@@ -32,11 +29,11 @@ class PeerAddress:
 
 @dataclass(frozen=True, slots=True)
 class PeerView:
-    """A peer as operators see it. Times are the mesh's clock in seconds.
+    """A peer's state, for operators. Times are seconds on the mesh's clock.
 
-    `since` is when the oldest open connection began and `address` where it leads; `last_error` is
-    why a connection was last refused, lost or not made, and stays until another reason comes.
-    `software` and `genesis_hash` are what the peer said in its last greeting, if there was one.
+    `since` and `address` describe the oldest open connection. `last_error` is the latest reason
+    that a connection failed or closed. `software` and `genesis_hash` come from the peer's last
+    Hello.
     """
 
     member: str
@@ -57,49 +54,49 @@ class PeerView:
 
 
 class NetworkEvents(Protocol):
-    """What a mesh tells its node, synchronously and in its event loop."""
+    """The callbacks that a mesh makes to its node, synchronously on the event loop."""
 
     def frame(
         self, member: str, channel: Channel, kind: int, payload: bytes
     ) -> Awaitable[None] | None:
-        """A frame came. Reading from that connection goes on once the awaitable is done.
+        """Handles a frame. If this returns an awaitable, the connection pauses until it is done.
 
-        Raises `InvalidMessage` where the peer is at fault: it gets points and is disconnected.
+        Raising `InvalidMessage` penalizes and disconnects the peer.
         """
 
     def connected(self, member: str, channel: Channel) -> None:
-        """A connection is open; what was queued on an earlier one is lost."""
+        """Handles a new connection. Frames queued on an earlier one are lost."""
 
     def disconnected(self, member: str, channel: Channel) -> None:
-        """It is gone. Called once for each `connected`."""
+        """Handles a closed connection. Called exactly once for each `connected`."""
 
 
 class Mesh(Protocol):
-    """The peers of one node."""
+    """One node's connections to its peers."""
 
     latency_s: float
 
     def set_members(self, peers: Sequence[PeerAddress]) -> None:
-        """Who belongs to the consortium now; others are disconnected and no longer trusted."""
+        """Sets the consortium's members. All other nodes are disconnected and no longer trusted."""
 
     def send(self, member: str, channel: Channel, kind: int, payload: bytes) -> bool:
-        """Queues a frame, never blocks; False where not connected or full."""
+        """Queues a frame without blocking. Returns False if disconnected or the queue is full."""
 
     def broadcast(self, channel: Channel, kind: int, payload: bytes) -> tuple[str, ...]:
-        """Queues a frame for every connected peer; returns those that took it."""
+        """Queues a frame for every connected peer, and returns those for which that succeeded."""
 
     def peers(self) -> list[PeerView]:
-        """All other members, in the order of their ids."""
+        """Returns the state of all other members, sorted by ID."""
 
     def clock_offsets_ms(self) -> Mapping[str, int]:
-        """How far the wall clock of each connected member is ahead of this node's, by its own word;
-        without those that have not told yet."""
+        """Returns how far each connected peer's reported clock is ahead of this node's, if
+        known."""
 
     def penalize(self, member: str, points: int, reason: str) -> None:
-        """Adds misbehaviour points; a peer that collects too many is banned for a time."""
+        """Adds penalty points. A peer with too many is temporarily banned."""
 
     def cut(self, members: Collection[str]) -> None:
-        """Development switch: drops the connections with `members` and refuses new ones."""
+        """Drops and blocks connections to `members`. For development only."""
 
     def heal(self) -> None:
-        """Ends every `cut`."""
+        """Undoes every `cut`."""

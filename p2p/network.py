@@ -1,7 +1,7 @@
-"""The peers of one node over real sockets: `Mesh` on mutual TLS 1.3 and WebSocket.
+"""Implements `Mesh` with WebSockets over mutual TLS 1.3.
 
-Two connections a pair, one a channel. Both sides dial; of two crossing connections both sides keep
-the one that the member with the smaller id dialled. Must not know what frames mean.
+Each pair of peers has one connection per channel. Both sides dial; if the attempts cross, both keep
+the connection dialed by the member with the smaller ID.
 """
 
 import asyncio
@@ -31,12 +31,12 @@ _LOG: Final = logging.getLogger("medlock.p2p")
 _BLAMELESS: Final = frozenset(
     {handshake.OTHER_GENESIS, handshake.OTHER_VERSION, "codec.version_unsupported"}
 )
-"""What a misconfigured or newer node says; it is refused, and not punished."""
+"""Errors caused by a misconfigured or newer node, which is rejected but not penalized."""
 
 
 @dataclass(slots=True, eq=False)
 class _Link:
-    """One channel with one peer: the connection there is, or the attempts to make one."""
+    """One channel to one peer: its connection, or the state of the attempts to open one."""
 
     channel: Channel
     backoff: Backoff
@@ -62,7 +62,7 @@ class _Peer:
 
 
 class Network:
-    """`start`, then `run` until it is cancelled or `stop` is called. See `Mesh` for the rest."""
+    """The real `Mesh`. Call `start`, then `run` until it is canceled or `stop` is called."""
 
     def __init__(  # noqa: PLR0913, PLR0917 - composed once, by the daemon
         self,
@@ -77,8 +77,8 @@ class Network:
         limits: Limits,
         events: NetworkEvents,
     ) -> None:
-        """`clock` is monotonic, in seconds; `wall_ms` gives UTC milliseconds. `rng` jitters the
-        dialling and draws the instance."""
+        """`clock` returns monotonic seconds and `wall_ms` UTC milliseconds. `rng` provides the dial
+        jitter and the instance nonce."""
         self.me = me
         self._identity = identity
         self._clock = clock
@@ -102,17 +102,17 @@ class Network:
 
     @property
     def listening(self) -> tuple[str, int]:
-        """Host and real port, once started."""
+        """The bound host and port, once started."""
         return self._listener.address
 
     @property
     def refused_count(self) -> int:
-        """Inbound sockets that did not send a Hello: unknown clients, scanners, time-outs."""
+        """The number of inbound sockets that never sent a Hello, such as scanners and timeouts."""
         return self._listener.refused_count
 
     @property
     def latency_s(self) -> float:
-        """Development switch: how long each outgoing frame waits."""
+        """An artificial delay for outgoing frames, for development."""
         return self._latency_s
 
     @latency_s.setter
@@ -129,7 +129,7 @@ class Network:
         self._session = ClientSession(connector=connector)
 
     async def run(self) -> None:
-        """Dials, accepts and serves; a fault of ours ends it with that exception."""
+        """Dials, accepts and serves connections. An internal error propagates and ends it."""
         assert self._session is not None, "not started"
         try:
             async with asyncio.TaskGroup() as tasks:
@@ -151,7 +151,7 @@ class Network:
             self._ended.set()
 
     async def stop(self) -> None:
-        """Ends `run`, closes every socket. May be called more than once."""
+        """Ends `run` and closes every socket. It is safe to call this more than once."""
         running = self._tasks is not None
         self._stopping.set()
         if running:
@@ -161,9 +161,9 @@ class Network:
             await self._session.close()
 
     def set_members(self, peers: Sequence[PeerAddress]) -> None:
-        """Who belongs to the consortium now; an entry for this node itself is ignored.
+        """Sets the consortium's members, ignoring this node's own entry.
 
-        A member whose certificate cannot be trusted is kept in view and never connected.
+        A member with an unusable certificate is listed but never connected.
         """
         addresses = {peer.member: peer for peer in peers if peer.member != self.me}
         for member, peer in list(self._peers.items()):
@@ -179,12 +179,11 @@ class Network:
         for peer in added:
             peer.last_error = self._trusted.unusable.get(peer.address.member)
             if peer.last_error is not None:
-                _LOG.error("%s cannot be connected: %s", peer.address.member, peer.last_error)
+                _LOG.error("cannot connect to %s: %s", peer.address.member, peer.last_error)
             self._start_dialing(peer)
 
     def send(self, member: str, channel: Channel, kind: int, payload: bytes) -> bool:
-        """Queues a frame, never blocks; False where not connected or full."""
-        assert FIRST_KIND <= kind <= LAST_KIND, "a kind of the frames' own layer"
+        assert FIRST_KIND <= kind <= LAST_KIND, "this frame kind is reserved"
         peer = self._peers.get(member)
         connection = peer.links[channel].connection if peer else None
         if connection is None:
@@ -192,16 +191,12 @@ class Network:
         return connection.send((kind, payload), droppable=kind in DROPPABLE_KINDS)
 
     def broadcast(self, channel: Channel, kind: int, payload: bytes) -> tuple[str, ...]:
-        """Queues a frame for every connected peer; returns those that took it."""
         return tuple(m for m in list(self._peers) if self.send(m, channel, kind, payload))
 
     def peers(self) -> list[PeerView]:
-        """All other members, in the order of their ids."""
         return [self._view(member) for member in sorted(self._peers)]
 
     def clock_offsets_ms(self) -> dict[str, int]:
-        """How far the wall clock of each connected member is ahead of this node's, by its own word;
-        without those that have not told yet."""
         return {
             connection.member: connection.clock_offset_ms
             for peer in self._peers.values()
@@ -210,7 +205,6 @@ class Network:
         }
 
     def penalize(self, member: str, points: int, reason: str) -> None:
-        """Adds misbehaviour points; a peer that collects too many is banned for a time."""
         peer = self._peers.get(member)
         if peer is None:
             return
@@ -222,17 +216,14 @@ class Network:
             self._disconnect(peer, "banned")
 
     def cut(self, members: Collection[str]) -> None:
-        """Development switch: drops the connections with `members` and refuses new ones.
-
-        A second cut replaces the first.
-        """
+        """Drops and blocks connections to `members`, replacing any earlier cut."""
         self._cut = frozenset(members)
         for member in sorted(self._cut & self._peers.keys()):
             self._disconnect(self._peers[member], "cut")
         self._refresh_all()
 
     def heal(self) -> None:
-        """Ends every `cut`, and dials at once."""
+        """Undoes every `cut` and redials immediately."""
         self._cut = frozenset()
         for peer in self._peers.values():
             for link in peer.links.values():
@@ -240,7 +231,7 @@ class Network:
                 link.dial_now.set()
         self._refresh_all()
 
-    # -- members -------------------------------------------------------------------------------
+    # Members.
 
     def _add(self, address: PeerAddress) -> _Peer:
         limits = self._limits
@@ -265,7 +256,7 @@ class Network:
             self._detach(connection)
 
     def _rejection_code(self, member: str) -> str | None:
-        """Why a connection with `member` is not wanted now; None where it is."""
+        """Returns the code with which to reject a connection to `member`, or None to allow it."""
         if member in self._cut:
             return handshake.CUT
         if self._scores.banned_until_s(member, self._clock()) is not None:
@@ -273,7 +264,7 @@ class Network:
         return None
 
     def _refresh_all(self) -> None:
-        """Bans end by the clock, so what may be dialled is looked at on every tick."""
+        """Updates which links should be dialed. Runs on every tick, because bans expire."""
         for member, peer in self._peers.items():
             usable = bool(peer.address.addresses) and member not in self._trusted.unusable
             dialable = usable and not self._rejection_code(member)
@@ -309,13 +300,13 @@ class Network:
             genesis_hash=peer.hello.genesis_hash if peer.hello else None,
         )
 
-    # -- connections ---------------------------------------------------------------------------
+    # Connections.
 
     def _supersedes(self, dialer: str, instance: bytes, old: Connection) -> bool:
-        """Whether a new connection takes the place of `old`.
+        """Returns whether a new connection replaces `old`.
 
-        A peer dials only where it has none, so its own second dial, or one of a new instance of
-        it, proves the old connection dead. Else two dials crossed, and the smaller id's counts.
+        A peer dials only when it has no connection, so a second dial, or one from a new instance,
+        proves that the old one is dead. Otherwise two dials crossed, and the smaller ID wins.
         """
         return (
             old.ended is not None
@@ -325,7 +316,7 @@ class Network:
         )
 
     def _adopt(self, connection: Connection) -> bool:
-        """Makes it *the* connection of its pair and channel; False where it is not wanted."""
+        """Makes `connection` the active one for its peer and channel, or returns False."""
         peer = self._peers.get(connection.member)
         if peer is None or self._rejection_code(connection.member):
             return False
@@ -343,7 +334,7 @@ class Network:
         return True
 
     def _detach(self, connection: Connection) -> None:
-        """The connection is over for everyone but its own tasks. Harmless the second time."""
+        """Removes a connection from its link and notifies the node. Idempotent."""
         peer = self._peers.get(connection.member)
         link = peer.links[connection.channel] if peer else None
         if peer is None or link is None or link.connection is not connection:
@@ -391,8 +382,8 @@ class Network:
         first = await socket.receive()
         if first.type is not WSMsgType.BINARY:
             if first.type in {WSMsgType.CLOSE, WSMsgType.CLOSING, WSMsgType.CLOSED}:
-                raise ConnectionAbortedError("closed before a Hello")
-            raise InvalidMessage(handshake.NOT_HELLO, "handshake", "no binary message")
+                raise ConnectionAbortedError("closed before sending a Hello")
+            raise InvalidMessage(handshake.NOT_HELLO, "handshake", "expected a binary message")
         hello = check_hello(first.data, member=member, channel=channel.value)
         if member in self._peers:
             self._peers[member].hello = hello
@@ -404,13 +395,13 @@ class Network:
         elif member in self._peers:
             self._peers[member].last_error = str(fault)
 
-    # -- inbound -------------------------------------------------------------------------------
+    # Inbound.
 
     async def _accept_handshake(self, arrival: Arrival) -> Serve | None:
-        """The listener's question: what to do with an upgraded socket."""
+        """Performs the handshake on an inbound socket. Returns the function that serves it."""
         member = self._trusted.member_of(arrival.certificate_der)
         if member is None:
-            raise ConnectionRefusedError("the certificate is no member's")
+            raise ConnectionRefusedError("the certificate does not belong to a member")
         socket, channel = arrival.socket, arrival.channel
         try:
             hello = await self._read_hello(socket, member, channel)
@@ -424,7 +415,7 @@ class Network:
         try:
             version = agree(ours, hello)
         except InvalidMessage as fault:
-            # A Hello and no Refusal: with it the dialler can tell its operator what differs.
+            # Send our Hello instead of a Rejection, so that the dialer can report what differs.
             self._report_bad_hello(member, fault)
             await socket.send_bytes(HANDSHAKE.encode(ours))
             await socket.close()
@@ -453,7 +444,7 @@ class Network:
         await arrival.socket.send_bytes(HANDSHAKE.encode(Rejection(code, cause)))
         await arrival.socket.close()
 
-    # -- outbound ------------------------------------------------------------------------------
+    # Outbound.
 
     def _start_dialing(self, peer: _Peer) -> None:
         self._refresh_all()
@@ -469,7 +460,7 @@ class Network:
 
     async def _keep_dialing(self, peer: _Peer, link: _Link) -> None:
         if self.me > peer.address.member:
-            await asyncio.sleep(2 * self._limits.dial_base_s)  # the dial that would win goes first
+            await asyncio.sleep(2 * self._limits.dial_base_s)  # let the winning side dial first
         while True:
             await link.wanted.wait()
             link.dial_now.clear()
@@ -485,7 +476,7 @@ class Network:
                 pass
 
     async def _dial(self, peer: _Peer, link: _Link) -> Connection | None:
-        """One attempt, at the next of the peer's addresses; None where it fails."""
+        """Tries the peer's next address once. Returns None on failure."""
         assert self._session is not None, "not started"
         address = peer.address.addresses[peer.dial_count % len(peer.address.addresses)]
         peer.dial_count += 1
@@ -519,15 +510,13 @@ class Network:
     ) -> Connection | None:
         member = peer.address.member
         if self._trusted.member_of(certificate) != member:
-            raise ConnectionRefusedError("another member answers there")
+            raise ConnectionRefusedError("a different member is listening at this address")
         ours = self._own_hello(link.channel)
         await socket.send_bytes(HANDSHAKE.encode(ours))
         hello = await self._read_hello(socket, member, link.channel)
         version = agree(ours, hello)
         connection = self._connection(socket, hello, version, dialer=self.me, address=address)
         return connection if self._adopt(connection) else None
-
-    # -- time ----------------------------------------------------------------------------------
 
     async def _tick(self) -> None:
         while True:
@@ -540,7 +529,7 @@ class Network:
 
 def _describe(error: Exception) -> str:
     if isinstance(error, TimeoutError):
-        return "no answer in time"
+        return "timed out"
     if isinstance(error, OSError) and error.strerror:
         return error.strerror
     return str(error) or type(error).__name__

@@ -1,10 +1,9 @@
-"""The send queue of one connection, limited in bytes. Pure: no clock, no socket.
+"""The size-limited send queue of one connection.
 
-When it is full, frames that may be dropped (announcements, which are repeated or requested) are
-removed, the oldest first; if that is not enough, a new frame is refused. The connection decides
-what a refusal means: on the consensus channel it is closed, because a peer that far behind gets
-everything that still matters when it connects again (retransmission); on the bulk channel the
-caller keeps the frame and sends it later.
+When it is full, droppable frames (announcements, which are repeated anyway) are evicted, oldest
+first. If that is not enough, the new frame is not queued. The consensus connection is then closed,
+since the peer gets a retransmission when it reconnects. On the bulk channel, the caller keeps the
+frame and retries.
 """
 
 from collections import deque
@@ -14,7 +13,7 @@ from typing import Final
 from p2p.frames import Frame
 
 ENTRY_BYTES: Final = 128
-"""What a queued frame costs beside its payload."""
+"""The fixed overhead counted for each queued frame."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,7 +28,7 @@ class _Entry:
 
 
 class Outbox:
-    """First in, first out. `due_s` delays a frame (development switch); times rise."""
+    """A FIFO queue of frames. `due_s` delays a frame for development, and must not decrease."""
 
     def __init__(self, bytes_max: int) -> None:
         self.bytes = 0
@@ -45,7 +44,7 @@ class Outbox:
         return len(self._control) + len(self._kept) + len(self._droppable)
 
     def put(self, frame: Frame, due_s: float, *, droppable: bool = False) -> bool:
-        """Queues `frame`; False where there is no room for it."""
+        """Queues `frame`. Returns False if it does not fit."""
         entry = self._entry(frame, due_s)
         if self.bytes - self._droppable_bytes + entry.size > self._bytes_max:
             return False
@@ -56,7 +55,7 @@ class Outbox:
         return True
 
     def put_control(self, frame: Frame, due_s: float) -> bool:
-        """Queues a frame of the connection itself before all others; False where full."""
+        """Queues a ping or pong ahead of all other frames. Returns False if it does not fit."""
         entry = self._entry(frame, due_s)
         if self._full(entry):
             return False
@@ -64,13 +63,13 @@ class Outbox:
         return True
 
     def next_due_s(self) -> float | None:
-        """When the next frame may leave; None where nothing waits."""
+        """Returns when the next frame may be sent, or None if the queue is empty."""
         queue = self._next_queue()
         return queue[0].due_s if queue else None
 
     def take(self, now_s: float, bytes_max: int, frames_max: int) -> list[Frame]:
-        """The frames of the next message, due by now: one of any size, or several that fit
-        `bytes_max` together. A control frame comes alone."""
+        """Removes the due frames for the next message: one of any size, or several that together
+        fit in `bytes_max`. A control frame is always returned alone."""
         taken: list[Frame] = []
         size = 0
         while len(taken) < frames_max:

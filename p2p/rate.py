@@ -1,9 +1,8 @@
-"""How fast one connection may be read: a token bucket. Pure."""
+"""A token bucket for rate limiting."""
 
 
 class Bucket:
-    """Lets `per_s` through in the long run and one second's worth at once: bytes, or whatever else
-    is scarce."""
+    """Allows `per_s` units per second on average, with a burst of one second's worth."""
 
     def __init__(self, per_s: float, now_s: float) -> None:
         self._per_s = per_s
@@ -11,7 +10,7 @@ class Bucket:
         self._at_s = now_s
 
     def take(self, amount: float, now_s: float) -> float:
-        """Takes `amount`, which may overdraw; returns the seconds to wait before the next one."""
+        """Takes `amount`, even into debt, and returns the seconds to wait before taking more."""
         refilled = self._level + (now_s - self._at_s) * self._per_s
         self._level = min(self._per_s, refilled) - amount
         self._at_s = now_s

@@ -1,10 +1,10 @@
-"""Misbehaviour of peers, in points that fade; too many of them ban a peer for a time. Pure."""
+"""Penalty points for misbehaving peers. Points decay, and too many cause a temporary ban."""
 
 from dataclasses import dataclass
 from typing import Final
 
 MALFORMED_POINTS: Final = 34
-"""Bytes that no release of ours sends: three in a short time ban."""
+"""The penalty for a malformed frame. Three in quick succession cause a ban."""
 
 
 @dataclass(slots=True)
@@ -15,7 +15,7 @@ class _Record:
 
 
 class Scores:
-    """Points by member; `now_s` never falls. As large as the consortium."""
+    """The penalty points of each member. `now_s` must not decrease between calls."""
 
     def __init__(self, ban_points: int, ban_s: float, forgiven_points_per_s: float) -> None:
         self._ban_points = ban_points
@@ -24,7 +24,7 @@ class Scores:
         self._records: dict[str, _Record] = {}
 
     def add(self, member: str, points: int, now_s: float) -> bool:
-        """Adds points; True where they ban the peer, whose count then starts again at zero."""
+        """Adds points and returns whether they ban the peer. A ban resets the points to zero."""
         total = self.score(member, now_s) + points
         banned_until_s = self.banned_until_s(member, now_s)
         banned = total >= self._ban_points
@@ -34,19 +34,19 @@ class Scores:
         return banned
 
     def score(self, member: str, now_s: float) -> float:
-        """The points that count now."""
+        """Returns the member's current points, after decay."""
         record = self._records.get(member)
         if record is None:
             return 0.0
         return max(0.0, record.points - (now_s - record.at_s) * self._forgiven_points_per_s)
 
     def banned_until_s(self, member: str, now_s: float) -> float | None:
-        """When the ban ends; None where there is none."""
+        """Returns when the member's ban ends, or None if it is not banned."""
         record = self._records.get(member)
         if record is None or record.banned_until_s is None or record.banned_until_s <= now_s:
             return None
         return record.banned_until_s
 
     def forget(self, member: str) -> None:
-        """The member has left."""
+        """Removes the record of a member that has left."""
         self._records.pop(member, None)

@@ -1,8 +1,7 @@
-"""TLS 1.3 with the members' own certificates as the only trusted ones, on both sides.
+"""Mutual TLS 1.3 that trusts only the members' own certificates.
 
-OpenSSL refuses unknown certificates inside the handshake; the certificate that it let through is
-then compared, byte for byte, with those of the members, so a certificate that a member's key
-signed for somebody else leads nowhere. Must not know sockets or messages.
+OpenSSL rejects unknown certificates during the handshake. The accepted certificate is then compared
+byte for byte with the members', so one that a member issued to someone else is useless.
 """
 
 import os
@@ -23,7 +22,7 @@ from chain.transport import check_transport_certificate, transport_certificate
 
 
 class Identity:
-    """A node's transport key, and its certificate (DER)."""
+    """A node's transport key and its DER certificate."""
 
     __slots__ = ("certificate_der", "key")
 
@@ -32,7 +31,7 @@ class Identity:
         self.certificate_der = transport_certificate(key)
 
     def to_pem(self) -> bytes:
-        """Key and certificate in one PEM text, as OpenSSL reads them. Keep it private."""
+        """Returns the private key and the certificate as PEM for OpenSSL. The result is secret."""
         key_pem = Ed25519PrivateKey.from_private_bytes(self.key.seed).private_bytes(
             serialization.Encoding.PEM,
             serialization.PrivateFormat.PKCS8,
@@ -42,37 +41,41 @@ class Identity:
 
 
 class TrustedPeers:
-    """The TLS contexts of one composition of the consortium. Made anew when members change."""
+    """The TLS contexts for one set of members. Create a new instance when the members change."""
 
     def __init__(self, identity: Identity, certificates: Mapping[str, bytes]) -> None:
-        """`certificates`: DER by member id, without our own member."""
+        """`certificates` maps the other members' IDs to their DER certificates."""
         self.server = _context(ssl.PROTOCOL_TLS_SERVER, identity)
         self.client = _context(ssl.PROTOCOL_TLS_CLIENT, identity)
         self.unusable: dict[str, str] = {}
-        """Why a member's certificate cannot be trusted. Such a member cannot connect; the others
-        can."""
+        """The members that cannot connect because their certificate is unusable, with the
+        reason."""
         self._fingerprints: list[tuple[bytes, str]] = []
         for member, der in certificates.items():
-            error = self._trust(der) if der != identity.certificate_der else "is our own"
+            error = (
+                self._trust(der)
+                if der != identity.certificate_der
+                else "is the same as this node's"
+            )
             if error is None:
                 self._fingerprints.append((sha256(der).digest(), member))
             else:
                 self.unusable[member] = f"the certificate {error}"
 
     def _trust(self, der: bytes) -> str | None:
-        """Adds a certificate to both contexts; returns what is wrong with it, if anything."""
+        """Adds a certificate to both contexts. Returns an error description if that fails."""
         try:
             check_transport_certificate(der, "transport_certificate")
             self.server.load_verify_locations(cadata=der)
             self.client.load_verify_locations(cadata=der)
         except InvalidMessage as fault:
-            return f"is refused: {fault.code}"
+            return f"is invalid: {fault.code}"
         except ssl.SSLError as error:
-            return f"does not load: {error.reason}"
+            return f"cannot be loaded: {error.reason}"
         return None
 
     def member_of(self, certificate_der: bytes | None) -> str | None:
-        """Whose certificate it is; None for nobody's. Takes as long for every answer."""
+        """Returns the member that owns the certificate, or None. Runs in constant time."""
         presented = sha256(certificate_der or b"").digest()
         found = None
         for fingerprint, member in self._fingerprints:
@@ -90,7 +93,7 @@ def _context(side: int, identity: Identity) -> ssl.SSLContext:
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN | ssl.VERIFY_X509_STRICT
     context.options |= ssl.OP_NO_TICKET | ssl.OP_NO_COMPRESSION | ssl.OP_NO_RENEGOTIATION
     if side == ssl.PROTOCOL_TLS_SERVER:
-        context.num_tickets = 0  # a resumed session would skip the check of the certificate
+        context.num_tickets = 0  # a resumed session would skip the certificate check
     with _file_with(identity.to_pem()) as path:
         context.load_cert_chain(path)
     return context
@@ -98,7 +101,8 @@ def _context(side: int, identity: Identity) -> ssl.SSLContext:
 
 @contextmanager
 def _file_with(pem: bytes) -> Iterator[Path]:
-    """A file for OpenSSL, which reads keys from files only: in memory where the system can."""
+    """Yields a file containing `pem`, because `ssl` reads keys only from files. Where possible the
+    file is in memory, so that the unencrypted key never reaches the disk."""
     if hasattr(os, "memfd_create") and Path("/proc/self/fd").is_dir():
         descriptor = os.memfd_create("identity", os.MFD_CLOEXEC)
         with os.fdopen(descriptor, "wb") as file:
@@ -106,7 +110,7 @@ def _file_with(pem: bytes) -> Iterator[Path]:
             file.flush()
             yield Path(f"/proc/self/fd/{descriptor}")
         return
-    with NamedTemporaryFile("wb") as private:  # created for its owner only
+    with NamedTemporaryFile("wb") as private:  # created with mode 0600
         private.write(pem)
         private.flush()
         yield Path(private.name)

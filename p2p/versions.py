@@ -1,7 +1,7 @@
-"""Versions of what nodes say to each other, and how two releases find one that both have.
+"""Wire protocol versions and their negotiation.
 
-The node's code knows one format of each message. What another version of the wire has in its place
-is translated where a frame leaves or arrives, so nothing above this package knows versions. Pure.
+The rest of the node knows only one format for each message. Other wire versions are translated here
+as frames are sent and received.
 """
 
 from collections.abc import Callable, Mapping
@@ -16,8 +16,7 @@ WireVersion = Annotated[int, Meta(ge=1, le=255)]
 
 
 class SoftwareVersion(Record, frozen=True):
-    """What a node runs: the highest version of the rules and the versions of the wire that it
-    has."""
+    """A node's software version, its highest rules version and its range of wire versions."""
 
     name: VersionName
     rules_version: RulesVersion
@@ -26,9 +25,9 @@ class SoftwareVersion(Record, frozen=True):
 
 
 class Translation(NamedTuple):
-    """Turns the payload of one kind of frame into that of a version of the wire, and back.
+    """Converts one kind of frame payload to and from a wire version.
 
-    `incoming` raises `InvalidMessage` for what is malformed in that version.
+    `incoming` raises `InvalidMessage` if the payload is malformed in that version.
     """
 
     outgoing: Callable[[bytes], bytes]
@@ -36,23 +35,22 @@ class Translation(NamedTuple):
 
 
 WIRE_VERSIONS: Final[dict[int, Mapping[int, Translation]]] = {1: {}}
-"""For each version that this release speaks, without gaps: the kinds of frames that differ there
-from `p2p.wire`."""
+"""The supported versions, without gaps, each with the frame kinds that differ from `p2p.wire`."""
 
 
 def common_version(ours: SoftwareVersion, theirs: SoftwareVersion) -> int | None:
-    """The highest version of the wire that both have; None if there is none."""
+    """Returns the highest wire version that both sides support, or None."""
     highest = min(ours.wire_max, theirs.wire_max)
     return highest if highest >= max(ours.wire_min, theirs.wire_min) else None
 
 
 def outgoing(version: int, kind: int, payload: bytes) -> bytes:
-    """The payload as it is sent on a connection of `version`."""
+    """Converts a payload to wire `version` for sending."""
     translation = WIRE_VERSIONS[version].get(kind)
     return payload if translation is None else translation.outgoing(payload)
 
 
 def incoming(version: int, kind: int, payload: bytes) -> bytes:
-    """What arrived on a connection of `version`, as the node reads it. Raises `InvalidMessage`."""
+    """Converts a received payload from wire `version`. Raises `InvalidMessage` if malformed."""
     translation = WIRE_VERSIONS[version].get(kind)
     return payload if translation is None else translation.incoming(payload)

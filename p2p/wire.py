@@ -1,7 +1,7 @@
-"""What nodes say to each other beside consensus: kinds of frames, their payloads and limits.
+"""The frame kinds, and the messages of the bulk channel with their limits.
 
-Transactions, attachments, blocks and certificates are opaque bytes here; who decodes them knows
-what they mean. Requests carry a number that their answer repeats. Pure.
+Transactions, attachments, blocks and certificates are opaque bytes at this layer. Each request has
+a number that its response repeats.
 """
 
 from enum import IntEnum
@@ -25,14 +25,14 @@ EVIDENCE_ITEMS_MAX: Final = 64
 EVIDENCE_BYTES_MAX: Final = 1_024
 DAYS_LEFT_MAX: Final = 36_500
 CHUNK_BYTES_MAX: Final = 4 << 20
-"""Of attachments in one answer."""
+"""The most attachment content in one response."""
 
 
 class Kind(IntEnum):
-    """The kind byte of every frame above `frames.FIRST_KIND`."""
+    """The kind byte of an application frame, from `frames.FIRST_KIND` up."""
 
     PACKET = 16
-    """On the consensus channel: a `consensus.messages.Packet`."""
+    """A `consensus.messages.Packet`, sent on the consensus channel."""
     TRANSACTIONS = 32
     ANNOUNCE = 33
     REQUEST = 34
@@ -48,14 +48,14 @@ class Kind(IntEnum):
 
 
 DROPPABLE_KINDS: Final = frozenset({Kind.ANNOUNCE, Kind.ATTACHMENT_HAVE, Kind.DISK_REPORT})
-"""Hints that are said again: the first to go where a queue is full."""
+"""Hints that are repeated anyway, and so are dropped first when a queue is full."""
 
 RequestNumber = Annotated[int, Meta(ge=0, le=2**32 - 1)]
 Ids = Annotated[tuple[TransactionId, ...], Meta(min_length=1, max_length=ANNOUNCED_IDS_MAX)]
 
 
 class TransactionItem(Record, frozen=True):
-    """An encoded `SignedTransaction` and the attachments that travel with it, in its order."""
+    """An encoded `SignedTransaction` and its inline attachments, in order."""
 
     transaction: Annotated[bytes, Meta(min_length=1, max_length=TRANSACTION_BYTES_MAX + 128)]
     attachments: Annotated[
@@ -65,7 +65,7 @@ class TransactionItem(Record, frozen=True):
 
     @property
     def size(self) -> int:
-        """Bytes of transaction and attachments."""
+        """The total bytes of the transaction and its attachments."""
         return len(self.transaction) + sum(map(len, self.attachments))
 
 
@@ -78,19 +78,19 @@ class TransactionBatch(Record, frozen=True):
 
 
 class Announce(Record, frozen=True):
-    """Transactions that the sender holds."""
+    """The IDs of transactions that the sender has."""
 
     ids: Ids
 
 
 class Request(Record, frozen=True):
-    """Transactions that the sender wants; a `TransactionBatch` answers."""
+    """A request for transactions by ID. The response is a `TransactionBatch`."""
 
     ids: Ids
 
 
 class BlockRequest(Record, frozen=True):
-    """Certified blocks from `from_height` on, at most `limit`; a `BlockRange` answers."""
+    """A request for up to `limit` certified blocks. The response is a `BlockRange`."""
 
     request: RequestNumber
     from_height: Height
@@ -98,29 +98,29 @@ class BlockRequest(Record, frozen=True):
 
 
 class BlockByHashRequest(Record, frozen=True):
-    """One block, certified or only proposed; a `BlockRange` with at most that one answers."""
+    """A request for one block, decided or not. The response is a `BlockRange` of at most one."""
 
     request: RequestNumber
     block_hash: BlockHash
 
 
 class CertifiedBlock(Record, frozen=True):
-    """An encoded block and its encoded certificate, which a block asked for by hash may lack."""
+    """An encoded block and its certificate, which is None if the block is undecided."""
 
     block: Annotated[bytes, Meta(min_length=1, max_length=BLOCK_BYTES_MAX)]
     certificate: Annotated[bytes, Meta(max_length=CERTIFICATE_BYTES_MAX)] | None
 
 
 class BlockRange(Record, frozen=True):
-    """Blocks of consecutive heights; none where the answering node has none of them."""
+    """Blocks at consecutive heights. It is empty if the responder has none of them."""
 
     request: RequestNumber
     blocks: Annotated[tuple[CertifiedBlock, ...], Meta(max_length=RANGE_BLOCKS_MAX)]
 
 
 class AttachmentRequest(Record, frozen=True):
-    """Attachments, the first of them from `offset` on, up to `length` bytes of content together;
-    an `AttachmentChunk` answers."""
+    """A request for up to `length` bytes of attachments in total, starting at `offset` in the
+    first. The response is an `AttachmentChunk`."""
 
     request: RequestNumber
     hashes: Annotated[tuple[Hash, ...], Meta(min_length=1, max_length=ASKED_ATTACHMENTS_MAX)]
@@ -129,14 +129,14 @@ class AttachmentRequest(Record, frozen=True):
 
 
 class AttachmentPart(Record, frozen=True):
-    """`size` is the whole attachment's, and None where the answering node does not hold it."""
+    """Part of an attachment. `size` is its full size, or None if the responder lacks it."""
 
     size: Annotated[int, Meta(ge=0, le=2**48)] | None
     content: Annotated[bytes, Meta(max_length=CHUNK_BYTES_MAX)]
 
 
 class AttachmentChunk(Record, frozen=True):
-    """What was asked for, in the same order, as far as it fits; the last part may be cut short."""
+    """As many of the requested attachments as fit, in order. The last may be truncated."""
 
     request: RequestNumber
     parts: Annotated[
@@ -145,14 +145,13 @@ class AttachmentChunk(Record, frozen=True):
 
 
 class AttachmentHave(Record, frozen=True):
-    """Attachments that the sender holds on disk."""
+    """An announcement of attachments that the sender has on disk."""
 
     hashes: Annotated[tuple[Hash, ...], Meta(min_length=1, max_length=ANNOUNCED_IDS_MAX)]
 
 
 class AttachmentOffer(Record, frozen=True):
-    """An attachment that was just uploaded to the sender, `size` in bytes, for others to copy
-    before a transaction names it."""
+    """An offer of a new upload of `size` bytes, for peers to copy before a transaction names it."""
 
     hash: Hash
     size: Annotated[int, Meta(ge=0, lt=2**48)]
@@ -168,12 +167,12 @@ class EvidenceShare(Record, frozen=True):
 
 
 DiskLevel = Literal["enough", "scarce", "low", "full"]
-"""On a disk. A node warns when it is scarce, refuses writes when it is low, and stops when full."""
+"""Free disk space. A node warns at "scarce", rejects writes at "low" and stops at "full"."""
 
 
 class DiskReport(Record, frozen=True):
-    """How full the sender's disk is. `days_left` is the time until it refuses writes, at the
-    present growth; None while it has seen none."""
+    """The sender's free disk space. `days_left` estimates when it will start rejecting writes, and
+    is None if no growth has been measured."""
 
     level: DiskLevel
     free_percent: Annotated[int, Meta(ge=0, le=100)]
@@ -235,16 +234,18 @@ _KINDS: Final[dict[type[Record], Kind]] = {
 
 
 def encode(message: BulkMessage) -> tuple[int, bytes]:
-    """Kind and payload of the frame that carries `message`."""
+    """Returns the frame kind and payload for `message`."""
     kind = _KINDS[type(message)]
     return kind, CODECS[kind].encode(message)
 
 
 def decode(kind: int, payload: bytes) -> BulkMessage:
-    """The message of a frame on the bulk channel, or `InvalidMessage`."""
+    """Decodes a frame from the bulk channel. Raises `InvalidMessage` if it is malformed."""
     try:
         codec = CODECS[Kind(kind)]
     except (ValueError, KeyError):
-        raise InvalidMessage("frame.unknown_kind", "frame.kind", "not on this channel") from None
+        raise InvalidMessage(
+            "frame.unknown_kind", "frame.kind", "not allowed on this channel"
+        ) from None
     message: BulkMessage = codec.decode(payload)
     return message

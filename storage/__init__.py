@@ -1,1 +1,1 @@
-"""Everything durable: blocks, state, votes, attachments. Knows chain, nothing of other packages."""
+"""Durable storage for blocks, state, votes and attachments."""

@@ -1,8 +1,7 @@
-"""Attachments: bytes under their hash, pending until a block names them, erasable for ever.
+"""A content-addressed store for attachments, which are pending until a block commits them.
 
-Written without a sync; `sync` makes everything durable at once, bytes first, then the index, so the
-index never names bytes that a crash can take. Every whole read checks the hash. Must not know what
-is in an attachment, nor read a clock.
+Writes are unsynced until `sync`, which flushes the content before the index, so the index never
+points to bytes that a crash could lose. Every full read verifies the hash. Erasure is permanent.
 """
 
 from collections.abc import Callable, Collection, Container, Iterable, Iterator, Mapping, Sequence
@@ -36,18 +35,18 @@ from storage.pending import NOBODY, PendingAttachment, PendingAttachments
 from storage.protocols import Disk, DiskFile, KeyValues
 
 PENDING_BYTES_MAX_DEFAULT: Final = 4 << 30
-"""Four times the largest attachment: then one owner alone has room for it."""
+"""Four times the largest attachment, which is what one owner's fair share needs to fit it."""
 UNSYNCED_BYTES_MAX: Final = 64 << 20
-"""Above it a put syncs by itself."""
+"""A put syncs automatically once this much is unsynced."""
 INDEX_CACHE_BYTES: Final = 8 << 20
 INDEX_BUFFER_BYTES: Final = 8 << 20
-"""An attachment is a hundred bytes of the index: that many of them cost little to write anew."""
+"""LevelDB's write buffer. Index entries are about 100 bytes, so compacting them is cheap."""
 _ERASED: Final = b""
-"""What the index says of an attachment that is gone for good."""
+"""The index value that marks an attachment as permanently erased."""
 
 
 class _Pack:
-    """What is durable of a pack: its length, and how many attachments live in it."""
+    """A pack's durable length and its number of live attachments."""
 
     def __init__(self, size: int, live: int) -> None:
         self.size = size
@@ -58,7 +57,7 @@ class _Pack:
 
 
 class AttachmentStore:
-    """Any number of threads."""
+    """The attachment store. It is thread-safe."""
 
     def __init__(
         self,
@@ -68,23 +67,23 @@ class AttachmentStore:
         clock_ms: Callable[[], int],
         pending_bytes_max: int,
     ) -> None:
-        """Use `create` and `open`."""
+        """Use `create` or `open` instead."""
         self._index = pairs
         self._files = files
         self._disk = disk
         self._clock_ms = clock_ms
         self._lock = RLock()
         self._unsynced: dict[bytes, bytes] = {}
-        """Places as the index will have them."""
+        """The encoded locations that the next `sync` will write to the index."""
         self._unsynced_files: set[int] = set()
-        """The numbers of their packs, and `OWN_FILE`."""
+        """The numbers of the packs with unsynced data, or `OWN_FILE`."""
         self._unsynced_bytes = 0
         self._pending = PendingAttachments(pairs, pending_bytes_max)
         self._claimed: set[bytes] = set()
-        """Named by blocks that may still be decided."""
+        """The attachments named by proposals that may still be decided."""
         self._missing = 0
         self._arrived: set[bytes] = set()
-        """Were awaited until they came, and the index does not know it yet."""
+        """Awaited attachments that have arrived since the last `sync`."""
         self._incoming = 0
         self._packs: dict[int, _Pack] = {}
         self._failed = False
@@ -102,8 +101,7 @@ class AttachmentStore:
         disk: Disk | None = None,
         pairs: KeyValues | None = None,
     ) -> "AttachmentStore":
-        """A new store. `compression` is the index's; `pairs` replaces the LevelDB index in
-        `directory`."""
+        """Creates a store. `compression` applies to the index; `pairs` replaces its LevelDB."""
         disk = disk or RealDisk()
         files = PackFiles(disk, directory)
         files.create()
@@ -122,8 +120,8 @@ class AttachmentStore:
         disk: Disk | None = None,
         pairs: KeyValues | None = None,
     ) -> "AttachmentStore":
-        """An existing store: torn tails repaired, interrupted erasing finished. `StoreProblem` in
-        one of its kinds where it is missing, in use or damaged."""
+        """Opens a store, repairing torn writes and finishing interrupted erasures. Raises
+        `StoreProblem` if it is missing, in use or damaged."""
         disk = disk or RealDisk()
         pairs = pairs or LevelKeyValues.open(
             directory / "index", compression, INDEX_CACHE_BYTES, INDEX_BUFFER_BYTES
@@ -136,25 +134,25 @@ class AttachmentStore:
             raise
 
     def has(self, digest: bytes) -> bool:
-        """True where it can be read. After `sync` it also survives a crash."""
+        """Returns whether the attachment can be read. It is durable only after `sync`."""
         return digest in self._pending or self._holds(digest)
 
     def lacking(self, hashes: Iterable[bytes]) -> list[bytes]:
-        """Those of `hashes` for which `has` is false."""
+        """Returns the `hashes` that are not stored."""
         return [each for each in self._pending.others(hashes) if not self._holds(each)]
 
     def erased(self, digest: bytes) -> bool:
-        """True where it was erased for good."""
+        """Returns whether the attachment was permanently erased."""
         return self._index.get(keyspace.ATTACHMENT + digest) == _ERASED
 
     def committed(self, hashes: Iterable[bytes]) -> set[bytes]:
-        """Those of `hashes` that a block names: held, awaited, or erased since."""
+        """Returns the `hashes` that a block has committed, whether stored, awaited or erased."""
         with self._lock:
             return {each for each in self._pending.others(hashes) if self._is_known(each)}
 
     def is_awaited(self, digest: bytes) -> bool:
-        """True where a block names it and it is not here."""
-        # The list may be longer than memory allows, and is empty nearly always.
+        """Returns whether the attachment is committed but not stored here."""
+        # The list is on disk because it can be huge, but it is nearly always empty.
         return (
             self._missing > 0
             and digest not in self._arrived
@@ -162,20 +160,20 @@ class AttachmentStore:
         )
 
     def awaited_among(self, hashes: Iterable[bytes]) -> list[bytes]:
-        """Those of `hashes` that a block names and that are not here."""
+        """Returns the `hashes` that are committed but not stored here."""
         return [each for each in hashes if self.is_awaited(each)] if self._missing else []
 
     @property
     def missing(self) -> int:
-        """How many are awaited."""
+        """The number of awaited attachments."""
         return self._missing
 
     def size(self, digest: bytes) -> int:
-        """Bytes. Raises `AttachmentMissing` or `AttachmentErased`."""
+        """Returns the size in bytes. Raises `AttachmentMissing` or `AttachmentErased`."""
         return self._location(digest).size
 
     def read(self, digest: bytes) -> bytes:
-        """The whole of it, checked. Raises `AttachmentMissing`, `…Erased` or `…Damaged`."""
+        """Returns the verified content. Raises `AttachmentMissing`, `…Erased` or `…Damaged`."""
         location = self._location(digest)
         raw = self._files.read(location, 0, location.size)
         if sha256(raw).digest() != digest:
@@ -183,12 +181,12 @@ class AttachmentStore:
         return raw
 
     def read_range(self, digest: bytes, start: int, size: int) -> bytes:
-        """A part for a peer, who checks the whole; its bytes are not checked here."""
+        """Returns part of an attachment, unverified. The receiving peer verifies the whole."""
         return self._files.read(self._location(digest), start, size)
 
     def stream(self, digest: bytes, chunk_bytes: int = CHUNK_BYTES) -> Iterator[bytes]:
-        """The whole of it in chunks. The last one comes only where all of them have the hash, so
-        damage ends in `AttachmentDamaged` and a stream that is visibly short."""
+        """Yields the content in chunks. The last is withheld until the hash is verified, so damage
+        raises `AttachmentDamaged` and leaves the stream visibly short."""
         location = self._location(digest)
         running = sha256()
         held: bytes | None = None
@@ -203,18 +201,16 @@ class AttachmentStore:
             yield held
 
     def put(self, digest: bytes, raw: bytes, owner: bytes = NOBODY) -> None:
-        """`put_many` of one."""
+        """Stores one attachment, as `put_many` does."""
         self.put_many([(digest, raw)], {digest: owner})
 
     def put_many(
         self, items: Iterable[tuple[bytes, bytes]], owners: Mapping[bytes, bytes] | None = None
     ) -> set[bytes]:
-        """Stores (hash, bytes) pairs, unsynced; what is there already is left alone. Returns the
-        hashes of the others.
+        """Stores (hash, content) pairs without syncing, and returns the hashes that were new.
 
-        `owners` tells on whose account (`PendingAttachment.owner`) each waits for its block. The
-        caller has checked the hashes. Raises `AttachmentErased` or `QuotaExceeded` and then stores
-        none of them.
+        `owners` gives the quota account of each (`PendingAttachment.owner`). The caller must have
+        verified the hashes. Raises `AttachmentErased` or `QuotaExceeded` without storing anything.
         """
         owners = owners or {}
         with self._lock:
@@ -235,8 +231,8 @@ class AttachmentStore:
             return stored
 
     def writer(self, digest: bytes | None, size: int, owner: bytes = NOBODY) -> "AttachmentWriter":
-        """A stream into the store, on the account of `owner`; `digest` is None where the hash is
-        known at the end only. Raises `AttachmentErased` or `QuotaExceeded` at once."""
+        """Returns a writer for streaming an attachment in, charged to `owner`. Pass None as
+        `digest` if it is not known yet. Raises `AttachmentErased` or `QuotaExceeded` up front."""
         with self._lock:
             reserved = size
             if digest is not None and not self._subject_to_quota(self._wanted([digest])):
@@ -248,9 +244,10 @@ class AttachmentStore:
             return AttachmentWriter(self, digest, size, path, (owner, reserved))
 
     def sync(self) -> None:
-        """Everything put so far is durable at return. Costs nothing where nothing is new.
+        """Makes everything stored so far durable. It is free if nothing is new.
 
-        After an `OSError` nothing can be made durable any more: the node has to stop.
+        After an `OSError`, every later call fails and the node must stop: the kernel may have
+        discarded the unwritten pages, so a retried fsync could falsely succeed.
         """
         with self._lock:
             if self._failed:
@@ -269,7 +266,8 @@ class AttachmentStore:
             changes += [(prefix + digest, location) for digest, location in self._unsynced.items()]
             changes += [(keyspace.AWAITED + digest, None) for digest in self._arrived]
             changes += self._pending.arrivals(self._unsynced)
-            # The tail of a pack says itself what is in it, so a crash may take its index.
+            # Packs are self-describing, so `_recover` can rebuild their unsynced index entries. A
+            # large file without an entry would be deleted, so that needs a synced write.
             self._index.write_batch(changes, sync=large)
             self._failed = False
             self._unsynced = {}
@@ -278,9 +276,10 @@ class AttachmentStore:
             self._unsynced_bytes = 0
 
     def mark_committed(self, hashes: Iterable[bytes]) -> list[bytes]:
-        """A block names these: they never expire, durable at return. Those that are not here are
-        remembered as awaited, and are no longer subject to the quota when they come; they are
-        returned."""
+        """Durably marks attachments as committed, so that they never expire.
+
+        Returns those that are not stored. They become awaited, and are exempt from the quota.
+        """
         with self._lock:
             named = dict.fromkeys(hashes)
             if not self._unsynced.keys().isdisjoint(named):
@@ -294,18 +293,18 @@ class AttachmentStore:
             return self.awaited_among(named)
 
     def claim(self, hashes: Iterable[bytes]) -> None:
-        """A block that may be decided names these: until `release_claims` they do not expire, and
-        come however little room is left, for without them there is no vote."""
+        """Exempts a proposal's attachments from expiry and the quota until `release_claims`,
+        because the node cannot vote without them."""
         with self._lock:
             self._claimed.update(hashes)
 
     def release_claims(self) -> None:
-        """What could be decided is decided."""
+        """Releases all claims once the height is decided."""
         with self._lock:
             self._claimed.clear()
 
     def expire(self, before_ms: int, named: Container[bytes]) -> None:
-        """Drops what has been pending since before `before_ms`, unless it is claimed or `named`."""
+        """Drops attachments that arrived before `before_ms` and are neither claimed nor `named`."""
         with self._lock:
             self.drop(
                 [
@@ -318,8 +317,7 @@ class AttachmentStore:
             )
 
     def awaited(self, after: bytes = b"", count_max: int | None = None) -> list[bytes]:
-        """Hashes that blocks name and that are neither here nor erased, in order: up to `count_max`
-        of those above `after`."""
+        """Returns, in order, up to `count_max` awaited hashes that are greater than `after`."""
         start = keyspace.AWAITED + after + b"\0" if after else keyspace.AWAITED
         with self._lock:
             pairs = self._index.scan(start, keyspace.after_prefix(keyspace.AWAITED))
@@ -327,36 +325,35 @@ class AttachmentStore:
             return list(islice((each for each in hashes if each not in self._arrived), count_max))
 
     def pending(self) -> list[PendingAttachment]:
-        """Those that no block names yet, the oldest first."""
+        """Returns the attachments that are not committed yet, oldest first."""
         with self._lock:
             return sorted(self._pending, key=lambda each: (each.arrived_ms, each.hash))
 
     @property
     def pending_bytes(self) -> int:
-        """How much of the quota is in use."""
+        """The number of bytes of the quota in use."""
         return self._pending.used_bytes
 
     def usage(self) -> Usage:
-        """The same, beside the quota."""
+        """Returns the usage of the quota."""
         return self._pending.budget.usage("uploads", Producer.MEMBERS | Producer.CALLERS)
 
     def drop(self, hashes: Iterable[bytes]) -> None:
-        """Overwrites and forgets those of `hashes` that are pending; leaves committed ones alone.
-        They may come again."""
+        """Overwrites and removes the `hashes` that are pending. They can be stored again later."""
         with self._lock:
             pending = [each for each in dict.fromkeys(hashes) if each in self._pending]
             self._destroy(pending, marker=None)
 
     def erase(self, hashes: Iterable[bytes]) -> None:
-        """Overwrites attachments, committed or not, and refuses them ever after, also those that
-        were never here. Done, on disk, at return; a crash in between is made good by `open`."""
+        """Durably overwrites attachments and blocks them permanently, even ones never stored here.
+        If a crash interrupts this, `open` finishes it."""
         with self._lock:
             self._destroy(
                 [each for each in dict.fromkeys(hashes) if not self.erased(each)], marker=_ERASED
             )
 
     def close(self) -> None:
-        """Syncs, and releases files and lock."""
+        """Syncs, closes the files and releases the lock."""
         with self._lock:
             try:
                 if not self._failed:
@@ -369,7 +366,7 @@ class AttachmentStore:
         return digest in self._unsynced or bool(self._index.get(keyspace.ATTACHMENT + digest))
 
     def _is_known(self, digest: bytes) -> bool:
-        """True for what is held, erased or awaited."""
+        """Returns whether the attachment is stored, erased or awaited."""
         if digest in self._unsynced or self._index.get(keyspace.ATTACHMENT + digest) is not None:
             return True
         return self.is_awaited(digest)
@@ -392,12 +389,12 @@ class AttachmentStore:
         return changes
 
     def _subject_to_quota(self, hashes: Collection[bytes]) -> list[bytes]:
-        """All but what a block names, decided or not: no quota may keep that out."""
+        """Returns the `hashes` that count against the quota: those neither claimed nor awaited."""
         claimed, awaited = self._claimed, set(self.awaited_among(hashes))
         return [each for each in hashes if each not in claimed and each not in awaited]
 
     def _wanted(self, hashes: Iterable[bytes]) -> list[bytes]:
-        """Those that are not here. Raises `AttachmentErased`."""
+        """Returns the `hashes` that are not stored. Raises `AttachmentErased` if any was erased."""
         wanted = []
         get, prefix = self._index.get, keyspace.ATTACHMENT
         for digest in self._pending.others(hashes):
@@ -438,7 +435,7 @@ class AttachmentStore:
         sizes: Mapping[bytes, int],
         owners: Mapping[bytes, bytes],
     ) -> None:
-        """Enters new bytes in `pack`, unsynced; `locations` are encoded."""
+        """Registers unsynced content in `pack`, given its encoded `locations`."""
         now_ms = self._clock_ms()
         self._unsynced.update(locations)
         self._unsynced_files.add(pack)
@@ -459,7 +456,7 @@ class AttachmentStore:
             self.sync()
 
     def _adopt(self, digest: bytes, size: int, path: Path, owner: bytes) -> None:
-        """Enters a finished, synced file. Called by a writer."""
+        """Moves a writer's finished and synced file into the store."""
         with self._lock:
             location = Location(OWN_FILE, 0, size, digest)
             if self._wanted([digest]):
@@ -472,7 +469,8 @@ class AttachmentStore:
             self._pending.release(owner, reserved)
 
     def _destroy(self, hashes: Sequence[bytes], marker: bytes | None) -> None:
-        """First the index says so, then the bytes go, then the index forgets the places."""
+        """Records the intent in the index and then overwrites the content. Because the intent is
+        durable first, a crash cannot leave unindexed ciphertext behind."""
         if not hashes:
             return
         self.sync()
@@ -510,7 +508,8 @@ class AttachmentStore:
                 del self._packs[number]
 
     def _unreadable(self, digest: bytes, location: Location) -> Exception:
-        """Why bytes did not have their hash; where they are damaged, they are awaited again."""
+        """Returns the error for a hash mismatch. Damaged content is dropped and, if it was
+        committed, awaited again."""
         with self._lock:
             try:
                 if self._location(digest) != location:
@@ -551,7 +550,7 @@ class AttachmentStore:
             self._overwrite(doomed)
 
     def _recover(self) -> None:
-        """Brings index and files together after whatever ended the last run."""
+        """Reconciles the index with the files, however the last run ended."""
         for name in self._disk.names(self._files.incoming):
             self._disk.remove(self._files.incoming / name)
         for name in self._disk.names(self._files.large):
@@ -576,12 +575,12 @@ class AttachmentStore:
             if number not in found or self._files.size(number) < pack.size:
                 raise StoreDamaged(
                     "attachments.pack_cut",
-                    f"pack {number} of the attachments lost bytes that were durable",
+                    f"attachment pack {number} has lost data that had been synced",
                 )
 
 
 class AttachmentWriter:
-    """A stream of known size into the store. `close` in any case; `finish` to keep it."""
+    """Streams an attachment of known size into the store. Call `finish`, then always `close`."""
 
     def __init__(
         self,
@@ -591,7 +590,7 @@ class AttachmentWriter:
         path: Path,
         reserved: tuple[bytes, int],
     ) -> None:
-        """Use `AttachmentStore.writer`. `reserved` is for whom, and how many bytes."""
+        """Use `AttachmentStore.writer` instead. `reserved` is the quota (owner, bytes)."""
         self._store = store
         self._digest = digest
         self._size = size
@@ -602,7 +601,7 @@ class AttachmentWriter:
         self._file: DiskFile | None = store._disk.open(path, create=True)  # noqa: SLF001
 
     def write(self, chunk: bytes) -> None:
-        """Appends; `AttachmentMismatch` above the announced size."""
+        """Appends `chunk`. Raises `AttachmentMismatch` if that exceeds the declared size."""
         assert self._file is not None, "closed"
         if self._written + len(chunk) > self._size:
             raise AttachmentMismatch(f"more than {self._size} bytes")
@@ -611,12 +610,12 @@ class AttachmentWriter:
         self._written += len(chunk)
 
     def finish(self) -> bytes:
-        """Enters it into the store; its hash. `AttachmentMismatch` where size or hash is another
-        one."""
+        """Stores the attachment and returns its hash. Raises `AttachmentMismatch` if the size or
+        hash is not as declared."""
         assert self._file is not None, "closed"
         digest = self._running.digest()
         if self._written != self._size or self._digest not in {None, digest}:
-            raise AttachmentMismatch("other bytes than announced")
+            raise AttachmentMismatch("the content does not match the declared size and hash")
         if self._size < LARGE_BYTES_MIN:
             raw = self._file.read_at(0, self._size)
             self._give_back()
@@ -628,7 +627,7 @@ class AttachmentWriter:
         return digest
 
     def close(self) -> None:
-        """Throws away what was not finished."""
+        """Releases the quota reservation and discards unfinished content."""
         if self._file is not None:
             self._file.close()
             self._file = None

@@ -1,7 +1,6 @@
-"""Blocks and what belongs to them, by height: headers, certificates, results, indexes.
+"""Stores blocks by height, with their headers, certificates, results and indexes.
 
-Headers lie apart from blocks, so that a range of headers costs headers only. Must not know the
-state.
+Headers are also stored separately, so that scanning them does not read the blocks.
 """
 
 from collections.abc import Iterator, Sequence
@@ -21,13 +20,13 @@ from storage.protocols import KeyValueReader
 
 Changes = list[tuple[bytes, bytes | None]]
 ERA_TRANSACTIONS: Final = 1 << 17
-"""Transactions of an era, of which finding one costs a read each. A block belongs to one era."""
+"""Transactions per era of the ID index. A lookup costs one read per era; blocks never span two."""
 _POSITION: Final = Struct(">QI")
 _ID_BYTES: Final = 32
 
 
 class BlockResults(Record, frozen=True):
-    """Results of a block's transactions, in their order."""
+    """The results of a block's transactions, in order."""
 
     results: Annotated[tuple[Result, ...], Meta(max_length=BLOCK_TRANSACTIONS_MAX)]
 
@@ -43,7 +42,8 @@ def block_changes(
     transaction_ids: Sequence[bytes],
     transactions_before: int,
 ) -> Changes:
-    """What to write for a block, without state and tip. `transactions_before` are on the chain."""
+    """Returns the writes for a block, excluding the state and the tip. `transactions_before` is the
+    number of transactions already on the chain."""
     height = block.header.height
     assert len(transaction_ids) == len(block.transactions) == len(results)
     prefix = keyspace.transaction(transactions_before // ERA_TRANSACTIONS, b"")
@@ -69,55 +69,51 @@ def block_changes(
 
 
 class BlockReader:
-    """Reads what `block_changes` wrote."""
+    """Reads the data written by `block_changes`. Lookups return None for an unknown block."""
 
     def __init__(self, pairs: KeyValueReader) -> None:
         self._pairs = pairs
 
     def header(self, height: int) -> Header | None:
-        """The header at `height`."""
         raw = self._pairs.get(at_height(keyspace.HEADER, height))
         return None if raw is None else HEADER.decode(raw)
 
     def headers(self, first: int, limit: int) -> list[Header]:
-        """Up to `limit` headers from `first` on."""
+        """Returns up to `limit` headers starting at height `first`."""
         start, stop = (at_height(keyspace.HEADER, each) for each in (first, first + limit))
         return [HEADER.decode(raw) for _, raw in self._pairs.scan(start, stop)]
 
     def block(self, height: int) -> Block | None:
-        """The block at `height`."""
         raw = self.block_bytes(height)
         return None if raw is None else BLOCK.decode(raw)
 
     def block_bytes(self, height: int) -> bytes | None:
-        """The same, encoded."""
+        """Returns the encoded block at `height`."""
         return self._pairs.get(at_height(keyspace.BLOCK, height))
 
     def certificate(self, height: int) -> Certificate | None:
-        """The certificate of the block at `height`; None for genesis."""
+        """Returns the certificate of the block at `height`. Genesis has none."""
         raw = self.certificate_bytes(height)
         return None if raw is None else CERTIFICATE.decode(raw)
 
     def certificate_bytes(self, height: int) -> bytes | None:
-        """The same, encoded."""
+        """Returns the encoded certificate of the block at `height`."""
         return self._pairs.get(at_height(keyspace.CERTIFICATE, height))
 
     def results(self, height: int) -> tuple[Result, ...] | None:
-        """Results of the block at `height`."""
         raw = self._pairs.get(at_height(keyspace.RESULTS, height))
         return None if raw is None else RESULTS.decode(raw).results
 
     def height_of(self, block_hash: bytes) -> int | None:
-        """The height of a committed block."""
         raw = self._pairs.get(keyspace.HEIGHT_OF_BLOCK + block_hash)
         return None if raw is None else int.from_bytes(raw, "big")
 
     def find_transaction(self, transaction_id: bytes) -> tuple[int, int] | None:
-        """(height, index) of a committed transaction. Reads once an era, the latest one first."""
+        """Returns a committed transaction's (height, index), searching the latest era first."""
         return self._find(transaction_id, 0)
 
     def transactions_count(self) -> int:
-        """How many transactions the chain holds."""
+        """Returns the number of transactions on the chain."""
         return int.from_bytes(self._pairs.get(keyspace.TRANSACTIONS_COUNT) or b"", "big")
 
     def _find(self, transaction_id: bytes, from_era: int) -> tuple[int, int] | None:
@@ -129,14 +125,14 @@ class BlockReader:
         return None
 
     def transaction_ids(self, height: int) -> list[bytes]:
-        """Ids of a block's transactions, in their order; empty where there is no block."""
+        """Returns the IDs of a block's transactions in order; empty for an unknown block."""
         raw = self._pairs.get(at_height(keyspace.TRANSACTION_IDS, height)) or b""
         return [raw[i : i + _ID_BYTES] for i in range(0, len(raw), _ID_BYTES)]
 
     def transaction_ids_since(self, timestamp_ms: int) -> Iterator[bytes]:
-        """Ids in the blocks whose timestamp is at least `timestamp_ms`, newest block first.
+        """Yields the transaction IDs of blocks at or after `timestamp_ms`, newest block first.
 
-        Timestamps rise with heights, so the first older block ends the search.
+        Timestamps increase with height, so the scan stops at the first older block.
         """
         start, stop = keyspace.HEADER, keyspace.after_prefix(keyspace.HEADER)
         for key, raw in self._pairs.scan(start, stop, backwards=True):
@@ -145,23 +141,23 @@ class BlockReader:
             yield from self.transaction_ids(keyspace.height_in(key))
 
     def validators_at(self, height: int) -> bytes | None:
-        """The encoded set that votes at `height`; None where it is still that of genesis."""
+        """Returns the encoded validator set of `height`, or None if it is still the genesis set."""
         start, stop = keyspace.VALIDATORS, at_height(keyspace.VALIDATORS, height)
         return next((raw for _, raw in self._pairs.scan(start, stop, backwards=True)), None)
 
     def evidence(self) -> list[bytes]:
-        """All that `Store.keep_evidence` has kept."""
+        """Returns everything stored by `Store.keep_evidence`."""
         stop = keyspace.after_prefix(keyspace.EVIDENCE)
         return [raw for _, raw in self._pairs.scan(keyspace.EVIDENCE, stop)]
 
     def lineage(self, below: int) -> list[int]:
-        """Heights under `below` whose block changed the validators, ascending."""
+        """Returns the heights under `below` at which the validator set changed, ascending."""
         stop = at_height(keyspace.VALIDATORS, below)
         pairs = self._pairs.scan(keyspace.VALIDATORS, stop)
         return [keyspace.height_in(key) for key, _ in pairs]
 
     def lineage_steps(self, below: int) -> tuple[LineageStep, ...]:
-        """The same, as a receipt shows them."""
+        """Returns the validator set changes under `below` in the form that receipts use."""
         return tuple(self._lineage_step(height) for height in self.lineage(below))
 
     def _lineage_step(self, height: int) -> LineageStep:
@@ -170,6 +166,9 @@ class BlockReader:
         if header is None or certificate is None or validators is None:
             raise StoreDamaged(
                 "store.lineage_broken",
-                f"header or certificate of block {height}, which changed the validators, is gone",
+                (
+                    f"the header or certificate of block {height}, which changed the validators, "
+                    "is missing"
+                ),
             )
         return LineageStep(header, certificate, validators)

@@ -1,16 +1,15 @@
-"""Files that hold all buckets of the state tree, one after the other in the order of their numbers.
+"""Bucket files, each of which stores all buckets of the state tree in order.
 
-`storage.buckets` says what they are for. A file is written once, from front to back, and then only
-read:
+`storage.buckets` explains their role. A file is written once, sequentially, and then only read:
+
     8 bytes      magic and version
-    buckets      without anything between them
-    table        for each bucket its size and its CRC-32
-    4 bytes      the table's CRC-32
+    buckets      concatenated
+    table        the size and CRC-32 of each bucket
+    4 bytes      the CRC-32 of the table
 
 `create` makes the name durable, `append` syncs every few megabytes, and `finish` writes the table
-and syncs. Only then may the store name the file. A crash before that leaves a file without a table,
-which the next `create` removes. Must not know what is in a bucket, nor which file counts: the store
-says so.
+and syncs. Only then may the store refer to the file. An earlier crash leaves a file without a
+table, which the next `create` removes.
 """
 
 import sys
@@ -25,24 +24,24 @@ from storage.errors import StoreDamaged
 from storage.protocols import Disk, DiskFile
 
 CYCLE_CHANGES: Final = 1 << 17
-"""How many changed pairs a file takes to be written. Memory holds those that their file lacks, the
-journal those of two files, and of three at most where restarts broke some off; a start puts them
-into their buckets."""
+"""The number of changed pairs over which one file is written. Memory has the changes that their
+file lacks. The journal has two cycles' worth, or three after restarts, and is replayed at startup.
+"""
 SYNC_BYTES: Final = 4 << 20
-"""A file is synced on the way whenever so much is new, so that no block waits for a whole one."""
+"""A file is synced after this many new bytes, so that no block waits for a whole file to sync."""
 _MAGIC: Final = b"MLBUCK\0\1"
-"""The last byte is the version of the format."""
+"""The last byte is the format version."""
 _ROW_BYTES: Final = 8
-"""Of the table: the size of a bucket and its CRC-32, both big-endian."""
+"""The size of a table row: a bucket's size and CRC-32, both big-endian."""
 _CHECK_BYTES: Final = 4
 _PREFIX: Final = "buckets-"
 
 
 class BucketFile:
-    """Buckets 0 up to `written`. One writer; reads from any thread, also while it writes."""
+    """A file of buckets. One thread writes it, and any thread may read it concurrently."""
 
     def __init__(self, file: DiskFile, path: Path, number: int) -> None:
-        """Use `BucketFolder`."""
+        """Use `BucketFolder` instead."""
         self.number = number
         self.finished = False
         self._file = file
@@ -53,11 +52,11 @@ class BucketFile:
 
     @property
     def written(self) -> int:
-        """How many buckets are in it."""
+        """The number of buckets written so far."""
         return len(self._checks)
 
     def read(self, index: int) -> bytes:
-        """One bucket; `StoreDamaged` where it is another than was written."""
+        """Returns one bucket. Raises `StoreDamaged` if its checksum is wrong."""
         start, end = self._ends[index], self._ends[index + 1]
         if start == end:
             return b""
@@ -67,7 +66,7 @@ class BucketFile:
         return bucket
 
     def read_run(self, first: int, stop: int) -> list[bytes]:
-        """Buckets `first` up to `stop`, with one read of the disk; checked as `read` does."""
+        """Returns and verifies the buckets from `first` up to `stop`, using a single read."""
         ends = self._ends[first : stop + 1]
         before = ends[0]
         raw = self._file.read_at(before, ends[-1] - before)
@@ -77,22 +76,22 @@ class BucketFile:
         return run
 
     def append(self, run: Sequence[bytes]) -> None:
-        """The next buckets. Where the disk refuses (`OSError`), none of them are in it."""
+        """Appends buckets. If this raises `OSError`, none of them counts as written."""
         raw = b"".join(run)
         self._file.write_at(self._ends[-1], raw)
         self._unsynced += len(raw)
         if self._unsynced >= SYNC_BYTES:
             self._file.sync()
             self._unsynced = 0
-        # Other threads read by both tables meanwhile. So nothing is taken out of `_ends`, not even
-        # for a moment, and `_checks`, which tells them what is written, grows last.
+        # Other threads read both arrays concurrently. So `_ends` only ever grows, and `_checks`,
+        # whose length tells readers what is written, grows last.
         ends = accumulate(map(len, run), initial=self._ends[-1])
-        next(ends)  # where the run begins: the last entry already
+        next(ends)  # skip the run's start, which is already the last entry
         self._ends.extend(ends)
         self._checks.extend(map(crc32, run))
 
     def finish(self) -> None:
-        """Writes the table; durable at return."""
+        """Writes the table and makes the file durable."""
         rows = array("I")
         for index, check in enumerate(self._checks):
             rows.append(self._ends[index + 1] - self._ends[index])
@@ -100,10 +99,10 @@ class BucketFile:
         table = _big_endian(rows).tobytes()
         self._file.write_at(self._ends[-1], table + crc32(table).to_bytes(_CHECK_BYTES, "big"))
         self._file.sync()
-        self.finished = True  # after the sync: from now on a block's batch may name the file
+        self.finished = True  # only after the sync: a block's batch may now refer to the file
 
     def load(self, count: int) -> None:
-        """Reads the table of a finished file of `count` buckets; `StoreDamaged` if it is none."""
+        """Reads the table of a finished file of `count` buckets, or raises `StoreDamaged`."""
         table_bytes = count * _ROW_BYTES
         start = self._file.size() - table_bytes - _CHECK_BYTES
         magic = self._file.read_at(0, len(_MAGIC))
@@ -123,33 +122,32 @@ class BucketFile:
         self.finished = True
 
     def begin(self) -> None:
-        """Writes what an empty file opens with."""
+        """Writes the file header."""
         self._file.write_at(0, _MAGIC)
 
     def close(self) -> None:
-        """Releases the file."""
         self._file.close()
 
     def _damaged(self) -> StoreDamaged:
         return StoreDamaged(
             "store.bucket_file_damaged",
-            f"{self._path} does not hold what was written to it",
+            f"{self._path} is corrupt",
         )
 
 
 class BucketFolder:
-    """The directory of these files, which it shares with LevelDB's: they go, or are copied, with
-    the database that they belong to."""
+    """The directory of bucket files. It is LevelDB's directory, so that the files are copied and
+    deleted together with their database."""
 
     def __init__(self, disk: Disk, directory: Path, *, cycle_changes: int = CYCLE_CHANGES) -> None:
-        """`cycle_changes`: a file is whole once so many pairs changed after it was begun."""
+        """`cycle_changes` is the number of changed pairs over which one file is written."""
         self.cycle_changes = cycle_changes
         self._disk = disk
         self._directory = directory
 
     def create(self, named: int) -> BucketFile:
-        """An empty file, whose number follows that of the one that the store names; 0 for none. All
-        others are removed: predecessors, and what crashes left."""
+        """Creates the file after number `named`, the one that the store refers to (0 for none).
+        Removes all others, which are obsolete or were left by crashes."""
         self._disk.make_directory(self._directory)
         keep = self._path(named).name
         for name in self._disk.names(self._directory):
@@ -158,19 +156,19 @@ class BucketFolder:
         path = self._path(named + 1)
         made = BucketFile(self._disk.open(path, create=True), path, named + 1)
         made.begin()
-        # Now, and not when it is whole: `finish` syncs what is in the file, not its name.
+        # `finish` syncs only the content, so the directory entry must be made durable here.
         self._disk.sync_directory(self._directory)
         return made
 
     def open(self, number: int, count: int) -> BucketFile:
-        """A finished file of `count` buckets; `StoreDamaged` where it is none any more."""
+        """Opens a finished file of `count` buckets. Raises `StoreDamaged` if missing or corrupt."""
         path = self._path(number)
         try:
             file = self._disk.open(path)
         except FileNotFoundError:
             raise StoreDamaged(
                 "store.bucket_file_lost",
-                f"{path}, with the buckets of the state, is gone",
+                f"the state's bucket file {path} is missing",
             ) from None
         found = BucketFile(file, path, number)
         try:
@@ -185,7 +183,7 @@ class BucketFolder:
 
 
 def _big_endian(rows: "array[int]") -> "array[int]":
-    """To and from the order in which numbers are stored."""
+    """Converts between native and big-endian byte order, in place."""
     if sys.byteorder == "little":
         rows.byteswap()
     return rows

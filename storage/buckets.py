@@ -1,29 +1,24 @@
-"""The buckets of the state tree: where they are, and how they get there (ADR 0032).
+"""Stores the buckets of the state tree (ADR 0032).
 
-The problem: every record changes a bucket, and a bucket grows with the state. Written again with
-each block, it would make a transaction dearer the longer the chain is; a database of sorted keys
-would even write each of them several times, whenever it merges its levels.
+Every write changes a bucket, and buckets grow with the state. Rewriting them with each block would
+make transactions more expensive as the chain grows, and LevelDB would rewrite them again at every
+compaction. So a bucket's content is spread over three places, which `after` combines:
 
-So a bucket is in up to three places, and `after` puts them together:
-    the named file      all buckets as they once were (`storage.bucket_files`); never changed
-    the journal         the changed pairs of each block, one key a height, in the block's own batch
-    the next file       being written from front to back while blocks come; covers the journal up to
-                        the height at which it was begun (`_covered`)
-`_pending` has, in memory, what of the journal is not yet in the file that a bucket is read from.
+    the current file    all buckets as of some past height (`storage.bucket_files`); immutable
+    the journal         each block's changed pairs, written in the block's own batch
+    the next file       written a little with each block; it covers the journal up to the height
+                        at which it was started (`_covered`)
 
-Invariant: the file that the store names, with the journal put into it in the order of heights, is
-the state at the tip. A pair put twice is a pair put once, so a file may hold more than it covers,
-and never less.
+`_pending` caches the journal entries that are not yet in the file a bucket is read from.
 
-The order for a block: `step` writes the next buckets, as they are before the block, and syncs the
-file if it is whole; the store writes one batch, which holds the block's pairs and, with a whole
-file, its number and the deletion of the journal that it covers; `apply` changes memory.
+Invariant: replaying the journal over the current file gives the state at the tip. Replay is
+idempotent, so a file may contain more than it covers, but never less.
 
-What a crash leaves:
-- before the batch: the block before, and perhaps a file that nobody names, which is deleted when
-  the next one is begun;
-- after it: the new block, with the file that the batch names.
-Must not know digests of buckets, nor what keys and values mean.
+For each block, `step` appends buckets to the next file and syncs it if it is complete. The store
+then writes one batch with the block's pairs and, if the file is complete, its number and the
+deletion of the journal that it covers. Finally, `apply` updates memory. A crash before the batch
+leaves the previous block and possibly an unreferenced file, which is deleted later. A crash after
+it leaves the new block and the file that the batch refers to.
 """
 
 from bisect import bisect_left
@@ -41,23 +36,23 @@ from storage.errors import StoreDamaged
 from storage.protocols import KeyValueReader
 
 RUN_BUCKETS: Final = 1_024
-"""Buckets that are read and written at once."""
+"""How many buckets are read or written in one operation."""
 _JOURNAL_CYCLES_MAX: Final = 3
 _REPEATED_BYTES: Final = 32 * PAIR_BYTES
-"""Above so many changes of one bucket, those that later ones undo are dropped."""
+"""Once a bucket's pending changes exceed this size, superseded ones are dropped."""
 _DELETED: Final = bytes(DIGEST_BYTES)
-"""The digest of no value that anybody could find."""
+"""The value digest that marks a deleted key. No known value hashes to it."""
 _PAIRS: Final = [Struct(f"{PAIR_BYTES}s" * count) for count in range(65)]
 _PREFIX: Final = Struct(f">I{PAIR_BYTES - 4}x")
-"""Of a pair, the bits that number its bucket."""
+"""Extracts the leading bits of a pair, which determine its bucket."""
 
 Pairs = bytes
-"""Changes, one after the other. Each is the digest of a key and that of its value from now on, or
-zeros where the key is gone."""
+"""Concatenated changes. Each is a key digest followed by the new value's digest, or by zeros if the
+key is deleted."""
 
 
 class Step(NamedTuple):
-    """What goes into a block's batch, and the file that this batch names."""
+    """The writes to add to a block's batch, and the completed file that they refer to, if any."""
 
     changes: Changes
     height: int
@@ -65,7 +60,7 @@ class Step(NamedTuple):
 
 
 class Buckets:
-    """Buckets by their numbers. One writer; `get` and `after` from any thread."""
+    """The buckets, by index. One thread writes; any thread may call `get` and `after`."""
 
     def __init__(
         self,
@@ -73,36 +68,34 @@ class Buckets:
         count: int,
         folder: BucketFolder | None,
     ) -> None:
-        """`count` buckets, a power of 2, over a store that has none yet; `load` reads what one has.
-        The digest of a key begins with the number of its bucket.
+        """Starts with `count` empty buckets (a power of 2); `load` reads the stored ones.
 
-        Without a `folder`, for stores that live in memory, all that ever changed stays in the
-        journal.
+        Without a `folder`, as for in-memory stores, all changes stay in the journal.
         """
         self._stored = pairs
         self._count = count
         self._folder = folder
         self._pending: dict[int, Pairs] = {}
-        """By bucket: what has changed in it since it was written, in order."""
+        """For each bucket, the changes since it was last written, in order."""
         self._file: BucketFile | None = None
         self._retired: BucketFile | None = None
-        """The one before, which a reader may still be at."""
+        """The previous file, kept open because a reader may still be using it."""
         self._next: BucketFile | None = None
         self._covered = -1
         """The tip's height when the first bucket of `_next` was written."""
         self._credit = 0
-        """The part of a bucket that is due for what changed, in the cycle's changes."""
+        """The fraction of a bucket that is due to be written, scaled by the cycle length."""
         self._journal: dict[int, int] = {}
-        """How many changes each height's key in the journal holds, in the order of heights."""
+        """The number of changes in each height's journal entry, in height order."""
         self._journal_changes = 0
 
     def get(self, index: int) -> bytes:
-        """The bucket as it is at the tip; empty where it has no pairs."""
+        """Returns the bucket as of the tip."""
         return self.after(index, b"")
 
     def after(self, index: int, changes: Pairs) -> bytes:
-        """What `changes` make of the bucket as it is at the tip."""
-        # In this order: the writer drops what is pending after the file has it.
+        """Returns the bucket as of the tip with `changes` applied."""
+        # Read `_pending` first: the writer clears it only after the file has the changes.
         changes = self._pending.get(index, b"") + changes
         file = self._next
         if file is None or index >= file.written:
@@ -111,11 +104,11 @@ class Buckets:
         return with_changes(bucket, changes) if changes else bucket
 
     def load(self) -> Iterator[tuple[int, bytes]]:
-        """All buckets with pairs as they are at the tip, in order."""
+        """Loads the journal and yields (index, bucket) for each non-empty bucket at the tip."""
         self._read_journal()
         raw = self._stored.get(keyspace.BUCKET_FILE)
         if raw is not None:
-            assert self._folder is not None, "only a store with a folder names a file in it"
+            assert self._folder is not None, "a bucket file requires a folder"
             self._file = self._folder.open(int.from_bytes(raw, "big"), self._count)
         for first in range(0, self._count, RUN_BUCKETS):
             run = self._read_run(first, min(first + RUN_BUCKETS, self._count))
@@ -126,12 +119,12 @@ class Buckets:
                     yield index, now
 
     def step(self, height: int, changes: Mapping[int, Pairs]) -> Step:
-        """What the batch of block `height` must hold, which makes `changes` by bucket. Goes on with
-        the next file, from what the buckets are before that block; else it changes nothing:
-        `apply` does, once the batch is written. `OSError` where the disk refuses; then nothing has
-        happened that a second attempt would not do again."""
+        """Advances the next file and returns the writes for block `height`, given its `changes`.
+
+        Nothing visible changes until `apply`, so this can be retried after an `OSError`.
+        """
         journal = b"".join(changes.values())
-        # `height - 1`: the block's own changes are not in memory yet, so its journal has to stay.
+        # `height - 1`: the file will not contain this block's changes, so its journal must stay.
         self._write_due(height - 1, len(journal) // PAIR_BYTES)
         batch: Changes = []
         file = self._next
@@ -149,7 +142,7 @@ class Buckets:
         return Step(batch, height, file)
 
     def apply(self, step: Step, changes: Mapping[int, Pairs]) -> None:
-        """The batch of `step` is written, with its `changes`."""
+        """Updates memory after the batch of `step` has been written."""
         if step.file is not None:
             self._switch_to(step.file)
         self._add_pending(changes)
@@ -158,13 +151,12 @@ class Buckets:
             self._journal_changes += count
 
     def close(self) -> None:
-        """Releases the files."""
         for file in (self._file, self._retired, self._next):
             if file is not None:
                 file.close()
 
     def _write_due(self, tip: int, more: int) -> None:
-        """Writes as many buckets of the next file as are due when `more` pairs change."""
+        """Writes the part of the next file that is due after `more` changed pairs."""
         if self._folder is None:
             return
         cycle_changes = self._folder.cycle_changes
@@ -174,8 +166,8 @@ class Buckets:
             due = self._count
         if due and self._next is None:
             self._next = self._folder.create(0 if self._file is None else self._file.number)
-            # Set with the first bucket and not raised by later ones: the first ones lack what came
-            # after them, so the journal of those heights has to stay.
+            # Fixed when the file starts: its first buckets lack all later changes, so the journal
+            # of later heights must stay.
             self._covered = tip
         file = self._next
         if file is None or file.finished:
@@ -193,7 +185,7 @@ class Buckets:
         changed = [index for index in range(first, stop) if index in pending]
         for index in changed:
             run[index - first] = with_changes(run[index - first], pending[index])
-        # In this order: readers look at `_pending` first, and a full disk must leave it as it was.
+        # Append first: readers check `_pending` before the file, and a full disk must lose nothing.
         file.append(run)
         for index in changed:
             del pending[index]
@@ -203,22 +195,22 @@ class Buckets:
         return [b""] * (stop - first) if file is None else file.read_run(first, stop)
 
     def _switch_to(self, file: BucketFile) -> None:
-        """`file` is the one that the store names. Its predecessor is removed with the next one, so
-        that whoever copies a store that runs has the time to find what it names."""
+        """Makes `file` the current one. Its predecessor is deleted only when the next is created,
+        so that a backup of a running store has time to copy it."""
         if self._retired is not None:
             self._retired.close()
-        # Assigned from left to right: a reader that finds no next file must find this one named.
+        # Assigned left to right, so a reader that finds no next file sees the new current one.
         self._retired, self._file, self._next = self._file, file, None
         for height in [each for each in self._journal if each <= self._covered]:
             self._journal_changes -= self._journal.pop(height)
 
     def _add_pending(self, changes: Mapping[int, Pairs]) -> None:
-        """`changes` by bucket are in the journal, and not in its file."""
+        """Records `changes` that are in the journal but not yet in a file."""
         pending = self._pending
         for index, more in changes.items():
             before = pending.get(index, b"")
             pairs = before + more
-            # At powers of two only: a pair costs the same however many there are.
+            # Compact only at powers of two, so that the amortized cost per pair is constant.
             if len(pairs) > _REPEATED_BYTES and len(pairs).bit_length() > len(before).bit_length():
                 pairs = b"".join({each[:DIGEST_BYTES]: each for each in split(pairs)}.values())
             pending[index] = pairs
@@ -233,7 +225,7 @@ class Buckets:
             if rest:
                 raise StoreDamaged(
                     "store.journal_damaged",
-                    f"the journal of block {height} does not hold whole changes",
+                    f"the journal of block {height} is truncated",
                 )
             self._journal[height] = count
             self._journal_changes += count
@@ -243,7 +235,7 @@ class Buckets:
 
 
 def pairs_of(writes: Mapping[bytes, bytes | None]) -> list[bytes]:
-    """The change that each of `writes` makes; None is for a key that is gone."""
+    """Converts writes to changed pairs. A value of None deletes the key."""
     return [
         sha256(key).digest() + (_DELETED if value is None else sha256(value).digest())
         for key, value in writes.items()
@@ -251,9 +243,9 @@ def pairs_of(writes: Mapping[bytes, bytes | None]) -> list[bytes]:
 
 
 def by_bucket(changes: Iterable[bytes], count: int) -> dict[int, Pairs]:
-    """`changes` of distinct keys, in the order of the `count` buckets that they go into."""
+    """Groups the `changes` of distinct keys by their bucket, out of `count`, in index order."""
     pairs, shift = b"".join(sorted(changes)), 33 - count.bit_length()
-    # Sorted, those of a bucket lie together, and end with the last of them.
+    # After sorting, each bucket's changes are contiguous, and the last one marks their end.
     ends = {
         prefix >> shift: number * PAIR_BYTES
         for number, (prefix,) in enumerate(_PREFIX.iter_unpack(pairs), start=1)
@@ -263,11 +255,11 @@ def by_bucket(changes: Iterable[bytes], count: int) -> dict[int, Pairs]:
 
 
 def with_changes(bucket: bytes, changes: Pairs) -> bytes:
-    """The bucket with pairs put in, replaced, or taken out, one after the other."""
+    """Returns `bucket` with `changes` applied in order."""
     pairs = split(bucket)
     for change in split(changes):
         key_digest = change[:DIGEST_BYTES]
-        # A pair is longer than the digest that it begins with, so it comes after it.
+        # A pair sorts after its own key digest, which is a prefix of it.
         position = bisect_left(pairs, key_digest)
         if position < len(pairs) and pairs[position][:DIGEST_BYTES] == key_digest:
             del pairs[position]
@@ -277,7 +269,7 @@ def with_changes(bucket: bytes, changes: Pairs) -> bytes:
 
 
 def find_value(bucket: bytes, key_digest: bytes) -> bytes | None:
-    """The digest of the value that a key has; None where it has none."""
+    """Returns the value digest for `key_digest`, or None if the key is absent."""
     pairs = split(bucket)
     position = bisect_left(pairs, key_digest)
     if position < len(pairs) and pairs[position].startswith(key_digest):
@@ -286,7 +278,7 @@ def find_value(bucket: bytes, key_digest: bytes) -> bytes | None:
 
 
 def split(pairs: bytes) -> list[bytes]:
-    """The pairs of a bucket, each by itself."""
+    """Splits concatenated pairs into a list."""
     count = len(pairs) // PAIR_BYTES
     if count <= 1:
         return [pairs] if count else []

@@ -1,17 +1,17 @@
-"""The real disk behind the `Disk` protocol: positioned reads and writes, fsync, directories."""
+"""Implements the `Disk` protocol on the real file system."""
 
 import os
 from pathlib import Path
 
 
 class RealFile:
-    """A file descriptor. Threads may read at once; one writes."""
+    """An open file descriptor. Several threads may read concurrently; only one may write."""
 
     def __init__(self, descriptor: int) -> None:
         self._descriptor = descriptor
 
     def read_at(self, offset: int, size: int) -> bytes:
-        """Fewer bytes than `size` only at the end of the file."""
+        """Reads `size` bytes, or fewer at the end of the file."""
         raw = os.pread(self._descriptor, size, offset)
         while 0 < len(raw) < size:
             more = os.pread(self._descriptor, size - len(raw), offset + len(raw))
@@ -21,7 +21,7 @@ class RealFile:
         return raw
 
     def write_at(self, offset: int, raw: bytes) -> None:
-        """All of `raw`, or `OSError`."""
+        """Writes all of `raw` or raises `OSError`."""
         view = memoryview(raw)
         while view:
             written = os.pwrite(self._descriptor, view, offset)
@@ -29,56 +29,49 @@ class RealFile:
             view = view[written:]
 
     def size(self) -> int:
-        """Bytes."""
         return os.fstat(self._descriptor).st_size
 
     def truncate(self, size: int) -> None:
-        """Cuts, or lengthens with zeros."""
+        """Shortens the file, or extends it with zeros."""
         os.ftruncate(self._descriptor, size)
 
     def sync(self) -> None:
-        """fdatasync: content, and the size where it changed."""
+        """Flushes the content and size to disk (fdatasync)."""
         os.fdatasync(self._descriptor)
 
     def close(self) -> None:
-        """Releases the descriptor, unsynced."""
+        """Closes the file without syncing it."""
         os.close(self._descriptor)
 
 
 class RealDisk:
-    """The operating system's files. New ones are readable by their owner only."""
+    """The real file system. New files and directories are accessible only to their owner."""
 
     def open(self, path: Path, *, create: bool = False) -> RealFile:
-        """Opens for reading and writing; `FileNotFoundError` unless `create`."""
         flags = os.O_RDWR | os.O_CLOEXEC | (os.O_CREAT if create else 0)
         return RealFile(os.open(path, flags, 0o600))
 
     def exists(self, path: Path) -> bool:
-        """True for files and directories."""
         return path.exists()
 
     def names(self, directory: Path) -> list[str]:
-        """Sorted; empty where there is no directory."""
         try:
             return sorted(os.listdir(directory))  # noqa: PTH208 - names are wanted, not paths
         except FileNotFoundError:
             return []
 
     def make_directory(self, path: Path) -> None:
-        """With parents, readable by their owner only."""
-        for missing in (*reversed(path.parents), path):  # `parents=True` has no mode for parents
+        for missing in (*reversed(path.parents), path):  # `parents=True` would ignore the mode
             missing.mkdir(mode=0o700, exist_ok=True)
 
     def replace(self, source: Path, target: Path) -> None:
-        """rename(2): `target` is the old file or the new one, never none."""
+        """Renames atomically, so that `target` is always either the old or the new file."""
         source.replace(target)
 
     def remove(self, path: Path) -> None:
-        """Unlinks a file."""
         path.unlink(missing_ok=True)
 
     def sync_directory(self, path: Path) -> None:
-        """fsync of the directory itself."""
         descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         try:
             os.fsync(descriptor)

@@ -1,13 +1,11 @@
-"""What can be wrong with a store, each with a stable code and a cause.
+"""Storage errors. `node.operator.errors` maps their codes to advice for operators.
 
-What an operator can do about it is said by `node.operator.errors`.
-
-Errors of the operating system (EIO, ENOSPC) pass through as `OSError`: the node stops on them.
+Operating system errors (EIO, ENOSPC) propagate as `OSError` and stop the node.
 """
 
 
-class StoreProblem(Exception):  # noqa: N818 - named for what it is
-    """`code` is stable, `what` is the cause in a sentence."""
+class StoreProblem(Exception):  # noqa: N818 - reads better without the suffix
+    """A problem with a store. `code` is stable, and `what` describes the cause."""
 
     def __init__(self, code: str, what: str) -> None:
         super().__init__(f"{code}: {what}")
@@ -16,7 +14,7 @@ class StoreProblem(Exception):  # noqa: N818 - named for what it is
 
 
 class StoreDamaged(StoreProblem):
-    """Bytes are missing or changed. Nobody may vote on what is left."""
+    """Data is missing or corrupt. The node must not vote with this store."""
 
 
 class StoreBusy(StoreProblem):
@@ -24,36 +22,36 @@ class StoreBusy(StoreProblem):
 
 
 class StoreMissing(StoreProblem):
-    """There is no store where one is expected; only `init` makes one."""
+    """The store does not exist."""
 
 
 class StoreExists(StoreProblem):
-    """There is a store where a new one should be made."""
+    """A store cannot be created because one already exists."""
 
 
 class StoreTooNew(StoreProblem):
-    """A later release wrote this store."""
+    """A newer version of Medlock wrote this store."""
 
 
 class StoreTooOld(StoreProblem):
-    """A version before the first release wrote this store."""
+    """A pre-release version of Medlock wrote this store."""
 
 
-class AttachmentMissing(Exception):  # noqa: N818 - named for what it is
-    """No such attachment is stored."""
+class AttachmentMissing(Exception):  # noqa: N818 - reads better without the suffix
+    """The attachment is not stored here."""
 
 
-class AttachmentErased(Exception):  # noqa: N818 - named for what it is
-    """The attachment was erased for good and is refused ever after."""
+class AttachmentErased(Exception):  # noqa: N818 - reads better without the suffix
+    """The attachment was permanently erased and cannot be stored again."""
 
 
-class AttachmentMismatch(Exception):  # noqa: N818 - named for what it is
-    """The bytes given are not those that the hash and the size name: the giver's fault."""
+class AttachmentMismatch(Exception):  # noqa: N818 - reads better without the suffix
+    """The supplied content does not match its declared hash and size."""
 
 
-class AttachmentDamaged(Exception):  # noqa: N818 - named for what it is
-    """The stored bytes no longer have their hash. The entry is gone: fetch it again."""
+class AttachmentDamaged(Exception):  # noqa: N818 - reads better without the suffix
+    """The stored content no longer matches its hash. It was dropped and must be fetched again."""
 
 
-class QuotaExceeded(Exception):  # noqa: N818 - named for what it is
-    """There is no room for another attachment that no block names yet, or not for this owner."""
+class QuotaExceeded(Exception):  # noqa: N818 - reads better without the suffix
+    """The quota for uncommitted attachments, or this owner's share of it, is used up."""

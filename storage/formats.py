@@ -1,7 +1,7 @@
-"""Formats of the store, and the conversions in place that lead from one to the next.
+"""Store format versions and the in-place conversions between them.
 
-A conversion waits for a version of the rules. Until the members have activated that, the store
-stays readable by the previous release, so an operator can go back to it (docs/adr/0048).
+Each conversion waits for a rules version. Until the members activate it, the previous software
+version can still read the store, so an operator can roll back (docs/adr/0048).
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -13,29 +13,29 @@ from storage.protocols import KeyValues
 
 
 class Conversion(NamedTuple):
-    """`batches` are the writes that convert a store. After a crash it is called again, on a store
-    that has some of them. It runs once `rules_version` is active."""
+    """A conversion that runs once `rules_version` is active. `batches` yields its writes, and must
+    cope with a partly converted store because it is called again after a crash."""
 
     rules_version: int
     batches: Callable[[KeyValues], Iterable[Sequence[tuple[bytes, bytes | None]]]]
 
 
 CONVERSIONS: Final[dict[int, Conversion]] = {}
-"""By the format that they start from, from `keyspace.FORMAT_VERSION` on and without gaps."""
+"""The conversions by source format, consecutive from `keyspace.FORMAT_VERSION`."""
 
 
 def check_format(found: int) -> None:
-    """Raises a `StoreProblem` unless this release reads a store of this format."""
+    """Raises `StoreTooNew` or `StoreTooOld` unless this software can read format `found`."""
     newest = keyspace.FORMAT_VERSION + len(CONVERSIONS)
     if found > newest:
-        cause = f"the store has format {found}, this release reads {newest}"
+        cause = f"the store has format {found}, but this software reads only up to {newest}"
         raise StoreTooNew("store.too_new", cause)
     if found < keyspace.FORMAT_VERSION:
         raise StoreTooOld("store.too_old", "a development version of Medlock wrote this store")
 
 
 def convert(pairs: KeyValues, rules_version: int) -> None:
-    """Makes the conversions that are due while `rules_version` is active."""
+    """Runs the conversions that are due under `rules_version`."""
     stored = pairs.get(keyspace.FORMAT)
     assert stored is not None, "an opened store has a format"
     found = stored[0]
@@ -43,5 +43,5 @@ def convert(pairs: KeyValues, rules_version: int) -> None:
         for batch in CONVERSIONS[found].batches(pairs):
             pairs.write_batch(batch)
         found += 1
-        # Last, so that a conversion that was interrupted is taken up again.
+        # Write the format last, so that an interrupted conversion is resumed.
         pairs.write_batch([(keyspace.FORMAT, bytes([found]))])

@@ -1,7 +1,8 @@
-"""Opening a store at start, and the proof that nothing of it is missing or changed.
+"""Creates and opens stores, and checks their integrity at startup.
 
-LevelDB never reports a cut tail, so the chain itself is checked: hashes of the last blocks, the
-tip against a mark kept apart from the database, the state against the tip's state root.
+LevelDB does not report a truncated log, so the chain itself is checked: the hash links of recent
+blocks, the tip against a high-water mark kept outside the database, and the state against the tip's
+state root.
 """
 
 from hashlib import sha256
@@ -22,13 +23,14 @@ from storage.protocols import Disk, KeyValues
 from storage.store import BUCKETS_DEFAULT, LedgerStore
 
 CHECKED_BLOCKS_DEFAULT: Final = 1_000
-"""How far back the chain of hashes is walked at start."""
+"""How many recent headers have their hash links checked at startup."""
 CHECKED_BODIES: Final = 10
-"""How many of them are opened and compared with the roots in their headers."""
+"""How many recent blocks have their contents checked against their headers."""
 
 
 def mark_path(directory: Path) -> Path:
-    """Where the mark of a database lies: beside it, so that neither is lost with the other."""
+    """Returns the path of a database's mark. It is outside the directory, so it survives its
+    loss."""
     return directory.with_name(directory.name + "-mark")
 
 
@@ -40,10 +42,7 @@ def create_store(
     cache_bytes: int = BLOCK_CACHE_BYTES,
     disk: Disk | None = None,
 ) -> LedgerStore:
-    """A new store with its mark, for a node that has none; `StoreExists` where there is one.
-
-    A mark left by a database that was deleted is replaced: the new one starts from nothing.
-    """
+    """Creates a store and its mark, or raises `StoreExists`. Replaces a deleted store's mark."""
     pairs = LevelKeyValues.create(directory, compression, cache_bytes)
     try:
         return create_over(pairs, directory, buckets, disk or RealDisk())
@@ -60,7 +59,7 @@ def create_over(
     *,
     cycle_changes: int = CYCLE_CHANGES,
 ) -> LedgerStore:
-    """The same over pairs that are open: what `create_store` does once LevelDB is there."""
+    """Creates a store, as `create_store` does, on an already open key-value database."""
     path = mark_path(directory)
     disk.remove(path)
     mark = HighWaterMark.create(disk, path, Mark(0, ZERO_HASH))
@@ -77,10 +76,7 @@ def open_store(
     disk: Disk | None = None,
     blocks: int = CHECKED_BLOCKS_DEFAULT,
 ) -> LedgerStore:
-    """An existing store, checked. Raises `StoreProblem` in one of its kinds where it is not whole.
-
-    `genesis_hash` is SHA-256 of the genesis that this node is to run.
-    """
+    """Opens and checks a store for the network `genesis_hash`. Raises `StoreProblem` on failure."""
     pairs = LevelKeyValues.open(directory, compression, cache_bytes)
     try:
         return open_over(pairs, directory, genesis_hash, disk or RealDisk(), blocks=blocks)
@@ -98,26 +94,26 @@ def open_over(
     blocks: int = CHECKED_BLOCKS_DEFAULT,
     cycle_changes: int = CYCLE_CHANGES,
 ) -> LedgerStore:
-    """The same over pairs that are open: what `open_store` does once LevelDB is."""
+    """Opens a store, as `open_store` does, on an already open key-value database."""
     try:
         mark = HighWaterMark(disk, mark_path(directory))
         folder = BucketFolder(disk, directory, cycle_changes=cycle_changes)
         store = LedgerStore.open(pairs, mark, folder)
         check_store(store, genesis_hash, blocks)
     except InvalidMessage as error:
-        raise StoreDamaged("store.undecodable", f"a stored value: {error}") from error
+        raise StoreDamaged("store.undecodable", f"cannot decode a stored value: {error}") from error
     return store
 
 
 def check_store(
     store: LedgerStore, genesis_hash: bytes, blocks: int = CHECKED_BLOCKS_DEFAULT
 ) -> None:
-    """Raises `StoreDamaged` with what is wrong, or `StoreMissing` for a store without a chain."""
+    """Raises `StoreDamaged` if the store is inconsistent, or `StoreMissing` if it has no blocks."""
     tip = store.tip()
     if tip is None:
         if store.mark is not None and store.mark.note != ZERO_HASH:
             raise _behind(store.mark, "no block")
-        raise StoreMissing("store.no_chain", "the store holds no block")
+        raise StoreMissing("store.no_chain", "the store has no blocks")
     _check_genesis(store, genesis_hash)
     _check_mark(store, tip.header)
     _check_hashes(store, tip.header, blocks)
@@ -125,25 +121,25 @@ def check_store(
     if store.state_root != tip.header.state_root:
         raise StoreDamaged(
             "store.state_root",
-            f"the state does not have the root that block {tip.header.height} names",
+            f"the state does not match the state root of block {tip.header.height}",
         )
 
 
 def _check_genesis(store: LedgerStore, genesis_hash: bytes) -> None:
     genesis = store.genesis()
     if genesis is None or store.header(0) is None:
-        raise StoreDamaged("store.genesis_lost", "the genesis is gone")
+        raise StoreDamaged("store.genesis_lost", "the genesis block is missing")
     if sha256(genesis).digest() != genesis_hash:
         raise StoreDamaged(
             "store.other_genesis",
-            "the store belongs to another network than the genesis file",
+            "the store and the genesis file belong to different networks",
         )
 
 
 def _behind(mark: Mark, found: str) -> StoreDamaged:
     return StoreDamaged(
         "store.behind_mark",
-        f"block {mark.number} was durable here, but the store ends at {found}",
+        f"block {mark.number} had been written to disk, but the store ends at {found}",
     )
 
 
@@ -157,17 +153,17 @@ def _check_mark(store: LedgerStore, tip: Header) -> None:
     if mark.note != ZERO_HASH and (marked is None or marked.hash != mark.note):
         raise StoreDamaged(
             "store.other_history",
-            f"block {mark.number} is not the one that was durable here",
+            f"block {mark.number} differs from the one that had been written to disk",
         )
 
 
 def _check_hashes(store: LedgerStore, tip: Header, blocks: int) -> None:
-    """Each of the last `blocks` headers is the parent of the next; the tip is the last."""
+    """Checks that the last `blocks` headers form a hash chain that ends at the tip."""
     first = max(0, tip.height - blocks + 1)
     headers = store.headers(first, blocks + 1)
     if [header.height for header in headers] != list(range(first, tip.height + 1)):
         raise StoreDamaged(
-            "store.headers_lost", f"headers between {first} and {tip.height} are gone"
+            "store.headers_lost", f"headers between {first} and {tip.height} are missing"
         )
     for parent, child in pairwise(headers):
         if child.parent_hash != parent.hash:
@@ -178,12 +174,12 @@ def _check_hashes(store: LedgerStore, tip: Header, blocks: int) -> None:
 
 
 def _check_bodies(store: LedgerStore, tip: Header) -> None:
-    """The newest blocks, results and certificates are there and are what their headers say."""
+    """Checks that the latest blocks, results and certificates match their headers."""
     for height in range(max(1, tip.height - CHECKED_BODIES + 1), tip.height + 1):
         header, block = store.header(height), store.block(height)
         certificate, results = store.certificate(height), store.results(height)
         if header is None or block is None or certificate is None or results is None:
-            raise StoreDamaged("store.block_lost", f"a part of block {height} is gone")
+            raise StoreDamaged("store.block_lost", f"part of block {height} is missing")
         signed = [SIGNED.decode(raw) for raw in block.transactions]
         leaves = [merkle_leaf(each.id, each.signature) for each in signed]
         intact = (
@@ -194,4 +190,4 @@ def _check_bodies(store: LedgerStore, tip: Header) -> None:
             and store.transaction_ids(height) == [each.id for each in signed]
         )
         if not intact:
-            raise StoreDamaged("store.block_damaged", f"block {height} is not what its header says")
+            raise StoreDamaged("store.block_damaged", f"block {height} does not match its header")

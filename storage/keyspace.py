@@ -1,73 +1,70 @@
-"""Every key of the LevelDB databases, in one place.
-
-Numbers are big-endian, so that keys sort as they count.
-"""
+"""All keys of the LevelDB databases. Numbers are big-endian so that keys sort numerically."""
 
 from typing import Final
 
 FORMAT_VERSION: Final = 3
-"""Of a new store, and of the entries in it; stored under `FORMAT`. See `storage.formats`."""
+"""The format of a new store, saved under `FORMAT`. See `storage.formats`."""
 FORMAT: Final = b"m/format"
 GENESIS: Final = b"m/genesis"
 BUCKETS: Final = b"m/buckets"
 BUCKET_FILE: Final = b"m/bucket-file"
-"""The number of the file that holds the buckets; absent until the first one is whole."""
+"""The number of the current bucket file. Absent until the first one is complete."""
 TIP: Final = b"m/tip"
-"""Height of the tip; the last key of every batch that moves it."""
+"""The height of the tip. It is the last key in every batch that commits a block."""
 
 TRANSACTIONS_COUNT: Final = b"m/transactions"
-"""How many transactions the chain holds up to the tip."""
+"""The number of transactions on the chain."""
 
 HEADER: Final = b"h"
 BLOCK: Final = b"b"
 CERTIFICATE: Final = b"c"
 RESULTS: Final = b"r"
 TRANSACTION_IDS: Final = b"i"
-"""By height: the ids of a block's transactions, concatenated."""
+"""By height: the concatenated IDs of a block's transactions."""
 VALIDATORS: Final = b"v"
-"""By height: the validators that vote from the next height on, where the block changed them."""
+"""By height: the new validator set, if the block changed it. It applies from the next height."""
 HEIGHT_OF_BLOCK: Final = b"n"
 TRANSACTION: Final = b"t"
-"""By era and id. Ids come in no order: those of an era lie together, so that what an earlier one
-left is not written anew with every new one."""
+"""By era and ID: a transaction's position. IDs are random, so grouping them by era keeps compaction
+from rewriting old entries whenever new ones are added."""
 EVIDENCE: Final = b"e"
-"""By author and place: two votes that contradict each other, as this node has seen them."""
+"""By author and slot: two conflicting votes."""
 STATE: Final = b"s"
 JOURNAL: Final = b"j"
-"""By height: pairs of the state tree that a block changed, which the file of buckets may lack."""
+"""By height: the state tree pairs that a block changed, which the bucket file may lack."""
 
 ATTACHMENT: Final = b"a"
-"""By hash: where an attachment is, or that it was erased."""
+"""By hash: an attachment's location, or an empty value if it was erased."""
 PENDING: Final = b"u"
-"""By number: a part of the log of attachments that no block names yet."""
+"""By number: an entry in the log of uncommitted attachments."""
 AWAITED: Final = b"w"
-"""By hash: a block names this attachment, and it is not here."""
+"""By hash: an attachment that is committed but not stored here."""
 PACK: Final = b"p"
 DOOMED: Final = b"d"
-"""By place: bytes that are being overwritten."""
+"""By location: content that is being overwritten."""
 
 
 def at_height(prefix: bytes, height: int) -> bytes:
-    """The key of what `prefix` names at `height`."""
+    """Returns the key for `prefix` at `height`."""
     return prefix + height.to_bytes(8, "big")
 
 
 def height_in(key: bytes) -> int:
-    """The height in a key that `at_height` made."""
+    """Returns the height in a key built by `at_height`."""
     return int.from_bytes(key[-8:], "big")
 
 
 def transaction(era: int, transaction_id: bytes) -> bytes:
-    """The key of a transaction's place."""
+    """Returns the key of a transaction's position."""
     return TRANSACTION + era.to_bytes(4, "big") + transaction_id
 
 
 def pack(number: int) -> bytes:
-    """The key of what is known of a pack file."""
+    """Returns the key of a pack file's metadata."""
     return PACK + number.to_bytes(4, "big")
 
 
 def after_prefix(prefix: bytes) -> bytes | None:
-    """The least key above every key that starts with `prefix`; None where there is none."""
+    """Returns the smallest key above all that start with `prefix`, or None if there is none."""
     stem = prefix.rstrip(b"\xff")
     return stem[:-1] + bytes([stem[-1] + 1]) if stem else None

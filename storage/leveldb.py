@@ -1,8 +1,8 @@
-"""LevelDB behind the `KeyValues` protocol, opened so that damage is noticed.
+"""Implements `KeyValues` with LevelDB, configured so that corruption is detected.
 
-Without `paranoid_checks` a flipped bit in the log silently drops keys; without checksums on every
-read a rotten table returns a wrong value; with `create_if_missing` a lost CURRENT file deletes the
-tables. So both checks are on, and only `create` creates.
+Without `paranoid_checks`, a flipped bit in the log silently drops keys. Without checksums on reads,
+a corrupt table returns wrong values. With `create_if_missing`, losing the CURRENT file deletes the
+tables. So both checks are enabled, and only `create` creates a database.
 """
 
 import errno
@@ -21,19 +21,18 @@ from storage.errors import StoreBusy, StoreDamaged, StoreExists, StoreMissing
 from storage.protocols import KeyValueReader
 
 Compression = Literal["snappy"] | None
-"""None by default: hashes, keys and ciphertext do not get shorter."""
+"""Compression is off by default, because hashes, keys and ciphertext do not compress."""
 
 WRITE_BUFFER_BYTES: Final = 32 << 20
-"""Up to two of them are in memory. The larger, the fewer the times that a pair is written anew on
-its way down the levels of tables."""
+"""The memtable size; up to two are in memory. Larger ones reduce write amplification."""
 BLOCK_CACHE_BYTES: Final = 16 << 20
 TABLE_BYTES: Final = 8 << 20
 OPEN_TABLES_MAX: Final = 256
 _BLOOM_BITS: Final = 10
 _FLOCK: Final = struct.Struct("hhqqi4x")
 _OPEN_HERE: Final[set[Path]] = set()
-"""Directories that this process has open. LevelDB's own second attempt at one would release the
-lock against other processes (closing any descriptor of a locked file does)."""
+"""The directories open in this process. Letting LevelDB try one again would release the lock
+against other processes, because closing any descriptor of a file drops its POSIX locks."""
 _OPENING: Final = Lock()
 _KNOWN_ERRNOS: Final = (
     errno.ENOSPC,
@@ -47,7 +46,7 @@ _KNOWN_ERRNOS: Final = (
 
 
 class LevelKeyValues:
-    """An open database. LevelDB releases the interpreter's lock while it works."""
+    """An open LevelDB database. Its operations release the GIL."""
 
     def __init__(self, path: Path, database: Any) -> None:
         self.path = path
@@ -63,7 +62,7 @@ class LevelKeyValues:
         cache_bytes: int = BLOCK_CACHE_BYTES,
         write_buffer_bytes: int = WRITE_BUFFER_BYTES,
     ) -> "LevelKeyValues":
-        """Makes a new database. Only `init` calls it; `StoreExists` where anything is there."""
+        """Creates a database. Raises `StoreExists` if `path` is not empty."""
         if path.exists() and any(path.iterdir()):
             raise StoreExists("store.exists", f"{path} is not empty")
         path.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -77,21 +76,21 @@ class LevelKeyValues:
         cache_bytes: int = BLOCK_CACHE_BYTES,
         write_buffer_bytes: int = WRITE_BUFFER_BYTES,
     ) -> "LevelKeyValues":
-        """Opens an existing database; `StoreMissing`, `StoreBusy` or `StoreDamaged` where not."""
+        """Opens a database. Raises `StoreMissing`, `StoreBusy` or `StoreDamaged`."""
         if not path.is_dir() or not any(path.iterdir()):
             raise StoreMissing(
                 "store.missing",
                 f"there is no database in {path}",
             )
         if not (path / "CURRENT").exists():
-            raise StoreDamaged("store.current_lost", f"{path}/CURRENT is gone")
+            raise StoreDamaged("store.current_lost", f"{path}/CURRENT is missing")
         database = _open(path, compression, cache_bytes, write_buffer_bytes, create=False)
         return LevelKeyValues(path, database)
 
     def write_batch(
         self, changes: Iterable[tuple[bytes, bytes | None]], *, sync: bool = True
     ) -> None:
-        """All changes or none; `OSError` where the disk refuses."""
+        """Applies all changes atomically. Raises `OSError` if the write fails."""
         batch = self._database.write_batch(sync=sync)
         put = batch.put
         for key, value in changes:
@@ -108,19 +107,19 @@ class LevelKeyValues:
 
     @contextmanager
     def snapshot(self) -> Iterator[KeyValueReader]:
-        """A LevelDB snapshot, released at the end."""
+        """Yields a consistent snapshot and releases it afterward."""
         with self._database.snapshot() as frozen:
             yield _Reader(self.path, frozen)
 
     def close(self) -> None:
-        """Releases the files and the lock."""
+        """Closes the database and releases its lock."""
         self._database.close()
         with _OPENING:
             _OPEN_HERE.discard(self.path.resolve())
 
 
 class _Reader:
-    """Reads of a database or a snapshot, every one with checksums."""
+    """Reads from a database or snapshot, always verifying checksums."""
 
     def __init__(self, path: Path, source: Any) -> None:
         self._path = path
@@ -128,7 +127,6 @@ class _Reader:
         self._iterator = source.iterator
 
     def get(self, key: bytes) -> bytes | None:
-        """The value; None where absent."""
         try:
             value: bytes | None = self._get(key, verify_checksums=True)
         except plyvel.CorruptionError as error:
@@ -140,7 +138,6 @@ class _Reader:
     def scan(
         self, start: bytes, stop: bytes | None, *, backwards: bool = False
     ) -> Iterator[tuple[bytes, bytes]]:
-        """Pairs with start <= key < stop."""
         try:
             with self._iterator(
                 start=start, stop=stop, reverse=backwards, verify_checksums=True
@@ -198,7 +195,7 @@ def _busy(path: Path, holder: str) -> StoreBusy:
 
 
 def _lock_holder(lock: Path) -> int | None:
-    """The other process that holds LevelDB's lock; None where it cannot be told."""
+    """Returns the PID of the process that has LevelDB's lock, or None if it is unknown."""
     try:
         with lock.open("rb+") as file:
             query = _FLOCK.pack(fcntl.F_WRLCK, 0, 0, 0, 0)
@@ -209,7 +206,7 @@ def _lock_holder(lock: Path) -> int | None:
 
 
 def _os_error(error: Exception) -> OSError:
-    """The operating system's refusal, which LevelDB passes on in words: "IO error: FILE: WORDS"."""
+    """Converts LevelDB's message "IO error: FILE: REASON" back into an `OSError`."""
     text = error.args[0].decode(errors="replace") if error.args else ""
     filename, _, reason = text.removeprefix("IO error: ").rpartition(": ")
     number = next((each for each in _KNOWN_ERRNOS if os.strerror(each) == reason), errno.EIO)

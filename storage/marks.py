@@ -1,8 +1,8 @@
-"""High-water marks: a number that only rises, in a small file of its own, fsynced.
+"""High-water marks: a number that only increases, synced to a small file of its own.
 
-A database that lost its newest entries opens without complaint; the mark, kept apart from it, tells
-that something is missing. Two slots are written in turns, so a torn write costs the newest mark
-only, which nobody has relied on yet.
+A database that has lost its newest entries opens without error; a separate mark reveals the loss.
+Writes alternate between two slots, so a torn write loses only the newest mark, which nothing has
+relied on yet.
 """
 
 import struct
@@ -16,23 +16,23 @@ from storage.protocols import Disk, DiskFile
 NOTE_BYTES: Final = 32
 _MAGIC: Final = b"MLMARK\0\1"
 _SLOT_BYTES: Final = 4_096
-"""A page a slot: no device tears a write into its neighbour."""
+"""Each slot has its own page, so that a torn write cannot damage the other."""
 _BODY: Final = struct.Struct(f">8sQ{NOTE_BYTES}s")
 _CHECK_BYTES: Final = 32
 
 
 class Mark(NamedTuple):
-    """`note` is 32 bytes that belong to `number` (a block hash, or zeros)."""
+    """A number and 32 bytes associated with it: a block hash, or zeros."""
 
     number: int
     note: bytes
 
 
 class HighWaterMark:
-    """An open mark file. One writer."""
+    """An open mark file. Only one thread may write it."""
 
     def __init__(self, disk: Disk, path: Path) -> None:
-        """Opens an existing mark; `StoreMissing`, or `StoreDamaged` where no slot is whole."""
+        """Opens a mark. Raises `StoreMissing`, or `StoreDamaged` if neither slot is intact."""
         self.path = path
         try:
             self._file: DiskFile = disk.open(path)
@@ -47,14 +47,14 @@ class HighWaterMark:
             self._file.close()
             raise StoreDamaged(
                 "mark.damaged",
-                f"{path} holds no readable mark",
+                f"{path} contains no readable mark",
             )
         self._file.sync()
         self._mark, self._slot = max(intact)
 
     @staticmethod
     def create(disk: Disk, path: Path, mark: Mark) -> "HighWaterMark":
-        """Makes the file, durable at return. Only `init` calls it; `FileExistsError` if there."""
+        """Durably creates the file. Raises `FileExistsError` if it exists."""
         if disk.exists(path):
             raise FileExistsError(path)
         file = disk.open(path, create=True)
@@ -67,20 +67,19 @@ class HighWaterMark:
 
     @property
     def mark(self) -> Mark:
-        """The highest that is durable."""
+        """The highest durable mark."""
         return self._mark
 
     def advance(self, mark: Mark) -> None:
-        """Durable at return. A number below the present one changes nothing."""
+        """Durably records `mark`, unless its number is below the current one."""
         if mark.number < self._mark.number or mark == self._mark:
             return
-        slot = 1 - self._slot  # never over the highest mark, which a torn write would destroy
+        slot = 1 - self._slot  # a torn write must not destroy the current mark
         self._file.write_at(slot * _SLOT_BYTES, _encode(mark))
         self._file.sync()
         self._mark, self._slot = mark, slot
 
     def close(self) -> None:
-        """Releases the file."""
         self._file.close()
 
 

@@ -1,6 +1,6 @@
-"""The in-memory twin of LevelDB: the same store over ordered pairs in a dict.
+"""An in-memory replacement for LevelDB, for the simulator and tests.
 
-For the simulator and for tests. Only the pairs differ; every rule above them is shared.
+Only the key-value layer differs; all storage logic above it is shared.
 """
 
 from bisect import bisect_left, insort
@@ -13,7 +13,7 @@ from storage.store import LedgerStore
 
 
 class MemoryKeyValues:
-    """Pairs in a dict beside a sorted list of their keys. A snapshot shares them until a write."""
+    """Implements `KeyValues` with a dict and a sorted key list. Snapshots are copy-on-write."""
 
     def __init__(self) -> None:
         self._pairs: dict[bytes, bytes] = {}
@@ -22,13 +22,12 @@ class MemoryKeyValues:
         self._lock = Lock()
 
     def get(self, key: bytes) -> bytes | None:
-        """The value; None where absent."""
         return self._pairs.get(key)
 
     def scan(
         self, start: bytes, stop: bytes | None, *, backwards: bool = False
     ) -> Iterator[tuple[bytes, bytes]]:
-        """Pairs with start <= key < stop, as they were at the call."""
+        """Returns the pairs with start <= key < stop, as of the time of the call."""
         keys, pairs = self._keys, self._pairs
         last = len(keys) if stop is None else bisect_left(keys, stop)
         chosen = keys[bisect_left(keys, start) : last]
@@ -40,9 +39,8 @@ class MemoryKeyValues:
         self,
         changes: Iterable[tuple[bytes, bytes | None]],
         *,
-        sync: bool = True,  # noqa: ARG002 - memory is as durable as its process
+        sync: bool = True,  # noqa: ARG002 - nothing to sync
     ) -> None:
-        """All changes, in order."""
         with self._lock:
             if self._shared:
                 self._pairs, self._keys = dict(self._pairs), list(self._keys)
@@ -60,7 +58,6 @@ class MemoryKeyValues:
 
     @contextmanager
     def snapshot(self) -> Iterator[KeyValueReader]:
-        """The pairs as they are now; the next write leaves them behind."""
         frozen = MemoryKeyValues()
         with self._lock:
             self._shared = True
@@ -68,10 +65,10 @@ class MemoryKeyValues:
         yield frozen
 
     def close(self) -> None:
-        """Nothing to release."""
+        """Does nothing, as there are no files."""
 
 
 def memory_store(buckets: int = 256, pairs: MemoryKeyValues | None = None) -> LedgerStore:
-    """A store in memory: new, or what an earlier one left in `pairs`."""
+    """Returns an in-memory store: a new one, or the one that `pairs` already contains."""
     pairs = MemoryKeyValues() if pairs is None else pairs
     return LedgerStore.open(pairs) if pairs.get(b"m/format") else LedgerStore.create(pairs, buckets)

@@ -1,7 +1,7 @@
-"""Files that hold the bytes of attachments: append-only packs, and one file each for large ones.
+"""The files that store attachment content: append-only packs, and one file per large attachment.
 
-Bytes are outside of LevelDB, which keeps deleted values in its tables; here they are overwritten in
-place. Must not know which attachments matter, or why one goes.
+Content is kept out of LevelDB, which retains deleted values in its tables. Here it can be erased by
+overwriting it in place.
 """
 
 import struct
@@ -16,10 +16,10 @@ from storage.protocols import Disk, DiskFile
 
 PACK_BYTES_MAX: Final = 256 << 20
 LARGE_BYTES_MIN: Final = 256 << 10
-"""From this size on an attachment has a file of its own."""
+"""Attachments of at least this size get their own file."""
 CHUNK_BYTES: Final = 1 << 20
 OWN_FILE: Final = 0
-"""Stands for the number of a pack where an attachment has its own file."""
+"""The pack number that means that an attachment has its own file."""
 _MAGIC: Final = b"MLA\1"
 _HEAD: Final = struct.Struct(">4s32sQ")
 _HEAD_BYTES: Final = _HEAD.size + 4
@@ -27,7 +27,7 @@ _LOCATION: Final = struct.Struct(">IQQ32s")
 
 
 class Location(Value, frozen=True):
-    """Where `size` bytes lie: at `offset` of pack number `pack`, or in the file of `hash`."""
+    """The location of `size` bytes: at `offset` in pack number `pack`, or in the file of `hash`."""
 
     pack: int
     offset: int
@@ -35,17 +35,16 @@ class Location(Value, frozen=True):
     hash: bytes
 
     def encode(self) -> bytes:
-        """Fixed-size bytes."""
+        """Returns the fixed-size encoding."""
         return _LOCATION.pack(self.pack, self.offset, self.size, self.hash)
 
     @staticmethod
     def decode(raw: bytes) -> "Location":
-        """What `encode` wrote."""
         return Location(*_LOCATION.unpack(raw))
 
 
 class PackFiles:
-    """The files below one directory. One writer; readers open files of their own."""
+    """The files in one attachment directory. One thread writes; readers open their own handles."""
 
     def __init__(self, disk: Disk, directory: Path) -> None:
         self._disk = disk
@@ -57,18 +56,18 @@ class PackFiles:
         self.end = 0
 
     def create(self) -> None:
-        """Makes the directories, durable at return."""
+        """Durably creates the directories."""
         for path in (self._packs, self.large, self.incoming):
             self._disk.make_directory(path)
         self._disk.sync_directory(self._packs.parent)
 
     def numbers(self) -> list[int]:
-        """Numbers of the packs, ascending."""
+        """Returns the pack numbers in ascending order."""
         names = self._disk.names(self._packs)
         return [int(name.removesuffix(".pack")) for name in names if name.endswith(".pack")]
 
     def size(self, number: int) -> int:
-        """Bytes of a pack."""
+        """Returns the size of a pack in bytes."""
         file = self._disk.open(self._pack(number))
         try:
             return file.size()
@@ -76,7 +75,7 @@ class PackFiles:
             file.close()
 
     def append_to(self, number: int) -> None:
-        """Makes `number` the pack to append to; a new one's name is durable at return."""
+        """Selects the pack to append to, durably creating it if necessary."""
         self.close()
         new = not self._disk.exists(self._pack(number))
         self._current = self._disk.open(self._pack(number), create=True)
@@ -85,8 +84,8 @@ class PackFiles:
         self.number, self.end = number, self._current.size()
 
     def append(self, items: Iterable[tuple[bytes, bytes]]) -> dict[bytes, bytes]:
-        """Writes (hash, bytes) pairs at the end, unsynced, in one piece. Returns their places by
-        hash, encoded: most only go into the index, and are not read before."""
+        """Appends (hash, content) pairs in one unsynced write. Returns their locations by hash,
+        already encoded because most go straight into the index."""
         assert self._current is not None
         parts: list[bytes] = []
         locations = {}
@@ -103,12 +102,12 @@ class PackFiles:
         return locations
 
     def sync(self) -> None:
-        """What was appended is on disk at return."""
+        """Flushes the appended data to disk."""
         assert self._current is not None
         self._current.sync()
 
     def repair_tail(self, number: int, start: int) -> list[Location]:
-        """Whole records from `start` on; the first one that is not, and all after it, are cut."""
+        """Returns the intact records from `start` on, and truncates at the first damaged one."""
         file = self._disk.open(self._pack(number))
         try:
             locations, end = [], start
@@ -123,7 +122,7 @@ class PackFiles:
         return locations
 
     def path(self, location: Location) -> Path:
-        """The file that holds `location`."""
+        """Returns the file that contains `location`."""
         return (
             self.large / location.hash.hex()
             if location.pack == OWN_FILE
@@ -131,7 +130,7 @@ class PackFiles:
         )
 
     def read(self, location: Location, start: int, size: int) -> bytes:
-        """Up to `size` bytes from `start` on, unchecked; none where the file is gone."""
+        """Reads up to `size` unverified bytes from `start`. Returns b"" if the file is missing."""
         start = min(start, location.size)
         try:
             file = self._disk.open(self.path(location))
@@ -143,14 +142,14 @@ class PackFiles:
             file.close()
 
     def chunks(self, location: Location, chunk_bytes: int) -> Iterator[bytes]:
-        """All of it, unchecked, in pieces; fewer bytes where the file is cut or gone."""
+        """Yields the unverified content in chunks, which fall short if the file is truncated."""
         for start in range(0, location.size, chunk_bytes):
             yield self.read(location, start, chunk_bytes)
 
     def overwrite(self, locations: list[Location]) -> None:
-        """Zeros in place of the bytes, on disk at return; a file of one attachment is removed.
+        """Durably overwrites the content with zeros, and removes single-attachment files.
 
-        Doing it again is harmless.
+        This is idempotent, so it can be repeated after a crash.
         """
         by_file: dict[Path, list[Location]] = {}
         for location in locations:
@@ -177,11 +176,11 @@ class PackFiles:
             file.close()
 
     def remove_pack(self, number: int) -> None:
-        """Deletes a pack in which nothing lives."""
+        """Deletes a pack that has no live attachments."""
         self._disk.remove(self._pack(number))
 
     def close(self) -> None:
-        """Releases the pack that is appended to."""
+        """Closes the current pack."""
         if self._current is not None:
             self._current.close()
             self._current = None

@@ -1,8 +1,8 @@
-"""Which attachments wait for a block: in memory, and on disk as a log of arrivals and departures.
+"""Tracks uncommitted attachments in memory, and on disk as a log of arrivals and departures.
 
-A sync adds one key to the log and so does a block, however many attachments they concern; from time
-to time the log is written anew. Must not write by itself: changes go into the batch of what they
-belong to.
+A sync or a block adds one log entry however many attachments it covers, and the log is compacted
+periodically. This module only returns writes, so that the caller can commit them atomically with
+the change that they describe.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -18,7 +18,7 @@ from storage.errors import QuotaExceeded
 from storage.protocols import KeyValueReader
 
 LOG_KEYS_MAX: Final = 256
-"""From here on the log is written anew."""
+"""The log is compacted once it has this many entries."""
 KEY_ENTRIES_MAX: Final = 4_096
 _ARRIVED: Final = b"+"
 _DEPARTED: Final = b"-"
@@ -26,14 +26,14 @@ _ARRIVAL: Final = Struct(">32sQQ32s")
 _HASH_BYTES: Final = 32
 PARTY_BYTES: Final = 16
 NOBODY: Final = bytes(2 * PARTY_BYTES)
-"""Owns what was put on nobody's account: it has no share of its own, only the whole is bounded."""
+"""The account for unattributed attachments. It has no share; only the total is limited."""
 
 T = TypeVar("T")
 
 
 class PendingAttachment(Value, frozen=True, order=True):
-    """One that no block names yet. `size` in bytes; `arrived_ms` by the store's clock; `owner` is
-    on whose account it is here: 16 bytes that name a party, and 16 for who of it."""
+    """An attachment that is not committed yet. `arrived_ms` is from the store's clock. `owner` is
+    its quota account: 16 bytes for the party, then 16 for the user within it."""
 
     hash: bytes
     size: int
@@ -42,14 +42,13 @@ class PendingAttachment(Value, frozen=True, order=True):
 
 
 class PendingAttachments:
-    """A set of them, bounded in bytes, with a fair share for each owner. The store's lock guards
-    it."""
+    """The pending attachments, under a fair byte quota. The store's lock must be held."""
 
     def __init__(self, pairs: KeyValueReader, bytes_max: int) -> None:
-        """Reads the log in `pairs`."""
+        """Restores the set from the log in `pairs`."""
         self.budget = FairBudget(bytes_max)
         self._entries: dict[bytes, bytes] = {}
-        """Each as the log has it (`_ARRIVAL`): one small object instead of several."""
+        """Entries in their packed log form (`_ARRIVAL`), which takes one object instead of four."""
         self._keys: list[bytes] = []
         stop = keyspace.after_prefix(keyspace.PENDING)
         for key, raw in pairs.scan(keyspace.PENDING, stop):
@@ -59,34 +58,33 @@ class PendingAttachments:
 
     @property
     def used_bytes(self) -> int:
-        """Of all that are here or on their way."""
+        """The total size of pending and reserved attachments."""
         return self.budget.used
 
     def __contains__(self, digest: bytes) -> bool:
         return digest in self._entries
 
     def __iter__(self) -> Iterator[PendingAttachment]:
-        """In no order that means anything."""
+        """Iterates in no particular order."""
         return starmap(PendingAttachment, map(_ARRIVAL.unpack, self._entries.values()))
 
     def others(self, hashes: Iterable[bytes]) -> list[bytes]:
-        """Those of `hashes` that do not wait."""
+        """Returns the `hashes` that are not pending."""
         return list(filterfalse(self._entries.__contains__, hashes))
 
     def add(self, arrived: Iterable[tuple[bytes, int, int, bytes]]) -> None:
-        """They wait from now on; `arrivals` makes that durable. Each has the fields of a
-        `PendingAttachment`."""
+        """Adds entries with the fields of `PendingAttachment`. `arrivals` makes this durable."""
         sizes: dict[bytes, int] = {}
         for digest, size, arrived_ms, owner in arrived:
             self._entries[digest] = _ARRIVAL.pack(digest, size, arrived_ms, owner)
             sizes[owner] = sizes.get(owner, 0) + size
-        # A block has thousands of attachments and few owners: the budget is updated once for each.
+        # A block has thousands of attachments but few owners, so update the budget once per owner.
         for owner, size in sizes.items():
-            assert len(owner) == len(NOBODY), "`remove` gives back to the owner that the log has"
+            assert len(owner) == len(NOBODY), "the log stores fixed-size owners"
             self.reserve(owner, size)
 
     def remove(self, hashes: Iterable[bytes]) -> list[bytes]:
-        """They wait no longer; returns those that did. `departures` makes that durable."""
+        """Removes and returns the `hashes` that were pending. `departures` makes this durable."""
         gone = []
         sizes: dict[bytes, int] = {}
         for digest in hashes:
@@ -99,14 +97,13 @@ class PendingAttachments:
         return gone
 
     def check(self, more: Mapping[bytes, int]) -> None:
-        """Raises `QuotaExceeded` where one of the owners has no room for `more` (bytes for
-        each)."""
+        """Raises `QuotaExceeded` unless every owner's additional bytes in `more` fit together."""
         taken: list[tuple[bytes, int]] = []
         try:
             for owner, size in more.items():
                 if size and size > self.budget.available(_path(owner)):
                     raise QuotaExceeded(
-                        f"of {self.budget.total} bytes {self.used_bytes} are in use"
+                        f"{self.used_bytes} of {self.budget.total} bytes are in use"
                     )
                 self.reserve(owner, size)
                 taken.append((owner, size))
@@ -115,18 +112,18 @@ class PendingAttachments:
                 self.release(owner, size)
 
     def reserve(self, owner: bytes, size: int) -> None:
-        """Counts what is on its way against the quota; the caller has checked."""
+        """Charges `size` bytes to `owner`. The caller must have called `check`."""
         self.budget.take(_path(owner), size)
 
     def release(self, owner: bytes, size: int) -> None:
-        """Gives it back."""
+        """Returns `size` bytes of the share of `owner` to the quota."""
         self.budget.give_back(_path(owner), size)
 
     def arrivals(self, hashes: Iterable[bytes]) -> Changes:
-        """What makes the arrival of those of `hashes` durable that wait.
+        """Returns the writes that log the arrival of the `hashes` that are pending.
 
-        All others that wait must be durable, or become so in the same batch: where the log has
-        grown long, it is written anew with all of them.
+        All other pending attachments must be durable by the same batch, because compaction rewrites
+        the log with all of them.
         """
         changes: Changes = []
         if len(self._keys) > LOG_KEYS_MAX + 2 * (len(self._entries) // KEY_ENTRIES_MAX):
@@ -138,7 +135,7 @@ class PendingAttachments:
         return changes
 
     def departures(self, hashes: Sequence[bytes]) -> Changes:
-        """What makes the departure of `hashes` durable, whose arrivals are so already."""
+        """Returns the writes that log the departure of `hashes`, whose arrivals must be durable."""
         return [self._entry(_DEPARTED + b"".join(part)) for part in _parts(hashes)]
 
     def _entry(self, raw: bytes) -> tuple[bytes, bytes]:

@@ -1,6 +1,6 @@
-"""What the other packages see of storage, and the two seams below it: key-value pairs and a disk.
+"""The storage interface, and the two interfaces beneath it: a key-value database and a disk.
 
-`Store` serves any number of reading threads beside one writing thread. All functions block.
+A `Store` supports one writer thread and any number of readers. All methods block.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -15,14 +15,14 @@ from chain.state_proof import StateProof
 
 
 class StoredTip(NamedTuple):
-    """The last committed block's header, and its certificate (None at genesis)."""
+    """The header of the latest committed block, and its certificate (None for genesis)."""
 
     header: Header
     certificate: Certificate | None
 
 
 class Proven(NamedTuple):
-    """`value` (None where absent) of a key, with its proof against `header.state_root`."""
+    """A key's `value` (None if absent) with its proof against `header.state_root`."""
 
     header: Header
     value: bytes | None
@@ -30,25 +30,25 @@ class Proven(NamedTuple):
 
 
 class StateView(Protocol):
-    """Key-value pairs of the state."""
+    """Read access to the state's key-value pairs."""
 
     def get(self, key: bytes) -> bytes | None:
-        """The value; None where the key is absent."""
+        """Returns the value, or None if the key is absent."""
         ...
 
     def scan(self, prefix: bytes, after: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
-        """Pairs whose key starts with `prefix` and is greater than `after`, in order of keys."""
+        """Yields, in key order, the pairs whose key starts with `prefix` and is above `after`."""
         ...
 
 
 class StateSnapshot(StateView, Protocol):
-    """The state as it was after `header`, however the tip moves."""
+    """The state as of `header`, unaffected by later commits."""
 
     header: Header
 
 
 class StagedState(Protocol):
-    """What writes make of the tip's state. Worth nothing once the tip has moved."""
+    """The result of applying writes to the tip's state. It is invalid once the tip moves."""
 
     root: bytes
 
@@ -62,19 +62,19 @@ class Store(Protocol):
         ...
 
     def tip(self) -> StoredTip | None:
-        """The last block; None before `begin`."""
+        """Returns the latest block, or None before `begin`."""
         ...
 
     def genesis(self) -> bytes | None:
-        """The bytes given to `begin`."""
+        """Returns the encoded genesis that was passed to `begin`."""
         ...
 
     def begin(self, header: Header, genesis: bytes, writes: Mapping[bytes, bytes]) -> None:
-        """Writes block 0. Only `init` calls it, on a store without a tip."""
+        """Writes block 0 to an empty store."""
         ...
 
     def stage(self, writes: Mapping[bytes, bytes | None]) -> StagedState:
-        """The state root after `writes` (None deletes) on top of the tip. Changes nothing."""
+        """Computes the state root after `writes` (None deletes) without changing the store."""
         ...
 
     def commit(
@@ -88,33 +88,33 @@ class Store(Protocol):
         *,
         transaction_ids: Sequence[bytes] | None = None,
     ) -> None:
-        """Writes a block on top of the tip in one synced batch.
+        """Appends a block in one atomic, synced batch.
 
-        `validators` is the encoded set of the next height where the block changed it, else None.
-        `transaction_ids`, where the caller knows them, saves hashing every transaction again.
+        `validators` is the next height's encoded validator set if the block changed it. Passing
+        `transaction_ids` avoids hashing the transactions again.
         """
         ...
 
     def snapshot(self) -> AbstractContextManager[StateSnapshot]:
-        """The state at one height, for reads that belong together."""
+        """Returns a snapshot of the state at the tip, for consistent reads."""
         ...
 
     def header(self, height: int) -> Header | None: ...
 
     def headers(self, first: int, limit: int) -> list[Header]:
-        """Up to `limit` headers from height `first` on."""
+        """Returns up to `limit` headers starting at height `first`."""
         ...
 
     def block(self, height: int) -> Block | None: ...
 
     def block_bytes(self, height: int) -> bytes | None:
-        """The canonical encoding, to send on unopened."""
+        """Returns the encoded block, for sending without decoding it."""
         ...
 
     def certificate(self, height: int) -> Certificate | None: ...
 
     def certificate_bytes(self, height: int) -> bytes | None:
-        """The canonical encoding, to send on unopened."""
+        """Returns the encoded certificate, for sending without decoding it."""
         ...
 
     def results(self, height: int) -> tuple[Result, ...] | None: ...
@@ -122,92 +122,91 @@ class Store(Protocol):
     def height_of(self, block_hash: bytes) -> int | None: ...
 
     def find_transaction(self, transaction_id: bytes) -> tuple[int, int] | None:
-        """(height, index in the block) of a committed transaction."""
+        """Returns the height of a committed transaction and its index in the block."""
         ...
 
     def convert(self, rules_version: int) -> None:
-        """Converts the store in place to the newest format that is due under these rules. Nothing
-        else may use it meanwhile."""
+        """Converts the store in place to the newest format allowed under `rules_version`. Nothing
+        else may use the store in the meantime."""
         ...
 
     def remember_recent(self, window_ms: int) -> None:
-        """From now on `is_recent` knows what was committed in the last `window_ms` of block time
-        without reading; costs as much as reading all those ids once."""
+        """Builds a filter over the last `window_ms` of block time, so that `is_recent` can rule out
+        new IDs without a disk read. This reads every ID in the window once."""
         ...
 
     def is_recent(self, transaction_id: bytes) -> bool:
-        """True where the transaction is committed. One that left the window of `remember_recent`
-        may count as unknown."""
+        """Returns whether the transaction is committed. One older than the `remember_recent` window
+        may be reported as unknown."""
         ...
 
     def transaction_ids(self, height: int) -> list[bytes]:
-        """Ids of a block's transactions, in their order; empty where there is no block."""
+        """Returns the IDs of a block's transactions in order; empty for an unknown block."""
         ...
 
     def transaction_ids_since(self, timestamp_ms: int) -> Iterator[bytes]:
-        """Ids in all blocks whose timestamp is at least `timestamp_ms`, newest block first."""
+        """Yields the transaction IDs of blocks at or after `timestamp_ms`, newest block first."""
         ...
 
     def validators_at(self, height: int) -> bytes | None:
-        """The encoded set that votes at `height`; None where it is still that of genesis."""
+        """Returns the encoded validator set of `height`, or None if it is still the genesis set."""
         ...
 
     def evidence(self) -> list[bytes]:
-        """All that `keep_evidence` has kept."""
+        """Returns everything stored by `keep_evidence`."""
         ...
 
     def keep_evidence(self, key: bytes, raw: bytes) -> None:
-        """Keeps evidence of equivocation; durable at return."""
+        """Durably stores evidence of equivocation."""
         ...
 
     def lineage(self, below: int) -> list[int]:
-        """Heights under `below` whose block changed the validators, ascending."""
+        """Returns the heights under `below` at which the validator set changed, ascending."""
         ...
 
     def lineage_steps(self, below: int) -> tuple[LineageStep, ...]:
-        """The same with headers, certificates and new sets: the lineage of a receipt of a block at
-        height `below`."""
+        """Returns the validator set changes that a receipt for height `below` must include."""
         ...
 
     def prove(self, key: bytes) -> Proven:
-        """The value of `key` at the tip, or its absence, with a proof."""
+        """Returns the value of `key` at the tip, or its absence, with a proof."""
         ...
 
     def close(self) -> None:
-        """Releases files and lock. Nothing else may be called after."""
+        """Closes the files and releases the lock. The store must not be used afterward."""
         ...
 
 
 class KeyValueReader(Protocol):
-    """Ordered pairs of bytes. Damaged pairs raise `StoreDamaged`, never come back wrong."""
+    """Read access to ordered byte pairs. Corruption raises `StoreDamaged`; it is never returned."""
 
     def get(self, key: bytes) -> bytes | None: ...
 
     def scan(
         self, start: bytes, stop: bytes | None, *, backwards: bool = False
     ) -> Iterator[tuple[bytes, bytes]]:
-        """Pairs with start <= key < stop, in order."""
+        """Yields the pairs with start <= key < stop, in order."""
         ...
 
 
 class KeyValues(KeyValueReader, Protocol):
-    """Everything that LevelDB and memory differ in."""
+    """A key-value database: LevelDB, or its in-memory replacement."""
 
     def write_batch(
         self, changes: Iterable[tuple[bytes, bytes | None]], *, sync: bool = True
     ) -> None:
-        """All changes or none, in order (None deletes); on disk at return where `sync`."""
+        """Applies the changes atomically and in order (None deletes); durably if `sync`."""
         ...
 
     def snapshot(self) -> AbstractContextManager[KeyValueReader]:
-        """The pairs as they are now, however they change."""
+        """Returns a snapshot that later writes do not affect."""
         ...
 
     def close(self) -> None: ...
 
 
 class DiskFile(Protocol):
-    """An open file. Reads and writes are whole, or raise `OSError`; reads stop at the end."""
+    """An open file. Reads and writes complete or raise `OSError`; reads stop at the end."""
 
     def read_at(self, offset: int, size: int) -> bytes: ...
 
@@ -218,35 +217,35 @@ class DiskFile(Protocol):
     def truncate(self, size: int) -> None: ...
 
     def sync(self) -> None:
-        """Content and size are on disk at return; the name needs `sync_directory`."""
+        """Flushes content and size to disk. A new file's name also needs `sync_directory`."""
         ...
 
     def close(self) -> None: ...
 
 
 class Disk(Protocol):
-    """The file operations that votes and attachments need: the seam for faults."""
+    """The file operations that storage needs. Tests and the simulator inject faults here."""
 
     def open(self, path: Path, *, create: bool = False) -> DiskFile:
-        """Opens for reading and writing; `FileNotFoundError` unless `create`."""
+        """Opens a file for reading and writing. It must exist unless `create` is set."""
         ...
 
     def exists(self, path: Path) -> bool: ...
 
     def names(self, directory: Path) -> list[str]:
-        """What is in a directory, sorted; empty where there is none."""
+        """Returns the sorted entries of a directory, or an empty list if it does not exist."""
         ...
 
     def make_directory(self, path: Path) -> None:
-        """With parents; no error where it exists."""
+        """Creates a directory and its parents unless they exist."""
         ...
 
     def replace(self, source: Path, target: Path) -> None: ...
 
     def remove(self, path: Path) -> None:
-        """No error where it is gone already."""
+        """Deletes a file if it exists."""
         ...
 
     def sync_directory(self, path: Path) -> None:
-        """Names made, replaced and removed in `path` are on disk at return."""
+        """Makes the creations, renames and deletions in `path` durable."""
         ...

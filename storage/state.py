@@ -1,7 +1,6 @@
-"""The state's Merkle tree: hash buckets, which lie elsewhere, and the digests above in memory.
+"""The state's Merkle tree. Inner nodes are in memory; `storage.buckets` stores the buckets.
 
-Only what a block wrote is computed again. `chain.state_proof` says what is hashed and how. Must not
-know what keys and values mean.
+Only the paths that a block changes are recomputed. `chain.state_proof` defines the hashing.
 """
 
 from collections.abc import Iterable, Mapping
@@ -25,27 +24,26 @@ _CHILDREN: Final = [
     slice(len(_INNER) + position * DIGEST_BYTES, len(_INNER) + (position + 1) * DIGEST_BYTES)
     for position in range(ARITY)
 ]
-"""Where the digest of each child is in a node."""
+"""The position of each child's digest within a node."""
 
 Digests = list[tuple[int, bytes]]
 Nodes = dict[int, bytearray]
-"""Nodes of one level by index, each as it is hashed: `_INNER` and the digests of its children. Once
-a node is in a tree, it is replaced and never changed."""
+"""One level's nodes by index, each in its hashed form: `_INNER` and the child digests. A node in a
+tree is replaced, never modified."""
 
 
 class BucketReader(Protocol):
-    """Where a tree finds its buckets."""
+    """The source of a tree's buckets."""
 
     def after(self, index: int, changes: Pairs) -> bytes:
-        """What `changes` make of the bucket with this number."""
+        """Returns the bucket at `index` with `changes` applied."""
         ...
 
 
 class StagedTree:
-    """Changes and nodes, to be applied to the tree that they were computed from.
+    """An update that can be applied to the tree it was computed from.
 
-    `changes` are the changed pairs by bucket. `levels` are the changed nodes, from those right
-    above the buckets to the one below the root.
+    `changes` are the changed pairs by bucket, and `levels` the changed nodes from the bottom up.
     """
 
     __slots__ = ("base", "changes", "levels", "root", "writes")
@@ -66,13 +64,13 @@ class StagedTree:
 
 
 class StateTree:
-    """The nodes of all levels above the buckets (2.7 MiB at 65,536 buckets)."""
+    """The inner nodes of the state tree (2.7 MiB for 65,536 buckets)."""
 
     def __init__(self, buckets: int) -> None:
-        """An empty tree; `buckets` is a power of 16, at most 16^6."""
+        """Creates an empty tree. `buckets` must be a power of 16, at most 16^6."""
         self._levels_above = (buckets.bit_length() - 1) // ARITY_BITS
         if buckets != ARITY**self._levels_above or self._levels_above > LEVELS_MAX:
-            raise ValueError("the number of buckets is a power of 16, at most 16^6")
+            raise ValueError("the number of buckets must be a power of 16, at most 16^6")
         self._levels: list[Nodes] = []
         self._root = _EMPTY_BUCKET
         for height in reversed(range(self._levels_above)):
@@ -86,13 +84,13 @@ class StateTree:
         return self._root
 
     def load(self, buckets: Iterable[tuple[int, bytes]]) -> None:
-        """Computes all digests from the buckets; the tree is still empty."""
+        """Computes all digests of an empty tree from its buckets."""
         digests = [(index, sha256(b"\0" + bucket).digest()) for index, bucket in buckets]
         self._apply(*self._propagate(digests))
 
     def stage(self, stored: BucketReader, writes: Mapping[bytes, bytes | None]) -> StagedTree:
-        """What `writes` make of the tree, whose buckets are `stored`; changes nothing."""
-        # Read first: where the tip moves while buckets are read, `apply` then refuses the outcome.
+        """Computes the effect of `writes` on the `stored` buckets without changing the tree."""
+        # Read the root first: if the tip moves while buckets are read, `apply` rejects the result.
         base = self.root
         changes = by_bucket(pairs_of(writes), ARITY**self._levels_above)
         after = stored.after
@@ -102,17 +100,17 @@ class StateTree:
         return StagedTree(base, writes, changes, *self._propagate(digests))
 
     def apply(self, staged: StagedTree) -> None:
-        """Makes `staged` the tree. Its buckets must be in the store already."""
-        assert staged.base == self.root, "staged on another state"
+        """Applies `staged`, whose buckets must already be stored."""
+        assert staged.base == self.root, "staged on a different state"
         self._apply(staged.levels, staged.root)
 
     def prove(self, bucket: bytes, key_digest: bytes) -> StateProof:
-        """The proof for a key, given its bucket's pairs."""
+        """Returns the proof for a key, given its bucket."""
         index = self.bucket_index(key_digest)
         if sha256(b"\0" + bucket).digest() != self._bucket_digest(index):
             raise StoreDamaged(
                 "store.bucket_damaged",
-                "a bucket of the state does not have the digest that the state root covers",
+                "a state bucket does not match the state root",
             )
         siblings = []
         for level in self._levels:
@@ -122,7 +120,7 @@ class StateTree:
         return StateProof(bucket, tuple(siblings))
 
     def bucket_index(self, key_digest: bytes) -> int:
-        """The number of the bucket of a key."""
+        """Returns the index of the bucket that contains a key."""
         return bucket_index(key_digest, self._levels_above)
 
     def _bucket_digest(self, index: int) -> bytes:
@@ -131,7 +129,8 @@ class StateTree:
         return bytes(self._levels[0][index // ARITY][_CHILDREN[index % ARITY]])
 
     def _propagate(self, digests: Digests) -> tuple[list[Nodes], bytes]:
-        """The changed nodes of every level and the root, given the changed digests of buckets."""
+        """Returns the changed nodes of each level and the new root, given changed bucket
+        digests."""
         changed = []
         for level in self._levels:
             nodes = _parents(level, digests)
@@ -146,7 +145,7 @@ class StateTree:
 
 
 def _parents(level: Nodes, children: Digests) -> Nodes:
-    """Copies of the nodes of `level` that are above `children`, with these put in."""
+    """Returns copies of the parents of `children` in `level`, updated with their digests."""
     parents: Nodes = {}
     for index, digest in children:
         parent = index // ARITY

@@ -1,6 +1,7 @@
-"""The ledger's store over any key-value pairs: chain, state and state tree move in one batch.
+"""The ledger store, which commits block, state and state tree in one atomic batch.
 
-One writer (`begin`, `stage`, `commit`), any number of reading threads beside it.
+One thread writes (`begin`, `stage`, `commit`) while any number read. Two bitmap filters answer most
+lookups of new keys and transaction IDs without a database read.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -27,8 +28,8 @@ BUCKETS_DEFAULT: Final = 65_536
 
 
 BITS_DEFAULT: Final = 26
-"""2^26 bits are 8 MiB a map: at 3,000 transactions a second for an hour one new id in seven has to
-be looked up after all, at a million in all one in sixty."""
+"""2^26 bits are 8 MiB per bitmap. The false-positive rate is 1 in 7 after an hour at 3,000
+transactions per second, and 1 in 60 after a million transactions."""
 _ID_BITS: Final = 64
 _PAGE_BITS: Final = 12
 _PAGE_BYTES: Final = 1 << (_PAGE_BITS - 3)
@@ -38,7 +39,12 @@ Pages = dict[int, bytearray]
 
 
 class RecentIds:
-    """Ids are uniformly distributed: they are hashes. One writer, any number of readers."""
+    """A filter of recently committed transaction IDs, with no false negatives within `window_ms`.
+
+    It has a current and a previous bitmap, and rotates them after each window of block time. Pages
+    are allocated on first use, so a short chain needs little memory. IDs are hashes, so they index
+    the bitmap directly. One thread writes; any number read.
+    """
 
     def __init__(self, window_ms: int, bits: int = BITS_DEFAULT) -> None:
         self.window_ms = window_ms
@@ -48,7 +54,7 @@ class RecentIds:
         self._full_at_ms: int | None = None
 
     def add(self, ids: Iterable[bytes], timestamp_ms: int) -> None:
-        """`ids` were committed in a block of this time, which is later than those before it."""
+        """Adds the IDs of a block. Timestamps must increase between calls."""
         if self._full_at_ms is None:
             self._full_at_ms = timestamp_ms + self.window_ms
         elif timestamp_ms >= self._full_at_ms:
@@ -64,7 +70,7 @@ class RecentIds:
             page[position >> 3] |= 1 << (position & 7)
 
     def may_contain(self, identifier: bytes) -> bool:
-        """False where the id was surely not committed within the window."""
+        """Returns False only if the ID was certainly not committed within the window."""
         position = int.from_bytes(identifier[:8], "big") >> self._shift
         number, position = position >> _PAGE_BITS, position & _IN_PAGE
         bit, position = 1 << (position & 7), position >> 3
@@ -76,18 +82,18 @@ class RecentIds:
 
 
 BITS_MAX: Final = 25
-"""2^25 bits are 4 MiB, of which the system gives what is touched: at a million keys one new key in
-thirty has to be looked up after all, at ten millions one in four."""
+"""2^25 bits are 4 MiB, allocated lazily. The false-positive rate is 1 in 30 at a million keys and 1
+in 4 at ten million."""
 _BITS_PER_BUCKET: Final = 9
-"""A state tree of few buckets is of a small state: 2^9 bits for each are 2^25 for 65,536."""
+"""A tree with few buckets has a small state. 2^9 bits per bucket is 2^25 for 65,536 buckets."""
 _PREFIX: Final = Struct(">I")
-"""What counts of a key's digest."""
+"""The part of a key digest that indexes the bitmap."""
 _PAIR: Final = Struct(f">I{PAIR_BYTES - _PREFIX.size}x")
-"""The same in a pair, which begins with that digest."""
+"""Extracts that part from a pair, which starts with the key digest."""
 
 
 class KnownKeys:
-    """One writer, any number of readers."""
+    """A filter of all state keys seen since startup. One thread writes; any number read."""
 
     def __init__(self, bits: int = BITS_MAX) -> None:
         self._shift = 8 * _PREFIX.size - bits
@@ -95,24 +101,24 @@ class KnownKeys:
 
     @staticmethod
     def for_tree(buckets: int) -> "KnownKeys":
-        """As large as a state wants whose tree has so many buckets, a power of 2."""
+        """Returns a filter sized for a tree with this many buckets, a power of 2."""
         return KnownKeys(min(BITS_MAX, buckets.bit_length() - 1 + _BITS_PER_BUCKET))
 
     def add(self, pairs: bytes) -> None:
-        """The state holds the keys of these pairs of the state tree."""
+        """Adds the keys of these state tree pairs."""
         known, shift = self._map, self._shift
         for (prefix,) in _PAIR.iter_unpack(pairs):
             position = prefix >> shift
             known[position >> 3] |= 1 << (position & 7)
 
     def may_contain(self, key: bytes) -> bool:
-        """False where the state surely does not hold `key`."""
+        """Returns False only if the state certainly does not contain `key`."""
         position: int = _PREFIX.unpack_from(sha256(key).digest())[0] >> self._shift
         return self._map[position >> 3] >> (position & 7) & 1 == 1
 
 
 class PairsState:
-    """`StateView` over key-value pairs."""
+    """Implements `StateView` on a key-value database."""
 
     def __init__(self, pairs: KeyValueReader, known: KnownKeys) -> None:
         self._get = pairs.get
@@ -120,11 +126,9 @@ class PairsState:
         self._may_contain = known.may_contain
 
     def get(self, key: bytes) -> bytes | None:
-        """The value; None where absent."""
         return self._get(keyspace.STATE + key) if self._may_contain(key) else None
 
     def scan(self, prefix: bytes, after: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
-        """Pairs with `prefix` whose key is greater than `after`, in order."""
         whole = keyspace.STATE + prefix
         start = keyspace.STATE + after + b"\0" if after >= prefix else whole
         stop = keyspace.after_prefix(whole)
@@ -133,7 +137,7 @@ class PairsState:
 
 
 class SnapshotState(PairsState):
-    """The state after `header`."""
+    """The state as of `header`."""
 
     def __init__(self, pairs: KeyValueReader, known: KnownKeys, header: Header) -> None:
         super().__init__(pairs, known)
@@ -141,7 +145,7 @@ class SnapshotState(PairsState):
 
 
 class LedgerStore(BlockReader):
-    """`storage.protocols.Store`."""
+    """Implements `storage.protocols.Store`, where the methods are documented."""
 
     def __init__(
         self,
@@ -151,7 +155,7 @@ class LedgerStore(BlockReader):
         known: KnownKeys,
         mark: HighWaterMark | None = None,
     ) -> None:
-        """Use `create` and `open`."""
+        """Use `create` or `open` instead."""
         super().__init__(pairs)
         self._all = pairs
         self._tree = tree
@@ -171,11 +175,11 @@ class LedgerStore(BlockReader):
         mark: HighWaterMark | None = None,
         folder: BucketFolder | None = None,
     ) -> "LedgerStore":
-        """A new store without a block. `buckets` is a parameter of genesis; only a store that lives
-        in memory has no `folder` for them."""
+        """Creates a store without blocks. `buckets` is a genesis parameter, and `folder` may be
+        None only for an in-memory store."""
         tree = StateTree(buckets)
         if pairs.get(keyspace.FORMAT) is not None:
-            raise StoreExists("store.exists", "there is a chain already")
+            raise StoreExists("store.exists", "the store already exists")
         pairs.write_batch(
             [
                 (keyspace.BUCKETS, buckets.to_bytes(4, "big")),
@@ -190,17 +194,14 @@ class LedgerStore(BlockReader):
     def open(
         pairs: KeyValues, mark: HighWaterMark | None = None, folder: BucketFolder | None = None
     ) -> "LedgerStore":
-        """What is stored, with the state's digests computed from its buckets.
-
-        `storage.integrity` then tells whether it is whole.
-        """
+        """Opens a store and rebuilds the state tree. `storage.integrity` checks the result."""
         version = pairs.get(keyspace.FORMAT)
         buckets = pairs.get(keyspace.BUCKETS)
         if version is None or buckets is None:
-            raise StoreDamaged("store.format_lost", "the format version is gone")
+            raise StoreDamaged("store.format_lost", "the format version is missing")
         formats.check_format(version[0])
         if pairs.get(keyspace.TIP) is not None and pairs.get(keyspace.TRANSACTIONS_COUNT) is None:
-            raise StoreDamaged("store.count_lost", "the number of transactions is gone")
+            raise StoreDamaged("store.count_lost", "the transaction count is missing")
         count = int.from_bytes(buckets, "big")
         tree = StateTree(count)
         stored, known = Buckets(pairs, count, folder), KnownKeys.for_tree(count)
@@ -209,61 +210,51 @@ class LedgerStore(BlockReader):
 
     @property
     def state_root(self) -> bytes:
-        """The root as computed from the buckets, whatever the tip's header says."""
+        """The root computed from the buckets, independent of the tip's header."""
         return self._tree.root
 
     @property
     def mark(self) -> Mark | None:
-        """The highest tip that was ever durable here; None where no mark is kept."""
+        """The highest tip that was ever durable here, or None if no mark is kept."""
         return None if self._mark is None else self._mark.mark
 
     def tip(self) -> StoredTip | None:
-        """The last block; None before `begin`."""
         return self._tip
 
     def transactions_count(self) -> int:
-        """How many transactions the chain holds."""
         return self._count
 
     def convert(self, rules_version: int) -> None:
-        """See `Store.convert`."""
         formats.convert(self._all, rules_version)
 
     def remember_recent(self, window_ms: int) -> None:
-        """From now on `is_recent` knows the ids in the blocks of the last `window_ms` of block time
-        without reading; costs as much as reading all of them once."""
         recent = RecentIds(window_ms)
         with self._commit_lock:
-            assert self._tip is not None, "begin comes first"
+            assert self._tip is not None, "the store has no genesis block"
             time_ms = self._tip.header.timestamp_ms
             recent.add(self.transaction_ids_since(time_ms - window_ms), time_ms)
             self._recent = recent
 
     def is_recent(self, transaction_id: bytes) -> bool:
-        """True where the transaction is committed. One that left the window of `remember_recent`
-        may count as unknown."""
         recent = self._recent
         if recent is not None and not recent.may_contain(transaction_id):
             return False
         return self.find_transaction(transaction_id) is not None
 
     def genesis(self) -> bytes | None:
-        """The bytes given to `begin`."""
         return self._all.get(keyspace.GENESIS)
 
     def begin(self, header: Header, genesis: bytes, writes: Mapping[bytes, bytes]) -> None:
-        """Writes block 0."""
-        assert self._tip is None, "a chain begins once"
+        assert self._tip is None, "the store already has a genesis block"
         assert header.height == 0
         assert header.parent_hash == ZERO_HASH
         staged = self._tree.stage(self._buckets, dict(writes))
-        assert staged.root == header.state_root, "the header names another state"
+        assert staged.root == header.state_root, "the state root differs from the header's"
         changes = block_changes(Block(header, ()), None, (), None, (), 0)
         changes.append((keyspace.GENESIS, genesis))
         self._move(changes, staged, StoredTip(header, None), ())
 
     def stage(self, writes: Mapping[bytes, bytes | None]) -> StagedTree:
-        """The state root after `writes` on top of the tip; changes nothing."""
         return self._tree.stage(self._buckets, writes)
 
     def commit(
@@ -277,15 +268,14 @@ class LedgerStore(BlockReader):
         *,
         transaction_ids: Sequence[bytes] | None = None,
     ) -> None:
-        """Writes a block on top of the tip in one synced batch."""
         header = block.header
         assert isinstance(staged, StagedTree)
-        assert self._tip is not None, "begin comes first"
+        assert self._tip is not None, "the store has no genesis block"
         assert header.height == self._tip.header.height + 1
         assert header.parent_hash == self._tip.header.hash
         assert certificate.block_hash == header.hash
-        assert staged.root == header.state_root, "staged another state than the header's"
-        assert writes is staged.writes or writes == staged.writes, "staged other writes"
+        assert staged.root == header.state_root, "the state root differs from the header's"
+        assert writes is staged.writes or writes == staged.writes, "different writes were staged"
         assert staged.base == self._tree.root, "staged before the tip moved"
         if transaction_ids is None:
             transaction_ids = [SIGNED.decode(raw).id for raw in block.transactions]
@@ -302,7 +292,7 @@ class LedgerStore(BlockReader):
         step = self._buckets.step(tip.header.height, staged.changes)
         changes += step.changes
         changes.append((keyspace.TIP, tip.header.height.to_bytes(8, "big")))
-        # Before the batch: a key that is stored and not known here would read as absent.
+        # Before the batch: a stored key that the filter lacks would read as absent.
         self._known.add(b"".join(staged.changes.values()))
         with self._commit_lock:
             self._all.write_batch(changes)
@@ -312,27 +302,25 @@ class LedgerStore(BlockReader):
             if self._recent is not None:
                 self._recent.add(ids, tip.header.timestamp_ms)
             self._tip = tip
-        # After the batch: a store below its mark is refused at the next start.
+        # After the batch: a mark above the tip would make the store look damaged after a crash.
         if self._mark is not None:
             self._mark.advance(Mark(tip.header.height, tip.header.hash))
 
     def keep_evidence(self, key: bytes, raw: bytes) -> None:
-        """Keeps evidence of equivocation; durable at return. Beside the chain: any thread may."""
+        """Durably stores evidence. It is not part of the chain, so any thread may call this."""
         self._all.write_batch([(keyspace.EVIDENCE + key, raw)])
 
     @contextmanager
     def snapshot(self) -> Iterator[SnapshotState]:
-        """The state at the tip, for reads that belong together."""
         with self._all.snapshot() as frozen:
             tip = self._read_tip(frozen)
-            assert tip is not None, "begin comes first"
+            assert tip is not None, "the store has no genesis block"
             yield SnapshotState(frozen, self._known, tip.header)
 
     def prove(self, key: bytes) -> Proven:
-        """The value of `key` at the tip, or its absence, with a proof."""
         key_digest = sha256(key).digest()
         with self._commit_lock:
-            assert self._tip is not None, "begin comes first"
+            assert self._tip is not None, "the store has no genesis block"
             header = self._tip.header
             value = self.state.get(key)
             bucket = self._buckets.get(self._tree.bucket_index(key_digest))
@@ -340,12 +328,11 @@ class LedgerStore(BlockReader):
         if find_value(bucket, key_digest) != (None if value is None else sha256(value).digest()):
             raise StoreDamaged(
                 "store.value_damaged",
-                "a value of the state is not the one that the state root covers",
+                "a state value does not match the state root",
             )
         return Proven(header, value, proof)
 
     def close(self) -> None:
-        """Releases files and lock."""
         self._buckets.close()
         self._all.close()
         if self._mark is not None:
@@ -360,14 +347,14 @@ class LedgerStore(BlockReader):
         blocks = BlockReader(pairs)
         header, certificate = blocks.header(height), blocks.certificate(height)
         if header is None or (certificate is None and height > 0):
-            raise StoreDamaged("store.tip_lost", f"block {height}, the tip, is gone")
+            raise StoreDamaged("store.tip_lost", f"the latest block, {height}, is missing")
         return StoredTip(header, certificate)
 
 
 def _recording_keys(
     buckets: Iterable[tuple[int, bytes]], known: KnownKeys
 ) -> Iterator[tuple[int, bytes]]:
-    """The same, their keys told to `known`."""
+    """Yields `buckets` unchanged while adding their keys to `known`."""
     for index, bucket in buckets:
         known.add(bucket)
         yield index, bucket

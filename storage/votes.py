@@ -1,28 +1,27 @@
-"""The vote store: what a replica votes, on disk before it is sent (rules 16 to 18 of
-docs/consensus.md). Must not know what a record means.
+"""The vote store, which makes votes durable before they are sent (rules 16 to 18 of
+docs/consensus.md). Records are opaque bytes here. Its directory contains:
 
-Files in its directory:
-    slot-0, slot-1     records in turns, each with a sequence number, a checksum, its small blocks
-    mark               the highest sequence number that was ever acknowledged, rising only
-    blocks/HASH        a large block each, with a checksum
-    override-NNNNNN    an operator's acceptance of a loss, kept for good
+    slot-0, slot-1     alternating records, each with a sequence number, checksum and small blocks
+    mark               the highest sequence number ever acknowledged
+    blocks/HASH        one large block, with a checksum
+    override-NNNNNN    an operator's acceptance of a loss, kept permanently
     contradicted       exists if a vote is known that the record lacks
 
-`save` writes in this order, each step synced before the next: new blocks and their names; the slot
-that holds the older record; the mark. Then it deletes the blocks that no record names any more.
-Invariant: what the mark says is in a slot, with all blocks that it names. So `load` takes the
-newest slot that can be read, and knows by the mark whether a newer one was acknowledged.
+`save` writes and syncs, in order: new blocks and their names, the slot with the older record, and
+the mark. It then deletes unreferenced blocks. Invariant: the record that the mark refers to is in a
+slot, with all its blocks. So `load` takes the newest readable slot, and the mark reveals whether a
+newer one was lost.
 
-What a crash leaves:
-- before the slot is whole: the older record, which the other slot holds, and blocks that nobody
-  names, which the next `load` deletes;
-- between slot and mark: the new record. It was not acknowledged, but whoever reads it acts on it,
-  so `load` syncs it and raises the mark;
-- after the mark: the new record.
-Lost or damaged files, and older copies of them, show as "missing", "corrupt" or "behind"; a copy of
-the whole directory does not, until others show a vote that it lacks (`distrust`). Then the replica
-abstains, and only `renew` makes the store usable again. `create` is for `init` alone: a store that
-is gone must never come back empty.
+After a crash:
+- Before the slot is complete, the other slot has the older record. `load` deletes stray blocks.
+- Between slot and mark, the new record is unacknowledged, but the replica will act on it, so `load`
+  syncs it and advances the mark.
+- After the mark, the new record is in place.
+
+Lost, damaged or outdated files are reported as "missing", "corrupt" or "behind". An old copy of the
+whole directory is detected only when a peer shows a vote that it lacks (`distrust`). In all these
+cases the replica abstains until `renew`. Only `init` may call `create`: a lost store that came back
+empty would let the replica contradict its earlier votes.
 """
 
 from collections.abc import Collection, Mapping
@@ -42,7 +41,7 @@ from storage.protocols import Disk
 
 RECORD_BYTES_MAX: Final = 64 << 20
 BLOCK_BYTES_INLINE_MAX: Final = 32 << 10
-"""Up to this size a block costs no file, and no sync, of its own."""
+"""Blocks up to this size are stored in the slot, which saves a file and a sync."""
 BLOCKS_MAX: Final = 1_024
 _HASH_BYTES: Final = 32
 _SLOTS: Final = ("slot-0", "slot-1")
@@ -57,11 +56,11 @@ Condition = Literal["ok", "missing", "behind", "corrupt", "contradicted"]
 
 
 class StoredVotes(NamedTuple):
-    """`record` is None where none was saved yet, and unless `condition` is "ok".
+    """The result of `load`. `record` is None if none was saved or `condition` is not "ok".
 
-    "missing": no vote store is here. "behind": the newest readable record is older than one that
-    was acknowledged. "corrupt": no record, or a block that it names, can be read.
-    "contradicted": a vote under the same key is known that it lacks.
+    "missing": there is no vote store. "behind": the newest readable record is older than an
+    acknowledged one. "corrupt": the record or one of its blocks is unreadable. "contradicted": a
+    vote signed with this node's key is not in the record.
     """
 
     record: bytes | None
@@ -70,14 +69,14 @@ class StoredVotes(NamedTuple):
 
 
 class _Small(Record, frozen=True):
-    """A block that lies in the slot."""
+    """A block stored inline in a slot."""
 
     name: BlockHash
     raw: Annotated[bytes, Meta(max_length=BLOCK_BYTES_INLINE_MAX)]
 
 
 class _Slot(Record, frozen=True):
-    """`names` are of blocks in files. `record` is None where none was saved yet."""
+    """A slot's content. `names` are the blocks in files; `record` is None before the first save."""
 
     sequence: Annotated[int, Meta(ge=0)]
     record: Annotated[bytes, Meta(max_length=RECORD_BYTES_MAX)] | None
@@ -91,7 +90,7 @@ _SLOT: Final = Codec[_Slot](
 
 
 class VoteStore:
-    """Votes in one directory. One thread; `load` comes before the first `save`."""
+    """The vote store in one directory. It is single-threaded; call `load` before `save`."""
 
     def __init__(self, directory: Path, disk: Disk | None = None) -> None:
         self.directory = directory
@@ -105,7 +104,7 @@ class VoteStore:
         self.condition: Condition = "ok"
 
     def create(self) -> None:
-        """An empty vote store, durable at return. Only `init` calls it; `StoreExists` if any."""
+        """Durably creates an empty store, or raises `StoreExists`. Only `init` may call this."""
         if self._disk.names(self.directory):
             raise StoreExists(
                 "votes.exist",
@@ -122,7 +121,7 @@ class VoteStore:
         self._disk.sync_directory(self.directory.parent)
 
     def load(self) -> StoredVotes:
-        """What is durable. Unless the condition is "ok", nothing can be saved before `renew`."""
+        """Returns the durable record. Unless its condition is "ok", `renew` must precede `save`."""
         stored = self._load()
         if stored.condition == "ok" and self._disk.exists(self.directory / _CONTRADICTED):
             self._usable = False
@@ -141,14 +140,14 @@ class VoteStore:
         if not slots:
             return StoredVotes(None, {}, "corrupt")
         newest = max(slots, key=lambda slot: slot.sequence)
-        # `<`: a crash between slot and mark leaves a slot above the mark, and that one counts.
+        # Strictly `<`: a crash between slot and mark leaves a valid slot above the mark.
         if newest.sequence < self._mark.mark.number:
             return StoredVotes(None, {}, "behind")
         blocks = {name: self._read_block(name) for name in newest.names}
         intact = {name: raw for name, raw in blocks.items() if raw is not None}
         if len(intact) != len(blocks):
             return StoredVotes(None, {}, "corrupt")
-        # In this order: a mark above a slot that a crash took away would call the store "behind".
+        # Sync the slot first: if a crash lost it after the mark rose, it would look "behind".
         self._sync_loaded(newest)
         self._mark.advance(_mark(newest.sequence))
         self._sequence = newest.sequence
@@ -160,26 +159,25 @@ class VoteStore:
 
     @property
     def lost(self) -> bool:
-        """True where `load` found no record to go on from: the replica must abstain."""
+        """Whether the record cannot be trusted, so that the replica must abstain."""
         return self.condition != "ok"
 
     def distrust(self) -> None:
-        """A vote is known that the record lacks: from now on, and after every restart, the store is
-        lost. Durable at return."""
+        """Durably marks the store as lost, because a vote is known that the record lacks."""
         self._write(self.directory / _CONTRADICTED, b"")
         self._disk.sync_directory(self.directory)
         self.condition = "contradicted"
         self._usable = False
 
     def renew(self) -> None:
-        """Starts an empty store in place of a lost one, durable at return.
+        """Durably replaces a lost store with an empty one.
 
-        Only for a replica whose abstention is over: what it said before can matter no more.
+        This is safe only after the abstention, when earlier votes can no longer matter.
         """
-        assert self.lost, "votes that are there must never be forgotten"
+        assert self.lost, "an intact vote record must never be discarded"
         first = 0
         if self._mark is not None:
-            # The numbers go on: else the slots of a backup would be above the new mark, and count.
+            # Continue the sequence, or slots restored from a backup would pass the new mark.
             first = self._mark.mark.number + 1
             self._mark.close()
             self._mark = None
@@ -187,23 +185,23 @@ class VoteStore:
             self._disk.remove(path)
         for name in self._disk.names(self._blocks):
             self._disk.remove(self._blocks / name)
-        # A crash may bring back names that were removed: an old slot beside the new mark, which can
-        # be below it, would count as whole.
+        # Make the deletions durable first: a crash could otherwise bring back an old slot, which
+        # the new mark might accept.
         self._disk.sync_directory(self.directory)
         self._create(first)
-        # Last: after a crash before this the store is still lost, and is made anew once more.
+        # Remove this last, so that after an earlier crash the store is still lost and is renewed
+        # again.
         self._disk.remove(self.directory / _CONTRADICTED)
         self._disk.sync_directory(self.directory)
-        assert self.load().condition == "ok", "just created"
+        assert self.load().condition == "ok", "the new store must load"
 
     def accept_loss(self, note: bytes) -> None:
-        """The operator's override: keeps `note` for good, then starts an empty store in place of a
-        lost one; both durable at return.
+        """Permanently records an operator's override `note`, then renews the lost store.
 
-        Nothing is left behind that would excuse the next loss. A crash in between leaves the note
-        and the loss: the override was said, and has to be said again.
+        The note never excuses a later loss. A crash in between leaves the note and the loss, and
+        the operator must override again.
         """
-        assert self.lost, "votes that are there must never be forgotten"
+        assert self.lost, "an intact vote record must never be discarded"
         assert len(note) <= OVERRIDE_BYTES_MAX
         self._disk.make_directory(self.directory)
         names = self._override_names()
@@ -216,7 +214,7 @@ class VoteStore:
         self.renew()
 
     def overrides(self) -> tuple[bytes, ...]:
-        """The notes of all overrides, the latest last."""
+        """Returns the notes of all overrides, oldest first."""
         found = (self._read(self.directory / name) for name in self._override_names())
         return tuple(raw for raw in found if raw is not None)
 
@@ -230,13 +228,13 @@ class VoteStore:
     def save(
         self, record: bytes, blocks: Mapping[bytes, bytes], keep: Collection[bytes] = ()
     ) -> None:
-        """Makes `record` the one to start again from; durable at return.
+        """Durably replaces the record.
 
-        The record names the blocks in `blocks` (by hash; written where they are not stored yet)
-        and those in `keep` (stored earlier); all others are deleted. After an `OSError` nothing
-        can be saved any more: what reached the disk is unknown until a restart reads it.
+        It refers to `blocks` (by hash; written unless already stored) and to the stored blocks in
+        `keep`. All others are deleted. After an `OSError`, no more saves are allowed, because only
+        a restart can determine what reached the disk.
         """
-        assert self._usable, "load said ok, and no write has failed"
+        assert self._usable, "the store is not loaded, is lost, or had a write error"
         assert self._mark is not None
         assert len(record) <= RECORD_BYTES_MAX
         every = sorted({*blocks, *keep})
@@ -249,22 +247,21 @@ class VoteStore:
             if name in known and len(known[name]) <= BLOCK_BYTES_INLINE_MAX
         }
         names = tuple([name for name in every if name not in small])
-        # Until all of it is done: after an error nobody knows which record the disk has.
+        # Unusable until this completes: after an error, the record on disk is unknown.
         self._usable = False
         self._save_blocks({name: blocks[name] for name in names if name in blocks})
         sequence = self._sequence + 1
         inline = tuple([_Small(name, raw) for name, raw in small.items()])
         slot = _encode(_Slot(sequence, record, inline, names))
-        # Never the slot with the newest record, which a torn write would destroy.
+        # Overwrite the older slot, so that a torn write cannot destroy the newest record.
         self._write(self._slots[sequence % 2], slot)
         self._mark.advance(_mark(sequence))
         self._sequence, self._small = sequence, small
-        # Last: until the new record is durable, the older one still needs its blocks.
+        # Delete last: the older record needs its blocks until the new one is durable.
         self._forget_blocks_except(names)
         self._usable = True
 
     def close(self) -> None:
-        """Releases the files."""
         if self._mark is not None:
             self._mark.close()
 
@@ -273,8 +270,8 @@ class VoteStore:
         return self.directory / _BLOCKS
 
     def _sync_loaded(self, slot: _Slot) -> None:
-        """Syncs what was read: a process that died may have left it in memory only, and from now
-        on it counts as acknowledged."""
+        """Syncs a loaded slot and its blocks. A crashed process may have left them only in the page
+        cache, and they count as acknowledged from now on."""
         for path in (
             self._slots[slot.sequence % 2],
             *(self._blocks / name.hex() for name in slot.names),
@@ -297,7 +294,7 @@ class VoteStore:
             self._stored.update(fresh)
 
     def _forget_blocks_except(self, names: Collection[bytes]) -> None:
-        """Unsynced: a block that outlives a crash is deleted at the next load."""
+        """Deletes unreferenced blocks without syncing; `load` deletes any that survive a crash."""
         for name in sorted(self._stored.difference(names)):
             self._disk.remove(self._blocks / name.hex())
             self._stored.discard(name)
@@ -323,7 +320,7 @@ class VoteStore:
             file.close()
 
     def _write(self, path: Path, raw: bytes) -> None:
-        """Replaces a file's content in place, synced. Its old content is worth nothing by now."""
+        """Overwrites a file in place and syncs it. This is not atomic."""
         file = self._disk.open(path, create=True)
         try:
             file.write_at(0, raw)

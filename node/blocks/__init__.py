@@ -1,1 +1,1 @@
-"""From a transaction that arrives to a block that is committed."""
+"""The path of a transaction from admission to a committed block."""

@@ -1,8 +1,7 @@
-"""The door of a node: what it takes to be believed as a transaction.
+"""Validates incoming transactions, whether they come from the API, gossip or a proposed block.
 
-One way in for all: the API, gossip, and transactions first seen in a block. Runs in worker threads,
-a batch at a time; reads the state at the tip and changes nothing but the attachment store, which
-keeps what nobody commits for a while only.
+Admission runs in worker threads, one batch at a time. It reads the state at the tip and writes only
+to the attachment store, where attachments expire unless a block commits them.
 """
 
 from collections.abc import Callable, Sequence
@@ -32,25 +31,25 @@ from storage.pending import PARTY_BYTES
 from storage.protocols import Store
 
 EXPIRED: Final = "transaction.expired"
-QUOTA_EXCEEDED: Final = "the room for attachments that no block names yet is in use"
+QUOTA_EXCEEDED: Final = "the quota for attachments that are not yet committed is used up"
 
 
 def account_of(member: str, principal: bytes = bytes(PARTY_BYTES)) -> bytes:
-    """On whose account an attachment waits for its block (`PendingAttachment.owner`): a member has
-    one share of the room, however many principals it enrols."""
+    """Returns the account that a pending attachment is charged to (`PendingAttachment.owner`). Each
+    member has one share of the quota, however many principals it enrolls."""
     return organization_owner(member) + principal
 
 
 class Offered(Value, frozen=True):
-    """A transaction as somebody hands it in, with the attachments that come along."""
+    """An encoded transaction as submitted, with its inline attachments."""
 
     raw: bytes
     attachments: Sequence[bytes]
 
 
 class Admitted(Value, frozen=True):
-    """`key` verified the signature of a principal of `member`; `kept` are the attachments that came
-    along and were new, `missing` those that this node does not hold yet."""
+    """An admitted transaction whose sender belongs to `member` and signed with `key`. `kept` are
+    its newly stored inline attachments, and `missing` those that this node lacks."""
 
     prepared: Prepared
     key: bytes
@@ -60,7 +59,7 @@ class Admitted(Value, frozen=True):
 
 
 class _Validated(Value, frozen=True):
-    """What becomes an `Admitted` once `inline` is kept: the attachments that came along, by hash."""
+    """A validated transaction whose `inline` attachments, by hash, are not stored yet."""
 
     prepared: Prepared
     key: bytes
@@ -70,7 +69,7 @@ class _Validated(Value, frozen=True):
 
 
 class OnChain(Value, frozen=True):
-    """The transaction is committed already: nothing to do, and nobody's fault."""
+    """The outcome for a transaction that is already committed. This is not an error."""
 
     transaction_id: bytes
 
@@ -101,17 +100,17 @@ class Admission:
         strict: bool,
         block_ms: int | None = None,
     ) -> list[Outcome]:
-        """One outcome for each of `offered`, in order.
+        """Returns one outcome for each of `offered`, in order.
 
-        `block_ms` is the timestamp of the block that carries them: what is in a block is judged by
-        its time, whatever this node's clock says. Else it is the present time that counts.
+        For transactions from a block, `block_ms` is the block's timestamp and replaces the local
+        clock.
 
-        `strict` is for a sender who listens: every attachment must be there, and what the ledger
-        would reject at the tip is refused now, but for what has to stand on the chain as evidence
-        (`ledger.supply.queries.evidence`). Gossip is lenient: order on the way is nobody's fault.
+        `strict` is for API clients: every attachment must be present, and a transaction that the
+        ledger would reject now is turned away unless it must be recorded as evidence
+        (`ledger.supply.queries.evidence`). Gossip is lenient because it can reorder transactions.
         """
         context = self._context(block_ms)
-        # One memory of decoded entries for the batch: most senders come more than once.
+        # Share decoded entries across the batch, because most senders appear more than once.
         state = decoded(self._store.state)
         validated: list[_Validated | OnChain | InvalidMessage | Rejected] = []
         for each in offered:
@@ -123,7 +122,7 @@ class Admission:
 
     def _context(self, block_ms: int | None) -> BlockContext:
         tip = self._store.tip()
-        assert tip is not None, "a running node has a genesis block"
+        assert tip is not None, "the store has no genesis block"
         time_ms = self._wall_ms() if block_ms is None else block_ms
         return BlockContext(tip.header.height + 1, next_block_ms(time_ms, tip.header))
 
@@ -142,7 +141,7 @@ class Admission:
         try:
             keys = admissible(state, context, prepared)
         except InvalidMessage as error:
-            # What was committed long ago has expired since, and is nobody's fault either.
+            # A transaction that was committed long ago has since expired; that is not an error.
             if error.code == EXPIRED and self._store.find_transaction(prepared.id) is not None:
                 return OnChain(prepared.id)
             raise
@@ -150,17 +149,17 @@ class Admission:
         if strict:
             _check(state, context, prepared)
         refs = prepared.transaction.attachments
-        # A peer may have accepted it while the parameter was higher, and a block may name it.
+        # A peer may have accepted it under a higher limit, and a block may include it.
         bytes_max = (
             parameters.inline_attachment_bytes_max if strict else INLINE_ATTACHMENT_BYTES_MAX
         )
         inline = _match_attachments(refs, offered.attachments, bytes_max)
-        # Of what came along, the store finds out soon what is not new.
+        # Inline attachments are checked for reuse later, when they are stored.
         separate = (
             [] if len(inline) == len(refs) else [ref.hash for ref in refs if ref.hash not in inline]
         )
         maybe_committed = separate + self._attachments.awaited_among(inline)
-        # Mostly there are none, and asking would wait for the store's lock, held during a sync.
+        # Usually empty. Skipping the call avoids the store's lock, which is held during fsync.
         if maybe_committed and self._attachments.committed(maybe_committed):
             return self._repeated(prepared)
         missing = tuple(self._attachments.lacking(separate)) if separate else ()
@@ -169,27 +168,27 @@ class Admission:
             raise InvalidMessage(
                 "transaction.attachment_missing",
                 f"attachments[{index}]",
-                "neither sent along nor uploaded before",
+                "the attachment was neither sent with the transaction nor uploaded first",
             )
         sender = principal(state, prepared.transaction.sender)
-        assert sender is not None, "it is admissible"
+        assert sender is not None, "an admissible transaction has a sender"
         return _Validated(prepared, key, sender.organization, inline, missing)
 
     def _repeated(self, prepared: Prepared) -> OnChain | InvalidMessage:
-        """An attachment belongs to the transaction that committed it, and to no other."""
+        """Returns the outcome for a transaction that names an already committed attachment."""
         if self._store.find_transaction(prepared.id) is not None:
-            return OnChain(prepared.id)  # It was committed while it was judged.
+            return OnChain(prepared.id)  # It was committed during validation.
         refs = [ref.hash for ref in prepared.transaction.attachments]
         committed = self._attachments.committed(refs)
         index = next((at for at, each in enumerate(refs) if each in committed), 0)
         return InvalidMessage(
             COMMITTED_ALREADY,
             f"attachments[{index}].hash",
-            "an earlier transaction committed this attachment; seal the content anew",
+            "an earlier transaction committed this attachment; encrypt the content again",
         )
 
     def _authenticate(self, prepared: Prepared, keys: Sequence[bytes]) -> bytes:
-        """Checks signature and co-signatures; returns the one of `keys` that signed."""
+        """Verifies the signature and co-signatures, and returns the one of `keys` that signed."""
         message = signing_payload(prepared.signed, self._genesis.hash)
         for key in keys:
             if verify(key, prepared.signature, message):
@@ -198,14 +197,14 @@ class Admission:
         raise InvalidMessage(
             "transaction.wrong_signature",
             "signature",
-            "not the sender's valid key over this chain's transaction",
+            "not signed with a current key of the sender for this network",
         )
 
     def _store_attachments(
         self, validated: Sequence[_Validated | OnChain | InvalidMessage | Rejected]
     ) -> list[Outcome]:
-        """Stores what came along: of the whole batch in one piece, and where that is refused, one
-        by one, so that each sender hears of its own."""
+        """Stores the batch's inline attachments in one write. If that fails, stores them per
+        transaction, so that each sender gets its own error."""
         batch = [each for each in validated if isinstance(each, _Validated)]
         try:
             fresh = self._attachments.put_many(
@@ -237,14 +236,16 @@ class Admission:
             return self._admitted(validated, fresh)
         except AttachmentErased:
             return InvalidMessage(
-                "attachment.erased", "attachments", "erased for good; it is never taken again"
+                "attachment.erased",
+                "attachments",
+                "the attachment was erased and can never be stored again",
             )
         except QuotaExceeded:
             return Busy("attachment.quota", QUOTA_EXCEEDED)
 
 
 def _check(state: DecodedState, context: BlockContext, prepared: Prepared) -> None:
-    """`check`, which lets through what is refused and kept."""
+    """Raises `Rejected` if the ledger would, unless the rejection must be recorded as evidence."""
     try:
         check(state, context, prepared)
     except Rejected as error:
@@ -254,7 +255,7 @@ def _check(state: DecodedState, context: BlockContext, prepared: Prepared) -> No
 
 
 def _owners(batch: Sequence[_Validated]) -> dict[bytes, bytes]:
-    """On whose account what came along waits: its sender's."""
+    """Maps each inline attachment to the quota account of its transaction's sender."""
     owners: dict[bytes, bytes] = {}
     for each in batch:
         owners |= dict.fromkeys(
@@ -266,12 +267,16 @@ def _owners(batch: Sequence[_Validated]) -> dict[bytes, bytes]:
 def _match_attachments(
     refs: Sequence[AttachmentRef], attachments: Sequence[bytes], bytes_max: int
 ) -> dict[bytes, bytes]:
-    """What came along, by hash. Raises `InvalidMessage` for what the transaction does not name."""
+    """Returns the inline attachments by hash. Raises `InvalidMessage` if they are too large or the
+    transaction does not name one of them."""
     if sum(map(len, attachments)) > bytes_max:
         raise InvalidMessage(
             "transaction.attachments_too_large",
             "attachments",
-            f"{bytes_max} bytes travel with a transaction; upload larger ones first",
+            (
+                f"at most {bytes_max} bytes can be sent with a transaction; upload larger "
+                "attachments first"
+            ),
         )
     named = {ref.hash: ref for ref in refs}
     inline = {}
@@ -279,8 +284,10 @@ def _match_attachments(
         ref = named.get(sha256(raw).digest())
         if ref is None or ref.size != len(raw):
             raise InvalidMessage(
-                "transaction.attachment_wrong", "attachments", "named by no hash and size"
+                "transaction.attachment_wrong",
+                "attachments",
+                "does not match any hash and size in the transaction",
             )
-        # Under the transaction's own copy of the hash: later look-ups then compare no bytes.
+        # Reuse the transaction's hash object, so that later lookups match by identity.
         inline[ref.hash] = raw
     return inline

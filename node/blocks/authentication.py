@@ -1,9 +1,8 @@
-"""Every signature of a consensus packet, checked before the replica sees it.
+"""Verifies every signature in a consensus packet before the replica sees it.
 
-The replica has no crypto; this is where it gets the right to believe. Signatures, and certificates
-inside messages, are checked against the validators of the height being decided, the only ones that
-a node can know. A message of a height with others fails here; that is nobody's fault. Rules 14 and
-24 of docs/consensus.md.
+Signatures and nested certificates are checked against the validator set of the current height, the
+only one a node can be sure of. A message from a height with a different set fails here through no
+fault of its sender. See rules 14 and 24 of docs/consensus.md.
 """
 
 from collections.abc import Iterable, Iterator
@@ -31,22 +30,22 @@ from consensus.messages import (
 
 
 class Unverified(InvalidMessage):
-    """A signature that is not of these validators: the fault of whoever knows them, and they are
-    those of the message's height."""
+    """A signature that does not verify under the given validator set. The sender is at fault only
+    if that set is the one for the message's height."""
 
 
 Check = tuple[str, bytes, bytes]
-"""Who signed, the signature, the bytes that it covers."""
+"""A signer, its signature and the signed bytes."""
 
 
 def signing_payload(message: Message, genesis_hash: bytes) -> bytes:
-    """The bytes that a validator signs for `message`."""
+    """Returns the bytes that a validator signs for `message`."""
     return payload(genesis_hash, DOMAINS[type(message)], MESSAGE.encode(message))
 
 
 def authenticate(packet: Packet, validators: ValidatorSet, genesis_hash: bytes) -> None:
-    """Raises `Unverified` unless every signature in `packet` is its validator's, and
-    `InvalidMessage` where a block is not the one of its header."""
+    """Raises `Unverified` if any signature in `packet` is invalid, and `InvalidMessage` if its
+    block's body does not match the header."""
     signed = packet.signed
     if packet.block is not None:
         check_body(packet.block)
@@ -56,7 +55,7 @@ def authenticate(packet: Packet, validators: ValidatorSet, genesis_hash: bytes) 
 
 
 def check_signature(signed: Signed, validators: ValidatorSet, genesis_hash: bytes) -> None:
-    """Raises `Unverified` unless the message is signed by its sender; looks at nothing in it."""
+    """Raises `Unverified` unless the sender signed the message. Ignores nested signatures."""
     covered = signing_payload(signed.message, genesis_hash)
     _verify(validators, signed.sender, signed.signature, covered)
 
@@ -70,17 +69,17 @@ def _verify(validators: ValidatorSet, member: str, signature: bytes, covered: by
 
 
 def proof_of(message: Message, height: int) -> Certificate | None:
-    """What a Status proves the decision of `height` with; None where it does not claim it.
+    """Returns the certificate for `height` that a Status carries, if any.
 
-    Its author vouches for it. A peer that relays it may be at another height, where it is no more
-    than a hint that nobody can check.
+    Only the author is responsible for it: a relaying peer may be at another height, where it cannot
+    verify the certificate.
     """
     tip = message.tip if isinstance(message, Status) else None
     return tip if tip is not None and tip.height == height else None
 
 
 def check_body(block: Block) -> None:
-    """The transactions are those that the header commits to; what they say is checked later."""
+    """Raises `InvalidMessage` unless the transactions match the header's Merkle root."""
     leaves = []
     for raw in block.transactions:
         signed = SIGNED.decode(raw)
@@ -90,8 +89,7 @@ def check_body(block: Block) -> None:
 
 
 def checks(packet: Packet) -> int:
-    """How much `authenticate` has to do, in signatures and transactions: tells whether it belongs
-    in a thread."""
+    """Returns the number of signatures and transactions that `authenticate` must check."""
     transactions = len(packet.block.transactions) if packet.block is not None else 0
     return transactions + _signatures(packet)
 
@@ -113,7 +111,7 @@ def _prepares(certificate: PreparedCertificate | None) -> int:
 
 
 def _nested(signed: Signed, genesis_hash: bytes) -> Iterable[Check]:
-    """What others have signed, and the proposal of a NewView."""
+    """Returns the checks for the signatures nested in a ViewChange or NewView."""
     match signed.message:
         case ViewChange(height=height, prepared=prepared):
             return _prepared(height, prepared, genesis_hash)

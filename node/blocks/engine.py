@@ -1,31 +1,28 @@
-"""The engine: one task that owns the replica, gives it inputs and performs its effects.
+"""The consensus engine: one task that feeds the replica its inputs and performs its effects.
 
-How it works. Everything that may change the replica is an `Input`. `run` takes one input, calls the
-replica, and performs the effects that it returns, strictly in their order and each to its end,
-before it takes the next one. So nothing here needs a lock, and *persist before send* (rule 16 of
-docs/consensus.md) holds because the replica lists the effects so. What takes long, validating and
-building blocks, runs in tasks beside, changes nothing, and comes back as an input; by then it may
-be out of date, which the replica or `_remember` sees.
+`run` takes one `Input`, calls the replica and completes the returned effects in order before it
+takes the next. No locks are needed, and *persist before send* (rule 16 of docs/consensus.md)
+follows from the order of the effects. Validating and building blocks is slow, so it runs in side
+tasks that change nothing and report back as inputs, which may be stale by then.
 
-Own results go before packets, and packets are taken from the peers in turn, so that none of them
-delays the votes of the others.
+Local results take priority over packets. Packets are queued fairly, so that one peer cannot delay
+the votes of the others.
 
-A decided block goes through `_commit` alone, whether own votes or a peer brought it:
-1. `EngineHost.commit` makes attachments durable, then block, certificate, results, state and tip in
-   one batch, and only then answers those who wait for a receipt;
-2. blocks executed on the old tip are forgotten, for their staged state no longer fits;
-3. `Replica.adopt` begins the next height, and its effects are performed.
+Every decided block, whether voted on or fetched, goes through `_commit`:
+- `EngineHost.commit` syncs the attachments, then writes block, certificate, results, state and tip
+  in one batch, and only then notifies clients.
+- Blocks executed on the old tip are discarded, because their staged state is stale.
+- `Replica.adopt` starts the next height.
 
-What a crash leaves:
-- while `Persist` is performed: the old vote record or the new one, and nothing sent that needs the
-  new one;
-- between two sends: the record holds the votes, and they are sent again after the restart;
-- in `_commit` before the batch: the height is open here and decided elsewhere; the block is learnt
-  again;
-- after the batch: the restart begins above the block, whoever was told of it.
+After a crash:
+- During `Persist`, the old or the new vote record is on disk, and nothing that depends on the new
+  one was sent.
+- Between two sends, the votes are in the record and are resent after the restart.
+- Before the commit batch, the node fetches the block again from peers.
+- After the batch, the node restarts above the block, whether or not clients were notified.
 
-Where a write fails, or a certified block gives other roots here (`Diverged`), `run` ends with the
-error, and the node with it. The simulator drives this very class over its own clock, mesh and disk.
+If a write fails or a certified block yields different roots (`Diverged`), `run` raises and the node
+stops. The simulator runs this same class with its own clock, network and disk.
 """
 
 import asyncio
@@ -67,24 +64,24 @@ from node.workers import Workers
 from storage.votes import Condition, VoteStore
 
 PACKET_BYTES_MEMBER_MAX = 64 << 20
-"""Waiting packets of one member. More are dropped (they are sent again); own results never are."""
+"""The queue limit for one peer's packets. Excess packets are dropped and later retransmitted."""
 CHECK_BYTES = 16 << 10
-"""What each signature or transaction in a packet counts for: checking it takes time, for which the
-packets of others wait."""
+"""The queue cost of each signature or transaction in a packet. Verification takes time, during
+which other peers' packets wait."""
 CHECKS_COUNTED_MAX = 1_024
-"""More in one packet count for no more: the largest block, and the largest new view of 100
-validators, must find room in their sender's share."""
+"""Caps a packet's cost, so that the largest block and the largest NewView of 100 validators still
+fit in the sender's share."""
 OWN_INPUTS_MAX = 1_000
-"""Results of this node's own work and news of its links, which are never dropped."""
+"""The expected bound on queued local results and connection events, which are never dropped."""
 INLINE_CHECKS_MAX = 8
-"""Signatures and hashes of a packet that are checked on the spot, in under half a millisecond; more
-go to a thread, which costs about as much."""
+"""The most checks that run on the event loop. They take under half a millisecond, about as long as
+a handoff to a thread."""
 VALIDATED_BLOCKS_MAX = 8
-"""Executed candidates of one height that are kept: one a view, the latest."""
+"""How many executed candidates are cached for one height. There is one per view."""
 
 
 class PacketReceived(Value, frozen=True):
-    """A frame from `member`, who may be relaying another's message."""
+    """A packet from `member`, which may be relaying it for another author."""
 
     member: str
     raw: bytes
@@ -92,27 +89,27 @@ class PacketReceived(Value, frozen=True):
 
 
 class BlockValidated(Value, frozen=True, gc=True):
-    """The answer to `Validate`. A refusal's traceback leads back to the engine."""
+    """The response to `Validate`. Needs `gc` because an error's traceback refers to the engine."""
 
     block_hash: bytes
     outcome: Executed | InvalidBlock
 
 
 class BlockBuilt(Value, frozen=True):
-    """An own proposal, where there is something to propose."""
+    """A block that this node built, or None if there was nothing to propose."""
 
     executed: Executed | None
 
 
 class BlockFetched(Value, frozen=True):
-    """The answer to `FetchBlock`."""
+    """The response to `FetchBlock`."""
 
     block: Block
 
 
 class Certified(Value, frozen=True, gc=True):
-    """Decided blocks, learnt from `source`, in order of height; `done` when they are dealt with,
-    which leads to the event loop and from there to the engine."""
+    """Decided blocks from `source`, in height order. `done` is set once they are processed; it
+    needs `gc` because it refers to the event loop and thus to the engine."""
 
     blocks: Sequence[tuple[Block, Certificate]]
     source: str
@@ -120,19 +117,19 @@ class Certified(Value, frozen=True, gc=True):
 
 
 class PeerConnected(Value, frozen=True):
-    """The consensus connection with `member` is up."""
+    """The consensus connection to `member` was opened."""
 
     member: str
 
 
 class PeerDisconnected(Value, frozen=True):
-    """The consensus connection with `member` is gone."""
+    """The consensus connection to `member` was closed."""
 
     member: str
 
 
 class WorkArrived(Value, frozen=True):
-    """The mempool is no longer empty."""
+    """There may be a new transaction to propose."""
 
 
 Input = (
@@ -148,74 +145,74 @@ Input = (
 
 
 class EngineHost(Protocol):
-    """What the engine needs of the rest of the node."""
+    """The services that the engine needs from the rest of the node."""
 
     def send(self, member: str, raw: bytes) -> None:
-        """Hands a packet to the consensus connection with `member`, if it is up."""
+        """Sends a packet to `member` if its consensus connection is open."""
         ...
 
     def connected(self) -> Sequence[str]:
-        """Members with a consensus connection."""
+        """Returns the members that have an open consensus connection."""
         ...
 
     def penalize(self, member: str, reason: str) -> None:
-        """`member` sent what no correct node sends."""
+        """Penalizes `member` for sending something that a correct node never sends."""
         ...
 
     def contradicted(self, vote: Message) -> None:
-        """`vote` is under this node's own key, and its vote record does not know it."""
+        """Reports a vote that is signed with this node's key but missing from its vote record."""
         ...
 
     def record_evidence(self, evidence: Evidence) -> None:
-        """A member provably signed two messages that no honest validator signs both."""
+        """Stores and shares evidence that a validator equivocated."""
         ...
 
     async def validate(self, block: Block, *, fresh: bool, certified: bool) -> Executed:
-        """Checks and executes; raises `InvalidBlock`. Waits for missing attachments and
-        transactions unless `certified`."""
+        """Checks and executes `block`, or raises `InvalidBlock`. Unless it is `certified`, waits
+        for missing attachments and transactions."""
         ...
 
     async def build(self, *, empty_allowed: bool) -> Executed | None:
-        """An own proposal on top of the tip; None where there is nothing to propose."""
+        """Builds a proposal on the tip. Returns None if there is nothing to propose."""
         ...
 
     async def commit(self, executed: Executed, certificate: Certificate) -> Tip:
-        """Makes the block durable and tells everyone who waits; returns the new tip."""
+        """Makes the block durable, notifies waiting clients and returns the new tip."""
         ...
 
     def has_work(self) -> bool:
-        """True while there is a transaction that this node could propose."""
+        """Returns whether this node has a transaction that it could propose."""
         ...
 
     def suspects(self, now_s: float) -> str | None:
-        """The primary that passes over an admissible transaction, if any."""
+        """Returns a primary that is suspected of censoring transactions, if any."""
         ...
 
     async def fetch_block(self, block_hash: bytes) -> Block | None:
-        """An undecided block, from whichever peer has it; None where no peer gives it."""
+        """Fetches a possibly undecided block from any peer. Returns None if none has it."""
         ...
 
     def catch_up(self, certificate: Certificate, source: str) -> None:
-        """There is more: fetch it; the answers are `Certified` inputs."""
+        """Starts fetching decided blocks, which arrive as `Certified` inputs."""
         ...
 
     def poll_peers(self) -> None:
-        """There may be more: ask the peers; the answers are `Certified` inputs."""
+        """Asks peers whether they have more decided blocks, which arrive as `Certified` inputs."""
         ...
 
     def send_decided(self, member: str, height: int) -> None:
-        """Sends a decided block with its certificate."""
+        """Sends `member` the decided block at `height` with its certificate."""
         ...
 
     def regossip(self) -> None:
-        """Offers pending transactions to all again."""
+        """Offers pending transactions to all peers again."""
         ...
 
 
 class Engine:
-    """Runs one replica."""
+    """Drives one replica and performs its effects."""
 
-    def __init__(  # noqa: PLR0913 - its ports, each by name
+    def __init__(  # noqa: PLR0913 - dependencies are injected by keyword
         self,
         *,
         me: str,
@@ -242,9 +239,9 @@ class Engine:
         self._inputs: deque[Input] = deque()
         self._packets: FairQueue[str, PacketReceived] = FairQueue(PACKET_BYTES_MEMBER_MAX)
         self._sleep: asyncio.Future[None] | None = None
-        """While there is nothing to do."""
+        """The future that the engine awaits while it is idle."""
         self._timer: tuple[float, asyncio.TimerHandle] | None = None
-        """The moment for which it is set; while it sleeps, no later than the replica's deadline."""
+        """The wake-up time and its handle. While idle, it is never after the replica's deadline."""
         self._executed: OrderedDict[bytes, Executed] = OrderedDict()
         self._building: tuple[int, int] | None = None
         self._validators_since = _validators_since(tip)
@@ -252,19 +249,19 @@ class Engine:
 
     @property
     def vote_record(self) -> Condition:
-        """What makes the replica abstain; "ok" where it does not."""
+        """The condition of the vote record: "ok", or the reason that the replica abstains."""
         if self.replica.phase != "abstaining":
             return "ok"
-        # Where the store is still well, it is being told at this moment.
+        # The store may not have processed the `Distrust` effect yet.
         return self._votes.condition if self._votes.lost else "contradicted"
 
     @property
     def waiting_inputs(self) -> int:
-        """How many inputs are still to be taken."""
+        """The number of queued inputs."""
         return len(self._inputs) + len(self._packets)
 
     def usage(self, peers: int) -> tuple[Usage, ...]:
-        """How full the tables of the engine and its replica are, with so many `peers`."""
+        """Returns the usage of the engine's and replica's tables, given the number of `peers`."""
         share, pairs = PACKET_BYTES_MEMBER_MAX, EVIDENCE_AUTHOR_MAX
         return (
             Usage("results", Producer.NODE, len(self._inputs), OWN_INPUTS_MAX, OWN_INPUTS_MAX),
@@ -274,7 +271,7 @@ class Engine:
         )
 
     def offer(self, item: Input) -> None:
-        """Takes an input. Of packets, those are dropped that exceed their member's share."""
+        """Queues an input. A packet that exceeds its sender's share is dropped."""
         if not isinstance(item, PacketReceived):
             self._inputs.append(item)
         elif not self._packets.put(item.member, item, _cost_bytes(item)):
@@ -289,7 +286,7 @@ class Engine:
         return None if turn is None else turn[1]
 
     def receive(self, member: str, raw: bytes) -> None:
-        """Takes a consensus frame; a malformed one costs its sender."""
+        """Decodes and queues a consensus frame. The sender of a malformed one is penalized."""
         try:
             packet = PACKET.decode(raw)
         except InvalidMessage as error:
@@ -298,7 +295,7 @@ class Engine:
         self.offer(PacketReceived(member, raw, packet))
 
     async def run(self) -> None:
-        """Until cancelled. A failure to persist ends it, and with it the node."""
+        """Runs until canceled. A persistence failure propagates and stops the node."""
         try:
             async with asyncio.TaskGroup() as tasks:
                 await self._perform(self.replica.start(self._clock.monotonic_s()), tasks)
@@ -311,8 +308,7 @@ class Engine:
             self._cancel_timer()
 
     async def _next_effects(self, tasks: asyncio.TaskGroup) -> list[Effect]:
-        """What follows from the next input or, where the replica's deadline comes first, from
-        that."""
+        """Waits for the next input or the replica's deadline, and returns the resulting effects."""
         while (item := self._next_input()) is None:
             deadline, now = self.replica.deadline, self._clock.monotonic_s()
             if deadline is not None and deadline <= now:
@@ -321,7 +317,7 @@ class Engine:
         return await self._step(item, tasks)
 
     async def _wait(self, deadline: float | None, now: float) -> None:
-        """Until there is an input, or it is time to look at the deadline."""
+        """Sleeps until an input arrives or the timer fires."""
         if deadline is not None and (self._timer is None or self._timer[0] > deadline):
             self._set_timer(deadline, now)
         self._sleep = asyncio.get_running_loop().create_future()
@@ -335,8 +331,8 @@ class Engine:
             self._sleep.set_result(None)
 
     def _set_timer(self, deadline: float, now: float) -> None:
-        """Most inputs put the deadline off. An alarm that is set for earlier may ring: that costs
-        less than setting it anew for every input."""
+        """Sets the wake-up timer. Most inputs postpone the deadline, and an occasional early
+        wake-up is cheaper than resetting the timer for each."""
         self._cancel_timer()
         self._timer = (
             deadline,
@@ -352,7 +348,7 @@ class Engine:
             self._timer[1].cancel()
             self._timer = None
 
-    async def _step(self, item: Input, tasks: asyncio.TaskGroup) -> list[Effect]:  # noqa: PLR0911 - one visible match
+    async def _step(self, item: Input, tasks: asyncio.TaskGroup) -> list[Effect]:  # noqa: PLR0911 - a single exhaustive match
         now = self._clock.monotonic_s()
         match item:
             case PacketReceived():
@@ -383,8 +379,8 @@ class Engine:
         sender, height = packet.signed.sender, packet.signed.message.height
         if sender not in validators:
             return self._receive_unverified(item)
-        # Of these heights everyone who speaks knows the validators, and passes on nothing else: a
-        # peer that does not check what it passes on is as much at fault as the author.
+        # At these heights every sender knows the validator set and must verify what it relays, so a
+        # peer that relays a bad signature is as much at fault as its author.
         is_known = self._validators_since <= height <= self.replica.height
         inline = checks(packet) <= INLINE_CHECKS_MAX
         try:
@@ -405,7 +401,7 @@ class Engine:
         return self._deliver(item, is_known=is_known)
 
     async def _is_valid_certificate(self, proof: Certificate, author: str, *, inline: bool) -> bool:
-        """Whether the height being decided is decided; `author` vouches for it."""
+        """Returns whether `proof` is valid for the current height. If not, penalizes `author`."""
         check = partial(check_certificate, proof, self.tip.validators, self._genesis_hash)
         try:
             if inline:
@@ -426,11 +422,11 @@ class Engine:
         if is_known:
             for target in self._relay.targets(sender, item.member, packet.signed.signature, now):
                 self._host.send(target, item.raw)
-        # TLS makes what comes over the author's own connection fresh; its copies may be old.
+        # TLS guarantees that a message from its author is recent; a relayed one may be a replay.
         return self.replica.receive(packet, now, direct=sender == item.member)
 
     def _receive_unverified(self, item: PacketReceived) -> list[Effect]:
-        """Signed by nobody who votes here; that it is said by `item.member`, TLS knows."""
+        """Passes on an unverifiable packet if it came from its author, whom TLS authenticated."""
         signed = item.packet.signed
         if signed.sender != item.member:
             return []
@@ -454,9 +450,9 @@ class Engine:
         return self.replica.propose(item.executed.block, now)
 
     async def _on_certified(self, item: Certified, tasks: asyncio.TaskGroup) -> None:
-        """Commits decided blocks from elsewhere, each checked in full."""
+        """Verifies, executes and commits decided blocks received from a peer."""
         for block, certificate in item.blocks:
-            # Own votes may have decided it while it was on its way: a block is committed once.
+            # Voting may have decided this height while the block was in transit.
             if block.header.height != self.replica.height:
                 continue
             try:
@@ -467,8 +463,8 @@ class Engine:
             await self._commit(await self._replay(block, certificate), certificate, tasks)
 
     async def _replay(self, block: Block, certificate: Certificate) -> Executed:
-        """What a quorum has certified is executed as it is, whatever this node said of it before;
-        raises `Diverged` where that gives other roots."""
+        """Executes a certified block, even one that this node found invalid as a proposal. Raises
+        `Diverged` if the roots differ."""
         executed = self._executed.get(certificate.block_hash)
         if executed is not None:
             return executed
@@ -481,16 +477,16 @@ class Engine:
         if certificate.block_hash != block.header.hash:
             raise InvalidMessage("sync.other_block", "certificate.block_hash")
         check_certificate(certificate, self.tip.validators, self._genesis_hash)
-        # Another body under an honest header is the sender's fault, not a divergence of this node.
+        # A wrong body under a valid header is the sender's fault, not a local divergence.
         check_body(block)
 
-    async def _perform(  # noqa: C901, PLR0912 - one visible match
+    async def _perform(  # noqa: C901, PLR0912 - a single exhaustive match
         self, effects: Sequence[Effect], tasks: asyncio.TaskGroup
     ) -> None:
         for effect in effects:
             match effect:
                 case Persist():
-                    # Awaited, not started: the effects that follow send what this makes durable.
+                    # Must complete here: later effects send the votes that this records (rule 16).
                     await self._persist(effect)
                 case Send(to=member, packet=packet):
                     self._host.send(member, PACKET.encode(packet))
@@ -523,7 +519,7 @@ class Engine:
 
     def _save(self, effect: Persist) -> None:
         if self._votes.lost:
-            # The replica persists again only when its abstention is over.
+            # An abstaining replica persists nothing, so the abstention must be over.
             self._votes.renew()
         blocks = {block.header.hash: BLOCK.encode(block) for block in effect.blocks}
         self._votes.save(VOTE_RECORD.encode(effect.record), blocks, effect.keep)
@@ -547,7 +543,8 @@ class Engine:
         self, executed: Executed, certificate: Certificate, tasks: asyncio.TaskGroup
     ) -> None:
         before = self.tip.validators
-        # Durable before `adopt`: what the replica sends at the next height rests on this block.
+        # Durable before `adopt`: persisting a vote at the next height overwrites this height's
+        # record, which is safe only once the decision itself survives a crash.
         self.tip = await self._host.commit(executed, certificate)
         if self.tip.validators != before:
             self._validators_since = _validators_since(self.tip)
@@ -559,8 +556,8 @@ class Engine:
         await self._perform(self.replica.set_work(self._host.has_work(), now), tasks)
 
     def _start_due_work(self, tasks: asyncio.TaskGroup) -> list[Effect]:
-        """What follows where the primary censors, and begins to build what is due: suspecting a
-        primary decides nothing, so this need not wait for that."""
+        """Reports a censoring primary to the replica and starts building a proposal if one is due.
+        Returns the replica's effects, on which the build does not depend."""
         now = self._clock.monotonic_s()
         suspect = self._host.suspects(now)
         effects = self.replica.suspect_primary(suspect, now) if suspect is not None else []
@@ -576,7 +573,7 @@ class Engine:
         self.offer(BlockBuilt(await self._host.build(empty_allowed=empty_allowed)))
 
     def _remember(self, executed: Executed) -> None:
-        # What was executed while the tip moved is staged on a state that is gone.
+        # If the tip moved during execution, the staged state is stale.
         if executed.block.header.height == self.replica.height:
             while len(self._executed) >= VALIDATED_BLOCKS_MAX:
                 self._executed.popitem(last=False)
@@ -584,23 +581,23 @@ class Engine:
 
 
 def _cost_bytes(item: PacketReceived) -> int:
-    """What a packet takes of its sender's share."""
+    """Returns how much of its sender's queue share a packet uses."""
     return len(item.raw) + CHECK_BYTES * min(checks(item.packet), CHECKS_COUNTED_MAX)
 
 
 def _validators_since(tip: Tip) -> int:
-    """The first height, as far as the tip tells, that has the validators after `tip`."""
+    """Returns the lowest height that `tip` shows to have the current validator set."""
     header = tip.header
     return header.height + (header.validators_hash != header.next_validators_hash)
 
 
-class Diverged(Exception):  # noqa: N818 - a state, and the worst one
-    """A certified block does not execute here to the roots that a quorum signed.
+class Diverged(Exception):  # noqa: N818 - reads better without the suffix
+    """Executing a certified block gave different roots than the quorum signed.
 
-    Either this node's store or its software differs from the quorum's: it must stop.
+    This node's store or software differs from the quorum's, so the node must stop.
     """
 
     def __init__(self, height: int, error: InvalidBlock) -> None:
-        super().__init__(f"certified block {height} does not execute here: {error}")
+        super().__init__(f"this node cannot reproduce certified block {height}: {error}")
         self.height = height
         self.error = error

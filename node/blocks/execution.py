@@ -1,6 +1,6 @@
-"""From transactions to a block and back: what a proposal says happened must happen here too.
+"""Builds blocks, and verifies proposed ones by executing them and comparing the roots.
 
-Pure work on top of the tip: nothing is changed before `commit`. Runs in worker threads.
+Execution runs in worker threads on top of the tip, and changes nothing until `Store.commit`.
 """
 
 from collections.abc import Mapping, Sequence
@@ -23,7 +23,7 @@ from storage.protocols import StagedState, Store
 
 @dataclass(frozen=True, slots=True)
 class Executed:
-    """A block with all that committing it takes."""
+    """An executed block with everything needed to commit it."""
 
     block: Block
     block_hash: bytes
@@ -34,8 +34,8 @@ class Executed:
     validators: ValidatorSet
 
 
-class InvalidBlock(Exception):  # noqa: N818 - the verdict, as `InvalidMessage` is
-    """A proposal that no correct primary makes; `code` says which rule, for log and evidence."""
+class InvalidBlock(Exception):  # noqa: N818 - named like `InvalidMessage`
+    """A proposal that a correct primary would never make. `code` names the violated rule."""
 
     def __init__(self, code: str, cause: str = "") -> None:
         super().__init__(f"{code}: {cause}" if cause else code)
@@ -44,7 +44,7 @@ class InvalidBlock(Exception):  # noqa: N818 - the verdict, as `InvalidMessage` 
 
 
 class Executor:
-    """Executes on top of the store's tip. Changes nothing; `Store.commit` does."""
+    """Executes blocks on top of the store's tip without modifying the store."""
 
     def __init__(self, genesis: Genesis, store: Store) -> None:
         self._genesis = genesis
@@ -58,7 +58,8 @@ class Executor:
         timestamp_ms: int,
         proposer: str,
     ) -> tuple[Executed, list[Entry]]:
-        """A block of those of `entries` that are admissible, and the others: they never will be."""
+        """Returns a block of the admissible `entries`, and the entries that are now
+        inadmissible."""
         context = BlockContext(tip.height + 1, timestamp_ms)
         state = decoded(self._store.state)
         carried: list[Entry] = []
@@ -68,15 +69,16 @@ class Executor:
         prepared = [entry.prepared for entry in carried]
         execution = execute_admissible(state, context, prepared)
         executed = self._assemble(tip, validators, context, proposer, prepared, execution)
-        # If the height was decided meanwhile, they were judged on a state that is not this block's.
+        # If the tip moved meanwhile, they were checked against the wrong state; keep them.
         return executed, stale if self._store.header(context.height) is None else []
 
     def validate(
         self, tip: Header, validators: ValidatorSet, block: Block, entries: Sequence[Entry]
     ) -> Executed:
-        """Executes `block`, whose transactions are `entries` in order, and compares every root.
+        """Executes `block`, whose transactions are `entries`, and compares every root.
 
-        The caller has checked signatures, and that none comes twice in it. Raises `InvalidBlock`.
+        The caller must have verified the signatures and ruled out duplicates. Raises
+        `InvalidBlock`.
         """
         header = block.header
         self.check_header(tip, validators, block)
@@ -87,14 +89,14 @@ class Executor:
                 raise InvalidBlock("block.inadmissible", f"transactions[{index}]")
         prepared = [entry.prepared for entry in entries]
         execution = execute_admissible(state, context, prepared)
-        # With the header's time and proposer, not this node's: else no backup gets the same block.
+        # Use the header's time and proposer, so that every backup derives the same block.
         executed = self._assemble(tip, validators, context, header.proposer, prepared, execution)
         return self._compare_roots(header, executed, block)
 
     def replay(
         self, tip: Header, validators: ValidatorSet, block: Block, prepared: Sequence[Prepared]
     ) -> Executed:
-        """Executes a certified block: its certificate stands for signatures and admissibility."""
+        """Executes a certified block. The quorum has already verified its signatures."""
         self.check_header(tip, validators, block)
         context = BlockContext(block.header.height, block.header.timestamp_ms)
         try:
@@ -107,7 +109,7 @@ class Executor:
         return self._compare_roots(block.header, executed, block)
 
     def check_header(self, tip: Header, validators: ValidatorSet, block: Block) -> None:
-        """What a header must say before anything is executed."""
+        """Raises `InvalidBlock` unless the header extends `tip` under `validators`."""
         header = block.header
         if header.chain_id != self._genesis.chain_id:
             raise InvalidBlock("block.other_chain")
@@ -119,8 +121,8 @@ class Executor:
             raise InvalidBlock("block.other_validators")
 
     def _is_admissible(self, state: DecodedState, context: BlockContext, entry: Entry) -> bool:
-        """Since its signature was checked, keys and time may have moved on, and a block may have
-        carried it: what was committed while a thread judged it can be in the pool again."""
+        """Rechecks a mempool entry. Since admission it may have expired, its key may have been
+        replaced, or it may have been committed while a thread was admitting it."""
         if self._store.is_recent(entry.id):
             return False
         try:
@@ -139,7 +141,7 @@ class Executor:
         execution: Execution,
     ) -> Executed:
         staged = self._store.stage(execution.writes)
-        # Who votes next is what this very block leaves in the state (rule 24 of docs/consensus.md).
+        # This block's writes determine the next validator set (rule 24 of docs/consensus.md).
         changed = execution.writes.get(VALIDATOR_SET.key())
         following = validators if changed is None else ValidatorSet.decode(changed)
         leaves = [merkle_leaf(each.id, each.signature) for each in prepared]
@@ -169,8 +171,8 @@ class Executor:
     @staticmethod
     def _compare_roots(header: Header, executed: Executed, block: Block) -> Executed:
         ours = executed.block.header
-        # All that execution gives. A field left out here would let a lying primary end this node,
-        # by the assertion below.
+        # Compare every field that execution determines. If one were omitted, a Byzantine primary
+        # could crash this node through the assertion below.
         for root in (
             "transaction_root",
             "result_root",

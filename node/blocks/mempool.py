@@ -1,14 +1,13 @@
-"""Transactions that wait for a block: bounded in bytes and count, with a fair share for each member
-and, of that, for each of its principals.
+"""The mempool: admitted transactions that are waiting for a block.
 
-Members have their turn by weight: whoever has got the least of a block comes next. So those who
-send much delay their own. Of each member, lanes go first (urgent, normal, bulk), then its senders
-in turn, then arrival.
+It is bounded in bytes and count, with a fair share for each member and, within that, for each
+principal. Blocks are filled by repeatedly serving the member with the least weight so far, so a
+heavy sender delays only itself. Within a member, the order is by lane (urgent, normal, bulk), then
+round robin by sender, then by arrival.
 
-What waits here is signed, admissible when it came, and not on the chain; a block takes it out, time
-takes it out, and where there is no room, a transaction makes room for one of its member that is in
-a higher lane. What names attachments that too few members hold stands beside the queue, and is
-looked at again only when something is heard of one of them.
+An entry leaves when it is committed, expires, or is evicted for a higher-priority transaction of
+the same member. An entry whose attachments are not yet replicated is parked outside the queue, and
+is rechecked only when there is news about one of them.
 """
 
 import math
@@ -26,22 +25,20 @@ from limits.budget import FairBudget, Path
 from node.backend import Busy
 
 COMMITTED_ALREADY: Final = "attachment.committed_already"
-"""An attachment belongs to the transaction that committed it, and no other may name it."""
+"""The error code for naming an attachment that another transaction has committed."""
 SETTLED_MAX: Final = 16_384
-"""Attachments of the latest blocks, for transactions that were judged while one was committed."""
+"""How many recently committed attachments are remembered, to catch transactions that were being
+admitted during the commit."""
 LANES: Final = tuple(sorted(int(lane) for lane in Lane))
-"""Lanes in the order in which blocks take them."""
+"""The lanes in priority order."""
 
 
 class Entry:
-    """A waiting transaction. `received_s` is since when a block could take it.
+    """A transaction in the mempool. Derived fields are precomputed because this is a hot path.
 
-    `key` is the one under which its signature was verified; its sender belongs to `member`.
-    `inline` are the attachments that came along, all of them, so that passing the transaction on
-    needs no disk; None where some were uploaded or fetched. `bytes` is what it takes of the pool,
-    `lane` the ledger's, as a number. `is_own` is true for what was submitted to this node, and not
-    passed on by a peer. What is asked for at every turn is kept and not computed: there are
-    thousands a second.
+    `key` verified its signature, and its sender belongs to `member`. `received_s` is when it became
+    eligible for a block. `inline` has all its attachments, so that gossip needs no disk read, or is
+    None if some were uploaded or fetched. `is_own` means that a client submitted it to this node.
     """
 
     __slots__ = (
@@ -79,7 +76,8 @@ class Entry:
         self.bytes = len(prepared.raw) + (sum(map(len, inline)) if inline else 0)
 
     def with_prepared(self, prepared: Prepared) -> "Entry":
-        """The same transaction, decoded again. Entries do not change: threads read them."""
+        """Returns a copy with `prepared` replaced, since other threads may be reading this
+        entry."""
         if prepared is self.prepared:
             return self
         return Entry(
@@ -89,26 +87,26 @@ class Entry:
 
 @dataclass(frozen=True, slots=True)
 class MempoolLimits:
-    """What may wait altogether."""
+    """The total capacity of the mempool."""
 
     bytes_max: int = 64 << 20
     transactions_max: int = 50_000
 
 
 _Row = OrderedDict[bytes, Entry]
-"""What waits of one sender in one lane, in the order of arrival."""
+"""One sender's entries in one lane, in arrival order."""
 
 
 class _Member:
-    """What waits of one member's principals."""
+    """The queued entries of one member's principals."""
 
     __slots__ = ("count", "lanes")
 
     def __init__(self) -> None:
         self.count = 0
-        # Ordered dicts: in a dict, finding the first entry skips all that were removed before it.
+        # OrderedDict, because finding the first entry of a plain dict scans past deleted ones.
         self.lanes: dict[int, OrderedDict[bytes, _Row]] = {lane: OrderedDict() for lane in LANES}
-        """By sender, in the order in which they have their turn."""
+        """For each lane, the senders' rows in round-robin order."""
 
     def add(self, entry: Entry) -> None:
         rows, sender = self.lanes[entry.lane], entry.prepared.transaction.sender
@@ -122,13 +120,12 @@ class _Member:
         del rows[sender][entry.id]
         self.count -= 1
         if rows[sender]:
-            rows.move_to_end(sender)  # the others have their turn
+            rows.move_to_end(sender)  # let the other senders go next
         else:
             del rows[sender]
 
     def round_robin(self, received_s: float) -> Iterator[Entry]:
-        """Those received no later than `received_s`: in each lane one of each sender, then the next
-        of each."""
+        """Yields the entries received by `received_s`, lane by lane, alternating among senders."""
         for rows in self.lanes.values():
             waiting = deque[Iterator[Entry]]()
             for row in rows.values():
@@ -144,14 +141,14 @@ class _Member:
                     waiting.append(entries)
 
     def oldest_per_sender(self, received_s: float) -> Iterator[Entry]:
-        """The next of each sender, lane by lane, where it was received no later than that."""
+        """Yields each sender's next entry, lane by lane, if it was received by `received_s`."""
         for rows in self.lanes.values():
             for row in rows.values():
                 if (first := next(iter(row.values()))).received_s <= received_s:
                     yield first
 
     def latest(self, above: int) -> Iterator[Entry]:
-        """Those in the lanes behind `above`, the last lane first, and of each sender the latest."""
+        """Yields the entries with lower priority than lane `above`, in eviction order."""
         for lane in reversed(LANES):
             if lane > above:
                 for row in reversed(self.lanes[lane].values()):
@@ -159,7 +156,7 @@ class _Member:
 
 
 class _Selection:
-    """What the next block carries, as it is chosen."""
+    """The transactions selected so far for the next block."""
 
     def __init__(
         self,
@@ -171,7 +168,7 @@ class _Selection:
         self.entries: list[Entry] = []
         self.is_full = False
         self.unready: list[Entry] = []
-        """What was ready before, and is no longer."""
+        """Entries whose attachments turned out to be no longer sufficiently replicated."""
         self._weight = 0
         self._free_bytes = bytes_max
         self._weight_max = weight_max
@@ -180,13 +177,13 @@ class _Selection:
         self._named: set[bytes] = set()
 
     def try_add(self, entry: Entry) -> bool:
-        """False where there is no place for `entry`."""
+        """Adds `entry` to the block if it fits, and returns whether it did."""
         size, weight = len(entry.prepared.raw), self._weight + entry.prepared.weight
         if size > self._free_bytes or weight > self._weight_max:
             return False
         if weight > self._weight_target and self.entries:
-            # Lighter ones may still fit. If the block ended here, one heavy transaction would end
-            # every block early until it is the oldest; only then does it come first.
+            # Lighter entries may still fit. Otherwise one heavy transaction would cut every block
+            # short until it became the oldest.
             self.is_full = 2 * self._weight >= self._weight_target
             return False
         if entry.attachments:
@@ -203,18 +200,18 @@ class _Selection:
 
 
 class _AttachmentIndex:
-    """Which waiting transactions name an attachment. Nearly always it is one, and that needs no
-    list."""
+    """Maps attachments to the transactions that name them. There is usually only one, so the first
+    is stored without a list."""
 
     __slots__ = ("_later", "first")
 
     def __init__(self) -> None:
         self.first: dict[bytes, bytes] = {}
-        """For every attachment that is named, the id of the transaction that came first."""
+        """The ID of the first transaction that named each attachment."""
         self._later: dict[bytes, list[bytes]] = {}
 
     def ids(self, attachment: bytes) -> list[bytes]:
-        """In the order of arrival."""
+        """Returns the IDs of the transactions that name `attachment`, in arrival order."""
         first = self.first.get(attachment)
         return [] if first is None else [first, *self._later.get(attachment, ())]
 
@@ -239,8 +236,8 @@ class _AttachmentIndex:
 
 
 class _Settled:
-    """The attachments of the latest blocks: at least `SETTLED_MAX` of them. They are forgotten by
-    whole blocks, which costs much less than one by one."""
+    """At least the last `SETTLED_MAX` committed attachments. They are evicted a block at a time,
+    which is much cheaper than one by one."""
 
     __slots__ = ("_blocks", "hashes")
 
@@ -257,25 +254,26 @@ class _Settled:
 
 
 class Mempool:
-    """The pool. All methods run in the event loop and take microseconds."""
+    """The pool of waiting transactions. It is not thread-safe; use it from the event loop."""
 
     def __init__(self, limits: MempoolLimits) -> None:
         self.limits = limits
         self._expires_ms: int | None = None
-        """No entry expires before."""
+        """A lower bound on the earliest expiry of any entry."""
         self._members: dict[str, _Member] = {}
-        """What a block could take."""
+        """The entries that are eligible for a block, by member."""
         self._own: OrderedDict[bytes, Entry] = OrderedDict()
-        """What was submitted here, in the order of arrival."""
+        """The entries submitted to this node, in arrival order."""
         self._unready: dict[bytes, Entry] = {}
-        """What names attachments that too few hold …"""
+        """Entries whose attachments are not sufficiently replicated."""
         self._unexamined: dict[bytes, Entry] = {}
-        """… and what may do so."""
+        """Entries whose replication has yet to be checked."""
         self._by_raw: dict[bytes, Entry] = {}
         self._by_id: OrderedDict[bytes, Entry] = OrderedDict()
-        """In the order of arrival."""
+        """All entries, in arrival order."""
         self.budget = FairBudget(limits.bytes_max)
-        """Each takes so much at least that there are never too many."""
+        """A budget in bytes. Entries have a minimum size (`_size`), which also bounds their
+        count."""
         self.bytes = 0
         self._attachment_index = _AttachmentIndex()
         self._settled = _Settled()
@@ -288,23 +286,24 @@ class Mempool:
         return transaction_id in self._by_id
 
     def __iter__(self) -> Iterator[Entry]:
-        """Entries in the order of arrival."""
+        """Iterates over the entries in arrival order."""
         return iter(self._by_id.values())
 
     def late(self, received_s: float) -> Iterator[Entry]:
-        """What a block could have taken since `received_s` or longer, in turn."""
+        """Yields, in fair order, the entries that have been eligible since `received_s` or
+        earlier."""
         return self._fair_order(lambda _: True, received_s)
 
     def oldest_per_sender(self, received_s: float, count_max: int) -> Iterator[Entry]:
-        """Of each member up to `count_max` that are the next of their sender, where a block could
-        have taken them since `received_s` or longer."""
+        """Yields each sender's next entry if it has been eligible since `received_s` or earlier, up
+        to `count_max` for each member."""
         if self._oldest_s <= received_s:
             for member in self._members.values():
                 yield from islice(member.oldest_per_sender(received_s), count_max)
 
     @property
     def oldest_own(self) -> Entry | None:
-        """Of what was submitted here, the first."""
+        """The oldest entry that was submitted to this node."""
         return next(iter(self._own.values()), None)
 
     @property
@@ -312,13 +311,13 @@ class Mempool:
         return next((entry.received_s for entry in self._by_id.values()), math.inf)
 
     def _fair_order(self, is_taken: Callable[[Entry], bool], received_s: float) -> Iterator[Entry]:
-        """All entries, each after `is_taken` was asked about it: next is always one of the member
-        of which the least weight was taken so far."""
+        """Yields entries, always from the member with the least weight taken so far. `is_taken` is
+        called on each entry before it is yielded."""
         if self._oldest_s > received_s:
             return
         members = [each.round_robin(received_s) for each in self._members.values()]
         firsts = [(next(entries, None), entries) for entries in members]
-        # The numbers keep the heap from comparing entries.
+        # `number` breaks ties, so that the heap never compares entries.
         heap = [
             (0, first.received_s, number, first, entries)
             for number, (first, entries) in enumerate(firsts)
@@ -337,31 +336,33 @@ class Mempool:
                 heapreplace(heap, (given, following.received_s, number, following, entries))
 
     def backlog(self, member: str) -> int:
-        """How many transactions of `member` a block could take."""
+        """Returns how many transactions of `member` are eligible for a block."""
         waiting = self._members.get(member)
         return 0 if waiting is None else waiting.count
 
     @property
     def named(self) -> Container[bytes]:
-        """All attachments that transactions here name."""
+        """The hashes of all attachments that entries name."""
         return self._attachment_index.first.keys()
 
     def find(self, raw: bytes) -> Entry | None:
-        """The entry with exactly these bytes: same id, same signature."""
+        """Returns the entry with exactly these bytes, including the signature."""
         return self._by_raw.get(raw)
 
     def get(self, transaction_id: bytes) -> Entry | None:
-        """The entry with this id."""
+        """Returns the entry with this ID."""
         return self._by_id.get(transaction_id)
 
     def add(self, entry: Entry) -> None:
-        """Takes `entry` in; a known id is left as it is. Raises `Busy` where there is no room, and
-        `InvalidMessage` where a block has just committed one of its attachments, or changed the
-        parameters so that it does not fit."""
+        """Adds `entry` unless its ID is already present.
+
+        Raises `Busy` if there is no capacity, and `InvalidMessage` if a recent block committed one
+        of its attachments or changed the parameters against it.
+        """
         if entry.id in self._by_id:
             return
         if self._revalidate is not None:
-            # A thread may have admitted it under the parameters from before the change.
+            # A thread may have admitted it under the previous parameters.
             entry = entry.with_prepared(self._revalidate(entry.prepared))
         settled = self._settled.hashes
         if not settled.isdisjoint(entry.attachments):
@@ -369,7 +370,7 @@ class Mempool:
             raise InvalidMessage(
                 COMMITTED_ALREADY,
                 f"attachments[{index}].hash",
-                "an earlier transaction committed this attachment; seal the content anew",
+                "an earlier transaction committed this attachment; encrypt the content again",
             )
         self._evict_for(entry)
         valid_until_ms = entry.prepared.transaction.valid_until_ms
@@ -388,7 +389,7 @@ class Mempool:
         self.bytes += entry.bytes
 
     def remove(self, ids: Iterable[bytes]) -> list[Entry]:
-        """Takes out what is there of `ids`."""
+        """Removes and returns the entries with these IDs, ignoring unknown ones."""
         removed = []
         for transaction_id in ids:
             entry = self._by_id.pop(transaction_id, None)
@@ -406,8 +407,8 @@ class Mempool:
         return removed
 
     def revalidate(self, fit: Callable[[Prepared], Prepared]) -> dict[bytes, InvalidMessage | Busy]:
-        """The parameters have changed: `fit` checks a transaction under the new ones, or raises
-        `InvalidMessage`. Takes out what fails, which no block could carry, and says why, by id."""
+        """Rechecks all current and future entries with `fit` after a parameter change. Removes
+        those that fail and returns their errors by ID."""
         self._revalidate = fit
         refused: dict[bytes, InvalidMessage | Busy] = {}
         for entry in self.remove(list(self._by_id)):
@@ -429,7 +430,7 @@ class Mempool:
             del self._members[entry.member]
 
     def attachments_replicated(self, attachments: Iterable[bytes]) -> bool:
-        """More members hold these than before. True where a transaction waits for one of them."""
+        """Notes new replicas of `attachments`. Returns whether any entry now needs rechecking."""
         is_awaited = False
         if self._unready:
             for each in attachments:
@@ -440,15 +441,15 @@ class Mempool:
         return is_awaited or bool(self._unexamined)
 
     def recheck_replication(self) -> None:
-        """Other members than before have to hold attachments."""
+        """Schedules all parked entries for rechecking after the validator set has changed."""
         self._unexamined |= self._unready
         self._unready.clear()
 
     def _examine(self, is_ready: Callable[[Entry], bool]) -> None:
-        """Lets those join the queue that are ready."""
+        """Moves the entries whose attachments are now replicated into the queue."""
         for entry in self._unexamined.values():
             if is_ready(entry):
-                # As if it came last, for so it is taken.
+                # It only becomes eligible now, so treat it as the latest arrival.
                 entry.received_s = next(reversed(self._by_id.values())).received_s
                 self._by_id.move_to_end(entry.id)
                 self._queue(entry)
@@ -457,8 +458,8 @@ class Mempool:
         self._unexamined.clear()
 
     def settle(self, attachments: Sequence[bytes]) -> list[Entry]:
-        """A block has committed these, and its own transactions are out of the pool: takes out all
-        others that name one of them, which no block can carry any more."""
+        """Removes and returns the entries that name one of these newly committed attachments. The
+        block's own transactions must already have been removed."""
         self._settled.add(attachments)
         named = self._attachment_index.first
         return self.remove(
@@ -471,7 +472,7 @@ class Mempool:
         )
 
     def expire(self, block_time_ms: int) -> list[Entry]:
-        """Takes out what no block after `block_time_ms` may carry."""
+        """Removes and returns the entries that have expired by `block_time_ms`."""
         if self._expires_ms is None or block_time_ms < self._expires_ms:
             return []
         expired = self.remove(
@@ -489,10 +490,12 @@ class Mempool:
         weight_target: float,
         is_ready: Callable[[Entry], bool],
     ) -> list[Entry]:
-        """What the next block should carry, within its limits: chosen in turn, and then by lane and
-        arrival. Of those that name the same attachment, the first: no block holds two. Only one
-        that is alone may exceed `weight_target`. `is_ready` tells whether enough members hold what a
-        transaction names."""
+        """Selects the transactions for the next block fairly, and sorts them by lane and arrival.
+
+        Of several that name the same attachment, only the first is selected. Only a lone
+        transaction may exceed `weight_target`. `is_ready` says whether a transaction's attachments
+        are replicated.
+        """
         self._examine(is_ready)
         block = _Selection(bytes_max, weight_max, weight_target, is_ready)
         for _ in self._fair_order(block.try_add, math.inf):
@@ -504,12 +507,12 @@ class Mempool:
         return sorted(block.entries, key=lambda entry: (entry.lane, entry.received_s))
 
     def _size(self, entry: Entry) -> int:
-        """What it takes of the `room`."""
+        """Returns the amount that `entry` is charged in the budget."""
         return max(entry.bytes, self.limits.bytes_max // self.limits.transactions_max)
 
     def _evict_for(self, entry: Entry) -> None:
-        """Removes the latest entries of its member in lower lanes until `entry` fits, or refuses
-        it."""
+        """Evicts the member's newest lower-priority entries until `entry` fits, or raises
+        `Busy`."""
         path, size = _path(entry), self._size(entry)
         if self.budget.available(path) >= size:
             return
@@ -522,7 +525,7 @@ class Mempool:
                 if self.budget.available(path) >= size:
                     break
             else:
-                raise Busy("mempool.full", "the mempool has no more room for this sender")
+                raise Busy("mempool.full", "this sender's share of the mempool is full")
         finally:
             for victim in victims:
                 self.budget.take(_path(victim), self._size(victim))

@@ -1,8 +1,8 @@
-"""The operator's override for a lost vote record: what is written down of it, and what it risks.
+"""An operator's override that lets a node vote despite a lost vote record.
 
-A node that lost its vote record abstains. Where too few members are left that vote, only a person
-can decide that this one votes again: who, when, why and at which height is kept beside the new vote
-record. Must not know how it is asked for.
+A node without its vote record abstains. If too few other validators are voting for the abstention
+to end, an operator can accept the risk. Who did so, when, why and at which height is stored next to
+the new vote record.
 """
 
 import json
@@ -16,14 +16,14 @@ from chain.types import Height
 from storage.votes import VoteStore
 
 NOTE_CHARACTERS_MAX: Final = 200
-"""Of the operator's name and of the reason: as much as a log line shows."""
+"""The maximum length of the operator's name and of the reason, so that each fits a log line."""
 
 NoteText = Annotated[str, Meta(min_length=1, max_length=NOTE_CHARACTERS_MAX)]
 
 
 class VoteOverride(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """One override. `tip_height` is that of the store, None where there was none; `condition` is
-    what was wrong with the vote record; `time_ms` is UTC milliseconds."""
+    """A recorded override. `condition` is what was wrong with the vote record, `tip_height` is the
+    store's height (None without a store), and `time_ms` is in UTC milliseconds."""
 
     time_ms: int
     operator: NoteText
@@ -33,34 +33,33 @@ class VoteOverride(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     @property
     def risky_to(self) -> int | None:
-        """The highest height at which the node may have voted before the loss: it votes on top of
-        a durable block only. None where its blocks were gone as well."""
+        """The highest height at which the node may have voted before the loss, or None if its
+        blocks were lost too. A node only votes on top of a durable block."""
         return None if self.tip_height is None else self.tip_height + 1
 
     def document(self) -> dict[str, Any]:
-        """For the API and `--json`."""
+        """Returns the JSON form for the API and `--json`."""
         return {**msgspec.to_builtins(self), "risky_to": self.risky_to}
 
     def sentence(self) -> str:
-        """For a person."""
+        """Returns a human-readable warning about the override."""
         upto = "any height" if self.risky_to is None else f"heights up to {self.risky_to}"
         return (
-            f"By override of {self.operator} this node votes although its vote record was "
-            f"{self.condition}: it may have voted before at {upto}."
+            f"{self.operator} allowed this node to vote although its vote record was "
+            f"{self.condition}; it may already have voted at {upto}."
         )
 
 
 def accept_loss(votes: VoteStore, override: VoteOverride) -> None:
-    """Writes the override and an empty vote record, durable at return. `votes` was loaded, and is
-    lost."""
+    """Durably writes the override and an empty vote record. `votes` must be loaded and lost."""
     votes.accept_loss(json.dumps(msgspec.to_builtins(override), ensure_ascii=False).encode())
 
 
 def latest(notes: Sequence[bytes]) -> VoteOverride | None:
-    """The last override of a vote store. One that was damaged since reads as such."""
+    """Returns the latest override, if any. A damaged one is returned as a placeholder."""
     if not notes:
         return None
     try:
         return msgspec.json.decode(notes[-1], type=VoteOverride)
     except msgspec.MsgspecError:
-        return VoteOverride(0, "unknown", "the note of it is damaged", "lost", None)
+        return VoteOverride(0, "unknown", "the override file is damaged", "lost", None)

@@ -1,8 +1,7 @@
-"""Blocks before they are decided: building own ones, checking others'.
+"""Builds this node's block proposals and validates those of other nodes.
 
-A backup votes for a block only when it knows every transaction in it, holds every attachment that
-the block commits to on its disk, and has executed it to the same roots: the part of rule 3 of
-docs/consensus.md that needs a node.
+A backup votes for a block only after it has admitted every transaction, synced every attachment to
+disk, and executed the block to the same roots (rule 3 of docs/consensus.md).
 """
 
 import contextlib
@@ -28,18 +27,18 @@ from storage.attachments import AttachmentStore
 from storage.errors import AttachmentErased, QuotaExceeded
 
 TIMEOUTS_MAX: Final = 4
-"""A block that took more time-outs than that waited for a quorum, and not for its own weight."""
+"""Caps a measured block duration, in timeouts. Anything longer was a wait for a quorum."""
 
 
 DECAY: Final = 0.7
-"""What a block counts for once the next one is decided: conditions change."""
+"""The factor by which older measurements decay with each block."""
 VARIANCE_MIN: Final = 0.01
-"""Below this variance, as a share of the squared mean, weights say nothing about the fixed part."""
+"""The variance of weights, relative to the squared mean, below which no fixed cost is fitted."""
 
 
 class Pace:
-    """Fits a line through weights and durations: a fixed part, which smaller blocks would not
-    save (links, disks), and a part in proportion to the weight."""
+    """Predicts how long a block takes to decide, by linear regression on recent blocks. The model
+    is a fixed cost (network, disk) plus a cost proportional to the block's weight."""
 
     def __init__(self) -> None:
         self._count = 0.0
@@ -49,8 +48,8 @@ class Pace:
         self._weight_took_s = 0.0
 
     def decided(self, weight: int, took_s: float) -> None:
-        """A block of this weight (the ledger's unit) was decided `took_s` after its proposer, or
-        this node, began to work on it."""
+        """Records that a block of `weight` was decided `took_s` after this node began work on
+        it."""
         self._count = DECAY * self._count + 1
         self._weight = DECAY * self._weight + weight
         self._took_s = DECAY * self._took_s + took_s
@@ -58,8 +57,8 @@ class Pace:
         self._weight_took_s = DECAY * self._weight_took_s + weight * took_s
 
     def weight_in(self, seconds: float) -> float:
-        """What a block may weigh to be decided in `seconds`; infinite where weight costs no time,
-        or nothing is known yet. Where the fixed part alone takes longer, the rest gets half."""
+        """Returns the weight that can be decided in `seconds`, or infinity if there is no known
+        cost per weight. However high the fixed cost, half of the time remains for the weight."""
         if not self._weight:
             return math.inf
         per_weight_s, fixed_s = self._took_s / self._weight, 0.0
@@ -74,9 +73,9 @@ class Pace:
 
 
 class Proposals:
-    """Builds and validates candidates for the next height."""
+    """Builds and validates candidate blocks for the next height."""
 
-    def __init__(  # noqa: PLR0913 - its ports, each by name
+    def __init__(  # noqa: PLR0913 - dependencies are injected by keyword
         self,
         *,
         me: str,
@@ -104,16 +103,17 @@ class Proposals:
         self._metrics = metrics
         self._pace = Pace()
         self._started: tuple[int, float] | None = None
-        """The height of the latest proposal that was built or checked here, and since when."""
+        """The height of the latest proposal that this node built or validated, and when it
+        began."""
 
     def has_work(self, parameters: Parameters) -> bool:
-        """True while there is a transaction that this node could propose now."""
+        """Returns whether there is a transaction that this node could propose now."""
         return any(True for _ in self._proposable(parameters, count_max=1))
 
     async def build(
         self, tip: Tip, parameters: Parameters, *, empty_allowed: bool
     ) -> Executed | None:
-        """An own block on top of `tip`; None where there is nothing to propose."""
+        """Builds a block on `tip`. Returns None if there is nothing to propose."""
         entries = self._proposable(parameters, count_max=parameters.block_transactions_max)
         self._started = (tip.header.height + 1, self._clock.monotonic_s())
         timestamp_ms = next_block_ms(self._clock.wall_ms(), tip.header)
@@ -141,8 +141,8 @@ class Proposals:
         return executed, stale + reusing
 
     def decided(self, executed: Executed, parameters: Parameters) -> float:
-        """Learns how long a block took: the seconds since this node began to work on a proposal for
-        its height; 0 where it did not."""
+        """Records and returns the seconds since this node began work on a proposal for this height,
+        or returns 0 if it never did."""
         height = executed.block.header.height
         if self._started is None or self._started[0] != height:
             return 0.0
@@ -152,8 +152,8 @@ class Proposals:
         return took_s
 
     def _proposable(self, parameters: Parameters, *, count_max: int) -> list[Entry]:
-        """What a block should carry to be decided in half a time-out: one that takes longer than a
-        time-out costs a change of the view, and is proposed again as it is."""
+        """Selects as much as can be decided in half a timeout. A block that exceeded the timeout
+        would cause a view change and then be re-proposed unchanged."""
         return self._mempool.candidates(
             bytes_max=parameters.block_bytes_max,
             count_max=count_max,
@@ -165,7 +165,7 @@ class Proposals:
     async def validate(
         self, tip: Tip, block: Block, parameters: Parameters, *, fresh: bool
     ) -> Executed:
-        """Checks a proposal in full; waits for what it names and this node lacks."""
+        """Fully validates a proposal, waiting for any attachments that this node lacks."""
         self._started = (block.header.height, self._clock.monotonic_s())
         if fresh:
             self._check_time(tip.header, block.header, parameters)
@@ -185,7 +185,7 @@ class Proposals:
             return self._executor.validate(tip.header, tip.validators, block, entries)
 
     async def replay(self, tip: Tip, block: Block, parameters: Parameters) -> Executed:
-        """Executes a certified block: no signature of a transaction is checked again."""
+        """Executes a certified block without verifying its transactions' signatures again."""
 
         def work() -> Executed:
             prepared: list[Prepared] = []
@@ -200,8 +200,8 @@ class Proposals:
             raise InvalidBlock("block.malformed_transaction", error.code) from error
 
     def _check_time(self, tip: Header, header: Header, parameters: Parameters) -> None:
-        """A fresh block is of this moment: within the limit of this node's clock, or, where the
-        chain is ahead of the clock, the least above its parent (rule 22, ADR 0034)."""
+        """Requires a fresh block's timestamp to be near the local clock or, if the chain is ahead
+        of the clock, one millisecond after its parent's (rule 22, ADR 0034)."""
         wall_ms = self._clock.wall_ms()
         due_ms = next_block_ms(wall_ms, tip)
         drift_ms = header.timestamp_ms - wall_ms
@@ -216,7 +216,7 @@ class Proposals:
             raise InvalidBlock("block.too_large")
 
     async def _entries(self, block: Block, parameters: Parameters) -> list[Entry]:
-        """The transactions as pool entries; those never seen before are admitted here."""
+        """Returns the block's transactions as mempool entries, admitting any unknown ones."""
         found = [self._mempool.find(raw) for raw in block.transactions]
         unknown = [raw for raw, entry in zip(block.transactions, found, strict=True) if not entry]
         admitted = await self._admit_unknown(unknown, parameters, block.header) if unknown else {}
@@ -233,7 +233,7 @@ class Proposals:
         self, raws: Sequence[bytes], parameters: Parameters, header: Header
     ) -> dict[bytes, Entry]:
         offered: Sequence[Offered] = await self._take_from_inbox(raws)
-        # Some may have been on their way into the mempool.
+        # Gossip may have admitted some of them in the meantime.
         entries = {raw: entry for raw in raws if (entry := self._mempool.find(raw)) is not None}
         offered = [each for each in offered if each.raw not in entries]
         outcomes = await self._workers.run(
@@ -252,8 +252,9 @@ class Proposals:
                 case InvalidMessage() | Rejected():
                     raise InvalidBlock("block.bad_transaction", outcome.code)
                 case Busy():
-                    # What a block names needs no room until its height is decided.
-                    raise InvalidBlock("block.attachment_missing", "decided meanwhile")
+                    # A proposal's attachments are exempt from the quota until its height is
+                    # decided.
+                    raise InvalidBlock("block.attachment_missing", "the height was decided")
         return entries
 
     async def _await_attachments(self, entries: Sequence[Entry]) -> None:
@@ -262,8 +263,8 @@ class Proposals:
             await self._fetch_attachments(missing)
 
     def _restore_attachments(self, entries: Sequence[Entry]) -> None:
-        """Where a rejected transaction named the same attachments, they were dropped with it; who
-        sent them along with another one has still handed them over."""
+        """Stores inline attachments again if they were dropped together with a rejected transaction
+        that named the same ones."""
         for entry in entries:
             if entry.inline is None or not self._attachments.lacking(entry.attachments):
                 continue
@@ -273,16 +274,16 @@ class Proposals:
                 self._attachments.put_many(inline.items(), dict.fromkeys(inline, account))
 
     def _reusing_attachments(self, entries: Sequence[Entry]) -> list[Entry]:
-        """Those that name what an earlier block committed. Whoever names somebody else's ciphertext
-        could have it erased: an attachment belongs to one transaction.
+        """Returns the entries that name an already committed attachment.
 
-        What is certified is replayed without this question: the quorum has asked it, and stores
-        that are ahead of their chain would answer otherwise.
+        An attachment belongs to one transaction; otherwise, naming someone else's ciphertext would
+        be a way to get it erased. Certified blocks skip this check: the quorum has made it, and an
+        attachment store that is ahead of its chain would give a different result.
         """
         committed = self._attachments.committed(_named_by(entries))
         return [entry for entry in entries if not committed.isdisjoint(entry.attachments)]
 
 
 def _named_by(entries: Sequence[Entry]) -> list[bytes]:
-    """The attachments of all `entries`, in order."""
+    """Returns the attachment hashes of all `entries`, in order."""
     return [each for entry in entries for each in entry.attachments]

@@ -1,4 +1,4 @@
-"""Receipts from the store: where a transaction stands, with proof of it."""
+"""Builds receipts for committed transactions from the store."""
 
 from collections import OrderedDict
 from typing import Final
@@ -14,7 +14,7 @@ BLOCKS_CACHED_MAX: Final = 8
 
 
 class _Proven:
-    """A block with its trees, so that many receipts of one block cost one tree each."""
+    """A block with its Merkle trees, which are built once for all receipts from that block."""
 
     def __init__(self, block: Block, results: tuple[Result, ...], certificate: Certificate) -> None:
         self.block = block
@@ -26,14 +26,14 @@ class _Proven:
 
 
 class ReceiptWriter:
-    """Writes receipts. Used from worker threads, one at a time."""
+    """Builds receipts. It runs in worker threads, one call at a time."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
         self._recent: OrderedDict[int, _Proven] = OrderedDict()
 
     def write(self, transaction_id: bytes) -> bytes | None:
-        """The canonical receipt of a committed transaction, else None."""
+        """Returns the encoded receipt, or None if the transaction is not committed."""
         position = self._store.find_transaction(transaction_id)
         if position is None:
             return None

@@ -1,7 +1,7 @@
-"""Why nothing commits: the replica's account and what the node knows of its peers, in sentences.
+"""Explains to an operator why blocks are not being committed.
 
-A stall explains itself: which votes are missing, from whom, since when that member is unreachable,
-and what the node does next. Pure: times come in.
+The explanation says which votes are missing, how long their validators have been unreachable, and
+what the node will do next. The caller supplies the time.
 """
 
 from collections.abc import Mapping, Sequence
@@ -14,48 +14,53 @@ from node.blocks.overrides import VoteOverride
 from p2p.mesh import Channel, PeerView
 
 SENTENCES: Final[Mapping[str, str]] = {
-    # What the replica waits for (`consensus.explain.Waiting`).
-    "work": "Nothing waits to be committed.",
+    # What the replica is waiting for (`consensus.explain.Waiting`).
+    "work": "No transactions are waiting to be committed.",
     "proposal": "The primary has not proposed a block.",
-    "block": "A block is named that this node does not hold yet; it is being fetched.",
+    "block": "This node is fetching a block that it does not have yet.",
     "validation": "This node is executing the proposed block.",
     "prepares": "Prepare votes are missing.",
     "commits": "Commit votes are missing.",
-    "view-changes": "The primary is given up; requests for the next view are missing.",
-    "new-view": "A quorum asked for this view; its primary has not opened it.",
-    "catch-up": "The others are ahead; this node is catching up.",
-    "abstention": "This node does not know all its votes, and casts none until that is safe.",
-    "disk": "A decided block is being written.",
-    # Who decides.
-    "observes": "This node observes: it has no seat under a key that it holds, counts votes and "
-    "casts none.",
-    "votes-needed": "{quorum} of {validators} validators decide; {needed} more needed.",
-    "will-wait": "What comes now will wait: {quorum} of {validators} validators decide, and "
-    "{in_reach} are in reach.",
+    "view-changes": "The primary is being replaced; view-change votes are missing.",
+    "new-view": "A quorum requested this view, but its primary has not started it.",
+    "catch-up": "This node is behind the others and is catching up.",
+    "abstention": "This node's vote record is incomplete, so it abstains until voting is safe.",
+    "disk": "A decided block is being written to disk.",
+    # The quorum.
+    "observes": (
+        "This node is an observer and does not vote: it is not a validator, or it lacks its "
+        "consensus key."
+    ),
+    "votes-needed": "A quorum is {quorum} of {validators} validators; {needed} more needed.",
+    "will-wait": (
+        "New transactions will have to wait: a quorum is {quorum} of {validators} "
+        "validators, and only {in_reach} are reachable."
+    ),
     # Why a validator's vote is missing.
-    "no-key": "{member}: this node's own seat, whose key it does not hold.",
-    "itself": "{member}: this node itself.",
-    "no-peer": "{member}: no peer yet.",
-    "cut": "{member}: the link is cut by the development switch.",
-    "never-reached": "{member}: unreachable since the start{error}.",
+    "no-key": "{member}: this node, which lacks its current consensus key.",
+    "itself": "{member}: this node.",
+    "no-peer": "{member}: not a known peer yet.",
+    "cut": "{member}: the connection was cut for testing.",
+    "never-reached": "{member}: unreachable since this node started{error}.",
     "unreachable": "{member}: unreachable for {seconds} s{error}.",
-    "not-voted": "{member}: connected, at height {height} in view {view} ({phase}), and has not "
-    "voted.",
-    "silent": "{member}: connected, and has said nothing yet.",
+    "not-voted": "{member}: connected, at height {height} in view {view} ({phase}), but has not voted.",
+    "silent": "{member}: connected, but has not sent its status yet.",
     # What happens next.
-    "abstains": "It votes again when it is known how far the others are.",
-    "abstains-until": "It votes again when block {until} is certified and here; it is at {height}.",
-    "accept-loss": "Where too few others vote to get there, an operator may decide: stop the node, "
-    "and `medlock votes accept-loss --dir DIR`.",
-    "follows": "It goes on when the validators do.",
-    "no-timer": "No timer runs: it goes on when a quorum is connected.",
-    "next-view": "In {seconds} s this node asks for view {view}.",
+    "abstains": "It must first learn the heights of the other validators.",
+    "abstains-until": "It will vote again once it has committed block {until}; it is at block {height}.",
+    "accept-loss": (
+        "If too few other validators are voting to reach that point, stop the node and run "
+        "`medlock votes accept-loss --dir DIR`."
+    ),
+    "follows": "It will continue when the validators do.",
+    "no-timer": "No timer is running; consensus will resume when a quorum is connected.",
+    "next-view": "This node will request view {view} in {seconds} s.",
 }
-"""By their stable codes. An operator's override has the code "override", and its own sentence."""
+"""Message templates by stable code. The code "override" has its own text (`VoteOverride`)."""
 
 
 class Statement(NamedTuple):
-    """A sentence in English, and the `code` and `values` from which others can translate it."""
+    """An English sentence, with the `code` and `values` that clients need to translate it."""
 
     code: str
     values: Mapping[str, object]
@@ -64,14 +69,14 @@ class Statement(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Stall:
-    """`stalled` is false where there is nothing to do; `statements` are for a person."""
+    """An explanation of the current height. `stalled` is false if there is nothing to commit."""
 
     stalled: bool
     explanation: Explanation
     statements: tuple[Statement, ...]
 
     def document(self, now: float) -> dict[str, Any]:
-        """For the API; durations in seconds. A `height` is that of a node's newest block."""
+        """Returns the JSON form for the API. Each `height` is that of a node's latest block."""
         explanation = self.explanation
         return {
             "stalled": self.stalled,
@@ -100,8 +105,8 @@ class Stall:
 def explain_stall(
     explanation: Explanation, peers: Sequence[PeerView], now: float, override: VoteOverride | None
 ) -> Stall:
-    """Puts together the replica's account, the links, and the operator's override while the height
-    is one at which it matters."""
+    """Combines the replica's explanation with the state of its connections, and with an operator's
+    override if that still affects this height."""
     links = {peer.member: peer for peer in peers}
     found = [_statement(explanation.waiting_for)]
     decide = {"quorum": explanation.quorum, "validators": len(explanation.voters)}
@@ -135,7 +140,7 @@ def _statement(code: str, **values: object) -> Statement:
 
 
 def _is_out_of_reach(link: PeerView | None) -> bool:
-    """Never true of this node itself, to which there is no link."""
+    """Returns whether a peer has no consensus connection. `link` is None for this node."""
     return link is not None and (link.cut or Channel.CONSENSUS not in link.channels)
 
 

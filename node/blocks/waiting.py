@@ -1,4 +1,4 @@
-"""Those who wait for the chain to move: for one transaction, or for every height."""
+"""Lets tasks wait for a transaction to commit or for new heights."""
 
 import asyncio
 import contextlib
@@ -10,11 +10,11 @@ from node.backend import Busy, Committed, FreshBlock
 
 WAITERS_MAX: Final = 100_000
 FRESH_BLOCKS_MAX: Final = 4
-"""Blocks that are kept decoded, so that whoever follows the chain need not read them again."""
+"""How many recent blocks stay decoded in memory, so that block consumers need not read them."""
 
 
 class Waiting:
-    """Wakes waiters when blocks are committed. Lives in the event loop."""
+    """Wakes waiting tasks when blocks are committed. Use it only from the event loop."""
 
     def __init__(self, height: int) -> None:
         self.height = height
@@ -24,10 +24,10 @@ class Waiting:
         self._fresh: deque[FreshBlock] = deque(maxlen=FRESH_BLOCKS_MAX)
 
     async def transaction(self, transaction_id: bytes, timeout_s: float) -> Committed | None:
-        """Where the transaction was committed; None when the time is over. Raises `Busy`, or why
-        it was `refused` meanwhile."""
+        """Waits for the transaction to commit, or returns None after `timeout_s`. Raises `Busy`, or
+        the error passed to `refused`."""
         if self._count >= WAITERS_MAX:
-            raise Busy("node.too_many_waiters", "too many requests wait for commits")
+            raise Busy("node.too_many_waiters", "too many requests are waiting for commits")
         future: asyncio.Future[Committed] = asyncio.get_running_loop().create_future()
         waiters = self._transactions.setdefault(transaction_id, [])
         waiters.append(future)
@@ -44,7 +44,7 @@ class Waiting:
                 del self._transactions[transaction_id]
 
     def committed(self, block: FreshBlock) -> None:
-        """A block is durable: wakes who waits for its transactions, and for heights."""
+        """Wakes the tasks waiting for this durable block or its transactions."""
         self.height = block.height
         self._fresh.append(block)
         if self._transactions:
@@ -56,23 +56,24 @@ class Waiting:
         moved.set()
 
     def refused(self, transaction_id: bytes, error: Exception) -> None:
-        """A transaction has left the mempool without a block: tells who waits for it."""
+        """Raises `error` in the tasks waiting for a transaction that was dropped from the
+        mempool."""
         for future in self._transactions.get(transaction_id, ()):
             if not future.done():
                 future.set_exception(error)
 
     def fresh(self, height: int) -> FreshBlock | None:
-        """See `Backend.fresh`."""
+        """Returns the block at `height` if it is still in memory, otherwise None."""
         return next((block for block in self._fresh if block.height == height), None)
 
     async def next_height(self, timeout_s: float) -> None:
-        """Returns when a block is committed, or when the time is over."""
+        """Waits until the next block is committed, for at most `timeout_s`."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
                 await self._moved.wait()
 
     async def heights(self, after: int) -> AsyncIterator[int]:
-        """Heights from `after` + 1 on, without a gap; never ends."""
+        """Yields every height above `after` as it is committed, without gaps or end."""
         height = after
         while True:
             moved = self._moved

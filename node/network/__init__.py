@@ -1,1 +1,1 @@
-"""Communication between nodes in addition to consensus: transactions, blocks, attachments."""
+"""The exchange of transactions, blocks and attachments between nodes."""

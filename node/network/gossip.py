@@ -1,8 +1,8 @@
-"""Exchanges transactions between nodes; `p2p.gossip` decides which peer gets what.
+"""Exchanges transactions with peers; `p2p.gossip` decides what is sent to which peer.
 
-Received transactions wait in an inbox until the worker threads have admitted the batch before them:
-the event loop never verifies a signature. Each peer has its share of the inbox and its turn, so
-those of one that sends without end delay nobody else's.
+Received transactions wait in an inbox and are admitted in batches by worker threads, so the event
+loop never verifies their signatures. The inbox is a fair queue, so a flooding peer delays only its
+own transactions.
 """
 
 import asyncio
@@ -29,23 +29,22 @@ from p2p.wire import Announce, Request, TransactionBatch, TransactionItem
 
 LIMITS: Final = GossipLimits()
 FLUSH_RETRY_S: Final = 0.1
-"""How soon a full connection is tried again."""
+"""The delay before retrying a connection whose queue was full."""
 REMIND_S: Final = 1.0
-"""How often is looked whether something has to be offered again."""
+"""How often to check for transactions that should be offered again."""
 OWN_REOFFER_S: Final = 5.0
-"""How often a transaction is offered again by the node where it was submitted."""
+"""How often the node that received a transaction from a client offers it again."""
 OTHERS_REOFFER_S: Final = 30.0
-"""The same for all others that hold it, in case that node is gone."""
+"""How often other nodes offer it again, in case the first node is down."""
 COMMITTED_MAX: Final = 16_384
-"""Transactions of the latest blocks, which peers that are a little behind still offer."""
+"""How many committed IDs are remembered, because lagging peers still offer them."""
 INBOX_MEMBER_BYTES_MAX: Final = 16 << 20
-"""For the transactions of one peer that are still to be admitted. More are dropped: they arrive in
-a block, or when they are offered again."""
+"""The inbox limit for one peer. Excess transactions are dropped, and arrive later in a block or a
+repeated offer."""
 INBOX_BATCH_MAX: Final = 128
-"""Transactions that are admitted in one call to the worker threads: about 20 ms, because a block
-may be waiting …"""
+"""The most transactions admitted in one batch: about 20 ms, since a block may be waiting."""
 INBOX_BATCH_BYTES_MAX: Final = 2 << 20
-"""… and for the same reason not many more bytes, which have to be hashed and stored."""
+"""The approximate size limit of a batch, whose bytes must be hashed and stored."""
 HARMLESS: Final = frozenset(
     {
         "attachment.committed_already",
@@ -61,14 +60,14 @@ HARMLESS: Final = frozenset(
         "transaction.unknown_sender",
     }
 )
-"""Refusals that an honest peer can cause, because it is ahead or behind."""
+"""Errors that an honest peer can cause by being ahead or behind."""
 FORGED: Final = frozenset({"card.altered", "readiness.wrong_signature"})
-"""Refusals of signatures within actions, which are false at every height."""
+"""Errors for signatures inside actions, which are invalid at every height."""
 FAULT_POINTS: Final = 10
 
 
 class _Arrival(NamedTuple):
-    """A transaction that is still to be admitted, and who sent it."""
+    """A transaction awaiting admission, and the peer that sent it."""
 
     member: str
     item: TransactionItem
@@ -78,7 +77,7 @@ class _Arrival(NamedTuple):
 class Gossip:
     """Sends and receives transactions."""
 
-    def __init__(  # noqa: PLR0913 - its ports, each by name
+    def __init__(  # noqa: PLR0913 - dependencies are injected by keyword
         self,
         *,
         mesh: Mesh,
@@ -105,11 +104,11 @@ class Gossip:
         self._committed = Seen(COMMITTED_MAX)
         self._own, self._others = Reminders(OWN_REOFFER_S), Reminders(OTHERS_REOFFER_S)
         self._inbox: dict[bytes, _Arrival] = {}
-        """What is still to be admitted, by its bytes."""
+        """The transactions awaiting admission, by their encoded bytes."""
         self._queue: FairQueue[str, _Arrival] = FairQueue(INBOX_MEMBER_BYTES_MAX)
-        """The same, and what a block has taken from the inbox since."""
+        """The inbox in fair order. It may still list transactions that a block has taken."""
         self._arriving: set[bytes] = set()
-        """Ids of what is in the inbox or being admitted: no peer need send it again."""
+        """The IDs that are in the inbox or being admitted, which need not be requested again."""
         self._protocol = GossipProtocol(LIMITS, self._item, self._arriving)
         self._arrived = asyncio.Event()
         self._to_send = asyncio.Event()
@@ -118,14 +117,14 @@ class Gossip:
         self.dropped = 0
 
     async def run(self) -> None:
-        """Runs until cancelled."""
+        """Runs until canceled."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._receive())
             tasks.create_task(self._flush())
             tasks.create_task(self._remind())
 
     def usage(self) -> tuple[Usage, ...]:
-        """The size of what waits here, with its limits."""
+        """Returns the usage of the gossip queues."""
         peers = len(self._mesh.peers())
         rows = (
             ("arriving transactions", Producer.MEMBERS, self._queue.size, INBOX_MEMBER_BYTES_MAX),
@@ -150,14 +149,14 @@ class Gossip:
     # Sending.
 
     def spread(self, ids: Sequence[bytes]) -> None:
-        """Tells all peers of these pool entries, with the next turn of the loop."""
+        """Sends these mempool entries to all peers in the next iteration of the event loop."""
         for transaction_id in ids:
             self._protocol.add(transaction_id)
         self._own.add(ids, self._clock.monotonic_s())
         self._to_send.set()
 
     def offer_late(self) -> None:
-        """Offers all peers a block's worth of what has waited for longer than a block may take
+        """Offers peers up to one block of transactions that have waited longer than a view timeout
         (rule 6 of docs/consensus.md)."""
         parameters = self._parameters()
         since_s = self._clock.monotonic_s() - parameters.timeout_base_ms / 1_000
@@ -165,7 +164,7 @@ class Gossip:
         self._offer([entry.id for entry in late])
 
     async def _remind(self) -> None:
-        """Whatever phase consensus is in: the others may not know that there is anything to do."""
+        """Offers pending transactions again periodically, as peers may not know of any work."""
         while True:
             await asyncio.sleep(REMIND_S)
             count_max = self._parameters().block_transactions_max
@@ -179,19 +178,19 @@ class Gossip:
             self._to_send.set()
 
     def on_connect(self, member: str) -> None:
-        """`member` has just connected: it is offered what waits here."""
-        # Here, for nobody is told anything before: also who only passes on has to know it.
+        """Offers the mempool's transactions to a member that has just connected."""
+        # Update the mesh size here: nothing is sent before a peer connects, even by a relay.
         self._protocol.set_members_count(len(self._mesh.peers()) + 1)
         self._protocol.connected(member, [entry.id for entry in self._mempool])
         self._to_send.set()
 
     def on_disconnect(self, member: str) -> None:
-        """`member` has disconnected: asks others for what was requested from it."""
+        """Redirects the requests made to a disconnected member to other peers."""
         self._protocol.disconnected(member)
         self._to_send.set()
 
     def committed(self, ids: Iterable[bytes]) -> None:
-        """These are on the chain: they are not requested any more."""
+        """Stops requesting these committed transactions."""
         for transaction_id in ids:
             self._protocol.forget(transaction_id)
             self._committed.add(transaction_id)
@@ -199,7 +198,7 @@ class Gossip:
     async def _flush(self) -> None:
         while True:
             await self._to_send.wait()
-            # Includes what other tasks add in this iteration of the event loop.
+            # Yield once, so that everything added in this loop iteration shares a batch.
             await asyncio.sleep(0)
             self._to_send.clear()
             self._protocol.flush(self._clock.monotonic_s(), self._send)
@@ -215,14 +214,14 @@ class Gossip:
         return self._mesh.send(member, Channel.BULK, kind, payload)
 
     def _item(self, transaction_id: bytes) -> TransactionItem | None:
-        """The transaction with all its attachments, or with none: then they are fetched by hash."""
+        """Returns a transaction with all its attachments, or with none if peers must fetch them."""
         entry = self._mempool.get(transaction_id)
         return None if entry is None else TransactionItem(entry.prepared.raw, entry.inline or ())
 
     # Receiving.
 
     def offered(self, member: str, batch: TransactionBatch) -> None:
-        """A peer sent transactions."""
+        """Adds transactions received from a peer to the inbox."""
         for item in batch.items:
             arrival = self._inbox.get(item.transaction)
             if arrival is None:
@@ -231,8 +230,7 @@ class Gossip:
                 arrival = _Arrival(member, item, _id_of(item))
             elif arrival.member == member:
                 continue
-            # What another peer has sent as well has a turn with both: whoever was first may have
-            # much in front of it.
+            # Queue a duplicate under this peer too, because the first sender may have a backlog.
             if self._queue.put(member, arrival, item.size):
                 self._inbox[item.transaction] = arrival
                 self._arriving.add(arrival.id)
@@ -242,10 +240,10 @@ class Gossip:
             self._arrived.set()
 
     async def take_from_inbox(self, raws: Sequence[bytes]) -> list[Offered]:
-        """Removes these from the inbox: a block that contains them must not wait behind the rest.
+        """Removes a block's transactions from the inbox, so that they skip the queue.
 
-        A block often arrives before its transactions, which use the other connection. Returns when
-        none of them is being admitted; those that were not in the inbox are returned without
+        A block often arrives before its transactions, which use the other connection. Waits for the
+        batch that is being admitted. Transactions not in the inbox are returned without
         attachments.
         """
         items = [self._inbox.pop(raw, None) for raw in raws]
@@ -260,7 +258,7 @@ class Gossip:
         ]
 
     def announced(self, member: str, announce: Announce) -> None:
-        """A peer holds transactions; those that this node lacks are asked for."""
+        """Requests the announced transactions that this node lacks."""
         lacking = [
             each
             for each in announce.ids
@@ -270,7 +268,7 @@ class Gossip:
         self._to_send.set()
 
     def requested(self, member: str, request: Request) -> None:
-        """A peer requests transactions."""
+        """Queues the transactions that a peer has requested."""
         self._protocol.requested(member, [each for each in request.ids if each in self._mempool])
         self._to_send.set()
 
@@ -286,7 +284,7 @@ class Gossip:
                     message_failed(error, self._metrics)
 
     def _next_batch(self) -> list[_Arrival]:
-        """What is admitted next: of each peer in turn."""
+        """Takes the next batch from the inbox, fairly across peers."""
         batch: list[_Arrival] = []
         size = 0
         while len(batch) < INBOX_BATCH_MAX and size < INBOX_BATCH_BYTES_MAX:
@@ -328,7 +326,7 @@ class Gossip:
 
     def _reject(self, member: str, error: InvalidMessage | Rejected) -> None:
         self._metrics.refused.labels(code=error.code).inc()
-        # Which actions are well-formed depends on the version of the rules, and so on the height.
+        # Whether an action is well-formed depends on the rules version, and so on the height.
         may_differ = error.field.startswith("actions[") and error.code not in FORGED
         if error.code not in HARMLESS and not may_differ:
             self._mesh.penalize(member, FAULT_POINTS, error.code)
@@ -350,13 +348,14 @@ class Gossip:
         return True
 
     def _peers_of_the_source(self) -> frozenset[str]:
-        """In a small mesh, the node to which a transaction was submitted sends it to all others."""
+        """Returns the peers that get a transaction from its origin: in a small mesh, all of
+        them."""
         peers = frozenset(peer.member for peer in self._mesh.peers())
         return peers if len(peers) < LIMITS.full_push_members_max else frozenset()
 
 
 def _id_of(item: TransactionItem) -> bytes:
-    """The transaction's id; none where it is malformed, which its admission will say."""
+    """Returns the transaction's ID, or b"" if it is malformed, which admission will report."""
     try:
         return SIGNED.decode(item.transaction).id
     except InvalidMessage:

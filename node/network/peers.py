@@ -1,4 +1,4 @@
-"""The nodes to which this node connects: those in the state, whether they are validators or not."""
+"""Determines which nodes this node connects to: those of all members, validators or not."""
 
 from collections.abc import Iterable, Mapping
 
@@ -10,8 +10,8 @@ from storage.protocols import Store
 
 
 def known_members(store: Store, later: MemberList | None) -> tuple[OrganizationEntry, ...]:
-    """Those of the state; below its height those of `later`, since the nodes that the state names
-    may be gone or have moved by now."""
+    """Returns the members in the state, or those in `later` while the chain is below that list's
+    height, since the nodes in an old state may have moved or left."""
     if later is not None and store.header(later.height) is None:
         return later.members
     return members(store.state)
@@ -20,7 +20,7 @@ def known_members(store: Store, later: MemberList | None) -> tuple[OrganizationE
 def peer_addresses(
     known: Iterable[OrganizationEntry], me: str, addresses: Mapping[str, str]
 ) -> list[PeerAddress]:
-    """The other members' nodes; `addresses` replace what the chain says for some of them."""
+    """Returns the other members' nodes. `addresses` overrides the addresses on the chain."""
     return [
         PeerAddress(
             member.id,

@@ -1,16 +1,16 @@
-"""Attachments between nodes: fetching what is missing, serving what is held, telling who has what.
+"""Replicates attachments: fetches missing ones, serves stored ones and tracks who has which.
 
-Small ones come with their transaction. Large ones are uploaded to one node, which offers them to
-its peers at once; they are fetched here, checked against their hash, and announced once they are
-on disk, so that a primary knows when a quorum holds them.
+Small attachments are sent with their transaction. A large one is uploaded to one node, which offers
+it to its peers immediately. They fetch it, verify its hash and announce it once it is on disk, so
+that the primary knows when a quorum has it.
 
-Many are asked for in one exchange, and of all peers at once. Each peer is asked about three things
-side by side, none of which waits for another: what a vote waits for; what blocks and transactions
-name (`node.network.wanted`); what that peer offers, which takes half of the room at most. What
-blocks name stands in the store's list until it is here, however long that is.
+Requests are batched and go to all peers in parallel. Each peer has three independent streams:
+attachments that a vote is waiting for; attachments named by blocks and transactions
+(`node.network.wanted`); and the peer's own offers, which may use at most half of the quota.
+Committed attachments stay on the store's missing list until they arrive.
 
-Whatever a peer does, it costs its own turns: one that is slow, wrong or silent is asked for less,
-and less often; one that announces without end is not listened to, and punished.
+A misbehaving peer hurts only itself. One that is slow, wrong or silent gets smaller and rarer
+requests, and one that floods announcements is ignored and penalized.
 """
 
 import asyncio
@@ -44,27 +44,26 @@ from storage.errors import AttachmentErased, AttachmentMismatch, AttachmentMissi
 from storage.pending import NOBODY
 
 WANTED_OWNER_MAX: Final = 16_384
-"""For the transactions of one organization, and of what blocks name: the store's list has more."""
+"""The most wanted hashes for one member, and for committed blocks (the store lists the rest)."""
 OFFERS_MEMBER_MAX: Final = 1_024
-"""Waiting to be tried, of one peer; more are dropped: a transaction will name what matters."""
+"""The most queued offers from one peer. Dropped ones are fetched when a transaction names them."""
 INITIAL_HASHES_MAX: Final = 1 << 14
 OFFER_HINTS: Final = 16
-"""What an offer counts for, in announced hashes."""
+"""The rate-limit cost of an offer, in announced hashes."""
 FLOOD_POINTS: Final = 10
 FAULT_POINTS: Final = 20
 DOWNLOADS_OWNER_MAX: Final = 4
-"""Attachments larger than an answer that are read at a time on behalf of one owner: the others'
-need not wait for them."""
+"""The most concurrent multi-chunk downloads for one owner, so that it cannot block others."""
 POLL_S: Final = 0.1
-"""How often it is looked again for what has rested long enough, while anything is wanted."""
+"""How often to look for due retries while any attachment is wanted."""
 ROUND_S_MIN: Final = 0.5
 ROUND_S_MAX: Final = 30.0
-"""Between two readings of the store's list: longer each time that nothing of it came."""
+"""The longest pause between scans of the store's missing list. It grows while nothing arrives."""
 
 
 class _Reason(NamedTuple):
-    """Why an attachment is asked for: on behalf of which `owner`, and on whose `account` it waits
-    for a block. `size` is what the peer said that it had."""
+    """Why an attachment is requested: for which `owner`, and on which quota `account`. `size` is
+    the size that the peer offered, if any."""
 
     owner: str
     account: bytes
@@ -72,8 +71,8 @@ class _Reason(NamedTuple):
 
 
 class _Received(NamedTuple):
-    """What came of an answer. `cut` is the last attachment, where it did not fit; `unanswered` are
-    those after it; `fault` is what no correct peer does."""
+    """The result of a response. `cut` is a final attachment that did not fit, `unanswered` are
+    those after it, and `fault` is an error code if the peer misbehaved."""
 
     kept: Sequence[bytes] = ()
     cut: tuple[bytes, AttachmentPart] | None = None
@@ -82,9 +81,9 @@ class _Received(NamedTuple):
 
 
 class Replication:
-    """Lives in the event loop; disk work and hashing go to the workers."""
+    """Fetches and serves attachments. Runs in the event loop; workers do disk I/O and hashing."""
 
-    def __init__(  # noqa: PLR0913 - its ports, each by name
+    def __init__(  # noqa: PLR0913 - dependencies are injected by keyword
         self,
         *,
         mesh: Mesh,
@@ -96,10 +95,9 @@ class Replication:
         bytes_max: Callable[[], int],
         is_erased: Callable[[bytes], bool],
     ) -> None:
-        """`workers` fetch what votes and blocks need; `serving` do what peers ask for and offer, so
-        that nothing else waits for it. `arrived` is told of what is here, or another member holds,
-        and was not so before. `bytes_max` is what no attachment may exceed, whatever a peer says of
-        its size; what the chain has `is_erased` is fetched no more."""
+        """`workers` handle what votes and blocks need, and `serving` handles peers' requests and
+        offers, which must not delay them. `arrived` is called when attachments gain a replica.
+        `bytes_max` returns the size limit, and `is_erased` whether the chain has a tombstone."""
         self._mesh = mesh
         self._attachments = attachments
         self._requests = requests
@@ -110,22 +108,22 @@ class Replication:
         self._is_erased = is_erased
         self._wanted = Wanted(WANTED_OWNER_MAX)
         self._votes: dict[bytes, asyncio.Event] = {}
-        """What votes wait for."""
+        """The attachments that a vote is waiting for."""
         self._peers: dict[str, Source] = {}
         self._downloads: Counter[str] = Counter()
         self._woken = asyncio.Event()
         self._read_up_to = b""
-        """How far this round through the store's list has come."""
+        """The position of the current scan of the store's missing list."""
         self._round_s = ROUND_S_MIN
         self._next_round_s = 0.0
 
     @property
     def missing(self) -> int:
-        """How many attachments blocks name that are not here."""
+        """The number of committed attachments that this node lacks."""
         return self._attachments.missing
 
     def usage(self) -> tuple[Usage, ...]:
-        """What is remembered here beside what no peer makes it exceed."""
+        """Returns the usage of the tables that peers can fill."""
         peers = self._peers.values()
         holdings = sum(len(peer.holdings) for peer in peers)
         offers = sum(len(peer.offers) for peer in peers)
@@ -140,33 +138,33 @@ class Replication:
             for name, held, share, owners in rows
         )
 
-    # What is wanted.
+    # Wanted attachments.
 
     def want(self, hashes: Sequence[bytes], owner: str, sender: bytes) -> None:
-        """Fetches what a transaction names, on behalf of its `sender`, who belongs to the member
-        `owner`; until `retain` says that no transaction names it any more."""
+        """Starts fetching a transaction's attachments for its `sender`, of the member `owner`.
+        Fetching continues until `retain` shows that no transaction names them."""
         for each in hashes:
             self._wanted.add(each, owner, account_of(owner, sender))
         self._woken.set()
 
     def want_committed(self, hashes: Sequence[bytes]) -> None:
-        """A block names these, and the store lists them as missing."""
+        """Starts fetching committed attachments that the store lists as missing."""
         for each in hashes:
             self._wanted.add(each, COMMITTED, NOBODY)
         if hashes:
             self._woken.set()
 
     def retain(self, named: Container[bytes]) -> None:
-        """Gives up what was wanted for transactions that can no longer be committed; all others
-        name what is in `named`. Old announcements go too, unless a proposal may need them."""
+        """Stops fetching for transactions unless the attachment is still `named` by one. Also
+        expires old announcements that no proposal can need."""
         if len(self._wanted) > self._wanted.count(COMMITTED):
             self._wanted.retain(named)
         for peer in self._peers.values():
             peer.expire(self._now_s(), lambda each: each in named or self._attachments.has(each))
 
     async def fetch_for_vote(self, hashes: Sequence[bytes]) -> None:
-        """Returns when all of these are held: a vote waits for it. `InvalidBlock` where their
-        height is decided before, or they are erased."""
+        """Fetches attachments with top priority and waits for all of them. Raises `InvalidBlock` if
+        the height is decided or one is erased first."""
         waiting = []
         for each in hashes:
             if not self._attachments.has(each):
@@ -176,17 +174,17 @@ class Replication:
         for event in waiting:
             await event.wait()
         if not all(map(self._attachments.has, hashes)):
-            raise InvalidBlock("block.attachment_missing", "decided or erased meanwhile")
+            raise InvalidBlock("block.attachment_missing", "decided or erased while waiting")
 
     def decided(self) -> None:
-        """No vote waits for anything any more."""
+        """Releases all votes that are waiting for attachments, because the height is decided."""
         self._wanted.clear_priorities()
         for event in self._votes.values():
             event.set()
         self._votes.clear()
 
     def resolved(self, hashes: Sequence[bytes]) -> None:
-        """These are here, or will never be."""
+        """Stops fetching attachments that have arrived or were erased, and wakes waiting votes."""
         self._arrived(hashes)
         if not self._wanted:
             return
@@ -195,22 +193,21 @@ class Replication:
             if (event := self._votes.pop(each, None)) is not None:
                 event.set()
 
-    # What peers say.
+    # Messages from peers.
 
     def holders(self, attachment: bytes, among: Collection[str]) -> int:
-        """How many other members `among` these have announced that they hold it."""
+        """Counts the peers in `among` that have announced `attachment`."""
         return sum(
             attachment in peer.holdings for member, peer in self._peers.items() if member in among
         )
 
     def announced(self, member: str, message: AttachmentHave) -> None:
-        """`member` holds these."""
+        """Records that `member` has these attachments."""
         if self._within_rate(member, len(message.hashes)):
             self._record_holdings(member, message.hashes)
 
     def offered(self, member: str, offer: AttachmentOffer) -> None:
-        """`member` holds an attachment that no transaction names yet; it is fetched from there,
-        unless it is larger than any may be."""
+        """Queues a fetch of an upload that `member` offers, unless it exceeds the size limit."""
         if not self._within_rate(member, OFFER_HINTS):
             return
         self._record_holdings(member, [offer.hash])
@@ -220,7 +217,7 @@ class Replication:
             self._woken.set()
 
     def _within_rate(self, member: str, hints: int) -> bool:
-        """False, and points, for one that says more than a node can have to say."""
+        """Returns whether `member` is within its announcement rate, and penalizes it if not."""
         peer, now_s = self._peer(member), self._now_s()
         if now_s < peer.ignored_until_s:
             self._mesh.penalize(member, FLOOD_POINTS, "attachment.flood")
@@ -235,20 +232,20 @@ class Replication:
         self._woken.set()
         self._arrived(new)
 
-    # What peers are told.
+    # Messages to peers.
 
     def announce(self, hashes: Sequence[bytes]) -> None:
-        """Tells all peers that these are on this node's disk."""
+        """Announces to all peers that these attachments are on this node's disk."""
         if hashes:
             self._mesh.broadcast(Channel.BULK, *encode(AttachmentHave(tuple(hashes))))
 
     def uploaded(self, attachment: bytes, size: int) -> None:
-        """Offers all peers what a client has just put here."""
+        """Offers a client's completed upload to all peers."""
         self._mesh.broadcast(Channel.BULK, *encode(AttachmentOffer(attachment, size)))
         self._arrived([attachment])
 
     async def on_connect(self, member: str) -> None:
-        """Tells a peer that has just connected what waits here: it may have missed it."""
+        """Announces the pending attachments to a peer that has just connected."""
         self._woken.set()
         pending = await self._serving.run(self._attachments.pending)
         hashes = [each.hash for each in pending[-INITIAL_HASHES_MAX:]]
@@ -257,7 +254,7 @@ class Replication:
             self._mesh.send(member, Channel.BULK, *encode(have))
 
     async def serve(self, member: str, request: AttachmentRequest) -> None:
-        """Answers with as much as was asked for, and with a size of None for what is not held."""
+        """Responds with as much of the requested content as fits. Missing ones have size None."""
         response = await self._serving.run(lambda: self._read_response(request))
         self._mesh.send(member, Channel.BULK, *encode(response))
 
@@ -281,7 +278,7 @@ class Replication:
     # Fetching.
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Fetches attachments until canceled."""
         async with asyncio.TaskGroup() as tasks:
             while True:
                 self._woken.clear()
@@ -293,7 +290,7 @@ class Replication:
                         await self._woken.wait()
 
     async def _read_list(self) -> None:
-        """Takes more of the store's list of what is missing, once little of it is left here."""
+        """Loads more of the store's missing list when little of it is left in memory."""
         here = self._wanted.count(COMMITTED)
         if here >= min(self.missing, WANTED_OWNER_MAX // 2) or self._now_s() < self._next_round_s:
             return
@@ -313,7 +310,7 @@ class Replication:
         return any(peer.offers for peer in self._peers.values())
 
     def _ask_peers(self, tasks: asyncio.TaskGroup) -> None:
-        """Begins every exchange that there is a reason for."""
+        """Starts a request on every idle stream that has something to fetch."""
         now_s = self._now_s()
         connected = [peer.member for peer in self._mesh.peers() if Channel.BULK in peer.channels]
         for member in self._peers.keys() - set(connected):
@@ -345,7 +342,7 @@ class Replication:
         asked: Mapping[bytes, _Reason],
         tasks: asyncio.TaskGroup,
     ) -> None:
-        """Asks `member` for all of `asked` at once, and keeps what comes."""
+        """Requests all of `asked` from `member` in one message and stores what arrives."""
         peer = self._peers[member]
         workers = self._serving if subject is Subject.OFFERS else self._workers
         for_vote = subject is Subject.VOTES
@@ -381,10 +378,10 @@ class Replication:
     def _partition(
         self, asked: Mapping[bytes, _Reason]
     ) -> tuple[dict[bytes, _Reason], list[bytes]]:
-        """What is still to be fetched, and what is here or buried by now."""
+        """Splits `asked` into attachments still to fetch and those now stored or erased."""
         if erased := [each for each in asked if self._is_erased(each)]:
-            # Whoever catches up learns what a block names first, and then that it is erased: the
-            # store would list it as missing for ever.
+            # A node that is catching up sees an attachment's commit before its erasure. Without
+            # this, the store would list it as missing forever.
             self._attachments.erase(erased)
         open_, closed = {}, []
         for digest, reason in asked.items():
@@ -409,7 +406,7 @@ class Replication:
     async def _request(
         self, member: str, peer: Source, request: AttachmentRequest
     ) -> AttachmentChunk | None:
-        """An answer as a correct peer gives it, or None."""
+        """Sends a request. Returns the response, or None if it is late or malformed."""
         begun_s = self._now_s()
         response = await self._requests.ask(member, request)
         now_s = self._now_s()
@@ -427,7 +424,7 @@ class Replication:
     def _store_parts(
         self, asked: Mapping[bytes, _Reason], parts: Sequence[AttachmentPart]
     ) -> _Received:
-        """Checks what came, and puts what is whole into the store."""
+        """Verifies the received parts and stores the complete attachments."""
         whole: dict[bytes, bytes] = {}
         cut: tuple[bytes, AttachmentPart] | None = None
         fault: str | None = None
@@ -442,12 +439,12 @@ class Replication:
             else:
                 whole[digest] = part.content
         kept = self._put(whole, {digest: asked[digest].account for digest in whole})
-        # Others are told that these are on disk, and a crash on a quiet chain would take them.
+        # Sync before announcing: a primary counts each announcement as a durable replica.
         self._attachments.sync()
         return _Received(kept, cut, hashes[len(parts) :], fault)
 
     def _put(self, whole: Mapping[bytes, bytes], accounts: Mapping[bytes, bytes]) -> list[bytes]:
-        """Returns what is kept: all, or each for which there is room."""
+        """Stores as many attachments as the quota allows and returns their hashes."""
         try:
             self._attachments.put_many(whole.items(), accounts)
         except (AttachmentErased, QuotaExceeded):
@@ -467,7 +464,7 @@ class Replication:
         first: AttachmentPart,
         workers: Workers,
     ) -> None:
-        """Fetches an attachment that is larger than one answer, of which `first` is here."""
+        """Fetches the rest of an attachment whose `first` part has arrived."""
         owner, account, _ = asked[digest]
         try:
             if await self._read_chunks(member, digest, account, first, workers):
@@ -510,7 +507,7 @@ class Replication:
         return False
 
     def _keep(self, kept: Sequence[bytes], asked: Mapping[bytes, _Reason]) -> None:
-        """These are in the store now. What no block names yet, others have to know of."""
+        """Completes newly stored attachments, and announces those that are not committed yet."""
         if not kept:
             return
         self._round_s, self._next_round_s = ROUND_S_MIN, 0.0
@@ -533,8 +530,8 @@ class Replication:
 
 
 def _is_complete(request: AttachmentRequest, response: AttachmentChunk) -> bool:
-    """False for an answer that a correct node does not give: it stops only where there is no room
-    left. So nobody keeps a large attachment to themselves by sending a byte at a time."""
+    """Returns whether a response is complete or has the full requested length. This stops a peer
+    from tying up a large download by sending one byte at a time."""
     if len(response.parts) > len(request.hashes):
         return False
     last = response.parts[-1]

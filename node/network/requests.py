@@ -1,4 +1,4 @@
-"""Requests to peers on the bulk channel, matched with their responses by number and peer."""
+"""Matches requests to peers on the bulk channel with their responses, by peer and number."""
 
 import asyncio
 from typing import Final, TypeAlias
@@ -16,14 +16,14 @@ from p2p.wire import (
 OUTSTANDING_MAX: Final = 256
 RESPONSE_S: Final = 5.0
 _NUMBERS: Final = 2**32
-"""Numbers repeat after this many; 0 is never used: it marks a message that was not requested."""
+"""Request numbers wrap at this value. 0 is reserved for unsolicited messages."""
 
 PeerRequest: TypeAlias = BlockRequest | BlockByHashRequest | AttachmentRequest
 PeerResponse: TypeAlias = BlockRange | AttachmentChunk
 
 
 class Requests:
-    """Runs in the event loop."""
+    """The outstanding requests to peers. Use it only from the event loop."""
 
     def __init__(self, mesh: Mesh) -> None:
         self._mesh = mesh
@@ -34,12 +34,12 @@ class Requests:
         return len(self._waiting)
 
     def number(self) -> int:
-        """The number for the next request."""
+        """Returns the number for the next request."""
         self._number = self._number % (_NUMBERS - 1) + 1
         return self._number
 
     async def ask(self, member: str, request: PeerRequest) -> PeerResponse | None:
-        """The response; None if `member` is not connected or does not respond in time."""
+        """Sends a request and returns the response, or None on disconnect or timeout."""
         if len(self._waiting) >= OUTSTANDING_MAX:
             return None
         key = (member, request.request)
@@ -56,13 +56,13 @@ class Requests:
             del self._waiting[key]
 
     def on_response(self, member: str, response: PeerResponse) -> None:
-        """Handles a response. Late and unrequested ones are ignored."""
+        """Delivers a response. Late and unsolicited ones are ignored."""
         future = self._waiting.get((member, response.request))
         if future is not None and not future.done():
             future.set_result(response)
 
     def on_disconnect(self, member: str) -> None:
-        """`member` has disconnected: its requests get no response."""
+        """Fails the outstanding requests to a member that has disconnected."""
         for (asked, _), future in list(self._waiting.items()):
             if asked == member and not future.done():
                 future.set_exception(TimeoutError())

@@ -1,6 +1,6 @@
-"""A peer as a source of attachments: what it has announced, and how much it is asked for at once.
+"""Tracks a peer as a source of attachments: what it has, and how much to request from it.
 
-Pure: times are seconds of one monotonic clock.
+The caller supplies the time, in monotonic seconds.
 """
 
 from collections import OrderedDict
@@ -15,26 +15,26 @@ from p2p.rate import Bucket
 from p2p.wire import ASKED_ATTACHMENTS_MAX, CHUNK_BYTES_MAX
 
 HOLDINGS_MEMBER_MAX: Final = 16_384
-"""The latest attachments that one peer is known to hold."""
+"""How many of one peer's announcements are remembered."""
 HOLDING_S: Final = 86_400.0
-"""How long an announcement is remembered at least: far longer than an unused upload is kept."""
+"""The minimum lifetime of an announcement, far longer than that of an unused upload."""
 HINTS_PER_S: Final = 1 << 15
-"""Announced hashes of one peer that are taken in: a greeting and as much again."""
+"""The rate limit on one peer's announced hashes: twice its initial announcement."""
 PAUSE_S_MIN: Final = 0.25
 PAUSE_S_MAX: Final = 8.0
-"""For a peer that did not answer: longer each time."""
+"""The longest pause after a failed request. The pause doubles with each failure."""
 PROMPT_S, SLOW_S = 0.25, 0.5
-"""A peer that answers within the one is asked for more, and for less above the other."""
+"""Requests grow after responses faster than `PROMPT_S` and shrink after ones over `SLOW_S`."""
 ASKED_MIN: Final = 16
 RESPONSE_BYTES_MIN: Final = 64 << 10
-"""For a peer that answers, however slowly: less would waste a link with a long round trip."""
+"""The smallest request to a slow but responsive peer. Less would waste a high-latency link."""
 PROBE_BYTES: Final = 8 << 10
-"""For a peer that did not answer in time. Late answers are dropped and still occupy the link, so
-on a narrow one nothing arrives until the answers to all exchanges together fit into a time-out."""
+"""The request size after a timeout. Late responses are dropped but still occupy the link, so a slow
+link makes no progress until all concurrent responses fit within one timeout."""
 
 
 class Subject(Enum):
-    """What one exchange with a peer is about."""
+    """The independent request streams to a peer."""
 
     VOTES = 0
     NAMED = 1
@@ -42,17 +42,17 @@ class Subject(Enum):
 
 
 class Source:
-    """What is known of a peer, and how much it is asked for."""
+    """One peer's announcements, offers and adaptive request size."""
 
     def __init__(self, now_s: float) -> None:
         self.holdings: OrderedDict[bytes, float] = OrderedDict()
-        """Hashes and when they were announced, the oldest first."""
+        """The announced hashes with their announcement times, oldest first."""
         self.offers: OrderedDict[bytes, int] = OrderedDict()
-        """Hashes and sizes, the oldest first."""
+        """The offered hashes with their sizes, oldest first."""
         self.busy: set[Subject] = set()
         self.downloads: set[tuple[bytes, bool]] = set()
-        """Large attachments that are being read from it, and whether for a vote, which does not
-        wait for a reading that an offer began."""
+        """The large downloads in progress, as (hash, is for a vote). A vote does not wait for a
+        download that an offer started."""
         self.asked_max = ASKED_MIN
         self.bytes_max = CHUNK_BYTES_MAX // 4
         self.pause_s = PAUSE_S_MIN
@@ -61,7 +61,7 @@ class Source:
         self.ignored_until_s = 0.0
 
     def holds(self, hashes: Iterable[bytes], now_s: float) -> list[bytes]:
-        """It has announced these. Returns those that are news."""
+        """Records an announcement and returns the hashes that are new."""
         new = []
         for each in hashes:
             if self.holdings.pop(each, None) is None:
@@ -72,20 +72,20 @@ class Source:
         return new
 
     def expire(self, now_s: float, is_needed: Callable[[bytes], bool]) -> None:
-        """Forgets old announcements, and renews those that are needed."""
+        """Drops old announcements, but renews those that are still needed."""
         old = list(takewhile(lambda each: now_s - self.holdings[each] > HOLDING_S, self.holdings))
         for each in old:
             del self.holdings[each]
         self.holds(filter(is_needed, old), now_s)
 
     def on_response(self, took_s: float) -> None:
-        """It said something of use."""
+        """Adapts the request size after a valid response that took `took_s`."""
         self.pause_s = PAUSE_S_MIN
         if took_s < PROMPT_S:
             self.asked_max = min(4 * self.asked_max, ASKED_ATTACHMENTS_MAX)
             self.bytes_max = min(2 * self.bytes_max, CHUNK_BYTES_MAX)
         elif self.bytes_max < RESPONSE_BYTES_MIN:
-            # Nobody else is asked while a peer is this quick, so it must not get away with little.
+            # No other peer is asked while this one responds in time, so keep increasing the size.
             if took_s < OVERDUE_S:
                 self.bytes_max *= 2
             elif took_s > RESPONSE_S / 2:
@@ -94,7 +94,7 @@ class Source:
             self._ask_for_less(max(self.bytes_max // 2, RESPONSE_BYTES_MIN))
 
     def failed(self, now_s: float) -> None:
-        """It was silent, or wrong."""
+        """Shrinks and pauses requests after a timeout or an invalid response."""
         self._ask_for_less(PROBE_BYTES)
         self.paused_until_s = now_s + self.pause_s
         self.pause_s = min(2 * self.pause_s, PAUSE_S_MAX)

@@ -1,11 +1,11 @@
-"""Synchronisation: fetches certified blocks from peers, and serves them.
+"""Block synchronization: fetches certified blocks from peers and serves them.
 
-Nobody's claimed height is believed. What comes is handed to the engine, which checks every
-certificate in full against the validators of its height and executes the block before it commits.
-The next range is fetched while the one before is executed. Rule 23 of docs/consensus.md.
+A peer's claimed height is never trusted. The engine verifies each certificate against the
+validators of its height and executes the block before committing it (rule 23 of docs/consensus.md).
+The next range is fetched while the previous one executes.
 
-Peers are asked in the order of how fast they gave blocks before, and nobody waits for a slow one:
-after a moment the next peer is asked as well, and the first answer counts.
+The fastest known peer is asked first. If it is slow, the next is asked too, and the first response
+wins.
 """
 
 import asyncio
@@ -34,10 +34,10 @@ RANGE_BLOCKS: Final = 128
 RANGE_BYTES: Final = 4 << 20
 FAULT_POINTS: Final = 50
 PAUSE_S: Final = 0.2
-"""Between two rounds in which no peer had anything."""
+"""The pause before retrying after a peer sent invalid blocks."""
 PEER_TIMEOUT_S: Final = 0.5
-"""How long one peer is waited for before the next is asked; longer where the last answer took
-longer, for on a slow link a second answer would only delay the first."""
+"""The minimum wait before another peer is also asked. It grows with the last response time, because
+on a slow link a second response would only delay the first."""
 
 Found = TypeVar("Found")
 Range = tuple[str, list[tuple[Block, Certificate]]]
@@ -46,7 +46,7 @@ Range = tuple[str, list[tuple[Block, Certificate]]]
 class Sync:
     """Fetches and serves blocks."""
 
-    def __init__(  # noqa: PLR0913 - its ports, each by name
+    def __init__(  # noqa: PLR0913 - dependencies are injected by keyword
         self,
         *,
         mesh: Mesh,
@@ -58,8 +58,8 @@ class Sync:
         deliver: Callable[[Certified], None],
         candidate: Callable[[bytes], Block | None],
     ) -> None:
-        """`workers` decode what this node needs, `serving` read what its peers ask for. `height` is
-        the one being decided; `candidate` finds an undecided block by its hash."""
+        """`workers` decode fetched blocks, and `serving` reads blocks for peers. `height` returns
+        the height being decided, and `candidate` looks up an undecided block by hash."""
         self._mesh = mesh
         self._store = store
         self._requests = requests
@@ -70,34 +70,34 @@ class Sync:
         self._candidate = candidate
         self._target = 0
         self._source = ""
-        """Who proved that the height being decided is decided."""
+        """The peer that proved the current height to be decided."""
         self._block_s: dict[str, float] = {}
-        """By peer: the seconds that it last took for a block."""
+        """Each peer's latest response time per block."""
         self._timeout_s = PEER_TIMEOUT_S
         self._unrequested: dict[str, asyncio.Event] = {}
-        """By peer: whether the block that it sent unasked last is dealt with."""
+        """For each peer, an event that is set once its latest unsolicited block is processed."""
         self._woken = asyncio.Event()
         self.active = False
 
     @property
     def target(self) -> int:
-        """The highest height for which a certificate was seen."""
+        """The highest height for which a certificate has been seen."""
         return self._target
 
     def wake(self, certificate: Certificate, source: str) -> None:
-        """There is a certificate for the height being decided, or above it. One above proves
-        nothing yet, and does not decide who is asked."""
+        """Starts catching up. A certificate above the current height is unverified, so its `source`
+        is not preferred."""
         self._target = max(self._target, certificate.height)
         if certificate.height == self._height():
             self._source = source
         self._woken.set()
 
     def poll_peers(self) -> None:
-        """Asks whether there is a block for the height being decided, without evidence for one."""
+        """Asks peers for the current height's block, although nothing proves that it exists."""
         self._woken.set()
 
     async def run(self) -> None:
-        """Runs until cancelled."""
+        """Runs until canceled."""
         while True:
             await self._woken.wait()
             self._woken.clear()
@@ -120,7 +120,7 @@ class Sync:
                 following = tasks.create_task(self._fetch(after))
                 await done.wait()
             if self._height() == before:
-                # The blocks were not valid; the engine has punished their source.
+                # The blocks were invalid, and the engine has penalized their source.
                 await asyncio.sleep(PAUSE_S)
                 ahead = await self._fetch(self._height())
             elif self._height() >= after:
@@ -129,7 +129,7 @@ class Sync:
                 ahead = await self._fetch(self._height())
 
     async def _fetch(self, height: int) -> Range | None:
-        """The blocks from `height` on that the first peer to have some sends."""
+        """Fetches a range of blocks starting at `height` from the first peer that has any."""
 
         async def ask(member: str) -> Range | None:
             response = await self._requests.ask(
@@ -143,7 +143,7 @@ class Sync:
         return await self._ask_peers(ask, lambda found: len(found[1]))
 
     async def fetch_candidate(self, block_hash: bytes) -> Block | None:
-        """An undecided block, from whoever has it."""
+        """Fetches a possibly undecided block from any peer that has it."""
 
         async def ask(member: str) -> Block | None:
             response = await self._requests.ask(
@@ -160,7 +160,8 @@ class Sync:
     async def _ask_peers(
         self, ask: Callable[[str], Awaitable[Found | None]], count: Callable[[Found], int]
     ) -> Found | None:
-        """What the first peer to have something gives; `count` says how many blocks that is."""
+        """Asks peers in order of speed and returns the first result. `count` gives its size in
+        blocks."""
         loop = asyncio.get_running_loop()
         tried: set[str] = set()
         asked: dict[asyncio.Task[Found | None], tuple[str, float]] = {}
@@ -182,13 +183,13 @@ class Sync:
             return None
         finally:
             for task, (member, since_s) in asked.items():
-                # Slower than a peer that was asked later, by as much as is known.
+                # This peer lost the race, so it is at least this slow.
                 self._block_s[member] = max(self._block_s.get(member, 0.0), loop.time() - since_s)
                 task.cancel()
             await asyncio.gather(*asked, return_exceptions=True)
 
     def _fastest(self, tried: Collection[str]) -> str | None:
-        """The connected peer to ask next; those who were never asked come first."""
+        """Returns the fastest connected peer not in `tried`. Unmeasured peers come first."""
         members = [
             peer.member
             for peer in self._mesh.peers()
@@ -203,7 +204,7 @@ class Sync:
     async def _ask_one(
         self, member: str, ask: Callable[[str], Awaitable[Found | None]]
     ) -> Found | None:
-        """The answer of `member`, or None where it is not what was asked for."""
+        """Returns the result from `member`. If it is invalid, penalizes it and returns None."""
         try:
             return await ask(member)
         except InvalidMessage as error:
@@ -213,7 +214,7 @@ class Sync:
     # Serving.
 
     async def serve_range(self, member: str, request: BlockRequest) -> None:
-        """Responds with the available blocks from the height on."""
+        """Responds with the stored blocks starting at the requested height."""
         blocks = await self._serving.run(
             lambda: self._read(request.from_height, min(request.limit, RANGE_BLOCKS))
         )
@@ -234,7 +235,7 @@ class Sync:
         return blocks
 
     async def serve_by_hash(self, member: str, request: BlockByHashRequest) -> None:
-        """Responds with the block of that hash, decided or not."""
+        """Responds with the block that has the requested hash, whether decided or not."""
         candidate = self._candidate(request.block_hash)
         if candidate is not None:
             found: tuple[CertifiedBlock, ...] = (CertifiedBlock(BLOCK.encode(candidate), None),)
@@ -247,22 +248,21 @@ class Sync:
         return tuple(self._read(height, 1)) if height else ()
 
     async def send_decided(self, member: str, height: int) -> None:
-        """Sends `member`, which is still deciding `height`, the decided block, without a
-        request."""
+        """Sends the decided block at `height` to a member that is still voting on it."""
         blocks = await self._serving.run(lambda: self._read(height, 1))
         if blocks:
             self._send(member, BlockRange(0, tuple(blocks)))
 
     def on_decided(self, member: str, response: BlockRange) -> None:
-        """A decided block came unasked (rule 10 of docs/consensus.md). While one of `member` waits
-        for the engine, no other is kept: they may be large."""
+        """Handles an unsolicited decided block (rule 10 of docs/consensus.md). Blocks can be large,
+        so at most one from each peer is queued for the engine."""
         waiting = self._unrequested.get(member)
         if len(response.blocks) != 1 or (waiting is not None and not waiting.is_set()):
             return
         try:
             blocks = _decode(response, self._height())
         except InvalidMessage:
-            return  # another height than ours by now
+            return  # this node is no longer at that height
         self._unrequested[member] = done = asyncio.Event()
         self._deliver(Certified(blocks, member, done))
 
@@ -271,7 +271,7 @@ class Sync:
 
 
 def _decode(response: BlockRange, height: int) -> list[tuple[Block, Certificate]]:
-    """The blocks of `response`, which must begin at `height` and have no gap."""
+    """Decodes the blocks in `response`, which must be consecutive and start at `height`."""
     blocks: list[tuple[Block, Certificate]] = []
     for index, each in enumerate(response.blocks):
         block = BLOCK.decode(each.block)

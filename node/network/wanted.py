@@ -1,9 +1,9 @@
-"""Which attachments this node lacks, and for which of them a peer is asked next.
+"""Schedules which missing attachments to request from which peer.
 
-Everyone on whose account something is wanted has a turn, one hash each. What a vote waits for is
-asked for apart from that, the newest first and of several peers at once. Whoever was asked for a
-hash in vain is not asked for it again before all others were; where nobody has it, it rests for a
-while. Pure: times are seconds of one monotonic clock.
+Owners are served round robin, one hash at a time. Attachments that a vote is waiting for are
+scheduled separately, newest first and from several peers in parallel. A peer that failed to deliver
+a hash is not asked again until all others have been; if none has it, the hash backs off. The caller
+supplies the time, in monotonic seconds.
 """
 
 from collections import Counter, OrderedDict
@@ -15,22 +15,22 @@ from typing import Final
 from limits.queue import FairQueue
 
 COMMITTED: Final = ""
-"""Owns what blocks name. This table is a cache of the store's list of them, which is longer."""
+"""The owner of committed attachments. Only part of the store's missing list is loaded here."""
 VOTE: Final = "?"
-"""Owns what only a vote waits for. No member has either name."""
+"""The owner of attachments that only a vote needs. Neither name is a valid member ID."""
 EXAMINED_MAX: Final = 4_096
-"""Hashes that one choice looks at: it runs in the event loop."""
+"""The most hashes examined in one selection, which blocks the event loop."""
 OVERDUE_S: Final = 1.0
-"""Somebody else is asked for what has made no progress for so long …"""
+"""How long a request may make no progress before another peer is asked."""
 VOTE_OVERDUE_S: Final = 0.25
-"""… and if a vote waits for it: a view lasts a second."""
+"""The same limit when a vote is waiting. It is shorter because a view lasts about a second."""
 BACKOFF_S_MIN: Final = 0.5
 BACKOFF_S_MAX: Final = 8.0
 
 
 class _Want:
-    """`tried` are the peers that were asked since it last rested, `in_flight` how many of them lately
-    at once."""
+    """A wanted attachment. `tried` are the peers asked since the last backoff, and `in_flight`
+    counts the recent parallel requests."""
 
     __slots__ = ("account", "backoff_s", "in_flight", "is_queued", "owner", "retry_at_s", "tried")
 
@@ -45,19 +45,20 @@ class _Want:
 
 
 class Wanted:
-    """At most `own_max` hashes for each owner, beside what votes wait for."""
+    """The wanted attachments: at most `own_max` for each owner, plus those needed for votes."""
 
     def __init__(self, own_max: int) -> None:
         self.own_max = own_max
         self.peers: Collection[str] = ()
-        """Those that can be asked now."""
+        """The peers that can be asked now."""
         self._wants: dict[bytes, _Want] = {}
         self._counts: Counter[str] = Counter()
-        # Twice as many: what came another way stays in the queue until its turn.
+        # Twice the limit, because hashes that arrived another way stay queued until they are
+        # popped.
         self._queue: FairQueue[str, bytes] = FairQueue(2 * own_max)
         self._urgent: OrderedDict[bytes, None] = OrderedDict()
         self._asked: OrderedDict[bytes, float] = OrderedDict()
-        """Since when, or since its last progress; the oldest first."""
+        """When each requested hash was requested or last made progress, oldest first."""
         self._backing_off: list[tuple[float, bytes]] = []
 
     def __len__(self) -> int:
@@ -67,21 +68,21 @@ class Wanted:
         return digest in self._wants
 
     def count(self, owner: str) -> int:
-        """How many are wanted on account of `owner`."""
+        """Returns the number of hashes wanted for `owner`."""
         return self._counts[owner]
 
     @property
     def owners_count(self) -> int:
-        """On account of how many owners something is wanted."""
+        """The number of owners that have wanted hashes."""
         return len(self._counts)
 
     def reason(self, digest: bytes) -> tuple[str, bytes]:
-        """Of what is wanted: its owner, and on whose account in the store it will be."""
+        """Returns the owner and the quota account of a wanted attachment."""
         want = self._wants[digest]
         return want.owner, want.account
 
     def add(self, digest: bytes, owner: str, account: bytes) -> None:
-        """Wants it, unless `owner` wants too many already."""
+        """Adds a wanted attachment, unless `owner` is at its limit."""
         want = self._wants.get(digest)
         if want is not None and want.owner != VOTE:
             return
@@ -93,7 +94,7 @@ class Wanted:
             self._enqueue(digest, want)
 
     def prioritize(self, digest: bytes, account: bytes) -> None:
-        """A vote waits for it."""
+        """Marks an attachment as needed for a vote."""
         want = self._wants.get(digest)
         if want is None:
             want = self._wants[digest] = _Want(VOTE, account)
@@ -102,14 +103,14 @@ class Wanted:
         self._urgent[digest] = None
 
     def clear_priorities(self) -> None:
-        """No vote waits for anything any more."""
+        """Removes all vote priorities, and the hashes that only a vote needed."""
         for digest in self._urgent:
             if self._wants[digest].owner == VOTE:
                 self._release(self._wants.pop(digest))
         self._urgent.clear()
 
     def forget(self, digest: bytes) -> None:
-        """It is here, or nobody needs it."""
+        """Removes an attachment that has arrived or is no longer needed."""
         want = self._wants.pop(digest, None)
         if want is not None:
             self._release(want)
@@ -117,7 +118,7 @@ class Wanted:
             self._asked.pop(digest, None)
 
     def retain(self, named: Container[bytes]) -> None:
-        """Forgets what is wanted for a transaction, and not `named` by one any more."""
+        """Removes the attachments that were wanted for a transaction and are no longer `named`."""
         for digest, want in list(self._wants.items()):
             is_for_transaction = want.owner not in {COMMITTED, VOTE} and digest not in self._urgent
             if is_for_transaction and digest not in named:
@@ -128,12 +129,14 @@ class Wanted:
         if not self._counts[want.owner]:
             del self._counts[want.owner]
 
-    # Who is asked.
+    # Scheduling.
 
     def choose_urgent(self, member: str, now_s: float, count_max: int) -> list[bytes]:
-        """What `member` is asked for because a vote waits for it. The newest first: what the last
-        proposal names must not wait behind inventions of an earlier one. Each is asked for of so
-        many at once that one of them is honest."""
+        """Selects hashes that a vote needs, to request from `member`.
+
+        The newest go first, so that the latest proposal does not wait behind bogus hashes from an
+        earlier one. Each is requested from enough peers in parallel to include an honest one.
+        """
         chosen: list[bytes] = []
         in_flight_max = len(self.peers) // 3 + 1
         for digest in islice(reversed(self._urgent), EXAMINED_MAX):
@@ -154,7 +157,7 @@ class Wanted:
         return chosen
 
     def choose(self, member: str, now_s: float, count_max: int) -> list[bytes]:
-        """What else `member` is asked for: of each owner in turn."""
+        """Selects non-urgent hashes to request from `member`, fairly across owners."""
         self._wake(now_s)
         chosen: list[bytes] = []
         others: list[tuple[bytes, _Want]] = []
@@ -166,7 +169,7 @@ class Wanted:
                 continue
             want.is_queued = False
             if taken[1] in self._asked:
-                continue  # for a vote
+                continue  # already requested for a vote
             if member not in want.tried:
                 chosen.append(taken[1])
             elif want.tried.issuperset(self.peers):
@@ -179,13 +182,13 @@ class Wanted:
         return chosen
 
     def progressed(self, digest: bytes, now_s: float) -> None:
-        """A part of it came."""
+        """Records that part of the attachment has arrived."""
         if digest in self._asked:
             self._asked[digest] = now_s
             self._asked.move_to_end(digest)
 
     def missed(self, digests: Sequence[bytes], now_s: float) -> None:
-        """Whoever was asked for these did not deliver them."""
+        """Reschedules attachments that the requested peer did not deliver."""
         for digest in digests:
             want = self._wants.get(digest)
             if want is None:
@@ -197,7 +200,7 @@ class Wanted:
                 self._enqueue(digest, want)
 
     def unanswered(self, member: str, digests: Sequence[bytes]) -> None:
-        """These found no place in an answer of `member`: their turn comes again."""
+        """Requeues attachments that did not fit in a response from `member`."""
         for digest in digests:
             if (want := self._wants.get(digest)) is not None:
                 self._asked.pop(digest, None)
@@ -205,7 +208,7 @@ class Wanted:
                 self._enqueue(digest, want)
 
     def held_by(self, member: str, digest: bytes) -> None:
-        """`member` has it by now."""
+        """Records that `member` now has the attachment, so it can be asked again immediately."""
         want = self._wants.get(digest)
         if want is not None:
             want.tried.discard(member)
@@ -231,7 +234,7 @@ class Wanted:
         if digest in self._urgent:
             want.backoff_s = BACKOFF_S_MIN
         elif want.owner == COMMITTED:
-            # The store's list has it still: others of that list come first.
+            # The store still lists it, so let other missing attachments go first.
             self.forget(digest)
             return
         want.retry_at_s = now_s + want.backoff_s
@@ -239,7 +242,7 @@ class Wanted:
         heappush(self._backing_off, (want.retry_at_s, digest))
 
     def _wake(self, now_s: float) -> None:
-        """Gives a turn to what has rested, and to what somebody is too slow with."""
+        """Requeues hashes whose backoff has ended or whose request is overdue."""
         while self._backing_off and self._backing_off[0][0] <= now_s:
             digest = heappop(self._backing_off)[1]
             if (want := self._wants.get(digest)) is not None and digest not in self._asked:
