@@ -12,7 +12,7 @@ from nacl.exceptions import CryptoError
 
 from chain.codec import Record
 from chain.errors import InvalidMessage
-from chain.types import PublicKey, Signature, Unsigned
+from chain.types import PublicKey, Unsigned
 
 _PREFIX: Final = b"medlock/1"
 _X25519_BYTES: Final = 32
@@ -143,16 +143,3 @@ def _is_ml_kem(public: bytes) -> bool:
         low | (middle & 0x0F) << 8 < _ML_KEM_MODULUS and middle >> 4 | high << 4 < _ML_KEM_MODULUS
         for low, middle, high in zip(vector[::3], vector[1::3], vector[2::3], strict=True)
     )
-
-
-__all__ = [
-    "Domain",
-    "EncryptionKey",
-    "Signature",
-    "SigningKey",
-    "Suite",
-    "check_encryption_key",
-    "check_public_key",
-    "payload",
-    "verify",
-]

@@ -73,85 +73,66 @@ class Backend(Protocol):
         Raises `InvalidMessage` if it is malformed, badly signed or expired, `Rejected` if the
         ledger would reject it now, or `Busy`.
         """
-        ...
 
     async def submit_many(
         self, submissions: Sequence[tuple[bytes, Sequence[bytes]]]
     ) -> list[bytes | Exception]:
         """Submits a batch and returns an ID or an exception for each transaction, in order."""
-        ...
 
     async def committed(self, transaction_id: bytes, timeout_s: float) -> Committed | None:
         """Waits for the transaction to commit. Returns None after `timeout_s`.
 
         Raises the same errors as `submit` if a parameter change invalidates it in the meantime.
         """
-        ...
 
     def pending(self, transaction_id: bytes) -> bool:
         """Returns whether the transaction is in the mempool."""
-        ...
 
     async def receipt(self, transaction_id: bytes) -> bytes | None:
         """Returns the encoded receipt, or None if the transaction is not committed."""
-        ...
 
     def heights(self, after: int) -> AsyncIterator[int]:
         """Yields every height above `after` as it is committed, without gaps or end."""
-        ...
 
     def fresh(self, height: int) -> FreshBlock | None:
         """Returns the block at `height` if it is still in memory, otherwise None."""
-        ...
 
     def announce(self, attachments: Sequence[bytes]) -> None:
         """Announces to peers that this node stores the attachments of a transaction that is about
         to be submitted. Peers fetch them when they receive the transaction."""
-        ...
 
     def uploaded(self, attachment: bytes, size: int) -> None:
         """Offers a client's completed upload to peers for replication."""
-        ...
 
     async def in_thread(self, work: Callable[[], T]) -> T:
         """Runs blocking storage or cryptographic work in a worker thread."""
-        ...
 
     def status(self) -> dict[str, Any]:
         """Returns the response body of `GET /v1/status`."""
-        ...
 
     def consensus(self) -> dict[str, Any]:
         """Returns the response body of `GET /v1/consensus` and `GET /v1/why-stalled`."""
-        ...
 
     def peers(self) -> list[dict[str, Any]]:
         """Returns the response body of `GET /v1/peers`."""
-        ...
 
     def reasons(self) -> tuple[Reason, ...]:
         """Returns the reasons that the node is not ready; empty if it is healthy."""
-        ...
 
     def list_evidence(self) -> tuple[VerifiedEvidence, ...]:
         """Returns the evidence of equivocation that the node has stored."""
-        ...
 
     def can_commit(self) -> bool:
         """Returns False while the node is cut off, so that nothing submitted to it can commit."""
-        ...
 
     def readiness(self) -> tuple[SignedReadiness, ...]:
         """Returns a signed readiness statement for each of this node's consensus keys.
 
         Raises `NotReady` if the node could not vote on the next block.
         """
-        ...
 
     def cut_links(self, members: Collection[str]) -> None:
         """Drops and blocks connections to `members`. For development only."""
-        ...
 
     def heal_links(self) -> None:
         """Undoes `cut_links`. For development only."""
-        ...

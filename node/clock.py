@@ -11,11 +11,9 @@ class Clock(Protocol):
 
     def monotonic_s(self) -> float:
         """Returns seconds since an arbitrary point. The value never decreases."""
-        ...
 
     def wall_ms(self) -> int:
         """Returns milliseconds since 1970-01-01 UTC."""
-        ...
 
 
 class SystemClock:
@@ -25,11 +23,9 @@ class SystemClock:
         self._offset_ms = offset_ms
 
     def monotonic_s(self) -> float:
-        """Returns seconds since an arbitrary point. The value never decreases."""
         return time.monotonic()
 
     def wall_ms(self) -> int:
-        """Returns milliseconds since 1970-01-01 UTC, plus the offset."""
         return time.time_ns() // 1_000_000 + self._offset_ms
 
 

@@ -15,7 +15,6 @@ class Workers(Protocol):
 
     async def run(self, work: Callable[[], T]) -> T:
         """Runs `work` and returns its result or raises its exception."""
-        ...
 
 
 CHOSEN: Final = ContextVar[Workers]("workers")

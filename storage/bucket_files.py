@@ -129,10 +129,7 @@ class BucketFile:
         self._file.close()
 
     def _damaged(self) -> StoreDamaged:
-        return StoreDamaged(
-            "store.bucket_file_damaged",
-            f"{self._path} is corrupt",
-        )
+        return StoreDamaged("store.bucket_file_damaged", f"{self._path} is corrupt")
 
 
 class BucketFolder:
@@ -167,8 +164,7 @@ class BucketFolder:
             file = self._disk.open(path)
         except FileNotFoundError:
             raise StoreDamaged(
-                "store.bucket_file_lost",
-                f"the state's bucket file {path} is missing",
+                "store.bucket_file_lost", f"the state's bucket file {path} is missing"
             ) from None
         found = BucketFile(file, path, number)
         try:

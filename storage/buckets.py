@@ -224,8 +224,7 @@ class Buckets:
             height = keyspace.height_in(key)
             if rest:
                 raise StoreDamaged(
-                    "store.journal_damaged",
-                    f"the journal of block {height} is truncated",
+                    "store.journal_damaged", f"the journal of block {height} is truncated"
                 )
             self._journal[height] = count
             self._journal_changes += count

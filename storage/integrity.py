@@ -131,8 +131,7 @@ def _check_genesis(store: LedgerStore, genesis_hash: bytes) -> None:
         raise StoreDamaged("store.genesis_lost", "the genesis block is missing")
     if sha256(genesis).digest() != genesis_hash:
         raise StoreDamaged(
-            "store.other_genesis",
-            "the store and the genesis file belong to different networks",
+            "store.other_genesis", "the store and the genesis file belong to different networks"
         )
 
 

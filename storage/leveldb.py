@@ -78,10 +78,7 @@ class LevelKeyValues:
     ) -> "LevelKeyValues":
         """Opens a database. Raises `StoreMissing`, `StoreBusy` or `StoreDamaged`."""
         if not path.is_dir() or not any(path.iterdir()):
-            raise StoreMissing(
-                "store.missing",
-                f"there is no database in {path}",
-            )
+            raise StoreMissing("store.missing", f"there is no database in {path}")
         if not (path / "CURRENT").exists():
             raise StoreDamaged("store.current_lost", f"{path}/CURRENT is missing")
         database = _open(path, compression, cache_bytes, write_buffer_bytes, create=False)
@@ -188,10 +185,7 @@ def _open_alone(
 
 
 def _busy(path: Path, holder: str) -> StoreBusy:
-    return StoreBusy(
-        "store.busy",
-        f"{path} is in use by {holder}",
-    )
+    return StoreBusy("store.busy", f"{path} is in use by {holder}")
 
 
 def _lock_holder(lock: Path) -> int | None:

@@ -37,18 +37,12 @@ class HighWaterMark:
         try:
             self._file: DiskFile = disk.open(path)
         except FileNotFoundError:
-            raise StoreMissing(
-                "mark.missing",
-                f"{path} does not exist",
-            ) from None
+            raise StoreMissing("mark.missing", f"{path} does not exist") from None
         slots = [_decode(self._file.read_at(i * _SLOT_BYTES, _SLOT_BYTES)) for i in range(2)]
         intact = [(mark, i) for i, mark in enumerate(slots) if mark is not None]
         if not intact:
             self._file.close()
-            raise StoreDamaged(
-                "mark.damaged",
-                f"{path} contains no readable mark",
-            )
+            raise StoreDamaged("mark.damaged", f"{path} contains no readable mark")
         self._file.sync()
         self._mark, self._slot = max(intact)
 

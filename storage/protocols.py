@@ -34,11 +34,9 @@ class StateView(Protocol):
 
     def get(self, key: bytes) -> bytes | None:
         """Returns the value, or None if the key is absent."""
-        ...
 
     def scan(self, prefix: bytes, after: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
         """Yields, in key order, the pairs whose key starts with `prefix` and is above `after`."""
-        ...
 
 
 class StateSnapshot(StateView, Protocol):
@@ -59,23 +57,18 @@ class Store(Protocol):
     @property
     def state(self) -> StateView:
         """The state at the tip."""
-        ...
 
     def tip(self) -> StoredTip | None:
         """Returns the latest block, or None before `begin`."""
-        ...
 
     def genesis(self) -> bytes | None:
         """Returns the encoded genesis that was passed to `begin`."""
-        ...
 
     def begin(self, header: Header, genesis: bytes, writes: Mapping[bytes, bytes]) -> None:
         """Writes block 0 to an empty store."""
-        ...
 
     def stage(self, writes: Mapping[bytes, bytes | None]) -> StagedState:
         """Computes the state root after `writes` (None deletes) without changing the store."""
-        ...
 
     def commit(
         self,
@@ -93,29 +86,24 @@ class Store(Protocol):
         `validators` is the next height's encoded validator set if the block changed it. Passing
         `transaction_ids` avoids hashing the transactions again.
         """
-        ...
 
     def snapshot(self) -> AbstractContextManager[StateSnapshot]:
         """Returns a snapshot of the state at the tip, for consistent reads."""
-        ...
 
     def header(self, height: int) -> Header | None: ...
 
     def headers(self, first: int, limit: int) -> list[Header]:
         """Returns up to `limit` headers starting at height `first`."""
-        ...
 
     def block(self, height: int) -> Block | None: ...
 
     def block_bytes(self, height: int) -> bytes | None:
         """Returns the encoded block, for sending without decoding it."""
-        ...
 
     def certificate(self, height: int) -> Certificate | None: ...
 
     def certificate_bytes(self, height: int) -> bytes | None:
         """Returns the encoded certificate, for sending without decoding it."""
-        ...
 
     def results(self, height: int) -> tuple[Result, ...] | None: ...
 
@@ -123,58 +111,45 @@ class Store(Protocol):
 
     def find_transaction(self, transaction_id: bytes) -> tuple[int, int] | None:
         """Returns the height of a committed transaction and its index in the block."""
-        ...
 
     def convert(self, rules_version: int) -> None:
         """Converts the store in place to the newest format allowed under `rules_version`. Nothing
         else may use the store in the meantime."""
-        ...
 
     def remember_recent(self, window_ms: int) -> None:
         """Builds a filter over the last `window_ms` of block time, so that `is_recent` can rule out
         new IDs without a disk read. This reads every ID in the window once."""
-        ...
 
     def is_recent(self, transaction_id: bytes) -> bool:
         """Returns whether the transaction is committed. One older than the `remember_recent` window
         may be reported as unknown."""
-        ...
 
     def transaction_ids(self, height: int) -> list[bytes]:
         """Returns the IDs of a block's transactions in order; empty for an unknown block."""
-        ...
 
     def transaction_ids_since(self, timestamp_ms: int) -> Iterator[bytes]:
         """Yields the transaction IDs of blocks at or after `timestamp_ms`, newest block first."""
-        ...
 
     def validators_at(self, height: int) -> bytes | None:
         """Returns the encoded validator set of `height`, or None if it is still the genesis set."""
-        ...
 
     def evidence(self) -> list[bytes]:
         """Returns everything stored by `keep_evidence`."""
-        ...
 
     def keep_evidence(self, key: bytes, raw: bytes) -> None:
         """Durably stores evidence of equivocation."""
-        ...
 
     def lineage(self, below: int) -> list[int]:
         """Returns the heights under `below` at which the validator set changed, ascending."""
-        ...
 
     def lineage_steps(self, below: int) -> tuple[LineageStep, ...]:
         """Returns the validator set changes that a receipt for height `below` must include."""
-        ...
 
     def prove(self, key: bytes) -> Proven:
         """Returns the value of `key` at the tip, or its absence, with a proof."""
-        ...
 
     def close(self) -> None:
         """Closes the files and releases the lock. The store must not be used afterward."""
-        ...
 
 
 class KeyValueReader(Protocol):
@@ -186,7 +161,6 @@ class KeyValueReader(Protocol):
         self, start: bytes, stop: bytes | None, *, backwards: bool = False
     ) -> Iterator[tuple[bytes, bytes]]:
         """Yields the pairs with start <= key < stop, in order."""
-        ...
 
 
 class KeyValues(KeyValueReader, Protocol):
@@ -196,11 +170,9 @@ class KeyValues(KeyValueReader, Protocol):
         self, changes: Iterable[tuple[bytes, bytes | None]], *, sync: bool = True
     ) -> None:
         """Applies the changes atomically and in order (None deletes); durably if `sync`."""
-        ...
 
     def snapshot(self) -> AbstractContextManager[KeyValueReader]:
         """Returns a snapshot that later writes do not affect."""
-        ...
 
     def close(self) -> None: ...
 
@@ -218,7 +190,6 @@ class DiskFile(Protocol):
 
     def sync(self) -> None:
         """Flushes content and size to disk. A new file's name also needs `sync_directory`."""
-        ...
 
     def close(self) -> None: ...
 
@@ -228,24 +199,19 @@ class Disk(Protocol):
 
     def open(self, path: Path, *, create: bool = False) -> DiskFile:
         """Opens a file for reading and writing. It must exist unless `create` is set."""
-        ...
 
     def exists(self, path: Path) -> bool: ...
 
     def names(self, directory: Path) -> list[str]:
         """Returns the sorted entries of a directory, or an empty list if it does not exist."""
-        ...
 
     def make_directory(self, path: Path) -> None:
         """Creates a directory and its parents unless they exist."""
-        ...
 
     def replace(self, source: Path, target: Path) -> None: ...
 
     def remove(self, path: Path) -> None:
         """Deletes a file if it exists."""
-        ...
 
     def sync_directory(self, path: Path) -> None:
         """Makes the creations, renames and deletions in `path` durable."""
-        ...

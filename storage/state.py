@@ -37,7 +37,6 @@ class BucketReader(Protocol):
 
     def after(self, index: int, changes: Pairs) -> bytes:
         """Returns the bucket at `index` with `changes` applied."""
-        ...
 
 
 class StagedTree:
@@ -109,8 +108,7 @@ class StateTree:
         index = self.bucket_index(key_digest)
         if sha256(b"\0" + bucket).digest() != self._bucket_digest(index):
             raise StoreDamaged(
-                "store.bucket_damaged",
-                "a state bucket does not match the state root",
+                "store.bucket_damaged", "a state bucket does not match the state root"
             )
         siblings = []
         for level in self._levels:

@@ -326,10 +326,7 @@ class LedgerStore(BlockReader):
             bucket = self._buckets.get(self._tree.bucket_index(key_digest))
             proof = self._tree.prove(bucket, key_digest)
         if find_value(bucket, key_digest) != (None if value is None else sha256(value).digest()):
-            raise StoreDamaged(
-                "store.value_damaged",
-                "a state value does not match the state root",
-            )
+            raise StoreDamaged("store.value_damaged", "a state value does not match the state root")
         return Proven(header, value, proof)
 
     def close(self) -> None:

@@ -106,10 +106,7 @@ class VoteStore:
     def create(self) -> None:
         """Durably creates an empty store, or raises `StoreExists`. Only `init` may call this."""
         if self._disk.names(self.directory):
-            raise StoreExists(
-                "votes.exist",
-                f"{self.directory} is not empty",
-            )
+            raise StoreExists("votes.exist", f"{self.directory} is not empty")
         self._create()
 
     def _create(self, first: int = 0) -> None:

@@ -149,64 +149,49 @@ class EngineHost(Protocol):
 
     def send(self, member: str, raw: bytes) -> None:
         """Sends a packet to `member` if its consensus connection is open."""
-        ...
 
     def connected(self) -> Sequence[str]:
         """Returns the members that have an open consensus connection."""
-        ...
 
     def penalize(self, member: str, reason: str) -> None:
         """Penalizes `member` for sending something that a correct node never sends."""
-        ...
 
     def contradicted(self, vote: Message) -> None:
         """Reports a vote that is signed with this node's key but missing from its vote record."""
-        ...
 
     def record_evidence(self, evidence: Evidence) -> None:
         """Stores and shares evidence that a validator equivocated."""
-        ...
 
     async def validate(self, block: Block, *, fresh: bool, certified: bool) -> Executed:
         """Checks and executes `block`, or raises `InvalidBlock`. Unless it is `certified`, waits
         for missing attachments and transactions."""
-        ...
 
     async def build(self, *, empty_allowed: bool) -> Executed | None:
         """Builds a proposal on the tip. Returns None if there is nothing to propose."""
-        ...
 
     async def commit(self, executed: Executed, certificate: Certificate) -> Tip:
         """Makes the block durable, notifies waiting clients and returns the new tip."""
-        ...
 
     def has_work(self) -> bool:
         """Returns whether this node has a transaction that it could propose."""
-        ...
 
     def suspects(self, now_s: float) -> str | None:
         """Returns a primary that is suspected of censoring transactions, if any."""
-        ...
 
     async def fetch_block(self, block_hash: bytes) -> Block | None:
         """Fetches a possibly undecided block from any peer. Returns None if none has it."""
-        ...
 
     def catch_up(self, certificate: Certificate, source: str) -> None:
         """Starts fetching decided blocks, which arrive as `Certified` inputs."""
-        ...
 
     def poll_peers(self) -> None:
         """Asks peers whether they have more decided blocks, which arrive as `Certified` inputs."""
-        ...
 
     def send_decided(self, member: str, height: int) -> None:
         """Sends `member` the decided block at `height` with its certificate."""
-        ...
 
     def regossip(self) -> None:
         """Offers pending transactions to all peers again."""
-        ...
 
 
 class Engine:

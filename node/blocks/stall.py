@@ -43,7 +43,8 @@ SENTENCES: Final[Mapping[str, str]] = {
     "cut": "{member}: the connection was cut for testing.",
     "never-reached": "{member}: unreachable since this node started{error}.",
     "unreachable": "{member}: unreachable for {seconds} s{error}.",
-    "not-voted": "{member}: connected, at height {height} in view {view} ({phase}), but has not voted.",
+    "not-voted": "{member}: connected, at height {height} in view {view} ({phase}), but has not "
+    "voted.",
     "silent": "{member}: connected, but has not sent its status yet.",
     # What happens next.
     "abstains": "It must first learn the heights of the other validators.",

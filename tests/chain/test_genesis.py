@@ -64,7 +64,9 @@ def test_an_unknown_field_is_counted_and_the_known_ones_named(harness: Harness) 
     with pytest.raises(InvalidMessage) as caught:
         from_document(Member, document)
     assert caught.value.field == "*"
-    assert caught.value.cause.startswith(f"field number {len(document)} has no meaning here")
+    assert caught.value.cause.startswith(
+        f"field number {len(document)} is unknown; expected one of"
+    )
     assert "encryption_key" in caught.value.cause
 
 

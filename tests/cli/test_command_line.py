@@ -362,7 +362,7 @@ def test_a_lost_vote_record_is_given_up_on_a_persons_word_only(
         assert "may have voted already at any height" in unsaid.err
     assert lost == sorted((path.name, path.stat().st_size) for path in (a / "votes").rglob("*"))
     monkeypatch.setattr("sys.stdin", io.StringIO("y\n"))
-    assert "By override of Ada this node votes" in medlock.run(*accepting(a)).out
+    assert "Ada allowed this node to vote" in medlock.run(*accepting(a)).out
     assert medlock.run("inspect", "--dir", a, "--json").document["votes"]["condition"] == "ok"
     assert medlock.run(*accepting(a, "--yes", "--json")).error["code"] == "E054", "it is used up"
     shutil.rmtree(a / "votes")

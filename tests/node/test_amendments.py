@@ -233,5 +233,5 @@ def test_releases_too_far_apart_are_a_warning_that_names_the_older(ours, older: 
     (warning,) = warnings_of(ours, b"g", None, [peer])
     assert (warning.code, warning.fix) == (
         "peer.other_version",
-        f"upgrade {older}; its store is kept",
+        f"upgrade {older}; its data is kept",
     )

@@ -309,7 +309,7 @@ async def test_a_proposal_that_needs_room_has_been_decided_meanwhile(tmp_path: P
         assert built is not None
         batch = TransactionBatch((TransactionItem(raw, (b"t" * 100,)),))
         full.gossip.offered("hospital-a", batch)
-        with pytest.raises(InvalidBlock, match="decided meanwhile"):
+        with pytest.raises(InvalidBlock, match="the height was decided"):
             await full.proposals.validate(tip, built.block, parameters, fresh=False)
         full.gossip.offered("hospital-a", batch)
         judged = await full.validate(built.block, fresh=False, certified=False)

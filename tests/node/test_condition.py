@@ -33,12 +33,12 @@ TABLE: Final[dict[str, tuple[Facts, str, str]]] = {
     "abstains up to a block": (
         replace(WELL, vote_record="behind", abstains_until=17),
         "votes.lost",
-        "block 17 is certified",
+        "it has committed block 17",
     ),
     "own votes unknown": (
         replace(WELL, vote_record="contradicted"),
         "votes.unknown",
-        "no other node has its key",
+        "no other node uses this key",
     ),
     "no quorum": (replace(WELL, in_reach=2), "quorum.out_of_reach", "3 are needed"),
     "no quorum, and behind": (

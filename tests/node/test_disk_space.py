@@ -47,7 +47,7 @@ def test_a_node_warns_thirty_days_before_it_would_refuse_writes(
     assert disk.after(15 * 24, 1) == DiskReport("enough", 35, 30)
     assert caplog.messages == []
     assert disk.after(24, 1) == DiskReport("scarce", 34, 29)
-    assert caplog.messages == ["the disk fills up"]
+    assert caplog.messages == ["the disk is filling up"]
 
 
 def test_a_busy_hour_is_not_taken_for_the_trend(disk: Disk) -> None:

@@ -81,7 +81,9 @@ def test_a_certified_block_that_gives_other_roots_here_ends_the_node() -> None:
     with LoneValidator() as one:
         block = one.executed(one.transaction()).block
         header = replace(block.header, state_root=b"\7" * 32)
-        with pytest.raises(Violation, match="Diverged: certified block 1 does not execute here"):
+        with pytest.raises(
+            Violation, match="Diverged: this node cannot reproduce certified block 1"
+        ):
             one.decide(Block(header, block.transactions))
 
 

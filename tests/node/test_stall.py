@@ -68,7 +68,7 @@ def sentences(said: Explanation, *links: PeerView) -> list[str]:
 
 def test_an_idle_network_in_which_all_hear_each_other_has_nothing_to_explain() -> None:
     assert sentences(idle("b", "c", "d"), link("b"), link("c"), link("d")) == [
-        "Nothing waits to be committed."
+        "No transactions are waiting to be committed."
     ]
 
 
@@ -76,9 +76,10 @@ def test_an_idle_half_of_a_network_says_that_what_comes_will_wait_and_for_whom()
     said = idle("b")
     gone = link("d", up=False, error="connection refused")
     assert sentences(said, link("b"), link("c", cut=True), gone) == [
-        "Nothing waits to be committed.",
-        "What comes now will wait: 3 of 4 validators decide, and 2 are in reach.",
-        "c: the link is cut by the development switch.",
+        "No transactions are waiting to be committed.",
+        "New transactions will have to wait: a quorum is 3 of 4 validators, and only 2 are "
+        "reachable.",
+        "c: the connection was cut for testing.",
         "d: unreachable for 3.0 s (connection refused).",
     ]
 
@@ -86,7 +87,7 @@ def test_an_idle_half_of_a_network_says_that_what_comes_will_wait_and_for_whom()
 def test_one_of_four_that_is_away_is_named_and_stops_nothing() -> None:
     said = idle("b", "c")
     assert sentences(said, link("b"), link("c"), link("d", up=False)) == [
-        "Nothing waits to be committed.",
+        "No transactions are waiting to be committed.",
         "d: unreachable for 3.0 s.",
     ]
     assert not explain_stall(said, [link("d", up=False)], NOW_S, None).stalled
@@ -96,14 +97,14 @@ def test_a_node_that_abstains_says_until_when_and_what_an_operator_may_do() -> N
     said = replace(idle("b", "c", "d"), waiting_for="abstention", phase="abstaining")
     links = link("b"), link("c"), link("d")
     assert sentences(said, *links) == [
-        "This node does not know all its votes, and casts none until that is safe.",
-        "It votes again when it is known how far the others are.",
+        "This node's vote record is incomplete, so it abstains until voting is safe.",
+        "It must first learn the heights of the other validators.",
         SENTENCES["accept-loss"],
     ]
     assert "medlock votes accept-loss" in SENTENCES["accept-loss"]
     known = replace(said, abstains_until=9)
     assert sentences(known, *links)[1] == (
-        "It votes again when block 9 is certified and here; it is at 6."
+        "It will vote again once it has committed block 9; it is at block 6."
     )
 
 
@@ -114,15 +115,15 @@ def test_an_observer_says_that_it_observes_and_that_the_validators_decide() -> N
     told = sentences(said, *(link(each) for each in MEMBERS))
     assert told[:2] == ["Commit votes are missing.", SENTENCES["observes"]]
     assert told[-2].startswith("d: connected")
-    assert told[-1] == "It goes on when the validators do."
+    assert told[-1] == "It will continue when the validators do."
 
 
 def test_a_seat_whose_key_is_not_held_here_is_named_as_what_is_missing() -> None:
     said = replace(idle("b", "c"), phase="observing", waiting_for="commits", missing=("a", "d"))
     told = sentences(said, link("b"), link("c"), link("d", up=False))
-    assert "a: this node's own seat, whose key it does not hold." in told
+    assert "a: this node, which lacks its current consensus key." in told
     new = replace(idle("b", "c"), waiting_for="commits", missing=("d",))
-    assert "d: no peer yet." in sentences(new, link("b"), link("c"))
+    assert "d: not a known peer yet." in sentences(new, link("b"), link("c"))
 
 
 def test_whatever_a_replica_waits_for_has_a_sentence() -> None:

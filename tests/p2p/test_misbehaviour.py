@@ -199,7 +199,7 @@ async def test_a_peer_that_takes_no_bytes_or_says_nothing_is_dropped(harness, wa
         seen = len(node.payloads)
         stuck.message(b"\x01\x20alive")
         await wait_until(lambda n=seen: len(node.payloads) > n or not node.sees("mallory"))
-    assert node.view("mallory").last_error == "takes no bytes"
+    assert node.view("mallory").last_error == "write stalled"
 
     mute = await harness.raw_peer(node)
     await mute.handshake()

@@ -104,7 +104,7 @@ async def test_a_dead_connection_gives_way_soon_after_its_peer_dials_again(harne
     again = await harness.raw_peer(node)
     assert (await again.handshake(instance=b"1" * 16)).code == "hello.duplicate"
     await wait_until(lambda: not node.sees("mallory"))
-    assert node.view("mallory").last_error == "silent when asked"
+    assert node.view("mallory").last_error == "no response to a probe"
 
 
 async def test_a_restarted_peer_is_connected_again(harness, wait_until):

@@ -80,7 +80,7 @@ async def test_a_dialler_refuses_an_address_where_somebody_else_answers(
     alice.network.set_members([replace(bob.card, addresses=carol.card.addresses), carol.card])
     for node in (bob, carol):
         node.network.set_members([replace(alice.card, addresses=())])
-    await wait_until(lambda: "another member" in (alice.view("bob").last_error or ""))
+    await wait_until(lambda: "a different member" in (alice.view("bob").last_error or ""))
     assert alice.sees("bob") == ()
 
 
@@ -229,7 +229,7 @@ class TestSlowLoris:
         node.network.set_members(
             [PeerAddress("bob", identity("bob").certificate_der, (f"127.0.0.1:{port}",))]
         )
-        await wait_until(lambda: "no answer in time" in (node.view("bob").last_error or ""))
+        await wait_until(lambda: "timed out" in (node.view("bob").last_error or ""))
         await node.stop()
         server.close()
         await server.wait_closed()

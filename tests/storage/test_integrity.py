@@ -251,7 +251,7 @@ def test_a_deleted_store_starts_from_nothing_again(grown: Chain) -> None:
 
 def test_a_newer_format_is_refused(grown: Chain) -> None:
     grown.store._all.write_batch([(keyspace.FORMAT, bytes([keyspace.FORMAT_VERSION + 1]))])
-    with pytest.raises(StoreTooNew, match="this release reads"):
+    with pytest.raises(StoreTooNew, match="this software reads only up to"):
         LedgerStore.open(grown.store._all)
 
 

@@ -177,7 +177,7 @@ def test_nor_is_one_that_was_staged_while_the_tip_moved() -> None:
             return bucket
 
     second = tree.stage(Moving(), {b"second": b"2"})
-    with pytest.raises(AssertionError, match="another state"):
+    with pytest.raises(AssertionError, match="a different state"):
         tree.apply(second)
 
 

@@ -318,7 +318,7 @@ def test_votes_that_are_there_are_not_given_up(directory: Path) -> None:
     saved(directory, (b"one", {}))
     store = VoteStore(directory)
     store.load()
-    with pytest.raises(AssertionError, match="never be forgotten"):
+    with pytest.raises(AssertionError, match="never be discarded"):
         store.accept_loss(b"no need")
     assert store.overrides() == ()
     store.close()

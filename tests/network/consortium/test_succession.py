@@ -73,7 +73,7 @@ async def test_records_of_a_former_member_stay_readable_through_its_successor(
 
     await async_until(knows_it_left)
     logs = "".join(each.read_text() for each in (network.path / A / "log").iterdir())
-    assert "a vote has released this organization" in logs
+    assert "this organization was removed from the consortium" in logs
     assert A not in (await network.get(B))["peers"]
     with pytest.raises(ApiError):
         async with network.api(B, A) as api:

@@ -46,7 +46,7 @@ async def test_a_network_split_in_half_commits_nothing_and_reports_why(
     assert output["missing"] == ["manufacturer", "wholesaler"]
     text = faulty_network.run("why-stalled", "--node", "wholesaler").out.decode()
     for name in ("hospital-a", "hospital-b"):
-        assert f"{name}: the link is cut by the development switch." in text
+        assert f"{name}: the connection was cut for testing." in text
     assert {node["height"] for node in faulty_network.nodes().values()} == {before["height"]}
 
     async def committed() -> bool:

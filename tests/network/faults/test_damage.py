@@ -107,7 +107,7 @@ async def test_a_node_with_a_damaged_vote_record_does_not_vote(faulty_network: T
 
     await async_until(given_up)
     output = faulty_network.run("why-stalled", "--node", DAMAGED).out.decode()
-    assert "does not know all its votes, and casts none until that is safe" in output
+    assert "vote record is incomplete, so it abstains until voting is safe" in output
     assert (await faulty_network.get("hospital-b"))["height"] == before["height"]
 
     faulty_network.testnet("restart", "manufacturer")

@@ -65,14 +65,14 @@ async def test_members_can_vote_with_full_disks_and_resume_when_space_is_freed(
     await network.wait_for_agreement(await network.commit(AT))
     for each in directories:
         fill_up(each, 10)
-    wait_for_log(directories, "the disk fills up")
+    wait_for_log(directories, "the disk is filling up")
     wait_for_disk_level(directories[0], "scarce")
     assert medlock("peers", "--dir", directories[0].path).out.count(b"% free (scarce)") == 3
     await network.wait_for_agreement(await network.commit(AT))
 
     for each in directories:
         fill_up(each, 3)
-    wait_for_log(directories, "writes of clients are refused")
+    wait_for_log(directories, "rejecting client writes")
     for name in NODES:
         with pytest.raises(ApiError) as rejected:
             await network.commit(name, deadline_s=3.0)
@@ -81,7 +81,7 @@ async def test_members_can_vote_with_full_disks_and_resume_when_space_is_freed(
 
     for each in directories:
         (each.path / "ballast").unlink()
-    wait_for_log(directories, "the disk has room again")
+    wait_for_log(directories, "the disk has enough free space again")
     wait_for_disk_level(directories[0], "enough")
     await network.wait_for_agreement(await network.commit(AT))
 

@@ -171,9 +171,9 @@ def test_signals_of_log_rotation_and_closed_terminals_reload(
     directory = Directory(faulty_network.path / AT)
     process = directory.running()
     assert process is not None
-    before = log(directory).count("configuration was reloaded")
+    before = log(directory).count("configuration reloaded")
     os.kill(process.pid, getattr(signal, name))
-    until(lambda: log(directory).count("configuration was reloaded") > before)
+    until(lambda: log(directory).count("configuration reloaded") > before)
     assert directory.running() == process
 
 
