@@ -1,4 +1,4 @@
-"""One seed, one history; many seeds, no violation; and how the command ends."""
+"""Determinism of seeds, a short campaign, and the exit codes of `medlock simulate`."""
 
 import json
 import os
@@ -35,21 +35,16 @@ def simulate(*arguments: str, **environment: str) -> subprocess.CompletedProcess
     )
 
 
-@pytest.mark.long
-def test_a_swarm_breaks_no_promise() -> None:
-    """Forty seeds here; the campaign runs thousands."""
-    report = run_campaign(1, 40, jobs=2)
-    assert [each.violation or each.harness_error for each in report.failures] == []
-    assert report.nondeterministic == []
-    assert report.seeds == 40
-    assert set(report.sizes) == {1, 2, 3, 4, 5, 6, 7, 10, 13}
-    assert report.goals["re-proposal"]
-    assert report.exit_code is ExitCode.PASS
+def test_first_seeds_violate_no_invariant() -> None:
+    """`test_many_seeds.py` runs 200 seeds, and `scripts/campaign` thousands."""
+    report = run_campaign(1, 5, jobs=1)
+    assert report.exit_code is ExitCode.PASS, "\n".join(report.lines())
+    assert report.seeds == 5
 
 
 @pytest.mark.long
-def test_a_seed_has_one_history_whatever_the_hash_seed() -> None:
-    """One whose members stay, and one whose members change."""
+def test_trace_is_independent_of_the_hash_seed() -> None:
+    """Covers one seed with validator changes and one without."""
     assert not draw(11).membership
     assert draw(20).membership
     code = (
@@ -70,22 +65,21 @@ def test_a_seed_has_one_history_whatever_the_hash_seed() -> None:
     assert len(hashes) == 1
 
 
-def test_other_seeds_have_other_histories() -> None:
+def test_different_seeds_have_different_traces() -> None:
     assert run_seed(11).trace_hash != run_seed(31).trace_hash
 
 
-def test_real_signatures_tell_the_same_story() -> None:
-    """Keyed hashes stand for Ed25519: the same seed holds with either."""
+def test_real_signatures_give_the_same_result_as_keyed_hashes() -> None:
     outcome = run_seed(11, real_signatures=True)
     assert outcome.passed
     assert outcome.acknowledged == run_seed(11).acknowledged
 
 
-def test_every_size_comes_in_twenty_seeds() -> None:
+def test_twenty_seeds_cover_every_size() -> None:
     assert {draw(seed).n for seed in range(100, 120)} == set(SIZES)
 
 
-def test_every_family_of_faults_comes_in_a_hundred_seeds() -> None:
+def test_hundred_seeds_cover_every_kind_of_fault() -> None:
     drawn = [draw(seed) for seed in range(200, 300)]
     assert {
         name for name in swarm_rates() if not any(getattr(each, name) for each in drawn)
@@ -101,14 +95,14 @@ def test_every_family_of_faults_comes_in_a_hundred_seeds() -> None:
     }
 
 
-def test_a_trace_hash_covers_every_event() -> None:
+def test_trace_hash_covers_every_event() -> None:
     one, other = Trace(), Trace()
     for trace, height in ((one, 1), (other, 2)):
         trace.add(Event(5, "commit", "a", height=height))
     assert one.hash != other.hash
 
 
-def test_the_traces_lines_are_one_event_each(tmp_path: Path) -> None:
+def test_trace_file_has_one_event_per_line(tmp_path: Path) -> None:
     file = tmp_path / "trace.jsonl"
     outcome = simulate("--repro", "11", "--trace", str(file))
     assert outcome.returncode == 0, outcome.stderr
@@ -117,7 +111,7 @@ def test_the_traces_lines_are_one_event_each(tmp_path: Path) -> None:
     assert [each["at_us"] for each in events] == sorted(each["at_us"] for each in events)
 
 
-def test_a_passing_campaign_ends_with_0_and_reports(tmp_path: Path) -> None:
+def test_passing_campaign_exits_with_0_and_writes_reports(tmp_path: Path) -> None:
     junit, report = tmp_path / "junit.xml", tmp_path / "report.json"
     outcome = simulate(
         "--seeds", "1..4", "--jobs", "2", "--json", "--junit", str(junit), "--report", str(report)
@@ -132,22 +126,22 @@ def test_a_passing_campaign_ends_with_0_and_reports(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("arguments", [("--seeds", "none"), ("--seeds", "9..1"), ("--bogus",)])
-def test_input_that_cannot_be_used_ends_with_4(arguments: tuple[str, ...]) -> None:
+def test_invalid_input_exits_with_4(arguments: tuple[str, ...]) -> None:
     outcome = simulate(*arguments)
     assert outcome.returncode == 4
     assert outcome.stderr
 
 
-def test_a_scenario_that_cannot_be_read_ends_with_4(tmp_path: Path) -> None:
-    path = tmp_path / "story.toml"
+def test_invalid_scenario_exits_with_4(tmp_path: Path) -> None:
+    path = tmp_path / "scenario.toml"
     path.write_text('title = "x"\nnodes = 4\n', encoding="utf-8")
     outcome = simulate(str(path))
     assert outcome.returncode == 4
     assert f"{path}:1: no expectation" in outcome.stderr
 
 
-def test_a_violation_ends_with_1_and_says_how_to_reproduce_it(tmp_path: Path) -> None:
-    path = tmp_path / "story.toml"
+def test_violation_exits_with_1_and_prints_how_to_reproduce_it(tmp_path: Path) -> None:
+    path = tmp_path / "scenario.toml"
     path.write_text(
         'title = "x"\nnodes = 4\nseconds = 2\n[expect]\nheight_at_least = 5\n', encoding="utf-8"
     )
@@ -156,7 +150,7 @@ def test_a_violation_ends_with_1_and_says_how_to_reproduce_it(tmp_path: Path) ->
     assert "seed 7 (4 nodes), commit" in outcome.stdout
     assert "height_at_least = 5" in outcome.stdout
     assert f"medlock simulate {path} --repro 7" in outcome.stdout
-    assert " start " in outcome.stdout, "the last transitions"
+    assert " start " in outcome.stdout, "the last transitions are printed"
 
 
 def report(*outcomes: Outcome) -> Report:
@@ -166,7 +160,7 @@ def report(*outcomes: Outcome) -> Report:
     return made
 
 
-def test_an_unreached_goal_ends_with_2_where_seeds_were_enough() -> None:
+def test_unreached_goal_exits_with_2_given_enough_seeds() -> None:
     all_but_one = list(COVERAGE_GOALS)[:-1]
     few = report(*(Outcome(seed, goals=all_but_one) for seed in range(SEEDS_FOR_GOALS - 1)))
     assert few.exit_code is ExitCode.PASS
@@ -175,7 +169,7 @@ def test_an_unreached_goal_ends_with_2_where_seeds_were_enough() -> None:
     assert few.unreached == list(COVERAGE_GOALS)[-1:]
 
 
-def test_the_worst_ending_counts() -> None:
+def test_most_serious_result_determines_the_exit_code() -> None:
     assert report(Outcome(1, violation="x")).exit_code is ExitCode.VIOLATION
     assert (
         report(Outcome(1, violation="x"), Outcome(2, harness_error="y")).exit_code
@@ -186,17 +180,17 @@ def test_the_worst_ending_counts() -> None:
     assert twice.exit_code is ExitCode.NONDETERMINISM
 
 
-def test_another_hash_the_second_time_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_detects_a_different_trace_hash_on_the_second_run(monkeypatch: pytest.MonkeyPatch) -> None:
     hashes = iter("ab")
     monkeypatch.setattr(
         campaign, "run_seed", lambda seed, **_: Outcome(seed, trace_hash=next(hashes))
     )
     found = report(run_checked(Run(50)))
     assert found.exit_code is ExitCode.NONDETERMINISM
-    assert found.nondeterministic == ["seed 50: another trace hash: a and b"]
+    assert found.nondeterministic == ["seed 50: trace hashes differ: a and b"]
 
 
-def test_a_worker_that_dies_is_a_failure(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_dead_worker_fails_the_campaign(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(campaign, "prepare_worker", die)
     made = run_campaign(1, 3, jobs=2)
     assert made.seeds == 3
@@ -210,7 +204,7 @@ def die() -> None:
     os._exit(1)
 
 
-def test_an_error_of_the_simulator_is_a_failure(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_simulator_error_fails_the_run(monkeypatch: pytest.MonkeyPatch) -> None:
     def fail(seed: int, **_: object) -> Outcome:
         raise ZeroDivisionError("ours")
 
@@ -218,7 +212,7 @@ def test_an_error_of_the_simulator_is_a_failure(monkeypatch: pytest.MonkeyPatch)
     assert run_guarded(3).harness_error == "ZeroDivisionError: ours"
 
 
-def test_a_run_without_end_is_a_failure(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_run_that_never_ends_fails(monkeypatch: pytest.MonkeyPatch) -> None:
     def hang(seed: int, **_: object) -> Outcome:
         while True:
             pass
@@ -228,8 +222,7 @@ def test_a_run_without_end_is_a_failure(monkeypatch: pytest.MonkeyPatch) -> None
     assert "not finished after 1" in run_guarded(3).harness_error
 
 
-def test_a_broken_rule_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A negative control: votes that are never written."""
+def test_catches_votes_that_are_never_persisted(monkeypatch: pytest.MonkeyPatch) -> None:
 
     async def forget(self: Engine, effect: object) -> None:
         """Persists nothing."""

@@ -1,5 +1,4 @@
-"""What whole nodes say of themselves while things happen: the reasons of `node.condition`, when
-they are due and never else."""
+"""Simulated nodes report a reason for not being ready exactly when it applies."""
 
 from consensus.messages import NewView, Packet, PrePrepare
 from node.condition import STALLED_TIMEOUTS
@@ -16,7 +15,7 @@ def codes(simulation: Simulation, name: str) -> list[str]:
 
 
 def watched(simulation: Simulation, seconds: float, *names: str) -> set[tuple[str, str]]:
-    """All reasons that these nodes gave, asked a hundred times a second."""
+    """Polls the nodes every 10 ms and returns every (node, reason) that they report."""
     found = set()
     for _ in range(round(100 * seconds)):
         simulation.advance(0.01)
@@ -24,8 +23,8 @@ def watched(simulation: Simulation, seconds: float, *names: str) -> set[tuple[st
     return found
 
 
-def test_a_network_at_work_has_nothing_to_say() -> None:
-    """Blocks come, large attachments are on their way, and the primary is replaced."""
+def test_working_network_reports_no_problems() -> None:
+    """Covers ordinary blocks, large attachments and a view change."""
     with Simulation(seed=3) as simulation:
         simulation.start()
         simulation.advance(5)
@@ -42,7 +41,7 @@ def test_a_network_at_work_has_nothing_to_say() -> None:
         assert {each.state for each in submissions} == {"acknowledged"}
 
 
-def test_a_node_that_was_away_is_behind_until_it_has_caught_up() -> None:
+def test_restarted_node_reports_being_behind_until_it_catches_up() -> None:
     with Simulation() as simulation:
         simulation.start()
         simulation.crash("d")
@@ -59,8 +58,8 @@ def test_a_node_that_was_away_is_behind_until_it_has_caught_up() -> None:
         assert simulation.height("d") == simulation.height("a")
 
 
-def test_transactions_that_make_no_progress_are_named() -> None:
-    """All are connected, and no proposal arrives anywhere."""
+def test_reports_stalled_transactions() -> None:
+    """All nodes are connected, but every proposal is lost."""
 
     def is_lost(_: Frame, packet: Packet | None) -> bool:
         return packet is not None and isinstance(packet.signed.message, PrePrepare | NewView)

@@ -1,4 +1,4 @@
-"""What the simulator found in the shipped code, each as the story that shows it."""
+"""Regression tests for bugs that the simulator found in the product or in its own checkers."""
 
 import asyncio
 
@@ -14,9 +14,9 @@ from storage.keyspace import at_height
 from tests.simulator.seeded_bugs.scripts import HOUR_MS, have_sent, lose, start_connected
 
 
-def test_a_wrong_clock_does_not_condemn_a_block_for_ever() -> None:
-    """A node whose clock was an hour ahead took the transactions of a prepared block for expired,
-    refused the block, and held to that when its clock was right again and its vote was needed."""
+def test_block_rejected_by_a_wrong_clock_is_accepted_later() -> None:
+    """A node whose clock was an hour ahead rejected a prepared block as expired, and kept rejecting
+    it after the clock was corrected and its vote was needed."""
     with Simulation() as simulation:
         simulation.start()
         simulation.advance(1)
@@ -38,9 +38,8 @@ def test_a_wrong_clock_does_not_condemn_a_block_for_ever() -> None:
         simulation.until(lambda: submission.state == "acknowledged", within_s=60)
 
 
-def test_a_vote_is_said_again_by_who_lost_the_attachments_and_kept_the_vote() -> None:
-    """Found by seed 5557, and the checker's fault: a node whose database had rotted, and that began
-    anew, repeated the Prepare of its vote record and was taken to vote without attachments."""
+def test_node_may_repeat_a_persisted_vote_after_losing_its_attachments() -> None:
+    """The checker mistook the repeated Prepare of a wiped node for a vote without attachments."""
     with Simulation(seed=1) as simulation:
         simulation.start()
         simulation.advance(1)
@@ -62,9 +61,8 @@ def test_a_vote_is_said_again_by_who_lost_the_attachments_and_kept_the_vote() ->
         assert "prepare" in repeated
 
 
-def test_a_client_may_meet_the_rotten_database_of_its_node() -> None:
-    """Found by seed 12553, and the simulator's fault: what the API answers with status 500, the
-    simulated client took for the end of its node, unless it met it while it handed over."""
+def test_client_tolerates_a_corrupted_database_at_its_node() -> None:
+    """The simulated client treated what the API reports as status 500 as a crash of the node."""
     with Simulation() as simulation:
         simulation.start()
         simulation.advance(1)
@@ -74,21 +72,20 @@ def test_a_client_may_meet_the_rotten_database_of_its_node() -> None:
         again = simulation.submit("a", raw=first.raw)
         simulation.advance(1)
         assert again.state == "unknown"
-        assert "rotted" in again.error
+        assert "is corrupted" in again.error
         assert "a" in simulation.running
 
 
-def test_a_chain_ahead_of_its_members_goes_on() -> None:
-    """Found by seed 16357. Three clocks of four jumped an hour ahead, and a block was decided by
-    them. When the clocks were right again a block after it was refused as too far ahead of
-    everybody's clock, and what clients signed had expired."""
+def test_chain_that_is_ahead_of_all_clocks_continues() -> None:
+    """Three of four clocks jumped an hour ahead and decided a block. Once they were corrected, the
+    next block was rejected as too far ahead, and new transactions had already expired."""
     goals = CoverageTracker()
     with Simulation(standbys=1, observers=[goals]) as simulation:
         simulation.start()
         simulation.advance(1)
         for name in "abc":
             simulation.shift_clock(name, HOUR_MS)
-        # Its client's clock as well: by that of the others it could never be committed.
+        # The client's clock must be ahead too, or the transaction would be expired.
         raw = simulation.consortium.transaction("a", simulation.now_ms + HOUR_MS)
         submission = simulation.submit("a", raw=raw)
         simulation.until(lambda: submission.state == "acknowledged")
@@ -100,18 +97,18 @@ def test_a_chain_ahead_of_its_members_goes_on() -> None:
             simulation.until(lambda fresh=fresh: fresh.state == "acknowledged", within_s=20)  # type: ignore[misc]
         assert "chain ahead" in goals.reached
 
-        # Votes on members carry what somebody says at some time, and that has to be recent.
+        # Validator changes need recent readiness statements, so they must still work.
         simulation.membership.announce("e")
         simulation.until(lambda: not simulation.membership.pending)
         simulation.membership.admit("e")
         simulation.until(lambda: "e" in simulation.validators.current, within_s=20)
         passed_ms = simulation.signing_ms("a") - begun_ms
-        assert passed_ms == simulation.height("a") - 1, "a millisecond a block"
+        assert passed_ms == simulation.height("a") - 1, "each block should add one millisecond"
 
 
-def test_a_client_signs_again_whose_transaction_a_block_of_another_hour_overtook() -> None:
-    """The checker's fault: a block was prepared while clocks were an hour ahead, and decided after
-    they were right again; what the healed core had been given just before had expired by then."""
+def test_liveness_check_resubmits_a_transaction_that_a_future_block_expired() -> None:
+    """A block prepared while the clocks were an hour ahead was decided after they were corrected,
+    which expired the checker's own transaction."""
     views = DecisionViews()
     with Simulation(observers=[views]) as simulation:
         start_connected(simulation)
@@ -135,14 +132,13 @@ def test_a_client_signs_again_whose_transaction_a_block_of_another_hour_overtook
 
 
 class Staying(Adversary):
-    """Goes on while the others heal."""
+    """Keeps running while the network heals."""
 
     runs_during_healing = True
 
 
-def test_what_a_liar_learns_late_does_not_count_against_the_healed_core() -> None:
-    """Found by seed 205, and the checker's fault: a liar that goes on learnt only then of a height
-    that the core had decided before, in a late view."""
+def test_late_catch_up_of_an_adversary_does_not_fail_the_liveness_check() -> None:
+    """The checker blamed the healed core for an old high view that an adversary learned of late."""
     views = DecisionViews()
     with Simulation(byzantine={"d": Staying()}, observers=[views]) as simulation:
         start_connected(simulation)
@@ -153,13 +149,13 @@ def test_what_a_liar_learns_late_does_not_count_against_the_healed_core() -> Non
         simulation.until(lambda: submission.state == "acknowledged")
         simulation.until(lambda: [simulation.height(name) for name in "abcd"] == [1, 1, 1, 0])
         simulation.heal()
-        lose(simulation, PrePrepare, view=0)  # the core is slower than the liar
+        lose(simulation, PrePrepare, view=0)  # makes the core slower than the adversary
         require_liveness(simulation, ["a", "b", "c"], views)
         assert views.highest[1] >= 4
 
 
-def test_what_a_fast_clock_signed_is_committed_once_it_is_valid() -> None:
-    """Until then the other nodes refuse it, which the check of liveness took for a stall."""
+def test_transaction_signed_by_a_fast_clock_commits_once_it_is_valid() -> None:
+    """The other nodes reject it until then, which the liveness check mistook for a stall."""
     with Simulation() as simulation:
         simulation.start()
         simulation.advance(1)
@@ -172,8 +168,8 @@ def test_what_a_fast_clock_signed_is_committed_once_it_is_valid() -> None:
         simulation.until(lambda: simulation.has_transaction("a", submission.id), 120)
 
 
-def test_a_transaction_whose_attachment_the_core_lacks_is_not_owed() -> None:
-    """Its node lost the upload with its power, and got the transaction back from a peer."""
+def test_liveness_check_exempts_a_transaction_whose_attachment_is_lost() -> None:
+    """The node lost the upload in a power loss and got the transaction back from a peer."""
     views = DecisionViews()
     with Simulation(observers=[views]) as simulation:
         simulation.start()
@@ -192,7 +188,7 @@ def test_a_transaction_whose_attachment_the_core_lacks_is_not_owed() -> None:
         assert not simulation.has_transaction("b", submission.id)
 
 
-def test_a_cancelled_task_that_still_closes_a_file_is_no_leak() -> None:
+def test_canceled_task_that_is_still_cleaning_up_is_not_a_leak() -> None:
     async def fetch() -> None:
         try:
             await asyncio.Event().wait()

@@ -1,5 +1,4 @@
-"""Nothing real can be reached from a run: no wall clock, no entropy, no thread, no socket. And
-nothing of it stays when it is over."""
+"""A run uses no real clock, entropy, thread or socket, and leaves no objects behind."""
 
 import asyncio
 import gc
@@ -22,7 +21,7 @@ from simulator.run import run_seed
 from simulator.simulation import Simulation
 
 _BOOKKEEPING = ("prometheus_client", "logging")
-"""They stamp what nobody in a simulation reads."""
+"""These modules read the clock only for timestamps that a simulation never uses."""
 
 
 def forbid(name: str, real: Callable[..., object]) -> Callable[..., object]:
@@ -36,7 +35,7 @@ def forbid(name: str, real: Callable[..., object]) -> Callable[..., object]:
 
 
 @pytest.mark.parametrize("seed", [1, 4, 7, 12])
-def test_a_run_reaches_nothing_real(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_run_uses_no_real_resources(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     for module, names in (
         (time, ("time", "time_ns", "monotonic", "monotonic_ns", "sleep")),
         (os, ("urandom", "fsync", "open")),
@@ -56,7 +55,7 @@ def reject(engine: Engine) -> NoReturn:
 
 
 def rejection(engine: Engine, simulation: Simulation) -> Input:
-    """As it comes from where the engine validates: with the frames that it went through."""
+    """Returns a failed validation whose traceback references the engine."""
     del simulation
     try:
         reject(engine)
@@ -65,7 +64,7 @@ def rejection(engine: Engine, simulation: Simulation) -> Input:
 
 
 def proof(engine: Engine, simulation: Simulation) -> Input:
-    """As it comes from the synchronisation, which waits until the engine is through with it."""
+    """Returns a catch-up input whose event references the loop."""
     del engine
     done = asyncio.Event()
     done._loop = simulation.loop  # type: ignore[attr-defined]
@@ -73,17 +72,17 @@ def proof(engine: Engine, simulation: Simulation) -> Input:
 
 
 @pytest.mark.parametrize("late", [rejection, proof])
-def test_a_simulation_that_ends_in_the_midst_of_things_is_garbage(
+def test_interrupted_simulation_is_garbage_collected(
     late: Callable[[Engine, Simulation], Input],
 ) -> None:
-    """A worker of a campaign has thousands of them, one after the other."""
+    """A campaign worker runs thousands of simulations, so none may leak."""
     with Simulation() as simulation:
         simulation.start()
         simulation.advance(1)
         process = simulation.machines["a"].process
         assert process is not None
         engine = process.node.engine
-    engine.offer(late(engine, simulation))  # nobody takes it any more
+    engine.offer(late(engine, simulation))  # the engine has stopped and never reads it
     left = weakref.ref(engine)
     del simulation, process, engine
     gc.collect()

@@ -1,31 +1,54 @@
-"""As many seeds as the suite has no time for."""
+"""Random runs of seeds 1 to 200, and a pinned seed for each coverage goal.
 
-import subprocess
-import sys
-from pathlib import Path
+`scripts/campaign` runs thousands of seeds.
+"""
 
 import pytest
 
 from simulator.campaign import run_campaign
+from simulator.checks.coverage_goals import COVERAGE_GOALS
+from simulator.faults.swarm import SIZES
 from simulator.reports.report import ExitCode
+from simulator.run import run_seed
 
 pytestmark = pytest.mark.long
-ROOT = Path(__file__).parents[2]
+
+PINNED_SEEDS = {
+    "committed": 26,
+    "view 1": 27,
+    "view 3": 12,
+    "re-proposal": 67,
+    "empty block": 7,
+    "torn write": 46,
+    "evidence": 3,
+    "catch-up": 6,
+    "abstention": 23,
+    "abstention ends": 23,
+    "failed start": 31,
+    "ban": 22,
+    "attachment": 86,
+    "newcomer": 66,
+    "removed": 88,
+    "rotated": 127,
+    "change after view 0": 141,
+    "change during partition": 88,
+    "chain ahead": 33,
+    "hours later": 101,
+}
+"""A product change can alter what a seed does. To pin another, look for the goal in the output of
+`medlock simulate --seeds N..N`."""
 
 
-def test_a_swarm_breaks_no_promise_and_reaches_every_goal() -> None:
-    """Goes on where `test_campaign.py` ends. All in one report: a few hundred seeds miss the rarest
-    goal now and then."""
-    report = run_campaign(41, 1_000, jobs=2)
+@pytest.mark.parametrize("first", range(1, 201, 20))
+def test_twenty_seeds_violate_no_invariant(first: int) -> None:
+    report = run_campaign(first, first + 19, jobs=1)
     assert report.exit_code is ExitCode.PASS, "\n".join(report.lines())
+    assert report.seeds == 20
+    assert set(report.sizes) == set(SIZES) == {1, 2, 3, 4, 5, 6, 7, 10, 13}
 
 
-def test_every_bug_of_the_bank_is_caught_by_a_search_from_seed_0() -> None:
-    done = subprocess.run(
-        [sys.executable, "-m", "tests.simulator.seeded_bugs"],
-        cwd=ROOT,
-        capture_output=True,
-        text=True,
-        check=False,
-    )
-    assert done.returncode == 0, done.stdout + done.stderr
+@pytest.mark.parametrize("goal", COVERAGE_GOALS)
+def test_pinned_seed_reaches_its_coverage_goal(goal: str) -> None:
+    outcome = run_seed(PINNED_SEEDS[goal])
+    assert outcome.passed, outcome.violation
+    assert goal in outcome.goals

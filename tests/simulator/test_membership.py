@@ -1,4 +1,4 @@
-"""Who votes changes while a simulated network runs: what the simulation makes of it."""
+"""Validator set and key changes in a running simulated network."""
 
 from collections.abc import Callable
 from typing import Any
@@ -32,7 +32,7 @@ def settled(simulation: Simulation) -> bool:
 
 
 def decided(simulation: Simulation, *names: str) -> bool:
-    """All of `names` hold what the furthest one does."""
+    """Returns whether all of `names` are at the highest height."""
     return {simulation.height(name) for name in names} == {max(simulation.heights().values())}
 
 
@@ -42,8 +42,8 @@ def validator_removal(simulation: Simulation, name: str) -> Any:
     return process.backend.status()["validator_removal"]
 
 
-def test_who_lost_its_seat_is_told_when_the_others_can_go_on_without_it() -> None:
-    """Of two validators, b has decided its own removal, and a lacks the vote of b for it."""
+def test_removed_validator_reports_when_it_is_safe_to_stop() -> None:
+    """Of two validators, b has committed its own removal, but a still needs b's vote for it."""
     with Simulation(2, standbys=2) as simulation:
         simulation.start()
         simulation.advance(1)
@@ -52,7 +52,7 @@ def test_who_lost_its_seat_is_told_when_the_others_can_go_on_without_it() -> Non
         replica = simulation.machines["b"].process.node.engine.replica
 
         def is_lost(frame: Frame, packet: Packet | None) -> bool:
-            """Its Commit for the removal, and all that it says once it has decided that."""
+            """Matches b's Commit for the removal, and everything that b sends afterward."""
             if frame.source != "b" or "b" not in replica.tip.validators:
                 return frame.source == "b"
             message = None if packet is None else packet.signed.message
@@ -74,7 +74,7 @@ def test_who_lost_its_seat_is_told_when_the_others_can_go_on_without_it() -> Non
 
 
 def just_acknowledged(simulation: Simulation) -> Submission:
-    """By a, this very moment: the others have not decided its block yet."""
+    """Returns a submission that a has just acknowledged and that some nodes still lack."""
     simulation.start()
     simulation.advance(1)
     submission = simulation.submit("a")
@@ -84,7 +84,7 @@ def just_acknowledged(simulation: Simulation) -> Submission:
 
 
 def admitted(simulation: Simulation, *standbys: str) -> None:
-    """All are up, and `standbys` vote."""
+    """Starts all nodes and admits `standbys` as validators."""
     simulation.start()
     simulation.advance(1)
     for name in standbys:
@@ -94,7 +94,7 @@ def admitted(simulation: Simulation, *standbys: str) -> None:
         simulation.until(lambda: settled(simulation))
 
 
-def test_a_newcomer_is_unknown_then_follows_then_votes() -> None:
+def test_new_member_is_unknown_then_observes_then_votes() -> None:
     goals = CoverageTracker()
     with Simulation(standbys=1, observers=[goals]) as simulation:
         simulation.start()
@@ -119,7 +119,7 @@ def test_a_newcomer_is_unknown_then_follows_then_votes() -> None:
         assert "newcomer" in goals.reached
 
 
-def test_a_removed_member_follows_and_its_word_is_not_needed() -> None:
+def test_removed_validator_follows_the_chain_and_is_not_needed() -> None:
     goals = CoverageTracker()
     with Simulation(standbys=1, observers=[goals]) as simulation:
         admitted(simulation)
@@ -131,7 +131,7 @@ def test_a_removed_member_follows_and_its_word_is_not_needed() -> None:
         assert "removed" in goals.reached
 
 
-def test_a_new_key_votes_from_the_block_after_it_on_also_after_a_restart() -> None:
+def test_rotated_key_votes_even_after_a_resync() -> None:
     goals = CoverageTracker()
     with Simulation(observers=[goals]) as simulation:
         admitted(simulation)
@@ -148,8 +148,8 @@ def test_a_new_key_votes_from_the_block_after_it_on_also_after_a_restart() -> No
         assert "rotated" in goals.reached
 
 
-def test_a_newcomer_that_is_down_is_not_admitted() -> None:
-    """Of two, both are needed: with a dead newcomer nothing would be decided any more."""
+def test_node_that_is_down_is_not_admitted() -> None:
+    """A quorum of two needs both validators, so admitting a stopped node would halt the chain."""
     with Simulation(1, standbys=2) as simulation:
         simulation.start()
         simulation.advance(1)
@@ -165,9 +165,8 @@ def test_a_newcomer_that_is_down_is_not_admitted() -> None:
         simulation.until(lambda: settled(simulation))
 
 
-def test_the_core_continues_from_a_change_that_one_machine_alone_has_decided() -> None:
-    """Four are left of five; three of them are a quorum of the four, but those who have not heard
-    of the removal need a fourth to decide it: the one that was removed."""
+def test_core_recovers_from_a_change_that_only_one_node_committed() -> None:
+    """Three of the remaining four are a quorum, but committing the removal takes four of five."""
     with Simulation(standbys=1) as simulation:
         views = DecisionViews()
         views.attach(simulation)
@@ -190,7 +189,7 @@ def test_the_core_continues_from_a_change_that_one_machine_alone_has_decided() -
         simulation.until(lambda: submission.state == "acknowledged", within_s=60)
 
 
-def test_the_core_is_a_quorum_of_whatever_a_change_under_way_may_make() -> None:
+def test_core_is_a_quorum_of_every_pending_validator_set() -> None:
     with Simulation(standbys=1) as simulation:
         admitted(simulation)
         simulation.membership.announce("e")
@@ -201,8 +200,7 @@ def test_the_core_is_a_quorum_of_whatever_a_change_under_way_may_make() -> None:
         assert len({"a", "b", "c", "d", "e"}.intersection(core)) >= 4
 
 
-def test_no_more_fail_than_any_set_on_the_way_allows() -> None:
-    """Whatever becomes of what is under way."""
+def test_no_reachable_validator_set_has_more_than_f_faulty_members() -> None:
     profile = FaultProfile(
         4,
         chaos_s=8,
@@ -224,7 +222,7 @@ def test_no_more_fail_than_any_set_on_the_way_allows() -> None:
     assert len(sizes) > 1
 
 
-def test_a_third_of_the_seeds_changes_its_members_and_no_seed_has_too_many() -> None:
+def test_third_of_the_seeds_change_validators_and_none_exceeds_f() -> None:
     drawn = [draw(seed) for seed in range(SHARE_SEEDS)]
     changing = [profile for profile in drawn if profile.membership]
     assert SHARE_SEEDS / 4 < len(changing) < SHARE_SEEDS / 2
@@ -236,7 +234,7 @@ def test_a_third_of_the_seeds_changes_its_members_and_no_seed_has_too_many() -> 
         assert sum(name in "abcdefghijklm"[: profile.n] for name in faulty) <= faults_max(profile.n)
 
 
-def test_liars_among_those_who_wait_are_admitted_where_one_may_lie() -> None:
+def test_byzantine_standby_is_admitted_if_f_allows_it() -> None:
     with Simulation(standbys=1, byzantine={"e": ADVERSARIES["double-voter"]()}) as simulation:
         admitted(simulation, "e")
         submissions = [simulation.submit("a") for _ in range(5)]
@@ -250,10 +248,9 @@ def test_liars_among_those_who_wait_are_admitted_where_one_may_lie() -> None:
         (require_receipts, "its receipt does not verify"),
     ],
 )
-def test_what_one_decided_this_very_moment_the_others_are_about_to(
+def test_receipt_checks_wait_for_nodes_that_are_one_block_behind(
     require: Callable[[Simulation, list[str]], None], broken: str
 ) -> None:
-    """Found by seeds 528 and 4807: others were a block behind, and the block not lost."""
     with Simulation() as simulation:
         submission = just_acknowledged(simulation)
         require(simulation, list(simulation.names))
@@ -265,8 +262,8 @@ def test_what_one_decided_this_very_moment_the_others_are_about_to(
 
 
 @pytest.mark.parametrize("byzantine", ["d", "f"])
-def test_a_liar_that_claims_to_be_ahead_cannot_hinder_a_change(byzantine: str) -> None:
-    """Whoever believes it is catching up for ever, and says of itself that it is not ready."""
+def test_false_height_claim_cannot_block_a_change(byzantine: str) -> None:
+    """A node that believed the claim would catch up forever and never report being ready."""
     adversaries = {byzantine: ADVERSARIES["height-inflater"]()}
     with Simulation(standbys=2, byzantine=adversaries) as simulation:
         admitted(simulation, "f", "e")
@@ -276,7 +273,7 @@ def test_a_liar_that_claims_to_be_ahead_cannot_hinder_a_change(byzantine: str) -
         simulation.until(lambda: settled(simulation), within_s=30)
 
 
-def test_changes_in_a_later_view_and_in_a_network_that_is_cut_are_goals() -> None:
+def test_changes_after_view_0_and_during_a_partition_are_coverage_goals() -> None:
     goals = CoverageTracker()
     with Simulation(5, observers=[goals]) as simulation:
         admitted(simulation)

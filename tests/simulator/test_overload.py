@@ -1,4 +1,4 @@
-"""Nodes that are too slow for their load: work takes the time of one processor, by transactions."""
+"""Overloaded nodes, simulated by charging CPU time for each transaction."""
 
 import asyncio
 from collections.abc import Callable
@@ -24,18 +24,18 @@ TRANSACTIONS = 256
 
 
 class Meter:
-    """What all nodes of a simulation did: transactions judged or executed, and bytes sent."""
+    """Counts the transactions validated or executed and the bytes sent by all nodes."""
 
     def __init__(self) -> None:
         self.work = 0
         self.sent_bytes = 0
         self.is_block = True
-        """Whether the present work is for a block."""
+        """Whether the current work is for a block."""
 
 
 class Processor:
-    """`Workers` of a node. A transaction takes `work_s`; blocks wait for blocks only, and what
-    comes in for what came in before, as in the two pools of threads of a node."""
+    """A `Workers` that takes `work_s` per transaction. Like a real node, it has one queue for
+    blocks and one for incoming transactions."""
 
     work_s = 0.0
     meter = Meter()
@@ -84,7 +84,7 @@ def metered(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @dataclass
 class Cost:
-    """Of one transaction."""
+    """The work and bytes per transaction, and the views and duration of the run."""
 
     work: float
     sent_bytes: float
@@ -93,7 +93,7 @@ class Cost:
 
 
 def load(block_s: float, n: int = 4) -> Cost:
-    """A backup gets many transactions at once, while executing a full block takes `block_s`."""
+    """Submits a burst to a backup while a full block takes `block_s` to execute."""
     Processor.work_s = block_s / BLOCK_TRANSACTIONS
     Processor.meter = meter = Meter()
     parameters = replace(PARAMETERS, block_transactions_max=BLOCK_TRANSACTIONS)
@@ -112,16 +112,16 @@ def load(block_s: float, n: int = 4) -> Cost:
 
 
 @pytest.mark.parametrize("n", [4, 10])
-def test_an_overloaded_network_does_not_send_everything_again(n: int) -> None:
-    """Up to eight members transactions are pushed, above they are announced and asked for."""
+def test_overload_causes_no_extra_retransmission(n: int) -> None:
+    """Transactions are pushed with up to eight members, and announced and requested with more."""
     quick, slow = load(0.02, n), load(2.0, n)
     assert slow.sent_bytes <= 1.1 * quick.sent_bytes
     assert slow.work <= 1.1 * quick.work
-    assert slow.views == {0}, "blocks are so small that they are decided in time"
-    # Each transaction is executed for its proposal and for the votes, one after the other.
+    assert slow.views == {0}, "blocks should be small enough to be decided in time"
+    # Each transaction is executed twice in sequence: for the proposal and for the votes.
     assert slow.seconds <= 1.5 * 2 * 2.0 * TRANSACTIONS / BLOCK_TRANSACTIONS
 
 
-def test_a_transaction_is_sent_to_each_member_once_however_many_there_are() -> None:
+def test_transaction_is_sent_to_each_member_once_at_any_size() -> None:
     few, many = load(0.02, 4), load(0.02, 10)
     assert many.sent_bytes / 9 <= 1.5 * few.sent_bytes / 3

@@ -1,5 +1,4 @@
-"""Rule 28 of docs/consensus.md over whole nodes: an old copy of a node's disk is recognised, and
-lets it vote again only when that is safe."""
+"""Tests rule 28 of docs/consensus.md with whole nodes: a node detects a rolled-back disk."""
 
 import pytest
 
@@ -7,12 +6,12 @@ from simulator.simulation import Simulation
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_a_node_that_runs_on_an_old_copy_of_its_disk_abstains(seed: int) -> None:
+def test_node_on_an_old_disk_image_abstains(seed: int) -> None:
     with Simulation(seed=seed) as simulation:
         simulation.start()
         _commit(simulation, 1)
         simulation.back_up("d")
-        simulation.crash("c")  # so that every certificate needs the vote of d
+        simulation.crash("c")  # every certificate now needs d's vote
         _commit(simulation, 4)
         simulation.crash("d")
         simulation.restore_backup("d", "image")
@@ -23,7 +22,7 @@ def test_a_node_that_runs_on_an_old_copy_of_its_disk_abstains(seed: int) -> None
         assert process.backend.reasons()[0].code == "votes.unknown"
         simulation.crash("d")
         simulation.start("d")
-        assert simulation.is_abstaining("d"), "a restart does not forget it"
+        assert simulation.is_abstaining("d"), "abstention should survive a restart"
         for _ in range(3):
             simulation.advance(4)
             _commit(simulation, 1)

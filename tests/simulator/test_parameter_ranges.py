@@ -1,4 +1,4 @@
-"""No value that a vote can give a parameter stops the chain."""
+"""No parameter value that a vote can set halts the chain."""
 
 import pytest
 
@@ -11,11 +11,11 @@ from tests.simulator.upgrades import AMENDED_S, amended
 LOWEST = {name: each.lowest for name, each in PARAMETER_RANGES.items()}
 HIGHEST = {name: each.highest for name, each in PARAMETER_RANGES.items()}
 DISTANT = NetworkConditions(delay_ms_min=20, delay_ms_max=80)
-"""A height takes longer here than the shortest time-out."""
+"""Delays at which a height takes longer than the shortest timeout."""
 
 
 def alone(name: str, value: int) -> dict[str, int]:
-    """The value, and that of another parameter where the two would contradict each other."""
+    """Returns the setting, plus any dependent parameter that must change with it."""
     values = {name: value}
     for lesser, greater in (
         ("timeout_base_ms", "timeout_ms_max"),
@@ -29,7 +29,7 @@ def alone(name: str, value: int) -> dict[str, int]:
 
 
 def other_than(name: str, value: int) -> int:
-    """The value in genesis; where that is `value`, the middle of the range."""
+    """Returns the genesis value, or the middle of the range if that equals `value`."""
     first: int = getattr(PARAMETERS, name)
     return first if first != value else (LOWEST[name] + HIGHEST[name]) // 2
 
@@ -42,7 +42,8 @@ def decides(simulation: Simulation) -> None:
 
 
 def survives(values: dict[str, int]) -> None:
-    """The network decides with `values`, loses its primary, decides, and votes them back."""
+    """Checks that the network commits with `values`, also without its primary, and can undo
+    them."""
     others = {name: other_than(name, value) for name, value in values.items()}
     with Simulation(4, conditions=DISTANT) as simulation:
         simulation.start()
@@ -58,14 +59,14 @@ def survives(values: dict[str, int]) -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("end", ["lowest", "highest"])
 @pytest.mark.parametrize("name", PARAMETER_RANGES)
-def test_the_chain_survives_each_end_of_each_range(name: str, end: str) -> None:
+def test_chain_survives_each_end_of_each_range(name: str, end: str) -> None:
     survives(alone(name, getattr(PARAMETER_RANGES[name], end)))
 
 
-def test_the_chain_survives_all_lowest_values_together() -> None:
+def test_chain_survives_all_lowest_values_together() -> None:
     survives(LOWEST)
 
 
 @pytest.mark.long
-def test_the_chain_survives_all_highest_values_together() -> None:
+def test_chain_survives_all_highest_values_together() -> None:
     survives(HIGHEST)

@@ -1,12 +1,12 @@
-"""The fixture `medlock_network`, in projects of their own."""
+"""The `medlock_network` fixture, as used from separate projects."""
 
 import re
 from pathlib import Path
 
 import pytest
 
-# `pytester` runs its projects in this process and takes out of it what they import. What is here
-# already stays, so that a second project does not meet half of the modules twice.
+# `pytester` runs projects in this process and unloads the modules that they import. Importing the
+# simulator here keeps it loaded, so that later projects do not get duplicate modules.
 import simulator.simulation  # noqa: F401
 
 pytest_plugins = ["pytester"]
@@ -14,7 +14,7 @@ PAGE = Path(__file__).parents[2] / "docs" / "testing-on-medlock.md"
 
 
 def project(pytester: pytest.Pytester, source: str, mode: str = "auto") -> tuple[str, ...]:
-    """A project with one test file; returns the arguments for its asyncio plugin."""
+    """Creates a project with one test file and returns the arguments for its asyncio mode."""
     pytester.makepyfile(test_it=source)
     if mode == "none":
         return ("-p", "no:asyncio")
@@ -24,7 +24,7 @@ def project(pytester: pytest.Pytester, source: str, mode: str = "auto") -> tuple
     return ()
 
 
-def test_the_documented_example_runs(pytester: pytest.Pytester) -> None:
+def test_documented_example_runs(pytester: pytest.Pytester) -> None:
     example = re.search(r"```python\n(.*?)```", PAGE.read_text(), re.DOTALL)
     assert example is not None
     arguments = project(pytester, example.group(1))
@@ -32,7 +32,7 @@ def test_the_documented_example_runs(pytester: pytest.Pytester) -> None:
 
 
 @pytest.mark.parametrize("mode", ["strict", "none"])
-def test_it_needs_no_plugin_for_asyncio_and_no_mode_of_it(
+def test_works_in_strict_mode_and_without_an_asyncio_plugin(
     pytester: pytest.Pytester, mode: str
 ) -> None:
     source = """
@@ -43,7 +43,7 @@ def test_it_needs_no_plugin_for_asyncio_and_no_mode_of_it(
     pytester.runpytest(*project(pytester, source, mode)).assert_outcomes(passed=1)
 
 
-def test_it_lives_beside_asyncio_tests_that_do_not_use_it(pytester: pytest.Pytester) -> None:
+def test_coexists_with_ordinary_asyncio_tests(pytester: pytest.Pytester) -> None:
     arguments = project(
         pytester,
         """
@@ -73,7 +73,7 @@ def test_it_lives_beside_asyncio_tests_that_do_not_use_it(pytester: pytest.Pytes
     pytester.runpytest(*arguments).assert_outcomes(passed=3)
 
 
-def test_a_project_that_does_not_use_it_loads_nothing(pytester: pytest.Pytester) -> None:
+def test_loads_nothing_in_a_project_that_does_not_use_it(pytester: pytest.Pytester) -> None:
     project(
         pytester,
         """
@@ -89,10 +89,10 @@ def test_a_project_that_does_not_use_it_loads_nothing(pytester: pytest.Pytester)
     pytester.runpytest_subprocess().assert_outcomes(passed=1)
 
 
-def test_a_broken_promise_fails_the_test_and_says_how_to_see_it_again(
+def test_violation_fails_the_test_and_prints_how_to_reproduce_it(
     pytester: pytest.Pytester,
 ) -> None:
-    """Quorums of one: every node decides alone."""
+    """With a quorum of one, every node decides alone."""
     arguments = project(
         pytester,
         """
@@ -109,7 +109,7 @@ def test_a_broken_promise_fails_the_test_and_says_how_to_see_it_again(
     result.assert_outcomes(failed=1)
     result.stdout.fnmatch_lines(
         [
-            "*Violation: S5 at *: 1 members sealed it, 3 of 4 are needed",
+            "*Violation: S5 at *: the block has 1 valid seals; 3 of 4 are needed",
             "*an invariant was violated:",
             "*medlock: seed 7; reproduce: pytest 'test_it.py::test_alone' --medlock-seed 7",
         ]
@@ -117,7 +117,7 @@ def test_a_broken_promise_fails_the_test_and_says_how_to_see_it_again(
     assert "not reached" not in "".join(each for each in result.outlines if each.startswith("E "))
 
 
-def test_a_failed_assertion_names_its_seed(pytester: pytest.Pytester) -> None:
+def test_failure_names_its_seed(pytester: pytest.Pytester) -> None:
     arguments = project(
         pytester,
         """
@@ -131,7 +131,7 @@ def test_a_failed_assertion_names_its_seed(pytester: pytest.Pytester) -> None:
             while True:
                 await medlock_network.advance(1)
 
-        async def test_refused(medlock_network):
+        async def test_rejected(medlock_network):
             await medlock_network.acknowledged(await medlock_network.submit("a", raw=b"bad"))
         """,
     )
@@ -139,15 +139,15 @@ def test_a_failed_assertion_names_its_seed(pytester: pytest.Pytester) -> None:
     result.assert_outcomes(failed=6)
     result.stdout.fnmatch_lines(
         [
-            "*not within 5 virtual seconds*",
+            "*not met within 5 virtual seconds*",
             "*reproduce: pytest 'test_it.py::test_never?seed-1?'",
-            "*not within 60 virtual seconds*",
-            "*the transaction is refused*",
+            "*not met within 60 virtual seconds*",
+            "*the transaction is rejected*",
         ]
     )
 
 
-def test_the_same_seed_is_the_same_run(pytester: pytest.Pytester) -> None:
+def test_same_seed_gives_the_same_run(pytester: pytest.Pytester) -> None:
     arguments = project(
         pytester,
         """
@@ -173,14 +173,14 @@ def test_the_same_seed_is_the_same_run(pytester: pytest.Pytester) -> None:
 @pytest.mark.parametrize(
     ("source", "expected"),
     [
-        ("def test_it(medlock_network): pass", "*medlock_network is for async tests*"),
+        ("def test_it(medlock_network): pass", "*medlock_network needs an async test*"),
         (
             """
             import pytest
             @pytest.mark.medlock(nodes=7)
             async def test_it(medlock_network): pass
             """,
-            "*the marker is medlock(n=4, seed=0, seeds=0, within_s=3600), not*nodes*",
+            "*the marker medlock(n=4, seed=0, seeds=0, within_s=3600), got*nodes*",
         ),
         (
             """
@@ -192,9 +192,7 @@ def test_the_same_seed_is_the_same_run(pytester: pytest.Pytester) -> None:
         ),
     ],
 )
-def test_a_wrong_use_is_an_error_that_says_so(
-    pytester: pytest.Pytester, source: str, expected: str
-) -> None:
+def test_misuse_is_reported_clearly(pytester: pytest.Pytester, source: str, expected: str) -> None:
     arguments = project(pytester, source)
     result = pytester.runpytest(*arguments)
     assert result.ret != 0

@@ -1,4 +1,4 @@
-"""A connected quorum always moves: what one node holds reaches the others, whatever was lost."""
+"""A connected quorum always makes progress, whatever was lost earlier."""
 
 from collections.abc import Iterable
 
@@ -30,7 +30,7 @@ COUNT = 60
 
 
 def lose(simulation: Simulation, *kinds: Kind) -> None:
-    """No such frame of the owner arrives until `heal`."""
+    """Drops frames of `kinds` from `OWNER` until the network heals."""
 
     def is_lost(frame: Frame, _: Packet | None) -> bool:
         return frame.source == OWNER and frame.channel is Channel.BULK and frame.kind in kinds
@@ -56,9 +56,9 @@ def until_acknowledged(
 @pytest.mark.parametrize(
     "lost", [(Kind.TRANSACTIONS, Kind.ANNOUNCE), (Kind.TRANSACTIONS,), (Kind.ANNOUNCE,)]
 )
-def test_what_one_node_alone_holds_is_offered_again(n: int, lost: tuple[Kind, ...]) -> None:
-    """The owner has given up the primary, alone, and no timer of its replica runs; nobody else
-    knows that there is anything to do."""
+def test_transactions_known_to_one_node_are_offered_again(n: int, lost: tuple[Kind, ...]) -> None:
+    """The owner has left the view alone, so it has no timer, and no other node knows of any
+    work."""
     with started(n) as simulation:
         lose(simulation, *lost)
         submissions = [simulation.submit(OWNER) for _ in range(COUNT)]
@@ -68,7 +68,7 @@ def test_what_one_node_alone_holds_is_offered_again(n: int, lost: tuple[Kind, ..
 
 
 @pytest.mark.parametrize("n", [4, 10])
-def test_what_found_a_full_mempool_comes_again(n: int) -> None:
+def test_transactions_rejected_by_a_full_mempool_are_offered_again(n: int) -> None:
     with started(n) as simulation:
         pools = [
             process.node.parts.mempool
@@ -85,7 +85,9 @@ def test_what_found_a_full_mempool_comes_again(n: int) -> None:
         until_acknowledged(simulation, submissions, 15)
 
 
-def test_more_ids_than_are_asked_for_at_once_arrive_all(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_all_transactions_arrive_when_they_exceed_the_request_limit(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(gossip, "LIMITS", GossipLimits(asked_ids_max=COUNT // 4))
     with started(10) as simulation:
         submissions = [simulation.submit(OWNER) for _ in range(COUNT)]
@@ -93,8 +95,7 @@ def test_more_ids_than_are_asked_for_at_once_arrive_all(monkeypatch: pytest.Monk
 
 
 class SlowSource(Adversary):
-    """Answers each request for blocks with one right block, after nearly as long as others wait for
-    an answer; and claims to be further than everyone else."""
+    """Claims to be far ahead, and serves one correct block per request just before the timeout."""
 
     def outgoing(self, frame: Frame) -> Iterable[Frame]:
         if frame.channel is not Channel.BULK or frame.kind != Kind.BLOCK_RANGE:
@@ -131,13 +132,13 @@ def catching_up_s(byzantine: dict[str, Adversary]) -> float:
 
 
 @pytest.mark.parametrize("slow", ["a", "b", "c"])
-def test_one_slow_source_delays_nobody_who_catches_up(slow: str) -> None:
+def test_slow_source_does_not_delay_catch_up(slow: str) -> None:
     usual_s = catching_up_s({})
     assert catching_up_s({slow: SlowSource()}) <= 2 * usual_s
 
 
 class RequestFlooder(Adversary):
-    """Asks for a range of blocks 2,000 times a second."""
+    """Requests a range of blocks 2,000 times per second."""
 
     def begin(self) -> None:
         process = self.machine.process
@@ -151,7 +152,7 @@ class RequestFlooder(Adversary):
 
 
 def response_times_s(byzantine: dict[str, Adversary]) -> list[float]:
-    """How long `a`, which is slow, takes for each of twelve questions of `b`."""
+    """Returns the time that the slow node a takes for each of twelve requests from b."""
     with Simulation(4, byzantine=byzantine) as simulation:
         simulation.start()
         submission = simulation.submit("a")
@@ -166,18 +167,18 @@ def response_times_s(byzantine: dict[str, Adversary]) -> list[float]:
             task = simulation.loop.create_task(request, context=process.context)
             begun_s = simulation.now_s
             simulation.until(task.done, 10)
-            assert task.result() is not None, "no answer"
+            assert task.result() is not None, "no response"
             took_s.append(simulation.now_s - begun_s)
         return took_s
 
 
-def test_who_asks_much_does_not_crowd_out_who_asks_little() -> None:
+def test_request_flood_does_not_crowd_out_other_peers() -> None:
     usual_s = response_times_s({})
     assert sum(response_times_s({"d": RequestFlooder()})) <= 2 * sum(usual_s)
 
 
 class MessageFlooder(Adversary):
-    """Sends everyone 3,000 well-formed messages a second, each of which takes a while to check."""
+    """Sends every peer 3,000 well-formed messages per second that are expensive to verify."""
 
     def begin(self) -> None:
         process = self.machine.process
@@ -205,13 +206,12 @@ def deciding_s(byzantine: dict[str, Adversary]) -> float:
         return simulation.now_s - begun_s
 
 
-def test_votes_do_not_wait_behind_all_that_one_member_says() -> None:
+def test_message_flood_does_not_delay_votes() -> None:
     assert deciding_s({"d": MessageFlooder()}) <= 2 * deciding_s({})
 
 
-def test_the_engine_takes_packets_in_turn_and_drops_only_those_of_who_sends_too_many() -> None:
-    """Handed over at once: the simulated processor serves links in turn, so that by way of the
-    network no backlog reaches the engine."""
+def test_engine_serves_peers_round_robin_and_drops_only_the_flooders_packets() -> None:
+    """Calls the engine directly, because the simulated CPU would never let a backlog reach it."""
     faulty = Adversary()
     with Simulation(4, byzantine={"d": faulty}) as simulation:
         simulation.start()
@@ -227,7 +227,7 @@ def test_the_engine_takes_packets_in_turn_and_drops_only_those_of_who_sends_too_
         assert {engine._next_input().member for _ in range(2)} == {"b", "d"}
 
 
-def test_of_the_blocks_that_one_member_sends_unasked_one_waits_at_a_time() -> None:
+def test_queues_one_unsolicited_block_per_peer() -> None:
     with started(4) as simulation:
         simulation.isolate("d", abrupt=True)
         submission = simulation.submit("b")

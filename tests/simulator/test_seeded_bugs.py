@@ -1,7 +1,6 @@
-"""How we know that the checkers see: each finds what it is for, planted, and nothing where there is
-nothing.
+"""The checkers catch each seeded bug at its pinned seed, and report nothing without the bug.
 
-`python -m tests.simulator.seeded_bugs` searches for all bugs from seed 0; here are the pinned seeds.
+`python -m tests.simulator.seeded_bugs` searches from seed 0 instead.
 """
 
 from dataclasses import replace
@@ -20,7 +19,7 @@ from tests.simulator.seeded_bugs.scripts import slowed
 from tests.simulator.seeded_bugs.stress import CHECKED_AGAIN
 
 _unpatched: dict[tuple[Play, int], Outcome] = {}
-"""What the shipped code makes of a simulation and a seed: several bugs share them."""
+"""Outcomes of unpatched runs, cached because several bugs share a run."""
 
 
 def run_unpatched(play: Play, seed: int) -> Outcome:
@@ -31,7 +30,7 @@ def run_unpatched(play: Play, seed: int) -> Outcome:
 
 @pytest.mark.parametrize("bug", BUGS, ids=lambda bug: bug.name)
 @pytest.mark.long
-def test_a_planted_bug_is_caught_and_its_seed_passes_without(bug: Bug) -> None:
+def test_seeded_bug_is_caught_and_its_seed_passes_unpatched(bug: Bug) -> None:
     found = search(bug, range(bug.seed, bug.seed + SEEDS_NEAR))
     assert found.caught is not None, f"first noticed: {found.noticed_by or 'nothing'}"
 
@@ -40,26 +39,26 @@ def test_a_planted_bug_is_caught_and_its_seed_passes_without(bug: Bug) -> None:
 
 
 @pytest.mark.parametrize("checker", CHECKERS)
-def test_each_checker_is_the_first_to_report_some_bug(checker: str) -> None:
+def test_each_checker_is_first_to_catch_some_bug(checker: str) -> None:
     assert checker in {bug.caught_by for bug in BUGS}
 
 
-def test_the_bank_is_what_it_promises() -> None:
+def test_bugs_have_unique_names_and_valid_seeds() -> None:
     assert len(BUGS) >= 20
     assert len({bug.name for bug in BUGS}) == len(BUGS)
     assert all(0 <= bug.seed < SEEDS_MAX for bug in BUGS)
 
 
 @pytest.mark.parametrize("control", CONTROLS, ids=lambda control: control.name)
-def test_more_traitors_than_promised_are_noticed_and_no_fewer(control: Control) -> None:
+def test_more_than_f_faults_are_detected_and_f_faults_pass(control: Control) -> None:
     assert control.too_many(control.seed).invariant == control.caught_by
 
     allowed = control.allowed(control.seed)
     assert allowed.passed, allowed.violation
 
 
-def test_a_quorum_of_2f_plus_1_really_decides_twice(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Celo's and IBFT's bug, seen by its harm: S5 alone would report it sooner."""
+def test_quorum_of_2f_plus_1_forks_the_chain(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Shows the fork caused by Celo's and IBFT's bug, with S5 off because it would fire first."""
     play = split(6, "a", "bc", "def", invariants=(OneBlockPerHeight,))
     assert play(0).passed
 
@@ -80,17 +79,18 @@ def commits_a_large_record(conditions: NetworkConditions) -> bool:
 
 
 @pytest.mark.parametrize("kilobytes_per_s", [10, 20])
-def test_a_large_record_commits_over_narrow_links(kilobytes_per_s: int) -> None:
+def test_large_record_commits_over_slow_links(kilobytes_per_s: int) -> None:
     assert commits_a_large_record(NetworkConditions(link_ms_per_mb=1e6 / kilobytes_per_s))
 
 
-def test_a_bug_that_shows_only_where_work_takes_time() -> None:
-    """The bank catches it on slow processors; the same run passes where work is free."""
+def test_repeated_verification_is_invisible_without_cpu_costs() -> None:
     assert replace(CHECKED_AGAIN, play=slowed(work_ms_per_mb=0)).run(CHECKED_AGAIN.seed).passed
 
 
-def test_a_bug_that_shows_only_where_bytes_take_time(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A peer whose answer came too late is asked for as much again."""
+def test_missing_backoff_is_visible_only_with_bandwidth_limits(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """The bug never reduces the request size for a peer that responds too slowly."""
     narrow = NetworkConditions(link_ms_per_mb=25_000)
     assert commits_a_large_record(narrow)
 

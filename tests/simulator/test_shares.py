@@ -1,7 +1,6 @@
-"""Whatever one member fills, honest transactions take at most twice the usual time.
+"""A member that fills a bounded table at most doubles the time of honest transactions.
 
-Bytes take time here, on links and on processors. `FLOODERS` has one faulty member for each table
-that members can fill; whoever adds such a table adds a filler.
+These tests use per-byte costs. `FLOODERS` needs an adversary for every table that members can fill.
 """
 
 from abc import ABC, abstractmethod
@@ -56,7 +55,7 @@ TRANSACTIONS = 20
 
 
 class Flooder(Adversary, ABC):
-    """Says something again and again."""
+    """Repeatedly sends traffic that fills one table."""
 
     every_s = 0.02
 
@@ -71,16 +70,15 @@ class Flooder(Adversary, ABC):
 
     @abstractmethod
     def flood(self) -> None:
-        """Says it once."""
+        """Sends one round of traffic."""
 
     @property
     def height(self) -> int:
-        """The one that is being decided."""
+        """The height being decided."""
         assert self.machine.process is not None
         return self.machine.process.node.engine.replica.height
 
     def broadcast(self, message: BulkMessage) -> None:
-        """Sends it to all."""
         process = self.machine.process
         assert process is not None
         kind, payload = encode(message)
@@ -93,7 +91,7 @@ class Flooder(Adversary, ABC):
 
 
 class Packets(Flooder):
-    """New views that take long to check."""
+    """Sends NewViews that are expensive to verify."""
 
     def flood(self) -> None:
         view_change = ViewChange(self.height, 1, None)
@@ -111,7 +109,7 @@ class Contradictions(Flooder):
 
 
 class Votes(Flooder):
-    """For ever higher views, of this height and of all that are kept."""
+    """Sends votes for ever higher views, at the current height and every buffered one."""
 
     view = 1
 
@@ -133,7 +131,7 @@ class Votes(Flooder):
 
 
 class EarlyEvidence(Flooder):
-    """Against itself, for heights whose validators nobody knows yet."""
+    """Sends evidence against itself for heights whose validators are not known yet."""
 
     def flood(self) -> None:
         self.broadcast(EvidenceShare(tuple(self.item(view) for view in range(EVIDENCE_ITEMS_MAX))))
@@ -147,7 +145,7 @@ class EarlyEvidence(Flooder):
 
 
 class Requests(Flooder):
-    """For more than its links carry."""
+    """Requests more attachment data than its links can carry."""
 
     def begin(self) -> None:
         process = self.machine.process
@@ -179,7 +177,7 @@ class AttachmentAnnouncements(Flooder):
 
 
 class Offers(Flooder):
-    """Of what it never delivers."""
+    """Offers attachments that it never delivers."""
 
     every_s = 0.6
 
@@ -193,7 +191,7 @@ class Offers(Flooder):
 
 
 class ManyPrincipals(Flooder):
-    """Enrols principals, and sends transactions of each."""
+    """Enrolls many principals and sends transactions from each."""
 
     principals = 40
     count = 40
@@ -216,8 +214,7 @@ class ManyPrincipals(Flooder):
         return self.signed(())
 
     def signed(self, contents: tuple[bytes, ...], invented: int = 0) -> TransactionItem:
-        """A transaction of the next principal that names `contents`, which come along, and as many
-        attachments that do not exist."""
+        """Returns a transaction with `contents` inline and `invented` nonexistent attachments."""
         consortium, sender = self.simulation.consortium, next(self.senders)
         nonce, owner = consortium._next_nonce(), organization_owner(self.me)
         named = [(sha256(each).digest(), len(each)) for each in contents]
@@ -240,8 +237,8 @@ class ManyPrincipals(Flooder):
 
 
 class MissingAttachments(ManyPrincipals):
-    """Their transactions cannot be proposed, for they name attachments that do not exist, and wait
-    with others that came along."""
+    """Sends transactions that stay pending with their inline data, as other attachments are
+    missing."""
 
     count = 10
 
@@ -259,11 +256,11 @@ LOWER = {
         "node.member.WATCHED_MEMBER_MAX": 4,
     },
 }
-"""Limits that a few simulated seconds of traffic do not reach."""
+"""Lowered limits for the tables that a few seconds of traffic would not fill."""
 UPLOADS_BYTES_MAX, MEMPOOL_BYTES_MAX = 8 << 20, 200_000
 PARAMETERS = replace(parameters.PARAMETERS, block_transactions_max=16)
 FULL = 0.9
-"""Of a share: the next thing may be too large for the rest."""
+"""The fraction of a share that counts as full, since the next entry may not fit in the rest."""
 FLOODERS: dict[str, Callable[[], Flooder]] = {
     "packets": Packets,
     "evidence": Contradictions,
@@ -284,7 +281,7 @@ FLOODERS: dict[str, Callable[[], Flooder]] = {
 
 
 def fullness(simulation: Simulation, table: str) -> float:
-    """How much of one member's share the fullest table of that name holds."""
+    """Returns the highest usage of `table` at an honest node, as a fraction of a member's share."""
     shares = [0.0]
     for name in simulation.running:
         process = simulation.machines[name].process
@@ -309,7 +306,7 @@ def started(faulty: Adversary | None = None) -> Simulation:
 
 
 def deciding_s(simulation: Simulation) -> float:
-    """How long transactions take, one after the other."""
+    """Returns the time that `TRANSACTIONS` sequential transactions take."""
     begun_s = simulation.now_s
     for _ in range(TRANSACTIONS):
         submission = simulation.submit("b")
@@ -326,7 +323,7 @@ def usual_s() -> float:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("table", FLOODERS)
-def test_one_member_that_fills_a_table_delays_the_others_little(
+def test_member_that_fills_a_table_barely_delays_the_others(
     table: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for name, value in LOWER.get(table, {}).items():
@@ -336,7 +333,7 @@ def test_one_member_that_fills_a_table_delays_the_others_little(
         assert deciding_s(simulation) <= 2 * usual_s()
 
 
-def test_there_is_a_filler_for_every_table_that_members_can_fill() -> None:
+def test_every_table_that_members_can_fill_has_a_flooder() -> None:
     with started() as simulation:
         process = simulation.machines["a"].process
         assert process is not None
@@ -345,13 +342,11 @@ def test_there_is_a_filler_for_every_table_that_members_can_fill() -> None:
 
 
 KEPT = {"evidence", "kept evidence"}
-"""Tables whose entries do not end with time; docs/ARCHITECTURE.md says why."""
+"""Tables whose entries never expire; docs/ARCHITECTURE.md explains why."""
 
 
 @pytest.mark.parametrize("table", sorted(FLOODERS.keys() - KEPT))
-def test_what_a_member_has_left_in_a_table_expires(
-    table: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_entries_left_by_a_member_expire(table: str, monkeypatch: pytest.MonkeyPatch) -> None:
     for name, value in LOWER.get(table, {}).items():
         monkeypatch.setattr(name, value)
     monkeypatch.setattr("node.member.PENDING_ATTACHMENT_MS_MAX", 20_000)
@@ -364,5 +359,5 @@ def test_what_a_member_has_left_in_a_table_expires(
         simulation.until(lambda: fullness(simulation, table) > FULL / 2, 60)
         monkeypatch.setattr(faulty, "repeat", lambda: None)
         simulation.advance(15)
-        deciding_s(simulation)  # Votes and transactions expire by the height and time of the chain.
+        deciding_s(simulation)  # Votes and transactions expire by chain height and time.
         simulation.until(lambda: fullness(simulation, table) == 0, 1_200)

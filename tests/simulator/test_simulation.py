@@ -1,4 +1,4 @@
-"""Stories of whole networks in virtual time."""
+"""Whole networks in virtual time, under one fault at a time."""
 
 import asyncio
 import gc
@@ -33,7 +33,7 @@ def test_networks_of_every_size_commit(n: int) -> None:
         assert len({simulation.state_digest(name) for name in simulation.names}) == 1
 
 
-def test_a_dead_primary_is_replaced_and_comes_back() -> None:
+def test_crashed_primary_is_replaced_and_rejoins() -> None:
     with Simulation() as simulation:
         simulation.start()
         simulation.advance(1)
@@ -45,7 +45,7 @@ def test_a_dead_primary_is_replaced_and_comes_back() -> None:
         simulation.until(lambda: simulation.height("a") == simulation.height("b"))
 
 
-def test_half_a_network_decides_nothing_until_it_heals() -> None:
+def test_split_network_decides_nothing_until_it_heals() -> None:
     with Simulation() as simulation:
         simulation.start()
         simulation.advance(1)
@@ -57,7 +57,7 @@ def test_half_a_network_decides_nothing_until_it_heals() -> None:
         simulation.until(lambda: all_acknowledged(submission), within_s=20)
 
 
-def test_days_pass_for_clocks_and_cost_nothing() -> None:
+def test_skip_advances_clocks_without_running_the_loop() -> None:
     with Simulation() as simulation:
         simulation.start()
         simulation.advance(1)
@@ -73,7 +73,7 @@ def test_days_pass_for_clocks_and_cost_nothing() -> None:
         simulation.until(lambda: all_acknowledged(submission), within_s=20)
 
 
-def test_what_is_too_large_to_travel_is_uploaded_before() -> None:
+def test_large_attachment_is_uploaded_first() -> None:
     with Simulation() as simulation:
         simulation.start()
         simulation.advance(1)
@@ -84,7 +84,7 @@ def test_what_is_too_large_to_travel_is_uploaded_before() -> None:
         assert sum(store.has(digest) for store in stores) >= 3
 
 
-def test_a_stopped_process_is_given_up_and_goes_on() -> None:
+def test_paused_node_is_disconnected_and_catches_up_when_resumed() -> None:
     with Simulation() as simulation:
         simulation.start()
         simulation.advance(1)
@@ -98,8 +98,7 @@ def test_a_stopped_process_is_given_up_and_goes_on() -> None:
         simulation.until(lambda: simulation.height("c") == 1)
 
 
-def test_a_crash_falls_between_two_effects() -> None:
-    """Whichever effect it is, nobody ever says two things, and the others go on."""
+def test_survives_a_crash_between_any_two_effects() -> None:
     for effects in range(0, 60, 3):
         with Simulation(seed=effects) as simulation:
             simulation.start()
@@ -113,7 +112,7 @@ def test_a_crash_falls_between_two_effects() -> None:
             simulation.until(lambda: len(set(simulation.heights().values())) == 1)
 
 
-def test_a_wiped_node_synchronises_and_abstains_until_it_may_vote() -> None:
+def test_wiped_node_resynchronizes_and_abstains_until_it_is_safe() -> None:
     with Simulation() as simulation:
         simulation.start()
         for _ in range(3):
@@ -131,7 +130,7 @@ def test_a_wiped_node_synchronises_and_abstains_until_it_may_vote() -> None:
         simulation.until(lambda: not simulation.is_abstaining("d"))
 
 
-def test_a_disk_that_refuses_stops_the_node_and_not_the_network() -> None:
+def test_failing_disk_stops_only_its_node() -> None:
     with Simulation() as simulation:
         simulation.start()
         simulation.advance(1)
@@ -143,7 +142,7 @@ def test_a_disk_that_refuses_stops_the_node_and_not_the_network() -> None:
         simulation.until(lambda: simulation.height("d") == 1)
 
 
-def test_a_node_whose_data_rotted_refuses_to_start() -> None:
+def test_node_with_corrupted_data_refuses_to_start() -> None:
     with Simulation() as simulation:
         simulation.start()
         submission = simulation.submit("a")
@@ -157,7 +156,7 @@ def test_a_node_whose_data_rotted_refuses_to_start() -> None:
         simulation.until(lambda: simulation.height("d") == 1)
 
 
-def test_twins_with_one_key_do_not_part_the_rest() -> None:
+def test_twins_do_not_split_the_other_nodes() -> None:
     with Simulation() as simulation:
         twin = simulation.twin("a")
         simulation.show("a", ["b"])
@@ -173,7 +172,7 @@ def test_twins_with_one_key_do_not_part_the_rest() -> None:
         )
 
 
-def test_a_mute_member_costs_time_only() -> None:
+def test_silent_member_only_causes_a_delay() -> None:
     class Mute(Adversary):
         def consensus(self, frame, packet):  # type: ignore[no-untyped-def]
             return () if packet.signed.sender == self.me else (frame,)
@@ -185,7 +184,7 @@ def test_a_mute_member_costs_time_only() -> None:
         simulation.until(lambda: all_acknowledged(submission), within_s=10)
 
 
-def test_terrible_weather_only_delays() -> None:
+def test_very_bad_network_only_causes_a_delay() -> None:
     conditions = NetworkConditions(
         loss=0.3, duplicates=0.5, reordering=0.5, resets=0.01, delay_ms_max=200
     )
@@ -197,7 +196,7 @@ def test_terrible_weather_only_delays() -> None:
         simulation.until(lambda: len(set(simulation.heights().values())) == 1)
 
 
-def test_a_wrong_wall_clock_stops_nobody_for_long() -> None:
+def test_wrong_wall_clock_causes_only_a_short_delay() -> None:
     with Simulation() as simulation:
         simulation.shift_clock("a", 3_600_000)
         simulation.start()
@@ -206,7 +205,7 @@ def test_a_wrong_wall_clock_stops_nobody_for_long() -> None:
         simulation.until(lambda: all_acknowledged(submission), within_s=30)
 
 
-def test_a_broken_link_is_relayed_around() -> None:
+def test_messages_are_relayed_around_a_broken_link() -> None:
     with Simulation() as simulation:
         simulation.start()
         simulation.advance(1)
@@ -216,7 +215,7 @@ def test_a_broken_link_is_relayed_around() -> None:
         simulation.until(lambda: all_acknowledged(submission), within_s=30)
 
 
-def test_a_simulation_that_cannot_be_leaves_nothing_open() -> None:
+def test_invalid_arguments_leave_nothing_open() -> None:
     before = chain.keys.bindings
     for wrong in ({"n": 0}, {"n": 14}, {"first": "e"}, {"byzantine": {"e": Adversary()}}):
         with pytest.raises(AssertionError, match=r"members|no such member"):
@@ -226,7 +225,7 @@ def test_a_simulation_that_cannot_be_leaves_nothing_open() -> None:
     assert all(each.is_closed() for each in loops)
 
 
-def test_the_end_leaves_no_task() -> None:
+def test_close_leaves_no_task() -> None:
     simulation = Simulation()
     simulation.start()
     simulation.submit("a")
@@ -235,7 +234,7 @@ def test_the_end_leaves_no_task() -> None:
     assert simulation.leaked_tasks() == []
 
 
-def test_a_violation_is_raised_from_the_passing_of_time() -> None:
+def test_advance_raises_a_reported_violation() -> None:
     with Simulation() as simulation:
         simulation.start()
         simulation.report(Violation("S1", "a", 3, "a sentence"))
@@ -243,7 +242,7 @@ def test_a_violation_is_raised_from_the_passing_of_time() -> None:
             simulation.advance(1)
 
 
-def test_a_node_that_never_lets_time_pass_is_stuck(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_node_that_never_yields_time_is_reported_as_stuck(monkeypatch: pytest.MonkeyPatch) -> None:
     async def spin(self: Sync) -> None:
         while True:  # noqa: ASYNC110 - the fault that is to be found
             await asyncio.sleep(0)
@@ -256,7 +255,7 @@ def test_a_node_that_never_lets_time_pass_is_stuck(monkeypatch: pytest.MonkeyPat
         assert caught.value.invariant == "stuck"
 
 
-def test_what_a_slow_machine_sent_does_not_hold_up_a_network_that_healed() -> None:
+def test_queued_frames_of_a_slow_machine_do_not_delay_a_healed_network() -> None:
     with Simulation(2, conditions=NetworkConditions(delay_ms_max=200.0)) as simulation:
         simulation.start()
         simulation.advance(1)

@@ -1,4 +1,4 @@
-"""How nodes wait: with one alarm each for what they wait for, which is never set too late."""
+"""Nodes keep one timer for each deadline, and never set it too late."""
 
 import pytest
 
@@ -7,8 +7,10 @@ from node.network.gossip import FLUSH_RETRY_S
 from simulator.simulation import Simulation
 
 
-def test_gossip_that_waits_for_an_answer_has_one_alarm(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Every flush set another one while an id was wanted, and each of them flushed again."""
+def test_gossip_keeps_one_timer_while_waiting_for_a_response(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Guards against each flush setting another timer, which would then flush again."""
     with Simulation(10, seed=1) as simulation:
         alarms: list[int] = []
         call_later = simulation.loop.call_later
@@ -22,8 +24,8 @@ def test_gossip_that_waits_for_an_answer_has_one_alarm(monkeypatch: pytest.Monke
         describe = simulation.network.describe
         simulation.start()
         simulation.advance(2)
-        # In a mesh of ten, transactions are announced. Who is asked for one does not answer here,
-        # and no block brings it.
+        # With ten members, transactions are announced and requested. Drop the responses and all
+        # blocks, so that the requests stay open.
         simulation.drop(
             lambda frame, packet: packet is not None or "transactions" in describe(frame)
         )
@@ -37,9 +39,8 @@ def test_gossip_that_waits_for_an_answer_has_one_alarm(monkeypatch: pytest.Monke
         assert waiting < len(alarms) <= waiting * (1 / FLUSH_RETRY_S + 1)
 
 
-def test_a_deadline_that_comes_nearer_is_kept() -> None:
-    """A node with nothing to do sleeps until it tells its Status; given work, it is to lose its
-    patience with the primary before that, though no message wakes it."""
+def test_earlier_deadline_replaces_a_later_timer() -> None:
+    """An idle node sleeps until its next Status, but new work must start the view timer sooner."""
     with Simulation(2, seed=2) as simulation:
         simulation.start()
         simulation.advance(2)
@@ -52,7 +53,7 @@ def test_a_deadline_that_comes_nearer_is_kept() -> None:
         def sleeps_for_long() -> bool:
             return (replica.deadline or 0.0) > machine.clock.monotonic_s() + 2 * timeout_s
 
-        simulation.advance(1.5 * timeout_s)  # an alarm from before the crash has rung
+        simulation.advance(1.5 * timeout_s)  # let any timer from before the crash fire
         simulation.until(sleeps_for_long)
         simulation.submit(left)
         simulation.until(lambda: replica.view == 1, within_s=1.1 * timeout_s)

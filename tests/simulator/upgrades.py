@@ -1,9 +1,9 @@
-"""The family "upgrade", from this release to the next one, which only tests have.
+"""Runs upgrade seeds from the current version to the next, which exists only in the tests.
 
     python -m tests.simulator.upgrades FIRST..LAST
 
-prints every failure and how often each goal was reached. It exits with 1 where a seed fails, and
-with 2 where `SEEDS_FOR_GOALS` seeds or more leave a goal unreached.
+Prints failures and coverage. Exits with 1 if a seed fails, and with 2 if at least `SEEDS_FOR_GOALS`
+seeds leave a coverage goal unreached.
 """
 
 import sys
@@ -37,17 +37,17 @@ def _weak_device(fresh: bytes) -> Action:
 
 RELEASES: Final = Releases(OLD, NEW, _notice, _weak_device)
 AMENDED_S: Final = 900.0
-"""More than the longest time-out."""
+"""Longer than the longest timeout."""
 
 
 def upgrade(seed: int, profile: FaultProfile | None = None) -> Outcome:
-    """One seed of the family."""
+    """Runs one upgrade seed."""
     with installed():
         return run_upgrade(seed, RELEASES, profile=profile)
 
 
 def amended(simulation: Simulation, **values: int) -> None:
-    """The members vote for these parameters, and all nodes that follow the chain have them."""
+    """Sets the parameters by vote and waits until every honest node has applied them."""
     simulation.amendments.change(**values)
     simulation.until(lambda: not simulation.amendments.pending, AMENDED_S)
     decided = simulation.validators.decided

@@ -1,4 +1,4 @@
-"""Test networks: who takes part, what is written, and processes that are what they say."""
+"""Planning, creating and controlling test networks."""
 
 import json
 import subprocess
@@ -23,7 +23,7 @@ ROOT = Path(__file__).parents[2]
 
 
 @pytest.mark.parametrize("n", range(1, 14))
-def test_any_number_of_validators_from_1_to_13(n: int) -> None:
+def test_plans_1_to_13_validators(n: int) -> None:
     members = plan_members(n)
     assert sum(member.with_node for member in members) == n
     ids = [member.id for member in members]
@@ -33,14 +33,14 @@ def test_any_number_of_validators_from_1_to_13(n: int) -> None:
     assert next(m for m in members if m.id == "hospital-a").with_node
 
 
-def test_the_default_members_are_those_that_tools_expect() -> None:
+def test_default_members_match_what_tools_expect() -> None:
     voting = [member.id for member in plan_members(4) if member.with_node]
     assert voting == ["hospital-a", "hospital-b", "manufacturer", "wholesaler"]
     assert "hospital-c" in [member.id for member in plan_members(5)]
 
 
 @pytest.mark.parametrize("n", [-1, 0, 14])
-def test_other_numbers_are_refused(n: int) -> None:
+def test_rejects_other_validator_counts(n: int) -> None:
     with pytest.raises(OperatorError) as caught:
         plan_members(n)
     assert caught.value.code == "E070"
@@ -52,13 +52,13 @@ def test_free_ports_are_distinct_and_in_range() -> None:
     assert all(PORT_MIN <= port <= PORT_MAX for port in ports)
 
 
-def test_a_port_that_is_taken_is_not_given() -> None:
+def test_skips_a_port_that_is_in_use() -> None:
     first, second = free_ports(2)
     draws = iter([first, first, first, second])
     assert free_ports(2, lambda _: next(draws) - PORT_MIN) == [first, second]
 
 
-def test_a_seeded_stream_repeats_and_differs_by_seed() -> None:
+def test_seeded_stream_is_repeatable_and_differs_by_seed() -> None:
     def draw(seed: int) -> list[bytes]:
         stream = seeded(seed)
         return [stream(size) for size in (16, 32, 32)]
@@ -76,7 +76,7 @@ def keys_of(genesis: Genesis) -> list[tuple[object, ...]]:
     ]
 
 
-def test_a_network_is_made_as_its_genesis_says(tmp_path: Path) -> None:
+def test_network_matches_its_genesis(tmp_path: Path) -> None:
     network = make_testnet(tmp_path / "net", Settings(4, latency_ms=20))
     assert load_testnet(tmp_path / "net") == network
     genesis = read_genesis(network.genesis)
@@ -95,7 +95,7 @@ def test_a_network_is_made_as_its_genesis_says(tmp_path: Path) -> None:
     assert addresses == {node.p2p for node in network.nodes}
 
 
-def test_every_organization_has_demo_wallets_for_their_owner_only(tmp_path: Path) -> None:
+def test_every_organization_has_private_demo_wallets(tmp_path: Path) -> None:
     network = make_testnet(tmp_path, Settings(4))
     passphrase = (network.wallets / PASSPHRASE).read_bytes().strip()
     for name in network.organizations:
@@ -109,7 +109,7 @@ def test_every_organization_has_demo_wallets_for_their_owner_only(tmp_path: Path
     assert network.wallets.stat().st_mode & 0o777 == 0o700
 
 
-def test_a_seed_gives_the_same_keys_again(tmp_path: Path) -> None:
+def test_same_seed_gives_the_same_keys(tmp_path: Path) -> None:
     made = [
         read_genesis(make_testnet(tmp_path / name, Settings(2, seed=seed)).genesis)
         for name, seed in (("a", 5), ("b", 5), ("c", 6))
@@ -132,14 +132,12 @@ def test_settings_can_be_overridden_for_all_nodes_or_one(tmp_path: Path) -> None
 @pytest.mark.parametrize(
     "overrides", [{"": {"api.lissten": 1}}, {"nobody": {"workers": 1}}, {"": {"workers": 0}}]
 )
-def test_overrides_that_no_node_takes_are_refused(
-    tmp_path: Path, overrides: dict[str, dict[str, object]]
-) -> None:
+def test_rejects_invalid_overrides(tmp_path: Path, overrides: dict[str, dict[str, object]]) -> None:
     with pytest.raises(OperatorError):
         make_testnet(tmp_path, Settings(1, overrides=overrides))
 
 
-def test_a_damaged_state_file_is_no_network(tmp_path: Path) -> None:
+def test_rejects_a_damaged_state_file(tmp_path: Path) -> None:
     network = make_testnet(tmp_path, Settings(1))
     state = tmp_path / "testnet.json"
     document = json.loads(state.read_bytes())
@@ -168,7 +166,7 @@ with Directory(Path(sys.argv[1])).lock("http://127.0.0.1:1"):
 
 @pytest.fixture
 def held(tmp_path: Path) -> Iterator[Directory]:
-    """A directory held by a process that ends when asked to, as a node does."""
+    """A directory locked by a process that exits on SIGTERM, like a node."""
     directory = Directory(tmp_path)
     with subprocess.Popen(
         [sys.executable, "-c", HOLD, str(tmp_path)], stdout=subprocess.PIPE, cwd=ROOT
@@ -179,7 +177,7 @@ def held(tmp_path: Path) -> Iterator[Directory]:
         process.kill()
 
 
-def test_a_process_is_paused_resumed_and_stopped(held: Directory) -> None:
+def test_pauses_resumes_and_stops_a_process(held: Directory) -> None:
     assert processes.process_state(held)[0] == "running"
     assert processes.pause(held)
     assert processes.process_state(held)[0] == "paused"
@@ -189,20 +187,20 @@ def test_a_process_is_paused_resumed_and_stopped(held: Directory) -> None:
     assert processes.process_state(held) == ("stopped", None)
 
 
-def test_a_paused_process_can_be_stopped_and_killed(held: Directory) -> None:
+def test_stops_a_paused_process(held: Directory) -> None:
     assert processes.pause(held)
     assert processes.stop(held)
     assert not processes.stop(held)
 
 
-def test_killing_frees_the_directory(held: Directory) -> None:
+def test_kill_releases_the_directory(held: Directory) -> None:
     assert processes.kill(held)
     assert held.running() is None
     assert not processes.kill(held)
     assert not processes.pause(held)
 
 
-def test_a_node_that_cannot_start_leaves_its_last_words(tmp_path: Path) -> None:
+def test_failed_start_leaves_its_error_in_the_console_log(tmp_path: Path) -> None:
     directory = Directory(tmp_path / "none")
     directory.create()
     with processes.spawn(directory) as process:
@@ -210,7 +208,7 @@ def test_a_node_that_cannot_start_leaves_its_last_words(tmp_path: Path) -> None:
     assert "E001" in processes.console_tail(directory)
 
 
-def test_variables_for_this_command_do_not_reach_nodes(
+def test_medlock_variables_are_not_passed_to_nodes(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("MEDLOCK_API_LISTEN", "127.0.0.1:1")
@@ -223,13 +221,13 @@ def test_variables_for_this_command_do_not_reach_nodes(
     assert "E006" in processes.console_tail(directory)
 
 
-def test_keys_of_a_test_network_need_no_configuration(tmp_path: Path) -> None:
+def test_network_keys_load_with_the_default_configuration(tmp_path: Path) -> None:
     network = make_testnet(tmp_path, Settings(1))
     wallet = network.directory("hospital-a").load_wallet(NodeConfig())
     assert wallet.organization == "hospital-a"
 
 
-def test_a_launcher_starts_each_node_and_hears_its_name(tmp_path: Path) -> None:
+def test_launcher_prefixes_each_node_command_with_its_name(tmp_path: Path) -> None:
     network = make_testnet(tmp_path, Settings(2, launcher="env -- 'NODE={node} here'"))
     assert load_testnet(tmp_path).launcher_of("hospital-b") == ["env", "--", "NODE=hospital-b here"]
     with pytest.raises(OperatorError) as caught:
@@ -238,7 +236,7 @@ def test_a_launcher_starts_each_node_and_hears_its_name(tmp_path: Path) -> None:
     assert "no-such-launcher" in caught.value.cause
 
 
-def test_a_node_is_looked_for_where_its_settings_put_it(tmp_path: Path) -> None:
+def test_node_addresses_follow_overrides(tmp_path: Path) -> None:
     overrides = {"hospital-b": {"api.listen": "127.0.0.2:7070", "p2p.listen": "10.9.8.7:7071"}}
     network = make_testnet(tmp_path, Settings(2, overrides=overrides))
     placed = network.node("hospital-b")

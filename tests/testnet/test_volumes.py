@@ -1,4 +1,4 @@
-"""Goods by the pallet: the same seed makes the same, and all of it is in order."""
+"""Generated supply chain volumes are deterministic and valid."""
 
 import json
 from itertools import count
@@ -15,7 +15,7 @@ SMALL = Volumes(lots=2, pallets=3, cases=4, packs=5, dispensed=2)
 
 
 def summarize(volumes: Volumes, seed: int) -> list[tuple[str, int, int]]:
-    """Of each round: its step, its events, the packs that it handles."""
+    """Returns the step, event count and pack count of each round."""
     clock = count(1_700_000_000_000)
     return [
         (
@@ -27,7 +27,7 @@ def summarize(volumes: Volumes, seed: int) -> list[tuple[str, int, int]]:
     ]
 
 
-def test_every_pack_goes_all_the_way_and_some_reach_a_patient() -> None:
+def test_every_pack_is_delivered_and_some_are_dispensed() -> None:
     assert summarize(SMALL, 7) == 2 * [
         ("commissioning", 1, 60),
         ("packing cases", 12, 60),
@@ -43,7 +43,7 @@ def test_every_pack_goes_all_the_way_and_some_reach_a_patient() -> None:
     assert SMALL.all_packs == 120
 
 
-def test_the_same_seed_makes_the_same_goods_and_another_one_others() -> None:
+def test_seed_determines_the_goods() -> None:
     def captures_for(seed: int) -> list[object]:
         return [each.captures for each in rounds(SMALL, PRODUCT, seed, lambda: 1_700_000_000_000)]
 
@@ -52,7 +52,7 @@ def test_the_same_seed_makes_the_same_goods_and_another_one_others() -> None:
 
 
 @pytest.mark.parametrize("volumes", [SMALL, Volumes(pallets=1, cases=3, packs=400, dispensed=0)])
-def test_whatever_is_made_is_in_order_and_fits_a_transaction(volumes: Volumes) -> None:
+def test_every_capture_is_valid_and_fits_in_a_transaction(volumes: Volumes) -> None:
     for each in rounds(volumes, PRODUCT, 7, lambda: 1_700_000_000_000):
         for capture in each.captures:
             assert 1 <= len(capture.events) <= EVENTS_CAPTURE_MAX

@@ -1,4 +1,4 @@
-"""Each checker reports what it is for. A checker that never fires checks nothing."""
+"""Each invariant checker reports the violations that it is meant to detect."""
 
 from collections.abc import Callable, Iterator
 
@@ -31,7 +31,7 @@ A, B = b"\xaa" * 32, b"\xbb" * 32
 
 
 class Recorder(Observer):
-    """Keeps what really was committed, to be shown again with a lie in it."""
+    """Records committed blocks, so that tests can replay altered copies."""
 
     def __init__(self) -> None:
         self.blocks: list[Committed] = []
@@ -42,7 +42,7 @@ class Recorder(Observer):
 
 @pytest.fixture
 def simulation() -> Iterator[Simulation]:
-    """A network that has committed two honest blocks everywhere."""
+    """A network in which every node has committed two blocks."""
     recorder = Recorder()
     with Simulation(observers=(recorder,)) as made:
         made.start()
@@ -95,27 +95,27 @@ def changed(block: Block, **fields: object) -> Block:
     return replace(block, header=replace(block.header, **fields))
 
 
-def test_s1_two_blocks_at_one_height(simulation: Simulation) -> None:
+def test_s1_detects_two_blocks_at_one_height(simulation: Simulation) -> None:
     committed = last(simulation)
     block = changed(committed.block, proposer="d")
     commit(simulation, committed._replace(block=block), "b")
     assert violated(simulation) == "S1"
 
 
-def test_s2_a_gap(simulation: Simulation) -> None:
+def test_s2_detects_a_gap(simulation: Simulation) -> None:
     committed = last(simulation)
     commit(simulation, committed._replace(block=changed(committed.block, height=9)))
     assert violated(simulation) == "S2"
 
 
-def test_s2_another_parent(simulation: Simulation) -> None:
+def test_s2_detects_a_wrong_parent(simulation: Simulation) -> None:
     committed = last(simulation)
     block = changed(committed.block, height=3, parent_hash=A)
     commit(simulation, committed._replace(block=block))
     assert violated(simulation) == "S2"
 
 
-def test_s2_a_block_no_younger_than_its_parent(simulation: Simulation) -> None:
+def test_s2_detects_a_block_not_newer_than_its_parent(simulation: Simulation) -> None:
     committed = last(simulation)
     header = committed.block.header
     commit(
@@ -137,7 +137,7 @@ def test_s2_a_block_no_younger_than_its_parent(simulation: Simulation) -> None:
         ("cd", 3_611_000, True),
     ],
 )
-def test_s2_a_block_ahead_of_the_clocks_of_f_plus_1(
+def test_s2_detects_a_block_ahead_of_f_plus_1_clocks(
     simulation: Simulation, fast: str, ahead_ms: int, is_broken: bool
 ) -> None:
     for name in fast:
@@ -159,7 +159,7 @@ def test_s2_a_block_ahead_of_the_clocks_of_f_plus_1(
         simulation.advance(0.001)
 
 
-def test_s2_durable_blocks_that_are_gone(simulation: Simulation) -> None:
+def test_s2_detects_lost_durable_blocks(simulation: Simulation) -> None:
     simulation.crash("a")
     simulation.machines["a"].wipe_data()
     simulation.machines["a"].data_lost = False
@@ -167,7 +167,7 @@ def test_s2_durable_blocks_that_are_gone(simulation: Simulation) -> None:
     assert violated(simulation) == "S2"
 
 
-def test_s3_other_effects(simulation: Simulation) -> None:
+def test_s3_detects_different_writes(simulation: Simulation) -> None:
     committed = last(simulation)
     for observer in simulation.observers:
         if isinstance(observer, invariants.EqualEffects):
@@ -179,7 +179,7 @@ def vote(height: int, view: int, block_hash: bytes) -> VoteRecord:
     return VoteRecord(height, view, Accepted(view, block_hash))
 
 
-def test_s4_a_second_word(simulation: Simulation) -> None:
+def test_s4_detects_equivocation(simulation: Simulation) -> None:
     persist(simulation, vote(3, 0, A))
     send(simulation, Prepare(3, 0, A))
     persist(simulation, vote(3, 0, B))
@@ -187,7 +187,7 @@ def test_s4_a_second_word(simulation: Simulation) -> None:
     assert violated(simulation) == "S4"
 
 
-def test_s4_holds_across_restarts(simulation: Simulation) -> None:
+def test_s4_detects_equivocation_across_restarts(simulation: Simulation) -> None:
     persist(simulation, vote(3, 0, A))
     send(simulation, Prepare(3, 0, A))
     simulation.crash("a")
@@ -202,7 +202,7 @@ def view_change_record(height: int, view: int) -> VoteRecord:
     return VoteRecord(height, view, view_change=Signed("a", message, bytes(64)))
 
 
-def test_s4_a_vote_in_a_view_that_was_left(simulation: Simulation) -> None:
+def test_s4_detects_a_vote_in_an_abandoned_view(simulation: Simulation) -> None:
     persist(simulation, view_change_record(3, 2))
     send(simulation, ViewChange(3, 2, None))
     send(simulation, Prepare(3, 1, A))
@@ -221,7 +221,7 @@ def forged(certificate: Certificate, how: str) -> Certificate:
 
 
 @pytest.mark.parametrize("how", ["too few", "one twice", "unsigned", "stranger"])
-def test_s5_a_certificate_of_too_few(simulation: Simulation, how: str) -> None:
+def test_s5_detects_too_few_valid_seals(simulation: Simulation, how: str) -> None:
     committed = last(simulation)
     for observer in simulation.observers:
         if isinstance(observer, invariants.Certified):
@@ -230,7 +230,7 @@ def test_s5_a_certificate_of_too_few(simulation: Simulation, how: str) -> None:
     assert violated(simulation) == "S5"
 
 
-def test_s5_another_blocks_certificate(simulation: Simulation) -> None:
+def test_s5_detects_a_certificate_for_another_block(simulation: Simulation) -> None:
     committed = last(simulation)
     for observer in simulation.observers:
         if isinstance(observer, invariants.Certified):
@@ -240,7 +240,7 @@ def test_s5_another_blocks_certificate(simulation: Simulation) -> None:
 
 
 def change_validators(simulation: Simulation, *members: str, key_of: str = "") -> None:
-    """As if the last block had made these the validators; `key_of` got a new key with it."""
+    """Pretends that the last block made `members` the validators and rotated `key_of`'s key."""
     if key_of:
         simulation.consortium.keys[key_of].make_next(None)
     validators = tuple(
@@ -254,8 +254,8 @@ def change_validators(simulation: Simulation, *members: str, key_of: str = "") -
 
 
 def sealed(simulation: Simulation, *names: str, of: int) -> Committed:
-    """The next block as a checker sees it, sealed by `names`; its header names the validators of
-    height `of`."""
+    """Returns the next block, sealed by `names`, with the validators of height `of` in its
+    header."""
     before = last(simulation).block.header
     validators = simulation.validators.at(of).hash
     block = changed(
@@ -278,19 +278,19 @@ def certified(simulation: Simulation, committed: Committed) -> None:
             observer.committed(simulation.machines["b"], committed)
 
 
-def test_s5_counts_the_validators_of_the_height(simulation: Simulation) -> None:
+def test_s5_uses_the_validators_of_the_height(simulation: Simulation) -> None:
     change_validators(simulation, "a", "b", "c")
     certified(simulation, sealed(simulation, "a", "b", of=3))
     simulation.advance(0.001)
 
 
-def test_s5_a_removed_member_seals(simulation: Simulation) -> None:
+def test_s5_detects_a_seal_by_a_removed_validator(simulation: Simulation) -> None:
     change_validators(simulation, "a", "b", "c")
     certified(simulation, sealed(simulation, "a", "d", of=3))
     assert violated(simulation) == "S5"
 
 
-def test_s5_a_key_that_votes_no_more(simulation: Simulation) -> None:
+def test_s5_detects_a_seal_with_an_old_key(simulation: Simulation) -> None:
     old = simulation.consortium.keys["c"].newest
     change_validators(simulation, "a", "b", "c", "d", key_of="c")
     certified(simulation, sealed(simulation, "a", "b", "c", of=3))
@@ -301,19 +301,19 @@ def test_s5_a_key_that_votes_no_more(simulation: Simulation) -> None:
     assert violated(simulation) == "S5"
 
 
-def test_s5_a_header_that_names_validators_of_before(simulation: Simulation) -> None:
+def test_s5_detects_a_header_with_an_old_validator_set(simulation: Simulation) -> None:
     change_validators(simulation, "a", "b", "c", "d", key_of="d")
     certified(simulation, sealed(simulation, "a", "b", "c", of=2))
     assert violated(simulation) == "S5"
 
 
-def test_says_something_without_a_seat(simulation: Simulation) -> None:
+def test_detects_a_message_from_an_observer(simulation: Simulation) -> None:
     change_validators(simulation, "a", "b", "c")
     send(simulation, Status(3, 0, "new", None, (), 1), "d")
     assert violated(simulation) == "validator"
 
 
-def test_says_something_with_a_key_of_another_height(simulation: Simulation) -> None:
+def test_detects_a_message_signed_with_an_old_key(simulation: Simulation) -> None:
     old = simulation.consortium.keys["d"].newest
     change_validators(simulation, "a", "b", "c", "d", key_of="d")
     send(simulation, Status(3, 0, "new", None, (), 1), "d")
@@ -331,21 +331,23 @@ def send_to_s6(simulation: Simulation, name: str, message: Message) -> None:
     locked(simulation).sent(simulation.machines[name], Signed(name, message, bytes(64)))
 
 
-def test_s6_another_block_after_one_that_could_be_decided(simulation: Simulation) -> None:
+def test_s6_detects_a_prepare_that_conflicts_with_a_possible_decision(
+    simulation: Simulation,
+) -> None:
     for name in "abc":
         send_to_s6(simulation, name, Commit(3, 0, A))
     send_to_s6(simulation, "d", Prepare(3, 1, B))
     assert violated(simulation) == "S6"
 
 
-def test_s6_whatever_comes_first(simulation: Simulation) -> None:
+def test_s6_is_independent_of_message_order(simulation: Simulation) -> None:
     send_to_s6(simulation, "d", Prepare(3, 1, B))
     for name in "abc":
         send_to_s6(simulation, name, Commit(3, 0, A))
     assert violated(simulation) == "S6"
 
 
-def test_s6_lets_go_what_could_not_be_decided(simulation: Simulation) -> None:
+def test_s6_allows_another_block_if_none_could_be_decided(simulation: Simulation) -> None:
     for name in "ab":
         send_to_s6(simulation, name, Commit(3, 0, A))
     send_to_s6(simulation, "d", Prepare(3, 1, B))
@@ -353,7 +355,7 @@ def test_s6_lets_go_what_could_not_be_decided(simulation: Simulation) -> None:
     simulation.advance(0.001)
 
 
-def test_s6_counts_the_votes_that_a_liar_may_add(simulation: Simulation) -> None:
+def test_s6_counts_possible_byzantine_votes(simulation: Simulation) -> None:
     simulation.machines["c"].honest = False
     for name in "ab":
         send_to_s6(simulation, name, Commit(3, 0, A))
@@ -361,7 +363,7 @@ def test_s6_counts_the_votes_that_a_liar_may_add(simulation: Simulation) -> None
     assert violated(simulation) == "S6"
 
 
-def test_s6_looks_at_the_quorum_of_the_height_and_at_liars_who_vote_there(
+def test_s6_uses_the_quorum_and_byzantine_validators_of_the_height(
     simulation: Simulation,
 ) -> None:
     change_validators(simulation, "a", "b", "c")
@@ -384,23 +386,25 @@ def test_s6_looks_at_the_quorum_of_the_height_and_at_liars_who_vote_there(
         Prepare(3, 1, A),
     ],
 )
-def test_s7_said_before_it_was_durable(simulation: Simulation, message: Message) -> None:
+def test_s7_detects_a_message_sent_before_it_is_durable(
+    simulation: Simulation, message: Message
+) -> None:
     send(simulation, message)
     assert violated(simulation) == "S7"
 
 
-def test_s7_a_record_that_a_crash_can_take_does_not_count(simulation: Simulation) -> None:
+def test_s7_ignores_an_unsynced_record(simulation: Simulation) -> None:
     persist(simulation, vote(3, 0, A), durable=False)
     send(simulation, Prepare(3, 0, A))
     assert violated(simulation) == "S7"
 
 
-def test_s7_a_height_whose_ground_is_not_durable(simulation: Simulation) -> None:
+def test_s7_detects_a_message_above_the_durable_tip(simulation: Simulation) -> None:
     send(simulation, Status(9, 0, "new", None, (), 1))
     assert violated(simulation) == "S7"
 
 
-def test_s8_a_transaction_executed_twice(simulation: Simulation) -> None:
+def test_s8_detects_a_transaction_in_two_blocks(simulation: Simulation) -> None:
     committed = last(simulation)
     again = committed._replace(block=changed(committed.block, height=3))
     for observer in simulation.observers:
@@ -409,7 +413,7 @@ def test_s8_a_transaction_executed_twice(simulation: Simulation) -> None:
     assert violated(simulation) == "S8"
 
 
-def test_s8_a_transaction_twice_in_a_block(simulation: Simulation) -> None:
+def test_s8_detects_a_duplicate_within_a_block(simulation: Simulation) -> None:
     committed = last(simulation)
     block = changed(committed.block, height=3)
     for observer in simulation.observers:
@@ -420,7 +424,7 @@ def test_s8_a_transaction_twice_in_a_block(simulation: Simulation) -> None:
     assert violated(simulation) == "S8"
 
 
-def test_a_transaction_that_nobody_signed(simulation: Simulation) -> None:
+def test_detects_an_unsigned_transaction(simulation: Simulation) -> None:
     committed = last(simulation)
     simulation.consortium.signed.discard(committed.block.transactions[0])
     for observer in simulation.observers:
@@ -429,21 +433,21 @@ def test_a_transaction_that_nobody_signed(simulation: Simulation) -> None:
     assert violated(simulation) == "valid"
 
 
-def test_s9_a_table_that_outgrows_its_limit(
+def test_s9_detects_a_table_above_its_limit(
     simulation: Simulation, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("consensus.explain.HEIGHTS_AHEAD_MAX", -1)
-    with pytest.raises(Violation, match="future votes holds 0") as caught:
+    with pytest.raises(Violation, match="future votes uses 0") as caught:
         simulation.advance(2)
     assert caught.value.invariant == "S9"
 
 
-def test_blame_of_the_honest(simulation: Simulation) -> None:
+def test_detects_a_penalty_for_an_honest_node(simulation: Simulation) -> None:
     simulation.machines["b"].process.mesh.penalize("c", 1, "a whim")  # type: ignore[union-attr]
     assert violated(simulation) == "blame"
 
 
-def test_a_node_that_ends_by_itself(
+def test_detects_a_node_that_stops_itself(
     simulation: Simulation, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def fail(_: MemberNode) -> bool:
@@ -457,7 +461,7 @@ def test_a_node_that_ends_by_itself(
 
 
 @pytest.mark.parametrize("misbehave", [commit, send], ids=["commit", "send"])
-def test_liars_are_not_held_to_promises(
+def test_byzantine_nodes_are_exempt_from_the_invariants(
     simulation: Simulation, misbehave: Callable[..., None]
 ) -> None:
     simulation.machines["a"].honest = False
@@ -470,8 +474,7 @@ def test_liars_are_not_held_to_promises(
     simulation.advance(0.001)
 
 
-def test_quorums_are_what_the_paper_says() -> None:
-    """(n + f) // 2 + 1, here by definition: any two share an honest member."""
+def test_quorum_matches_the_closed_formula() -> None:
     for n in range(1, 101):
         f = (n - 1) // 3
         assert quorum_of(n) == (n + f) // 2 + 1

@@ -1,4 +1,4 @@
-"""One key on two honest machines, leaders and partitions enumerated: safe, and live once healed."""
+"""Enumerated Twins scenarios are safe, and live after healing."""
 
 from collections import Counter
 
@@ -15,16 +15,16 @@ from simulator.faults.twins import (
 from tests.simulator.regressions import switches
 
 
-def test_a_range_of_scenarios_breaks_nothing(pytestconfig: pytest.Config) -> None:
+def test_range_of_scenarios_violates_no_invariant(pytestconfig: pytest.Config) -> None:
     first, _, last = pytestconfig.getoption("--twins").partition("..")
     report = run_twins(int(first), int(last))
     assert not report.failures, str(report)
     assert report.rounds == 7 * (int(last) - int(first) + 1)
-    assert report.rounds_decided > report.rounds / 10, "most of it should not be standstill"
+    assert report.rounds_decided > report.rounds / 10, "too many rounds made no progress"
     assert max(report.views) > 0
 
 
-def test_the_space_is_four_leaders_by_sixteen_partitions_over_seven_rounds() -> None:
+def test_scenario_space_is_four_leaders_by_sixteen_partitions_over_seven_rounds() -> None:
     assert len(set(PARTITIONS)) == 16
     assert SCENARIOS == 64**7
     seen = {scenario(number) for number in range(1, 2_001)}
@@ -34,14 +34,14 @@ def test_the_space_is_four_leaders_by_sixteen_partitions_over_seven_rounds() -> 
     assert scenario(1) != scenario(SCENARIOS)
 
 
-def test_a_number_is_one_scenario_and_one_outcome() -> None:
+def test_scenario_number_determines_the_outcome() -> None:
     assert str(run_twins(7, 8)) == str(run_twins(7, 8))
 
 
-def test_a_certificate_that_is_forgotten_is_found(
+def test_catches_a_forgotten_prepared_certificate(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """The search sees: without the carried certificate, this order of partitions shows it."""
+    """Scenario 35 exposes a ViewChange that omits its certificate."""
     switches.forgets_prepared_certificate(monkeypatch)
     assert main(["35..35"]) == 1
     output = capsys.readouterr().out

@@ -1,4 +1,4 @@
-"""Each story is told several times; telling 0 is the plain one."""
+"""Runs each regression test once per variant. Variant 0 is unperturbed."""
 
 import pytest
 

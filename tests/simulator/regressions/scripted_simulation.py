@@ -1,7 +1,6 @@
-"""A simulation to tell a story in: roles instead of names, and the faults that stories are made of.
+"""A simulation for regression tests, with roles instead of names and helpers for faults.
 
-A perturbation changes who plays which role, how long frames take, whether they overtake and double.
-Telling 0 changes nothing.
+A perturbation varies which node has which role, and the delay, order and duplication of frames.
 """
 
 from collections.abc import Callable, Collection
@@ -30,7 +29,7 @@ Kinds = type[Message] | tuple[type[Message], ...]
 
 @dataclass(frozen=True)
 class Perturbation:
-    """One telling of a story."""
+    """One variant of a regression test. Seed 0 changes nothing."""
 
     seed: int
 
@@ -41,7 +40,7 @@ class Perturbation:
         return Random(f"perturbation/{self.seed}")
 
     def first(self, n: int) -> str:
-        """Who is the primary when the story begins."""
+        """Returns the first primary."""
         return NAMES[self.seed % n]
 
     def conditions(self) -> NetworkConditions:
@@ -57,7 +56,7 @@ class Perturbation:
 
 
 class History(Observer):
-    """What each node committed at each height, said, and persisted last."""
+    """Records what each node committed, sent and last persisted."""
 
     def __init__(self) -> None:
         self.commits: dict[tuple[str, int], list[Committed]] = {}
@@ -80,7 +79,7 @@ class History(Observer):
 
 
 class ScriptedSimulation(Simulation):
-    """A simulation whose machines are reported by their role: `roles` begins with the first primary."""
+    """A simulation whose `roles` lists the primaries of views 0, 1, … in order."""
 
     def __init__(
         self,
@@ -105,7 +104,7 @@ class ScriptedSimulation(Simulation):
         self.rng = perturbation.rng()
 
     def begin(self) -> int:
-        """All start and commit something; returns the height that the story is about."""
+        """Starts all nodes, commits one block and returns the next height."""
         self.start()
         self.until(lambda: all(self.is_connected(name) for name in self.roles), 5)
         self.commit(by=self.roles[0])
@@ -120,7 +119,7 @@ class ScriptedSimulation(Simulation):
         )
 
     def relays_to_nobody(self, name: str) -> bool:
-        """All its peers have reported it that they hear everyone themselves."""
+        """Returns whether all peers of `name` have reported direct links to every node."""
         process = self.machines[name].process
         assert process is not None, f"{name} is down"
         heard = process.node.engine._relay._heard
@@ -136,7 +135,7 @@ class ScriptedSimulation(Simulation):
     def commit(
         self, *, by: str | None = None, among: Collection[str] = (), within_s: float = 20.0
     ) -> Submission:
-        """A transaction, until all honest running nodes (or `among`) have it in a block."""
+        """Submits a transaction and waits until `among`, by default all honest nodes, commit it."""
         wanted = list(among) or self.honest_running()
         submission = self.submit(by or self.rng.choice(wanted))
         self.until_committed(submission, wanted, within_s)
@@ -145,7 +144,7 @@ class ScriptedSimulation(Simulation):
     def until_committed(
         self, submission: Submission, among: Collection[str] = (), within_s: float = 20.0
     ) -> float:
-        """Waits, and tells how many seconds that took."""
+        """Waits until `submission` is committed and returns the elapsed virtual seconds."""
         begun_s = self.now_s
         wanted = list(among) or self.honest_running()
 
@@ -158,7 +157,7 @@ class ScriptedSimulation(Simulation):
         self.until(is_committed, within_s)
         return self.now_s - begun_s
 
-    # What is lost on the way.
+    # Message loss
 
     def show_only(
         self,
@@ -169,7 +168,7 @@ class ScriptedSimulation(Simulation):
         view: int | None = None,
         by: Collection[str] | None = None,
     ) -> None:
-        """Messages of `kinds` (of `height`, `view`, `by` some) reach `to` only, until heal."""
+        """Delivers the matching messages only to the nodes in `to`, until the network heals."""
 
         def is_lost(frame: Frame, packet: Packet | None) -> bool:
             if packet is None or frame.target in to:
@@ -184,7 +183,7 @@ class ScriptedSimulation(Simulation):
 
         self.drop(is_lost)
 
-    # What there is to see.
+    # Inspection
 
     def block(self, name: str, height: int) -> Block:
         block = BlockReader(self.machines[name].ledger.pairs).block(height)
@@ -193,30 +192,30 @@ class ScriptedSimulation(Simulation):
 
     def certificate(self, name: str, height: int) -> Certificate:
         certificate = BlockReader(self.machines[name].ledger.pairs).certificate(height)
-        assert certificate is not None, f"{name} has no certificate of {height}"
+        assert certificate is not None, f"{name} has no certificate for {height}"
         return certificate
 
     def prepared(self, name: str) -> bytes | None:
-        """The hash of the block that `name` prepared at its height, as persisted."""
+        """Returns the hash of the block that `name` has persisted as prepared at its height."""
         record = self.history.records.get(name)
         if record is None or record.prepared is None or record.height != self.height(name) + 1:
             return None
         return record.prepared.block_hash
 
     def requested_view(self, name: str) -> int:
-        """The highest view that `name` ever asked for."""
+        """Returns the highest view that `name` has ever requested."""
         messages = self.history.sent_messages.get(name, [])
         return max((each.view for each in messages if isinstance(each, ViewChange)), default=0)
 
     def write_record(self, name: str, record: VoteRecord) -> None:
-        """What `name`, which is down, said last."""
+        """Overwrites the vote record of a stopped node."""
         votes = VoteStore(VOTES, MachineDisk(self.machines[name].device, Power(lambda: None)))
         assert votes.load().condition == "ok"
         votes.save(VOTE_RECORD.encode(record), {})
 
 
 def rival_block(adversary: Adversary) -> Block:
-    """Another valid block of the height that the liar's node is deciding."""
+    """Returns another valid block for the height that the adversary's node is deciding."""
     process = adversary.machine.process
     assert process is not None
     tip, pool = process.node.engine.tip, process.node.parts.mempool

@@ -1,4 +1,4 @@
-"""Known mistakes, to be laid over the shipped classes: each switches off the rule of one story."""
+"""Patches that each disable the rule that a regression test guards."""
 
 from collections.abc import Callable
 from hashlib import sha256
@@ -22,14 +22,31 @@ from node.blocks.engine import Engine
 from node.blocks.execution import Executor
 from node.health import Health
 from node.member import PENDING_ATTACHMENT_MS_MAX, MemberNode
+from simulator.cluster import Violation
+from simulator.simulation import NotReached
 from storage import keyspace
 from storage.votes import StoredVotes, VoteStore
+from tests.simulator.regressions.scripted_simulation import Perturbation, RegressionTest
 
 Switch = Callable[[pytest.MonkeyPatch], None]
+Case = tuple[str, RegressionTest, Switch, int]
+"""A test ID, a regression test, the switch that must make it fail, and the variant to run."""
+
+
+def cases(*rows: Case) -> pytest.MarkDecorator:
+    return pytest.mark.parametrize("case", rows, ids=[name for name, *_ in rows])
+
+
+def assert_fails(case: Case, patch: pytest.MonkeyPatch) -> None:
+    """Checks that a regression test fails once its rule is disabled, so it tests something."""
+    _, regression, switch, variant = case
+    switch(patch)
+    with pytest.raises((AssertionError, Violation, NotReached)):
+        regression(Perturbation(variant))
 
 
 def replaced(owner: object, name: str, value: Any) -> Switch:
-    """`owner.name` is `value`."""
+    """Returns a switch that sets the attribute `name` of `owner` to `value`."""
     return lambda patch: patch.setattr(owner, name, value)
 
 
@@ -54,7 +71,7 @@ half = quorum_of(lambda n: max(1, n // 2))
 
 
 def locks(patch: pytest.MonkeyPatch) -> None:
-    """IBFT: who prepared a block accepts no other, and a new primary proposes what it likes."""
+    """Mimics IBFT: a node that prepared a block accepts no other, yet new primaries ignore it."""
     accept = Replica._accept
 
     def accept_the_lock_only(replica: Replica, now: float) -> bool:
@@ -88,7 +105,7 @@ def accepts_bare_proposals(patch: pytest.MonkeyPatch) -> None:
 
 
 def never_retransmits(patch: pytest.MonkeyPatch) -> None:
-    """Nothing is repeated, and no Status tells the view."""
+    """Disables retransmission and hides the view in Status messages."""
     status = Replica._status
     patch.setattr(Replica, "_retransmissions", constantly(()))
 
@@ -151,7 +168,7 @@ starts_from_nothing = replaced(Replica, "_resume", constantly(None))
 
 
 def forgets_its_own_votes(patch: pytest.MonkeyPatch) -> None:
-    """After a restart its own votes are not counted: it waits for others to repeat them."""
+    """Does not count a node's own votes after a restart."""
 
     def resume(replica: Replica) -> None:
         if replica._saved_record is not None and replica._saved_record.height == replica.height:
@@ -182,7 +199,7 @@ never_behind = both(
 
 
 def recreates_a_lost_record(patch: pytest.MonkeyPatch) -> None:
-    """A vote record that cannot be read is taken for that of a new node."""
+    """Treats an unreadable vote record as that of a new node."""
     load = VoteStore._load
 
     def load_or_make(store: VoteStore) -> StoredVotes:
@@ -204,7 +221,7 @@ never_persists = replaced(Engine, "_persist", _nothing)
 
 
 def executes_out_of_order(patch: pytest.MonkeyPatch) -> None:
-    """A proposal of the next height is taken for one of this."""
+    """Treats a proposal for the next height as one for the current height."""
     add = FutureVotes.add
 
     def receive(replica: Replica, packet: Any, now: float) -> list[Any]:
@@ -224,7 +241,7 @@ races_alone = replaced(HeightState, "has_quorum_in_view", property(constantly(Tr
 
 
 def commits_twice(patch: pytest.MonkeyPatch) -> None:
-    """A learnt block is committed whatever was decided meanwhile."""
+    """Commits a fetched block even if its height has been decided in the meantime."""
 
     async def deliver(engine: Engine, item: Any, tasks: Any) -> None:
         for block, certificate in item.blocks:
@@ -263,7 +280,7 @@ logs_no_warning = replaced(Health, "_refused", constantly(None))
 
 
 def starts_timer_only_on_new_view(patch: pytest.MonkeyPatch) -> None:
-    """The timer of a view starts with its NewView, and not for a quorum that asked for it."""
+    """Starts a view's timer on its NewView instead of on a quorum of ViewChanges."""
 
     def has_work(replica: Replica) -> bool:
         proposal = replica._state.proposal
@@ -279,7 +296,7 @@ never_deposes = replaced(HeightState, "keeps_old_proposer", constantly(False))
 
 
 def abstains_below_its_tip(patch: pytest.MonkeyPatch) -> None:
-    """A vote record below the tip is taken for an old one."""
+    """Treats a vote record below the tip as stale."""
     make = Replica.__init__
 
     def make_abstaining(replica: Replica, *arguments: Any, **options: Any) -> None:
@@ -295,7 +312,7 @@ ignores_block_capacity = replaced(censorship, "_fits", constantly(True))
 
 
 def expires_by_the_clock_alone(patch: pytest.MonkeyPatch) -> None:
-    """What waits for a block for two hours goes, whoever needs it."""
+    """Expires every attachment that has been pending for two hours, even if a vote needs it."""
 
     async def expire(node: MemberNode) -> None:
         before_ms = node.parts.clock.wall_ms() - PENDING_ATTACHMENT_MS_MAX

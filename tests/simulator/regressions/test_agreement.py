@@ -1,10 +1,7 @@
-"""Two blocks at one height, and locks that hold a network up: how others failed to agree.
-
-R1 to R4, R18, R19, R27 of the catalogue. In a `roles` the first is the primary of view 0, the
-second of view 1, and so on.
-"""
+"""Forks and lock deadlocks known from other systems: R1 to R4, R18, R19 and R27."""
 
 from collections.abc import Collection
+from functools import cache, partial
 from hashlib import sha256
 
 import nacl.bindings
@@ -21,22 +18,23 @@ from simulator.faults.adversaries import Equivocator
 from simulator.runtime.network import Frame
 from tests.consensus.forms import genesis_tip, signed
 from tests.consensus.seat import Seat, finalized
+from tests.simulator.regressions import switches
 from tests.simulator.regressions.scripted_simulation import (
     Perturbation,
     ScriptedSimulation,
     rival_block,
 )
 
-KEYS = [
-    nacl.bindings.crypto_sign_seed_keypair(sha256(b"%d" % number).digest())[0]
-    for number in range(100)
-]
+
+@cache
+def public_key(number: int) -> bytes:
+    return nacl.bindings.crypto_sign_seed_keypair(sha256(b"%d" % number).digest())[0]
 
 
 def members(n: int) -> tuple[Tip, list[str]]:
     names = [f"m{number:02}" for number in range(n)]
     validators = ValidatorSet(
-        tuple(Validator(name, key) for name, key in zip(names, KEYS, strict=False))
+        tuple(Validator(name, public_key(number)) for number, name in enumerate(names))
     )
     header = replace(
         genesis_tip(1).header,
@@ -48,7 +46,7 @@ def members(n: int) -> tuple[Tip, list[str]]:
 
 
 def decides(tip: Tip, me: str, voters: Collection[str], transaction: bytes) -> bool:
-    """True where `me`, shown a block with `transaction`, and votes of `voters`, commits it."""
+    """Returns whether `me` commits a block with `transaction` given the votes of `voters`."""
     seat = Seat(me, tip=tip)
     primary = tip.validators.members[0]
     block = seat.block(primary, transaction)
@@ -61,11 +59,10 @@ def decides(tip: Tip, me: str, voters: Collection[str], transaction: bytes) -> b
 
 
 def test_r01_votes_for_two_blocks_never_decide_both(perturbation: Perturbation) -> None:
-    """Celo, IBFT: with a quorum of 2f+1 two halves decide two blocks at n = 5 and 6.
+    """Celo, IBFT: with a quorum of 2f+1, two halves decide different blocks at n = 5 and 6.
 
-    The primary and all other Byzantine members vote for both; the honest ones are split in halves,
-    or so that one side has just enough. At most one side decides, for any n in 1..100. (Below 4
-    nobody may lie; there two quorums must meet.)
+    All Byzantine validators vote for both blocks. The honest ones are split in half, or so that one
+    side has just enough votes. Below n = 4, the test checks only that quorums overlap.
     """
     rng = perturbation.rng()
     for n in range(1, 101) if perturbation.seed == 0 else rng.sample(range(1, 101), 20):
@@ -88,11 +85,11 @@ def test_r01_votes_for_two_blocks_never_decide_both(perturbation: Perturbation) 
 
 
 @pytest.mark.parametrize("n", [5, 6])
-def test_r01_an_equivocating_primary_is_followed_by_all_or_none(
+def test_r01_equivocating_primary_does_not_fork_the_chain(
     n: int, perturbation: Perturbation
 ) -> None:
-    """The same with whole nodes: one block to half of the backups, another to the rest, votes for
-    both. No two blocks, and the honest ones go on."""
+    """Repeats R1 with whole nodes: the primary proposes and votes for a different block per
+    half."""
     with ScriptedSimulation(perturbation, n) as simulation:
         simulation.corrupt(simulation.roles[0], Equivocator())
         simulation.start()
@@ -100,11 +97,13 @@ def test_r01_an_equivocating_primary_is_followed_by_all_or_none(
             simulation.commit()
 
 
-def test_r02_two_locked_one_block_two_prepare_the_next_and_one_is_mute(
+def test_r02_commits_after_two_conflicting_locks_and_a_crash(
     perturbation: Perturbation,
 ) -> None:
-    """IBFT's locks at n = 5: half lock a block in view 0, half prepare one in view 1, then one goes
-    mute, and nobody may vote for what the others hold. Here the remaining four commit."""
+    """IBFT at n = 5: two nodes lock a block in view 0, two prepare in view 1, and one crashes.
+
+    In IBFT, no node may then vote for the others' block. Here the remaining four commit.
+    """
     with ScriptedSimulation(perturbation, 5) as simulation:
         first, second, third, fourth, fifth = simulation.roles
         height = simulation.begin()
@@ -118,9 +117,8 @@ def test_r02_two_locked_one_block_two_prepare_the_next_and_one_is_mute(
         simulation.until_committed(submission)
 
 
-def test_r03_three_hold_three_different_locks(perturbation: Perturbation) -> None:
-    """The same at n = 6 with three locks: each view hides the ViewChange of whoever prepared, so
-    that it begins afresh. After one crash the other five commit."""
+def test_r03_commits_after_three_conflicting_locks_and_a_crash(perturbation: Perturbation) -> None:
+    """Extends R2 to n = 6. Each view hides the ViewChanges of the nodes that prepared earlier."""
     with ScriptedSimulation(perturbation, 6) as simulation:
         first, _, _, fourth, fifth, sixth = simulation.roles
         height = simulation.begin()
@@ -137,11 +135,10 @@ def test_r03_three_hold_three_different_locks(perturbation: Perturbation) -> Non
         simulation.until_committed(submission, within_s=40)
 
 
-def test_r04_three_locked_one_of_them_crashes_the_unlocked_one_lives(
+def test_r04_commits_the_locked_block_after_a_locked_node_crashes(
     perturbation: Perturbation,
 ) -> None:
-    """Polygon: three lock, one crashes, the one without a lock stays alive, and nothing moves. Here
-    the other three commit what was locked."""
+    """Polygon: three nodes lock a block, one of them crashes, and the network stalls."""
     with ScriptedSimulation(perturbation) as simulation:
         first, second, third, fourth = simulation.roles
         height = simulation.begin()
@@ -156,9 +153,8 @@ def test_r04_three_locked_one_of_them_crashes_the_unlocked_one_lives(
         assert simulation.block(fourth, height).header.hash == locked
 
 
-def test_r18_one_pair_of_twins_swapped_every_five_seconds(perturbation: Perturbation) -> None:
-    """Jepsen's twins, Tendermint: one key on two honest machines. With f pairs nothing breaks,
-    whoever sees which twin, and the others go on committing."""
+def test_r18_survives_twins_that_swap_every_five_seconds(perturbation: Perturbation) -> None:
+    """Jepsen on Tendermint: one key on two machines is harmless with at most f such pairs."""
     with ScriptedSimulation(perturbation) as simulation:
         twin = simulation.roles[perturbation.seed % 4]
         simulation.twin(twin)
@@ -173,8 +169,8 @@ def test_r18_one_pair_of_twins_swapped_every_five_seconds(perturbation: Perturba
         simulation.commit(among=others)
 
 
-def test_r18_a_twin_of_two_in_each_half_is_caught(perturbation: Perturbation) -> None:
-    """Safe iff f < n/3: two pairs of twins at n = 4 decide two blocks, and the checkers see it."""
+def test_r18_checkers_detect_a_fork_by_two_pairs_of_twins(perturbation: Perturbation) -> None:
+    """Safety needs f < n/3, so two pairs of twins at n = 4 must decide two blocks."""
     with ScriptedSimulation(perturbation) as simulation:
         first, second, third, fourth = simulation.roles
         halves = ({first, second, third}, {simulation.twin(first), simulation.twin(second), fourth})
@@ -189,9 +185,8 @@ def test_r18_a_twin_of_two_in_each_half_is_caught(perturbation: Perturbation) ->
         assert caught.value.invariant in {"S1", "S6"}
 
 
-def test_r19_what_one_node_alone_saw_decided_is_decided(perturbation: Perturbation) -> None:
-    """The hidden lock: one node alone saw the quorum of Commits, and is cut off. The others decide
-    the same block, in a later view."""
+def test_r19_decides_the_block_that_only_one_node_saw_committed(perturbation: Perturbation) -> None:
+    """The hidden lock: the only node that saw a quorum of Commits is cut off."""
     with ScriptedSimulation(perturbation) as simulation:
         hidden = simulation.roles[3]
         height = simulation.begin()
@@ -208,7 +203,7 @@ def test_r19_what_one_node_alone_saw_decided_is_decided(perturbation: Perturbati
 
 
 class BareProposer(Adversary):
-    """As primary of a view above 0 it sends another block, without the NewView around it."""
+    """As primary above view 0, proposes a different block without a NewView."""
 
     def consensus(self, frame: Frame, packet: Packet) -> tuple[Frame, ...]:
         message = packet.signed.message
@@ -225,9 +220,8 @@ class BareProposer(Adversary):
         )
 
 
-def test_r27_a_bare_proposal_above_view_0_is_dropped(perturbation: Perturbation) -> None:
-    """The first primary alone decides a block in view 0; the Byzantine primary of view 1 sends a
-    bare PrePrepare of another one, with its votes. It is dropped: no second decision."""
+def test_r27_drops_a_bare_proposal_above_view_0(perturbation: Perturbation) -> None:
+    """Only the first primary decides in view 0. The next one then proposes another block, bare."""
     with ScriptedSimulation(perturbation) as simulation:
         first, second, third, fourth = simulation.roles
         simulation.corrupt(second, BareProposer())
@@ -245,3 +239,35 @@ def test_r27_a_bare_proposal_above_view_0_is_dropped(perturbation: Perturbation)
         )
         simulation.heal()
         simulation.commit()
+
+
+@switches.cases(
+    ("r01 votes", test_r01_votes_for_two_blocks_never_decide_both, switches.two_f_plus_1, 0),
+    (
+        "r01 nodes, n = 5",
+        partial(test_r01_equivocating_primary_does_not_fork_the_chain, 5),
+        switches.two_f_plus_1,
+        0,
+    ),
+    (
+        "r01 nodes, n = 6",
+        partial(test_r01_equivocating_primary_does_not_fork_the_chain, 6),
+        switches.two_f_plus_1,
+        0,
+    ),
+    ("r02", test_r02_commits_after_two_conflicting_locks_and_a_crash, switches.locks, 0),
+    ("r03", test_r03_commits_after_three_conflicting_locks_and_a_crash, switches.locks, 0),
+    ("r04", test_r04_commits_the_locked_block_after_a_locked_node_crashes, switches.locks, 0),
+    ("r18", test_r18_survives_twins_that_swap_every_five_seconds, switches.half, 0),
+    (
+        "r19",
+        test_r19_decides_the_block_that_only_one_node_saw_committed,
+        switches.forgets_prepared_certificate,
+        0,
+    ),
+    ("r27", test_r27_drops_a_bare_proposal_above_view_0, switches.accepts_bare_proposals, 0),
+)
+def test_regression_fails_without_its_rule(
+    case: switches.Case, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    switches.assert_fails(case, monkeypatch)

@@ -1,4 +1,4 @@
-"""What one member says about attachments, or keeps to itself, delays nobody's records."""
+"""One member cannot delay records by withholding attachments or sending false hints."""
 
 from collections.abc import Callable, Iterable
 from hashlib import sha256
@@ -35,19 +35,19 @@ Responder = Callable[[AttachmentChunk], AttachmentChunk | None]
 
 
 def silence(response: AttachmentChunk) -> None:
-    """Never answers."""
+    """Never responds."""
     del response
 
 
 def denial(response: AttachmentChunk) -> AttachmentChunk:
-    """Has nothing, whatever it announced."""
+    """Denies having the attachment."""
     return replace(
         response, parts=tuple(replace(each, size=None, content=b"") for each in response.parts)
     )
 
 
 def garbage(response: AttachmentChunk) -> AttachmentChunk:
-    """Other bytes, as many."""
+    """Responds with wrong bytes of the right length."""
     return replace(
         response,
         parts=tuple(replace(each, content=bytes(len(each.content))) for each in response.parts),
@@ -55,14 +55,14 @@ def garbage(response: AttachmentChunk) -> AttachmentChunk:
 
 
 def single_byte(response: AttachmentChunk) -> AttachmentChunk:
-    """A single byte, as if no more had fitted."""
+    """Responds with one byte at a time."""
     return replace(
         response, parts=(replace(response.parts[0], content=response.parts[0].content[:1]),)
     )
 
 
 class AttachmentWithholder(Adversary):
-    """Gives no attachment as it is, and votes until it is told to stop."""
+    """Never serves an attachment correctly, and votes only while `votes` is true."""
 
     def __init__(self, response: Responder) -> None:
         super().__init__()
@@ -93,11 +93,11 @@ def invented(adversary: AttachmentWithholder, count: int) -> list[bytes]:
 
 
 def nothing(simulation: ScriptedSimulation, adversary: AttachmentWithholder) -> None:
-    """Says nothing of its own accord."""
+    """Sends no extra traffic."""
 
 
 def transactions(simulation: ScriptedSimulation, adversary: AttachmentWithholder) -> None:
-    """100 signed ones that name 60 attachments each which do not exist."""
+    """Sends 100 transactions that each reference 60 nonexistent attachments."""
     for _ in range(100):
         digests = invented(adversary, 60)
         nonce = adversary.rng.randbytes(16)
@@ -113,14 +113,14 @@ def transactions(simulation: ScriptedSimulation, adversary: AttachmentWithholder
 
 
 def announcements(simulation: ScriptedSimulation, adversary: AttachmentWithholder) -> None:
-    """As many hashes as a peer listens to."""
+    """Announces as many nonexistent attachments as a peer accepts."""
     del simulation
     for _ in range(HINTS_PER_S // 4_096):
         adversary.broadcast(AttachmentHave(tuple(invented(adversary, 4_096))))
 
 
 def offers(simulation: ScriptedSimulation, adversary: AttachmentWithholder) -> None:
-    """Of attachments that do not exist."""
+    """Offers nonexistent attachments."""
     del simulation
     for each in invented(adversary, HINTS_PER_S // replication.OFFER_HINTS):
         adversary.broadcast(AttachmentOffer(each, LARGE))
@@ -137,8 +137,10 @@ def upload_s(
     response: Responder,
     attack: Callable[[ScriptedSimulation, AttachmentWithholder], None],
 ) -> float:
-    """How long a record of 300 KB takes that was uploaded while a member was away, whose vote is
-    needed because the liar has stopped voting."""
+    """Returns the time to commit a 300 KB record that was uploaded while one node was down.
+
+    That node's vote is needed, because the Byzantine node has stopped voting.
+    """
     with ScriptedSimulation(perturbation) as simulation:
         first, second, byzantine, late = simulation.roles
         adversary = AttachmentWithholder(response)
@@ -169,7 +171,7 @@ def upload_s(
     ],
     ids=lambda each: each.__name__,
 )
-def test_an_honest_upload_takes_at_most_twice_as_long(
+def test_attack_at_most_doubles_the_time_of_an_honest_upload(
     response: Responder,
     attack: Callable[[ScriptedSimulation, AttachmentWithholder], None],
     perturbation: Perturbation,
@@ -178,7 +180,7 @@ def test_an_honest_upload_takes_at_most_twice_as_long(
     assert upload_s(perturbation, response, attack) <= 2 * usual_s
 
 
-def test_what_does_not_exist_is_wanted_no_longer_than_its_transaction_is_valid(
+def test_stops_fetching_missing_attachments_when_their_transaction_expires(
     perturbation: Perturbation,
 ) -> None:
     with ScriptedSimulation(perturbation) as simulation:

@@ -1,8 +1,6 @@
-"""Links that lose one direction, half of everything, or the order; peers that lie about heights.
+"""Lossy or one-way links and false height claims: R20 to R23, R29, R32 and R34."""
 
-R20 to R23, R29, R32, R34 of the catalogue. In a `roles` the first is the primary of view 0, the
-second of view 1, and so on.
-"""
+from functools import partial
 
 import pytest
 from msgspec.structs import replace
@@ -11,11 +9,12 @@ from chain.certificate import Certificate, Commit, Seal
 from consensus.messages import Packet, Prepare, PrePrepare, Status
 from simulator.adversary import Adversary
 from simulator.runtime.network import Frame
+from tests.simulator.regressions import switches
 from tests.simulator.regressions.scripted_simulation import Perturbation, ScriptedSimulation
 
 
 class OneHeightAhead(Adversary):
-    """As primary it shows its block to all but one, and that one a block on top of it."""
+    """As primary, sends the victim a block for the next height instead of the current one."""
 
     def __init__(self, victim: str) -> None:
         super().__init__()
@@ -44,12 +43,10 @@ class OneHeightAhead(Adversary):
         )
 
 
-def test_r20_the_primary_sends_the_next_height_to_one_backup_only(
+def test_r20_backup_ignores_a_proposal_for_the_next_height(
     perturbation: Perturbation,
 ) -> None:
-    """ByzzFuzz: the backup executes the block of height+1 before, or without, that of the height.
-    Here it never does, while links are cut one after the other; it learns what the others decide.
-    """
+    """ByzzFuzz: a backup executes the block at height+1 before or without the one at its height."""
     with ScriptedSimulation(perturbation) as simulation:
         first, second, third, fourth = simulation.roles
         adversary = OneHeightAhead(fourth)
@@ -78,9 +75,10 @@ def test_r20_the_primary_sends_the_next_height_to_one_backup_only(
 
 
 @pytest.mark.parametrize("role", [0, 2])
-def test_r21_one_that_sends_and_cannot_receive(role: int, perturbation: Perturbation) -> None:
-    """It times out alone and asks for ever higher views. It stops nobody: as a backup it causes no
-    view change at all, as the primary one."""
+def test_r21_node_that_cannot_receive_does_not_disrupt_the_others(
+    role: int, perturbation: Perturbation
+) -> None:
+    """The node times out alone. As a backup it must cause no view change, and as primary one."""
     with ScriptedSimulation(perturbation) as simulation:
         deaf = simulation.roles[role]
         begun = simulation.begin()
@@ -100,9 +98,8 @@ def test_r21_one_that_sends_and_cannot_receive(role: int, perturbation: Perturba
         assert all(simulation.requested_view(name) <= 1 for name in simulation.roles)
 
 
-def test_r22_catching_up_and_deciding_race(perturbation: Perturbation) -> None:
-    """SmartBFT 622: the Commits and the decided block itself reach a node in the same moment, and
-    the block is delivered twice. Here it is committed once."""
+def test_r22_commits_once_when_catch_up_races_with_a_decision(perturbation: Perturbation) -> None:
+    """SmartBFT 622: a block is delivered twice if it arrives together with its Commits."""
     with ScriptedSimulation(perturbation) as simulation:
         first, late = simulation.roles[0], simulation.roles[3]
         begun = simulation.begin()
@@ -133,9 +130,8 @@ def test_r22_catching_up_and_deciding_race(perturbation: Perturbation) -> None:
                 assert len(simulation.history.commits[name, height]) == 1
 
 
-def test_r22_a_view_change_and_a_commit_race(perturbation: Perturbation) -> None:
-    """SmartBFT 663: the Commits arrive when the node has asked for the next view. It decides all
-    the same, once, and the view change is over."""
+def test_r22_commits_once_when_a_view_change_races_with_commits(perturbation: Perturbation) -> None:
+    """SmartBFT 663: the Commits arrive after the node has requested the next view."""
     with ScriptedSimulation(perturbation) as simulation:
         first, _, _, late = simulation.roles
         height = simulation.begin()
@@ -169,7 +165,7 @@ def test_r22_a_view_change_and_a_commit_race(perturbation: Perturbation) -> None
 
 
 class FalseStatus(Adversary):
-    """Its Status claims what cannot be: a lowered height, seals of strangers, far too many."""
+    """Sends Status messages with a false height or invalid seals, as selected by `lie`."""
 
     def __init__(self, lie: str) -> None:
         super().__init__()
@@ -202,17 +198,16 @@ class FalseStatus(Adversary):
 
 
 def _claim(status: Status, heights: int, seals: tuple[Seal, ...]) -> Status:
-    """A tip so many heights further on."""
+    """Returns `status` with a forged tip that is `heights` further ahead."""
     tip = Certificate(status.height - 1 + heights, 0, b"\7" * 32, seals)
     return replace(status, height=tip.height + 1, tip=tip)
 
 
 @pytest.mark.parametrize("lie", ["lowered", "strangers", "repeated", "oversize"])
-def test_r23_a_peer_lies_about_its_height_and_its_seals(
+def test_r23_tolerates_a_peer_with_a_false_height_or_invalid_seals(
     lie: str, perturbation: Perturbation
 ) -> None:
-    """An index out of range halts the node, an oversize set its memory, a lowered height its
-    peers. Here the liar is dropped, or not listened to, and the others go on without a pause."""
+    """In other systems these cause index errors, memory exhaustion or stalled peers."""
     with ScriptedSimulation(perturbation) as simulation:
         first, _, _, byzantine = simulation.roles
         simulation.corrupt(byzantine, FalseStatus(lie))
@@ -228,11 +223,10 @@ def test_r23_a_peer_lies_about_its_height_and_its_seals(
         assert penalized == (set() if lie == "lowered" else {byzantine})
 
 
-def test_r23_who_relays_a_lie_that_it_cannot_check_is_not_blamed(
+def test_r23_does_not_penalize_the_relayer_of_a_false_status(
     perturbation: Perturbation,
 ) -> None:
-    """The lie is about the height of a node that lags, and reaches it by relay only. Those that
-    relay it are further on and cannot check it; the blame is its author's."""
+    """The relayers are too far ahead to verify the claim, so only its author may be penalized."""
     with ScriptedSimulation(perturbation) as simulation:
         first, second, late, byzantine = simulation.roles
         simulation.corrupt(byzantine, FalseStatus("old"))
@@ -250,9 +244,8 @@ def test_r23_who_relays_a_lie_that_it_cannot_check_is_not_blamed(
         simulation.commit(by=first)
 
 
-def test_r32_a_peer_feeds_certificates_of_far_heights(perturbation: Perturbation) -> None:
-    """Their validators are unknown here, so they prove nothing: nobody stops voting to catch up
-    with heights that do not exist."""
+def test_r32_ignores_certificates_for_far_heights(perturbation: Perturbation) -> None:
+    """Their validators are unknown, so no node may stop voting in order to catch up."""
     with ScriptedSimulation(perturbation) as simulation:
         first, _, _, byzantine = simulation.roles
         simulation.corrupt(byzantine, FalseStatus("far"))
@@ -265,11 +258,11 @@ def test_r32_a_peer_feeds_certificates_of_far_heights(perturbation: Perturbation
         } == {0}
 
 
-def test_r29_one_broken_link_and_half_of_the_relayed_copies_lost(
+def test_r29_commits_over_a_broken_link_with_lossy_relays(
     perturbation: Perturbation,
 ) -> None:
-    """One node is dead and two others do not hear each other, so every vote is needed and some come
-    by relay only, half of which get lost. Relayed again with each retransmission, they arrive."""
+    """Every vote is needed and some arrive only by relay, so retransmissions must be relayed
+    too."""
     with ScriptedSimulation(perturbation) as simulation:
         first, second, third, dead = simulation.roles
         simulation.begin()
@@ -288,12 +281,13 @@ def test_r29_one_broken_link_and_half_of_the_relayed_copies_lost(
             simulation.commit(by=third, within_s=40)
 
 
-def test_r34_isolated_for_minutes_while_idle_then_two_others_stop(
+def test_r34_commits_promptly_after_a_long_idle_isolation(
     perturbation: Perturbation,
 ) -> None:
-    """n = 7: one node is cut off for ten minutes and must not race ahead through the views. Back
-    again, with two others stopped, the next transaction commits after one time-out for each stopped
-    primary on the way, and one more."""
+    """A node isolated for ten minutes must not race through the views.
+
+    When it returns and two primaries stop, a commit takes one timeout for each, plus one more.
+    """
     with ScriptedSimulation(perturbation, 7) as simulation:
         first, second, *_, isolated = simulation.roles
         simulation.begin()
@@ -307,3 +301,53 @@ def test_r34_isolated_for_minutes_while_idle_then_two_others_stop(
         submission = simulation.submit(rest[0])
         base_s = simulation.genesis.parameters.timeout_base_ms / 1_000
         assert simulation.until_committed(submission, rest) <= base_s * (1 + 2 + 4) + 0.5
+
+
+@switches.cases(
+    (
+        "r20",
+        test_r20_backup_ignores_a_proposal_for_the_next_height,
+        switches.executes_out_of_order,
+        0,
+    ),
+    (
+        "r21 primary",
+        partial(test_r21_node_that_cannot_receive_does_not_disrupt_the_others, 0),
+        switches.races_alone,
+        0,
+    ),
+    (
+        "r21 backup",
+        partial(test_r21_node_that_cannot_receive_does_not_disrupt_the_others, 2),
+        switches.jumps_for_anyone,
+        0,
+    ),
+    (
+        "r22 sync",
+        test_r22_commits_once_when_catch_up_races_with_a_decision,
+        switches.commits_twice,
+        0,
+    ),
+    (
+        "r22 view change",
+        test_r22_commits_once_when_a_view_change_races_with_commits,
+        switches.ignores_commits_after_view_change,
+        0,
+    ),
+    *(
+        (
+            f"r23 {lie}",
+            partial(test_r23_tolerates_a_peer_with_a_false_height_or_invalid_seals, lie),
+            switches.trusts_certificates,
+            0,
+        )
+        for lie in ("strangers", "repeated")
+    ),
+    ("r29", test_r29_commits_over_a_broken_link_with_lossy_relays, switches.never_relays, 0),
+    ("r32", test_r32_ignores_certificates_for_far_heights, switches.trusts_far_heights, 0),
+    ("r34", test_r34_commits_promptly_after_a_long_idle_isolation, switches.races_alone, 1),
+)
+def test_regression_fails_without_its_rule(
+    case: switches.Case, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    switches.assert_fails(case, monkeypatch)

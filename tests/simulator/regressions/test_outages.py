@@ -1,11 +1,10 @@
-"""Outages of hours in the middle of a height: whatever a vote may still need is there afterwards.
+"""Attachments that a vote may still need survive an outage of hours in the middle of a height.
 
-An outage lasts as long as the wall clocks say, and nothing but the clocks moves while the chain
-stands still. So the clocks jump, and two minutes of virtual time let every periodic task look at
-them.
+The tests simulate the outage by moving the wall clocks and then letting the periodic tasks run.
 """
 
 from collections.abc import Callable
+from functools import partial
 from hashlib import sha256
 
 import pytest
@@ -13,13 +12,14 @@ import pytest
 from chain.certificate import Commit
 from consensus.messages import Prepare
 from simulator.clients import Submission
+from tests.simulator.regressions import switches
 from tests.simulator.regressions.scripted_simulation import Perturbation, ScriptedSimulation
 
 HOUR_MS = 3_600_000
 PERIODIC_TASKS_S = 130
-"""Longer than any periodic task waits."""
+"""Longer than the interval of any periodic task."""
 SMALL, LARGE = 2_000, 300_000
-"""What travels with its transaction, and what is uploaded before."""
+"""Attachment sizes that are sent inline and uploaded in advance, respectively."""
 
 
 def partition(simulation: ScriptedSimulation) -> None:
@@ -27,7 +27,7 @@ def partition(simulation: ScriptedSimulation) -> None:
 
 
 def power_cut(simulation: ScriptedSimulation) -> None:
-    """All lose power at once, and come back before the network does."""
+    """Cuts the power to all nodes and restarts them before the network is back."""
     for name in simulation.roles:
         simulation.crash(name, "torn")
     partition(simulation)
@@ -35,7 +35,7 @@ def power_cut(simulation: ScriptedSimulation) -> None:
 
 
 def restarts(simulation: ScriptedSimulation) -> None:
-    """One after the other, none of which sees a quorum."""
+    """Restarts the nodes one by one while there is no quorum."""
     partition(simulation)
     for name in simulation.roles:
         simulation.crash(name, "kept")
@@ -47,7 +47,7 @@ OUTAGES = (partition, power_cut, restarts)
 
 
 def uploaded(simulation: ScriptedSimulation, name: str, size: int) -> tuple[Submission, bytes]:
-    """A transaction of `name` that names an attachment of `size` bytes, and the hash of that."""
+    """Submits a transaction with an attachment of `size` bytes; returns it and the hash."""
     raw, content = simulation.consortium.with_attachment(name, simulation.now_ms, size)
     digest = sha256(content).digest()
     if size <= SMALL:
@@ -75,7 +75,7 @@ def pass_hours(simulation: ScriptedSimulation, hours: int) -> None:
 
 @pytest.mark.parametrize("outage", OUTAGES, ids=lambda outage: outage.__name__)
 @pytest.mark.parametrize(("size", "hours"), [(SMALL, 24 * 5), (LARGE, 3)])
-def test_a_prepared_block_is_decided_with_its_attachments_after_any_outage(
+def test_prepared_block_commits_with_its_attachments_after_an_outage(
     outage: Callable[[ScriptedSimulation], None], size: int, hours: int, perturbation: Perturbation
 ) -> None:
     with ScriptedSimulation(perturbation) as simulation:
@@ -98,11 +98,11 @@ def test_a_prepared_block_is_decided_with_its_attachments_after_any_outage(
         )
 
 
-def test_who_voted_for_a_block_that_a_restart_took_keeps_what_it_may_name(
+def test_voter_keeps_attachments_of_a_block_it_lost_in_a_restart(
     perturbation: Perturbation,
 ) -> None:
-    """Only one prepares the block. The others have its hash in their vote records, not the block:
-    they cannot know which attachments it names."""
+    """The voters persisted only the block's hash, so they cannot know which attachments it
+    needs."""
     with ScriptedSimulation(perturbation) as simulation:
         height = simulation.begin()
         preparer = simulation.roles[1]
@@ -121,10 +121,10 @@ def test_who_voted_for_a_block_that_a_restart_took_keeps_what_it_may_name(
         )
 
 
-def test_what_a_waiting_transaction_names_stays_as_long_as_the_transaction(
+def test_attachment_is_kept_while_its_transaction_is_pending(
     perturbation: Perturbation,
 ) -> None:
-    """Nothing is being decided: no quorum holds the attachment, for it reaches nobody."""
+    """No block is proposed, because the attachment cannot reach a quorum."""
     with ScriptedSimulation(perturbation) as simulation:
         simulation.begin()
         simulation.drop(
@@ -143,7 +143,7 @@ def test_what_a_waiting_transaction_names_stays_as_long_as_the_transaction(
         ]
 
 
-def test_abandoned_uploads_expire_while_nothing_is_being_decided(
+def test_abandoned_uploads_expire_on_an_idle_chain(
     perturbation: Perturbation,
 ) -> None:
     with ScriptedSimulation(perturbation) as simulation:
@@ -156,3 +156,37 @@ def test_abandoned_uploads_expire_while_nothing_is_being_decided(
         assert all(has_attachment(simulation, name, digest) for name in simulation.roles)
         pass_hours(simulation, 3)
         assert not any(has_attachment(simulation, name, digest) for name in simulation.roles)
+
+
+@switches.cases(
+    *(
+        (
+            f"outage, {outage.__name__}",
+            partial(
+                test_prepared_block_commits_with_its_attachments_after_an_outage,
+                outage,
+                SMALL,
+                3,
+            ),
+            switches.expires_by_the_clock_alone,
+            0,
+        )
+        for outage in OUTAGES
+    ),
+    (
+        "outage, forgotten block",
+        test_voter_keeps_attachments_of_a_block_it_lost_in_a_restart,
+        switches.expires_by_the_clock_alone,
+        0,
+    ),
+    (
+        "outage, waiting transaction",
+        test_attachment_is_kept_while_its_transaction_is_pending,
+        switches.expires_by_the_clock_alone,
+        0,
+    ),
+)
+def test_regression_fails_without_its_rule(
+    case: switches.Case, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    switches.assert_fails(case, monkeypatch)

@@ -1,7 +1,4 @@
-"""What clients and operators see: R24, R25, R26, R33 of the catalogue.
-
-In a `roles` the first is the primary of view 0, the second of view 1, and so on.
-"""
+"""Failures that clients and operators can see: R24 to R26 and R33."""
 
 import logging
 
@@ -14,11 +11,12 @@ from simulator.consortium import PARAMETERS, VALID_MS
 from simulator.runtime.clocks import EPOCH_MS
 from simulator.runtime.machine import Machine
 from simulator.runtime.network import NetworkConditions
+from tests.simulator.regressions import switches
 from tests.simulator.regressions.scripted_simulation import Perturbation, ScriptedSimulation
 
 
 class Reader(Observer):
-    """Reads at every node, whenever it is asked to: the tip, the state, and every receipt."""
+    """Reads the tip, the state and every receipt from each node, and checks their consistency."""
 
     def __init__(self) -> None:
         self.heights: dict[str, int] = {}
@@ -29,7 +27,7 @@ class Reader(Observer):
         self.read()
 
     def sent(self, machine: Machine, signed: Signed) -> None:
-        """What was executed and voted for is not yet to be seen."""
+        """Checks that a block that was only executed and voted for is not visible yet."""
         self._read_at(machine.name)
 
     def read(self) -> None:
@@ -45,7 +43,7 @@ class Reader(Observer):
         assert height >= self.heights.get(name, 0), f"{name} went back: a stale read"
         self.heights[name] = height
         state = self.simulation.state_digest(name)
-        assert self.states.setdefault(height, state) == state, f"{name} shows another state"
+        assert self.states.setdefault(height, state) == state, f"{name} has a different state"
         for done in self.simulation.acknowledged:
             assert done.node != name or self.simulation.has_transaction(name, done.id), "forgotten"
             assert done.place is not None
@@ -57,9 +55,10 @@ class Reader(Observer):
         self.reads += 1
 
 
-def test_r24_reads_through_view_changes_and_restarts(perturbation: Perturbation) -> None:
-    """Jepsen on Radix: reads during view changes and restarts show what was aborted, what is half
-    done, or what was before. Here each read is the state of one height, never an earlier one."""
+def test_r24_reads_stay_consistent_through_view_changes_and_restarts(
+    perturbation: Perturbation,
+) -> None:
+    """Jepsen on Radix: reads return aborted, partial or stale state."""
     reader = Reader()
     with ScriptedSimulation(perturbation, observers=(reader,)) as simulation:
         simulation.begin()
@@ -83,11 +82,10 @@ def test_r24_reads_through_view_changes_and_restarts(perturbation: Perturbation)
         assert max(reader.heights.values()) > 5
 
 
-def test_r25_a_batch_holds_a_transaction_that_may_no_longer_be_in_a_block(
+def test_r25_expired_transaction_does_not_block_its_batch(
     perturbation: Perturbation,
 ) -> None:
-    """Fabric: the leader refuses a transaction of its own batch, and the batch with it, for ever.
-    Here it is left out and the block goes on."""
+    """Fabric: the leader rejects one transaction of its own batch, and never commits the batch."""
     with ScriptedSimulation(perturbation) as simulation:
         first, second, *_ = simulation.roles
         height = simulation.begin()
@@ -113,18 +111,17 @@ def test_r25_a_batch_holds_a_transaction_that_may_no_longer_be_in_a_block(
 
 @pytest.mark.parametrize("role", [0, 2])
 @pytest.mark.parametrize("hours", [1, -1])
-def test_r26_the_wall_clock_of_one_node_jumps_by_an_hour(
+def test_r26_survives_a_one_hour_clock_jump_on_one_node(
     role: int, hours: int, perturbation: Perturbation, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """And back. All go on: an askew primary is replaced, an askew backup is not needed. The node
-    says what is wrong."""
+    """A skewed primary is replaced, a skewed backup is not needed, and a warning is logged."""
     caplog.set_level(logging.WARNING)
     with ScriptedSimulation(perturbation) as simulation:
         skewed = simulation.roles[role]
         others = [name for name in simulation.roles if name != skewed]
         simulation.begin()
         simulation.shift_clock(skewed, hours * 3_600_000)
-        simulation.advance(12)  # the time of a block may be that of the one before, 10 s long
+        simulation.advance(12)  # a block may reuse its parent's time for up to 10 s
         for _ in range(3):
             simulation.commit(by=others[0], among=others, within_s=10)
         warnings = {record.getMessage() for record in caplog.records if "refused" in record.message}
@@ -135,9 +132,8 @@ def test_r26_the_wall_clock_of_one_node_jumps_by_an_hour(
             simulation.commit(by=others[0], within_s=10)
 
 
-def test_r33_a_long_backlog_under_an_honest_primary(perturbation: Perturbation) -> None:
-    """Waiting behind many others is not censorship, in whatever order the members received them,
-    and a height that takes its turn is no time-out: no view change."""
+def test_r33_long_backlog_causes_no_view_change(perturbation: Perturbation) -> None:
+    """Waiting in a long queue is not censorship, whatever the order of arrival at each node."""
     parameters = replace(PARAMETERS, block_transactions_max=1, censorship_ms=1_000)
     with ScriptedSimulation(perturbation, 7, parameters=parameters) as simulation:
         first = simulation.roles[0]
@@ -155,3 +151,32 @@ def test_r33_a_long_backlog_under_an_honest_primary(perturbation: Perturbation) 
         heights = range(begun, simulation.height(first) + 1)
         assert {simulation.certificate(first, height).view for height in heights} == {0}
         assert not any(map(simulation.requested_view, simulation.roles))
+
+
+@switches.cases(
+    (
+        "r24",
+        test_r24_reads_stay_consistent_through_view_changes_and_restarts,
+        switches.writes_when_it_validates,
+        0,
+    ),
+    (
+        "r25",
+        test_r25_expired_transaction_does_not_block_its_batch,
+        switches.proposes_inadmissible_transactions,
+        0,
+    ),
+    ("r33", test_r33_long_backlog_causes_no_view_change, switches.ignores_block_capacity, 0),
+)
+def test_regression_fails_without_its_rule(
+    case: switches.Case, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    switches.assert_fails(case, monkeypatch)
+
+
+def test_r26_fails_if_the_node_logs_no_warning(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    switches.logs_no_warning(monkeypatch)
+    with pytest.raises(AssertionError):
+        test_r26_survives_a_one_hour_clock_jump_on_one_node(0, 1, Perturbation(0), caplog)

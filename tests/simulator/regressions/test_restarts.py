@@ -1,18 +1,17 @@
-"""What a node is after its end: R9, R10, R14, R15, R17, R31 of the catalogue.
+"""Failures after a crash or restart: R9, R10, R14, R15, R17 and R31."""
 
-In a `roles` the first is the primary of view 0, the second of view 1, and so on.
-"""
+from functools import partial
 
 import pytest
 
 from consensus.messages import Prepare, PrePrepare, Status
 from simulator.runtime.machine import VOTES
+from tests.simulator.regressions import switches
 from tests.simulator.regressions.scripted_simulation import Perturbation, ScriptedSimulation
 
 
-def test_r09_a_proposal_that_was_executed_and_never_decided(perturbation: Perturbation) -> None:
-    """Besu 7204: a block is executed, another one is decided, and what the first one wrote stays.
-    Here the state of who executed it is that of who never saw it."""
+def test_r09_undecided_proposal_leaves_no_trace_in_the_state(perturbation: Perturbation) -> None:
+    """Besu 7204: a block is executed, another is decided, and the first block's writes remain."""
     with ScriptedSimulation(perturbation) as simulation:
         first, second, third, fourth = simulation.roles
         height = simulation.begin()
@@ -38,11 +37,10 @@ def test_r09_a_proposal_that_was_executed_and_never_decided(perturbation: Pertur
         assert len({simulation.state_digest(name) for name in simulation.roles}) == 1
 
 
-def test_r10_two_of_four_lost_their_chains_and_kept_their_vote_records(
+def test_r10_recovers_when_two_of_four_nodes_lose_their_data(
     perturbation: Perturbation,
 ) -> None:
-    """Besu 8307: two of four data directories are wiped, and the network never goes on. Here they
-    learn the chain from the others, and all commit again."""
+    """Besu 8307: the network halts after two of four data directories are wiped."""
     with ScriptedSimulation(perturbation) as simulation:
         simulation.begin()
         for _ in range(4):
@@ -59,9 +57,8 @@ def test_r10_two_of_four_lost_their_chains_and_kept_their_vote_records(
         simulation.until_committed(submission)
 
 
-def test_r10_a_sole_validator_restarts_and_goes_on(perturbation: Perturbation) -> None:
-    """Besu 6457: a network of one waits for others after its restart. Here it dies between any two
-    effects, and each time goes on by itself."""
+def test_r10_single_validator_continues_after_a_restart(perturbation: Perturbation) -> None:
+    """Besu 6457: a network of one waits for peers after a restart."""
     with ScriptedSimulation(perturbation, 1) as simulation:
         simulation.start()
         simulation.commit()
@@ -76,12 +73,13 @@ def test_r10_a_sole_validator_restarts_and_goes_on(perturbation: Perturbation) -
 
 
 @pytest.mark.parametrize("damage", ["cut", "flip"])
-def test_r14_the_vote_record_is_cut_or_a_bit_of_it_flips(
+def test_r14_damaged_vote_record_causes_no_double_vote(
     damage: str, perturbation: Perturbation
 ) -> None:
-    """Tendermint 573, 3246: a crash cuts the tail of the vote log, or rot flips a bit of it, and
-    the node signs a second time. Here it starts clean, abstains, or refuses; it says nothing that
-    contradicts what it said."""
+    """Tendermint 573, 3246: a node signs twice after its vote log is truncated or corrupted.
+
+    Here the node must start cleanly, abstain or refuse to start.
+    """
     with ScriptedSimulation(perturbation) as simulation:
         simulation.begin()
         for _ in range(4):
@@ -106,7 +104,7 @@ def test_r14_the_vote_record_is_cut_or_a_bit_of_it_flips(
 
 
 def _damage(simulation: ScriptedSimulation, victim: str, name: str, damage: str) -> None:
-    """A file of the vote record: its tail is cut by any length, or any bit of it flips."""
+    """Truncates a file of the vote record or flips one of its bits."""
     machine = simulation.machines[victim]
     file = machine.device.file(VOTES / name)
     assert file is not None
@@ -120,7 +118,7 @@ def _damage(simulation: ScriptedSimulation, victim: str, name: str, damage: str)
 
 
 def _commit_until_it_votes(simulation: ScriptedSimulation, name: str) -> None:
-    """A lost record lets it vote again two heights further on."""
+    """Commits blocks until `name` votes again, which takes two heights after a lost record."""
     others = [each for each in simulation.roles if each != name]
     simulation.advance(4)
     for _ in range(4):
@@ -128,9 +126,10 @@ def _commit_until_it_votes(simulation: ScriptedSimulation, name: str) -> None:
     assert simulation.machines[name].process.node.engine.replica.phase != "abstaining"
 
 
-def test_r15_a_crash_around_persist_sign_and_send(perturbation: Perturbation) -> None:
-    """A crash falls between two effects of a primary or a backup. Its next life says the same bytes
-    again, or nothing."""
+def test_r15_crash_between_persist_sign_and_send_causes_no_double_vote(
+    perturbation: Perturbation,
+) -> None:
+    """After the restart, the node must send the same bytes again or nothing."""
     with ScriptedSimulation(perturbation) as simulation:
         simulation.begin()
         for _ in range(8):
@@ -149,11 +148,8 @@ def test_r15_a_crash_around_persist_sign_and_send(perturbation: Perturbation) ->
 
 
 @pytest.mark.parametrize("loss", ["wiped", "slots"])
-def test_r17_a_vote_record_is_wiped_or_an_old_one_restored(
-    loss: str, perturbation: Perturbation
-) -> None:
-    """It has forgotten what it said, so it says nothing until it is two heights past anything that
-    it may have said. Then it votes again."""
+def test_r17_abstains_after_losing_its_vote_record(loss: str, perturbation: Perturbation) -> None:
+    """The node must stay silent until it is two heights past anything it may have signed."""
     with ScriptedSimulation(perturbation) as simulation:
         victim, other, *_ = simulation.rng.sample(simulation.roles, 4)
         simulation.begin()
@@ -189,11 +185,10 @@ def _votes_of(simulation: ScriptedSimulation, name: str) -> list[object]:
     return [each for each in simulation.history.sent_messages[name] if not isinstance(each, Status)]
 
 
-def test_r31_who_learnt_ten_heights_by_catching_up_and_restarts_votes(
+def test_r31_votes_after_catching_up_and_restarting(
     perturbation: Perturbation,
 ) -> None:
-    """Its vote record lies ten heights below its tip, and is healthy: with another one mute, the
-    network needs its vote, and gets it."""
+    """A vote record ten heights below the tip is healthy, and the network needs the node's vote."""
     with ScriptedSimulation(perturbation) as simulation:
         first, _, third, fourth = simulation.roles
         simulation.begin()
@@ -208,3 +203,59 @@ def test_r31_who_learnt_ten_heights_by_catching_up_and_restarts_votes(
         assert _phase(simulation, fourth) != "abstaining"
         simulation.until(lambda: len(simulation.machines[fourth].process.node.connected()) == 2, 5)
         simulation.commit(within_s=3)
+
+
+@switches.cases(
+    (
+        "r09",
+        test_r09_undecided_proposal_leaves_no_trace_in_the_state,
+        switches.writes_when_it_validates,
+        0,
+    ),
+    (
+        "r10 two of four",
+        test_r10_recovers_when_two_of_four_nodes_lose_their_data,
+        switches.never_behind,
+        0,
+    ),
+    (
+        "r10 alone",
+        test_r10_single_validator_continues_after_a_restart,
+        switches.forgets_its_own_votes,
+        0,
+    ),
+    *(
+        (
+            f"r14 {damage}",
+            partial(test_r14_damaged_vote_record_causes_no_double_vote, damage),
+            switches.recreates_a_lost_record,
+            0,
+        )
+        for damage in ("cut", "flip")
+    ),
+    (
+        "r15",
+        test_r15_crash_between_persist_sign_and_send_causes_no_double_vote,
+        switches.never_persists,
+        0,
+    ),
+    *(
+        (
+            f"r17 {loss}",
+            partial(test_r17_abstains_after_losing_its_vote_record, loss),
+            switches.recreates_a_lost_record,
+            0,
+        )
+        for loss in ("wiped", "slots")
+    ),
+    (
+        "r31",
+        test_r31_votes_after_catching_up_and_restarting,
+        switches.abstains_below_its_tip,
+        0,
+    ),
+)
+def test_regression_fails_without_its_rule(
+    case: switches.Case, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    switches.assert_fails(case, monkeypatch)

@@ -1,10 +1,7 @@
-"""View changes that never came, came too often, or forgot something.
-
-R5 to R8, R11 to R13, R16, R28, R30, R35 of the catalogue. In a `roles` the first is the primary of
-view 0, the second of view 1, and so on.
-"""
+"""Missing, excessive or forgetful view changes: R5 to R8, R11 to R13, R16, R28, R30 and R35."""
 
 from collections.abc import Collection, Iterable
+from functools import partial
 
 import pytest
 
@@ -27,6 +24,7 @@ from simulator.adversary import Adversary
 from simulator.runtime.network import Frame
 from tests.consensus.forms import signed
 from tests.consensus.seat import Seat
+from tests.simulator.regressions import switches
 from tests.simulator.regressions.scripted_simulation import (
     Perturbation,
     ScriptedSimulation,
@@ -35,11 +33,8 @@ from tests.simulator.regressions.scripted_simulation import (
 
 
 @pytest.mark.parametrize("way", ["cut", "filtered"])
-def test_r05_view_changes_sent_once_into_a_cut_network(
-    way: str, perturbation: Perturbation
-) -> None:
-    """Fabric 0.6: everyone sends the view change once, into a cut network, and nobody ever again.
-    Here they go out again after healing, on new links as on old ones."""
+def test_r05_retransmits_view_changes_after_healing(way: str, perturbation: Perturbation) -> None:
+    """Fabric 0.6: every node sends its ViewChange once, during a partition, and never again."""
     with ScriptedSimulation(perturbation) as simulation:
         simulation.begin()
         if way == "cut":
@@ -55,8 +50,7 @@ def test_r05_view_changes_sent_once_into_a_cut_network(
 
 
 class ShortCertificate(Adversary):
-    """Its view changes carry a prepared certificate of too few Prepares, all of them genuine, for
-    a valid block that nobody else prepared."""
+    """Sends ViewChanges whose certificate has too few Prepares, for a block only it prepared."""
 
     def consensus(self, frame: Frame, packet: Packet) -> tuple[Frame, ...]:
         message = packet.signed.message
@@ -70,11 +64,10 @@ class ShortCertificate(Adversary):
         return (self.frame(frame.target, self.sign(false), block),)
 
 
-def test_r06_one_invalid_prepared_certificate_among_the_view_changes(
+def test_r06_drops_only_the_view_change_with_an_invalid_certificate(
     perturbation: Perturbation,
 ) -> None:
-    """Concord: one invalid certificate makes the new primary give up, or hides a valid one. Here it
-    is dropped singly, and what another prepared is proposed again."""
+    """Concord: one invalid certificate makes the new primary give up, or hides a valid one."""
     with ScriptedSimulation(perturbation) as simulation:
         first, second, third, fourth = simulation.roles
         simulation.corrupt(fourth, ShortCertificate())
@@ -90,8 +83,7 @@ def test_r06_one_invalid_prepared_certificate_among_the_view_changes(
 
 
 class UnjustifiedNewView(Adversary):
-    """Sends a NewView for view 1 as soon as a proposal comes, on the strength of its own
-    ViewChange, once or five times over."""
+    """Sends a NewView for view 1 that is justified only by `copies` of its own ViewChange."""
 
     def __init__(self, copies: int) -> None:
         super().__init__()
@@ -116,11 +108,10 @@ class UnjustifiedNewView(Adversary):
 
 
 @pytest.mark.parametrize("copies", [0, 1, 5])
-def test_r07_a_lone_new_view_and_one_view_change_five_times(
+def test_r07_ignores_an_unjustified_new_view_and_duplicate_view_changes(
     copies: int, perturbation: Perturbation
 ) -> None:
-    """A NewView that nobody asked for is ignored; a ViewChange counts once however often it comes.
-    The block is decided in view 0."""
+    """A ViewChange counts once however often it arrives, so the block is decided in view 0."""
     with ScriptedSimulation(perturbation) as simulation:
         first, second, *others = simulation.roles
         simulation.corrupt(second, UnjustifiedNewView(copies))
@@ -131,11 +122,10 @@ def test_r07_a_lone_new_view_and_one_view_change_five_times(
         assert [simulation.requested_view(name) for name in (first, *others)] == [0, 0, 0]
 
 
-def test_r08_a_block_proposed_again_keeps_its_hash_and_its_proposer(
+def test_r08_reproposed_block_keeps_its_hash_and_proposer(
     perturbation: Perturbation,
 ) -> None:
-    """Besu 7875: prepared in view 1, Commits lost, proposed again by the primary of view 2, and
-    refused, for the proposer in the header is another. Here it is accepted, its hash unchanged."""
+    """Besu 7875: a block proposed again in a later view is rejected for its original proposer."""
     with ScriptedSimulation(perturbation) as simulation:
         first, second, third, fourth = simulation.roles
         height = simulation.begin()
@@ -151,10 +141,8 @@ def test_r08_a_block_proposed_again_keeps_its_hash_and_its_proposer(
         assert simulation.certificate(fourth, height).view == 2
 
 
-def test_r11_nodes_come_back_in_different_views(perturbation: Perturbation) -> None:
-    """Polygon 187, Besu 7642: the quorum was lost for hours, the nodes come back in views 6, 9, 10
-    and 10, and chase each other. Here they join the highest
-    at once and commit, well within one capped time-out of meeting."""
+def test_r11_nodes_that_restart_in_different_views_converge(perturbation: Perturbation) -> None:
+    """Polygon 187, Besu 7642: nodes that return in views 6, 9, 10 and 10 chase each other."""
     with ScriptedSimulation(perturbation) as simulation:
         views = [6, 9, 10, 10]
         simulation.rng.shuffle(views)
@@ -163,12 +151,12 @@ def test_r11_nodes_come_back_in_different_views(perturbation: Perturbation) -> N
             message = SignedBy(simulation, name)(view_change)
             simulation.write_record(name, VoteRecord(1, view, view_change=message))
         simulation.start()
-        # Connections take 0.3 s; a capped time-out would take 8.
+        # Connecting takes 0.3 s, while a capped timeout would take 8 s.
         simulation.commit(within_s=2)
 
 
 class SignedBy:
-    """The pen of a member."""
+    """Signs messages with a member's key."""
 
     def __init__(self, simulation: ScriptedSimulation, name: str) -> None:
         self._tool = Adversary()
@@ -179,7 +167,7 @@ class SignedBy:
 
 
 class FarViewRequester(Adversary):
-    """Asks for one and the same far view, again and again."""
+    """Repeatedly requests one distant view."""
 
     def __init__(self, view: int) -> None:
         super().__init__()
@@ -197,8 +185,8 @@ class FarViewRequester(Adversary):
         request()
 
 
-def test_r12_f_byzantine_members_ask_for_different_views(perturbation: Perturbation) -> None:
-    """f liars want view 50 and view 1,000,000 at n = 7: nobody moves."""
+def test_r12_ignores_view_requests_from_f_byzantine_nodes(perturbation: Perturbation) -> None:
+    """At n = 7, two Byzantine nodes request views 50 and 1,000,000."""
     with ScriptedSimulation(perturbation, 7) as simulation:
         byzantine = simulation.roles[5:]
         for name, view in zip(byzantine, (50, 10**6), strict=True):
@@ -210,11 +198,10 @@ def test_r12_f_byzantine_members_ask_for_different_views(perturbation: Perturbat
         assert {simulation.requested_view(name) for name in simulation.roles[:5]} == {0}
 
 
-def test_r12_one_honest_member_more_takes_nobody_to_the_view_that_the_liar_wants(
+def test_r12_one_honest_request_does_not_cause_a_jump_to_a_byzantine_view(
     perturbation: Perturbation,
 ) -> None:
-    """A liar wants view 50, an honest one, which does not hear the primary, view 1: at most view 1
-    is joined."""
+    """A Byzantine node requests view 50 and an honest one view 1, so at most view 1 is joined."""
     with ScriptedSimulation(perturbation) as simulation:
         first, _, third, fourth = simulation.roles
         simulation.corrupt(fourth, FarViewRequester(50))
@@ -233,8 +220,9 @@ def test_r12_one_honest_member_more_takes_nobody_to_the_view_that_the_liar_wants
         simulation.commit()
 
 
-def test_r13_votes_for_endless_distinct_views_and_heights(perturbation: Perturbation) -> None:
-    """A liar asks for ever another view and votes at ever other heights: memory stays O(n)."""
+def test_r13_memory_stays_bounded_under_votes_for_many_views_and_heights(
+    perturbation: Perturbation,
+) -> None:
     rng = perturbation.rng()
     n = rng.choice((4, 5, 6, 7))
     seat = Seat("a", n)
@@ -251,9 +239,10 @@ def test_r13_votes_for_endless_distinct_views_and_heights(perturbation: Perturba
             assert table.used <= table.limit, table
 
 
-def test_r16_a_quorum_timed_out_and_all_restart(perturbation: Perturbation) -> None:
-    """Radix 243: after a time-out of the quorum everyone restarts, and nobody can vote any more.
-    Here they continue in the view that was persisted, and commit."""
+def test_r16_commits_after_all_nodes_restart_during_a_view_change(
+    perturbation: Perturbation,
+) -> None:
+    """Radix 243: all nodes restart after a timeout, and none can vote any more."""
     with ScriptedSimulation(perturbation) as simulation:
         height = simulation.begin()
         simulation.show_only((PrePrepare, NewView), height=height)
@@ -275,7 +264,7 @@ def test_r16_a_quorum_timed_out_and_all_restart(perturbation: Perturbation) -> N
 
 
 class OneNewViewThenMute(Adversary):
-    """Its NewView reaches one backup only; then it says nothing any more."""
+    """Sends its NewView to one backup and then goes silent."""
 
     def __init__(self, only: str) -> None:
         super().__init__()
@@ -290,11 +279,10 @@ class OneNewViewThenMute(Adversary):
         return () if self.is_mute or is_new_view else (frame,)
 
 
-def test_r28_a_new_view_reached_one_backup_which_voted_and_restarted(
+def test_r28_commits_after_the_only_recipient_of_a_new_view_restarts(
     perturbation: Perturbation,
 ) -> None:
-    """The one that voted has no NewView in its second life, the others never had it, the sender is
-    mute: who starts the timer? Here it runs for a quorum in the view, and they commit."""
+    """No node has the NewView any more, so a quorum of ViewChanges must start the view's timer."""
     with ScriptedSimulation(perturbation) as simulation:
         first, second, third, _ = simulation.roles
         simulation.corrupt(second, OneNewViewThenMute(third))
@@ -315,7 +303,7 @@ def has_sent_prepare(simulation: ScriptedSimulation, name: str, height: int, vie
 
 
 class BlockWithholder(Adversary):
-    """As primary it shows its block to `shown` only, and never tells that it commits, or did."""
+    """As primary, sends its block only to `shown` and withholds its Commit and Status."""
 
     def __init__(self, shown: Collection[str]) -> None:
         super().__init__()
@@ -334,19 +322,16 @@ class BlockWithholder(Adversary):
         return () if is_withheld else super().outgoing(frame)
 
 
-def test_r30_the_sticky_primary_withholds_its_commit_at_every_height(
+def test_r30_replaces_a_primary_that_always_withholds_its_commit(
     perturbation: Perturbation,
 ) -> None:
-    """It shows its block to two of three: each height is decided in view 1 with its block, so it
-    would lead again, and cost a time-out each. Here it is deposed after the first."""
+    """Its block is decided in view 1, so a sticky primary would cost a timeout at every height."""
     with ScriptedSimulation(perturbation) as simulation:
         first, second, third, fourth = simulation.roles
         adversary = BlockWithholder((second, third))
         simulation.corrupt(first, adversary)
         begun = simulation.begin()
-        simulation.advance(
-            3
-        )  # no Status of the time when links were missing is on its way any more
+        simulation.advance(3)  # Let the Status messages from before all links were up drain.
         simulation.until(lambda: all(map(simulation.relays_to_nobody, simulation.roles)), 10)
         adversary.is_active = True
         honest = (second, third, fourth)
@@ -357,13 +342,13 @@ def test_r30_the_sticky_primary_withholds_its_commit_at_every_height(
             for height in range(begun, simulation.height(fourth) + 1)
         ]
         kept = [block for block in blocks if block.header.proposer == first]
-        assert len(kept) == 1, "it got its block decided once"
+        assert len(kept) == 1, "the Byzantine primary should get exactly one block decided"
         views = [simulation.certificate(fourth, block.header.height).view for block in blocks]
         assert sum(view > 0 for view in views) <= 2
 
 
 class SelectiveProver(BlockWithholder):
-    """Shows its block to some and proves to the others that it is decided; gives nobody a block."""
+    """Sends its block to some nodes and proof of the decision to the others; serves no blocks."""
 
     def consensus(self, frame: Frame, packet: Packet) -> tuple[Frame, ...]:
         is_own = packet.signed.sender == self.me and self.is_active
@@ -372,11 +357,15 @@ class SelectiveProver(BlockWithholder):
         return super().consensus(frame, packet)
 
 
-@pytest.mark.parametrize("then", ["goes on", "is gone"])
-def test_r35_a_certificate_without_its_block(then: str, perturbation: Perturbation) -> None:
-    """Tendermint 861: who knows that a height is decided votes there no more, and waits for a block
-    that nobody will give, while the others wait for this very vote. Here the block is fetched by
-    its hash from those who hold it undecided."""
+@pytest.mark.parametrize("then", ["keeps running", "crashes"])
+def test_r35_fetches_a_certified_block_that_its_proposer_withholds(
+    then: str, perturbation: Perturbation
+) -> None:
+    """Tendermint 861: a node that knows a height is decided stops voting and waits for the block.
+
+    The others wait for its vote, so it must fetch the block by hash from nodes that have not
+    decided.
+    """
     with ScriptedSimulation(perturbation) as simulation:
         first, second, third, fourth = simulation.roles
         adversary = SelectiveProver((second, third))
@@ -385,7 +374,7 @@ def test_r35_a_certificate_without_its_block(then: str, perturbation: Perturbati
         simulation.advance(3)
         simulation.until(lambda: all(map(simulation.relays_to_nobody, simulation.roles)), 10)
         adversary.is_active = True
-        # The view changes that bring the block are lost; they are repeated without it.
+        # Drop the ViewChanges that carry the block; their retransmissions do not carry it.
         simulation.drop(
             lambda frame, packet: (
                 frame.target == fourth and packet is not None and packet.block is not None
@@ -394,7 +383,7 @@ def test_r35_a_certificate_without_its_block(then: str, perturbation: Perturbati
         submission = simulation.submit(second)
         simulation.until(lambda: phase(simulation, fourth) == "syncing", 10)
         simulation.until(lambda: simulation.view(second) == simulation.view(third) == 1, 10)
-        if then == "is gone":
+        if then == "crashes":
             simulation.crash(first)
         honest = (second, third, fourth)
         simulation.until_committed(submission, honest, within_s=7)
@@ -404,3 +393,87 @@ def phase(simulation: ScriptedSimulation, name: str) -> str:
     process = simulation.machines[name].process
     assert process is not None, f"{name} is down"
     return process.node.engine.replica.phase
+
+
+@switches.cases(
+    (
+        "r05 cut",
+        partial(test_r05_retransmits_view_changes_after_healing, "cut"),
+        switches.never_retransmits,
+        0,
+    ),
+    (
+        "r05 filtered",
+        partial(test_r05_retransmits_view_changes_after_healing, "filtered"),
+        switches.never_retransmits,
+        0,
+    ),
+    (
+        "r06",
+        test_r06_drops_only_the_view_change_with_an_invalid_certificate,
+        switches.any_view_change_is_sound,
+        5,
+    ),
+    *(
+        (
+            f"r07, {copies} copies",
+            partial(test_r07_ignores_an_unjustified_new_view_and_duplicate_view_changes, copies),
+            switches.replaced(
+                switches.replica_module, "is_valid_new_view", switches.constantly(True)
+            ),
+            0,
+        )
+        for copies in (0, 1, 5)
+    ),
+    (
+        "r08",
+        test_r08_reproposed_block_keeps_its_hash_and_proposer,
+        switches.every_proposal_is_fresh,
+        0,
+    ),
+    ("r11", test_r11_nodes_that_restart_in_different_views_converge, switches.never_jumps, 0),
+    ("r12", test_r12_ignores_view_requests_from_f_byzantine_nodes, switches.jumps_for_anyone, 0),
+    (
+        "r12 one more",
+        test_r12_one_honest_request_does_not_cause_a_jump_to_a_byzantine_view,
+        switches.jumps_to_the_highest,
+        0,
+    ),
+    (
+        "r13",
+        test_r13_memory_stays_bounded_under_votes_for_many_views_and_heights,
+        switches.keeps_every_view,
+        0,
+    ),
+    (
+        "r16",
+        test_r16_commits_after_all_nodes_restart_during_a_view_change,
+        switches.starts_from_nothing,
+        0,
+    ),
+    (
+        "r28",
+        test_r28_commits_after_the_only_recipient_of_a_new_view_restarts,
+        switches.starts_timer_only_on_new_view,
+        0,
+    ),
+    (
+        "r30",
+        test_r30_replaces_a_primary_that_always_withholds_its_commit,
+        switches.never_deposes,
+        0,
+    ),
+    *(
+        (
+            f"r35 {then}",
+            partial(test_r35_fetches_a_certified_block_that_its_proposer_withholds, then),
+            switches.never_insists,
+            0,
+        )
+        for then in ("keeps running", "crashes")
+    ),
+)
+def test_regression_fails_without_its_rule(
+    case: switches.Case, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    switches.assert_fails(case, monkeypatch)

@@ -1,11 +1,10 @@
-"""Reports of many runs: what CI reads, what adds up, and what an end before the end leaves."""
+"""Campaign reports: JUnit output, merging, and worker failures or interrupts."""
 
 import json
 import os
 import signal
 import subprocess
 import sys
-import time
 from collections import Counter
 from functools import partial
 from pathlib import Path
@@ -24,6 +23,7 @@ from simulator.reports.report import ExitCode, Report, merged, to_ranges
 from simulator.run import Outcome
 from simulator.scenarios.scenario import InvalidInput
 from simulator.worker_pool import WorkerFailure
+from tests.support.waiting import until
 
 SCENARIOS = Path(__file__).parents[3] / "configs" / "scenarios"
 SCENARIO = SCENARIOS / "primary-crash.toml"
@@ -49,7 +49,7 @@ def failed(seed: int, **fields: Any) -> Outcome:
     return passed(seed, **rest | fields)
 
 
-# JUnit, against the schema that Jenkins, GitLab and others share.
+# JUnit, checked against the schema shared by Jenkins, GitLab and others
 
 CHILDREN = {
     "testsuites": {"testsuite"},
@@ -71,7 +71,7 @@ REQUIRED = {
 
 
 def suite(text: str) -> ET.Element:
-    """Parsed, and checked against the schema."""
+    """Parses JUnit XML, checks it against the schema and returns the test suite."""
     root = ET.fromstring(text)
     assert root.tag == "testsuites"
     for element in root.iter():
@@ -89,7 +89,7 @@ def suite(text: str) -> ET.Element:
     return found
 
 
-def test_every_seed_is_a_test_case_and_a_failure_says_how_to_reproduce_it() -> None:
+def test_each_seed_is_a_test_case_and_failures_show_how_to_reproduce_them() -> None:
     found = suite(report(passed(5), failed(6), passed(7)).junit())
     cases = {case.attrib["name"]: case for case in found.findall("testcase")}
     assert list(cases) == ["seed 5", "seed 6", "seed 7"]
@@ -103,7 +103,7 @@ def test_every_seed_is_a_test_case_and_a_failure_says_how_to_reproduce_it() -> N
     assert "commit c0ffee" in failure.text
 
 
-def test_an_error_of_ours_is_an_error_there_and_two_histories_are_a_failure() -> None:
+def test_simulator_error_is_a_junit_error_and_nondeterminism_a_failure() -> None:
     found = suite(
         report(
             Outcome(1, harness_error="the worker process died (signal 9)"),
@@ -112,18 +112,18 @@ def test_an_error_of_ours_is_an_error_there_and_two_histories_are_a_failure() ->
     )
     assert [each.attrib["type"] for each in found.findall("testcase/error")] == ["harness"]
     assert [each.attrib for each in found.findall("testcase/failure")] == [
-        {"type": "nondeterminism", "message": "another trace hash: aa and bb"}
+        {"type": "nondeterminism", "message": "trace hashes differ: aa and bb"}
     ]
 
 
-def test_characters_that_xml_cannot_say_do_no_harm() -> None:
+def test_replaces_characters_that_xml_cannot_represent() -> None:
     found = suite(report(failed(1, violation="\x00 \x1b[31m \ud800 ]]> \U0001f600")).junit())
     failure = found.find("testcase/failure")
     assert failure is not None
     assert failure.attrib["message"] == "\ufffd \ufffd[31m \ufffd ]]> \U0001f600"
 
 
-def test_goals_are_test_cases_where_seeds_were_enough() -> None:
+def test_goals_are_test_cases_given_enough_seeds() -> None:
     all_but_one = list(COVERAGE_GOALS)[1:]
     made = report(*(passed(seed, goals=all_but_one) for seed in range(SEEDS_FOR_GOALS)))
     found = suite(made.junit())
@@ -133,7 +133,7 @@ def test_goals_are_test_cases_where_seeds_were_enough() -> None:
     assert len(few.findall("testcase")) == 5
 
 
-def test_scenario_files_are_test_cases_each(tmp_path: Path) -> None:
+def test_each_scenario_run_is_a_test_case(tmp_path: Path) -> None:
     junit = tmp_path / "junit.xml"
     bad = tmp_path / "late.toml"
     bad.write_text(
@@ -153,14 +153,14 @@ def test_scenario_files_are_test_cases_each(tmp_path: Path) -> None:
         f"{bad}, seed 3": ["failure"],
     }
     assert f"reproduce: medlock simulate {bad} --repro 2" in run.stdout
-    assert f"{SCENARIO}: holds" in run.stdout
+    assert f"{SCENARIO}: passed" in run.stdout
     assert f"{bad}: 2 of 2 failed" in run.stdout
 
 
-# Ranges, and reports that add up.
+# Seed ranges and merging
 
 
-def test_ranges_of_seeds_are_read_and_written() -> None:
+def test_parses_and_formats_seed_ranges() -> None:
     assert parse_seeds("3") == [1, 2, 3]
     assert parse_seeds("5..7,9..9, 11..12") == [5, 6, 7, 9, 11, 12]
     assert to_ranges([9, 5, 7, 6, 11, 12]) == [[5, 7], [9, 9], [11, 12]]
@@ -169,7 +169,7 @@ def test_ranges_of_seeds_are_read_and_written() -> None:
 
 
 @pytest.mark.parametrize("text", ["", "x", "9..1", "0", "1..5,5..9", "1..", "-3", "1..99999999999"])
-def test_ranges_that_make_no_sense_are_refused(text: str) -> None:
+def test_rejects_invalid_seed_ranges(text: str) -> None:
     with pytest.raises(InvalidInput, match="--seeds"):
         parse_seeds(text)
 
@@ -178,14 +178,14 @@ def in_json(made: Report) -> Any:
     return json.loads(json.dumps(made.document()))
 
 
-def test_reports_of_two_ranges_are_one_campaign() -> None:
+def test_merges_reports_of_two_ranges() -> None:
     half = SEEDS_FOR_GOALS // 2
     goals = list(COVERAGE_GOALS)
     one = report(*(passed(seed, goals=goals[:3]) for seed in range(half)))
     other = report(*(passed(seed, goals=goals[3:]) for seed in range(half, 2 * half)), failed(999))
     whole = merged([("a.json", in_json(one)), ("b.json", in_json(other))])
     assert (whole.first, whole.last, whole.seeds) == (0, 999, 2 * half + 1)
-    assert whole.unreached == [], "the goals of the union"
+    assert whole.unreached == [], "goals count across both reports"
     assert whole.virtual_s == pytest.approx(one.virtual_s + other.virtual_s)
     assert whole.faults == one.faults + other.faults
     assert whole.exit_code is ExitCode.VIOLATION
@@ -195,7 +195,7 @@ def test_reports_of_two_ranges_are_one_campaign() -> None:
     assert again.document() == whole.document()
 
 
-def test_an_unreached_goal_of_the_union_is_no_pass() -> None:
+def test_goal_unreached_in_the_merged_report_fails() -> None:
     half = SEEDS_FOR_GOALS // 2
     parts = [report(*(passed(seed, goals=[]) for seed in range(at, at + half))) for at in (0, half)]
     assert [each.exit_code for each in parts] == [ExitCode.PASS, ExitCode.PASS]
@@ -203,11 +203,11 @@ def test_an_unreached_goal_of_the_union_is_no_pass() -> None:
     assert whole.exit_code is ExitCode.UNREACHED
 
 
-def test_what_was_interrupted_is_made_good_by_the_rest() -> None:
+def test_remaining_seeds_complete_an_interrupted_report() -> None:
     early = report(passed(1), passed(2))
     early.missing, early.interrupted = [3, 5], True
     rest = report(passed(3), passed(5))
-    assert "the rest: medlock simulate --seeds 3..3,5..5" in "\n".join(early.lines())
+    assert "to resume: medlock simulate --seeds 3..3,5..5" in "\n".join(early.lines())
     assert merged([("a", in_json(early))]).exit_code is ExitCode.INTERRUPTED
     assert merged([("a", in_json(early)), ("b", in_json(rest))]).exit_code is ExitCode.PASS
 
@@ -215,22 +215,22 @@ def test_what_was_interrupted_is_made_good_by_the_rest() -> None:
 @pytest.mark.parametrize(
     ("change", "cause"),
     [
-        ({"commit": "another"}, "b: commit another, the others ran c0ffee"),
-        ({}, "b: seeds 2..2 are counted already"),
-        ({"ranges": [[7, 9]]}, "b: no report of medlock simulate .*ranges and the number"),
-        ({"scenarios": {"x.toml": 1}}, "b: no report .*scenario files"),
-        ({"faults": 7}, "b: no report"),
-        ({"failures": [{"bogus": 1}]}, "b: no report"),
+        ({"commit": "another"}, "b: this report is for commit another, not c0ffee"),
+        ({}, "b: seeds 2..2 are already in an earlier report"),
+        ({"ranges": [[7, 9]]}, "b: not a valid simulation report .*do not match the number"),
+        ({"scenarios": {"x.toml": 1}}, "b: not a valid simulation report .*scenario files"),
+        ({"faults": 7}, "b: not a valid simulation report"),
+        ({"failures": [{"bogus": 1}]}, "b: not a valid simulation report"),
     ],
 )
-def test_reports_that_do_not_add_up_are_refused(change: dict[str, Any], cause: str) -> None:
+def test_rejects_reports_that_cannot_be_merged(change: dict[str, Any], cause: str) -> None:
     one, other = in_json(report(passed(1), passed(2))), in_json(report(passed(2)))
     with pytest.raises(InvalidInput, match=cause):
         merged([("a", one), ("b", {**other, **change})])
 
 
 @pytest.mark.parametrize("text", ["", "[]", "{}", "null", '{"seeds": 3}'])
-def test_files_that_are_no_reports_end_with_4(text: str, tmp_path: Path) -> None:
+def test_invalid_report_file_exits_with_4(text: str, tmp_path: Path) -> None:
     file = tmp_path / "report.json"
     file.write_text(text, encoding="utf-8")
     run = CliRunner().invoke(simulate, ["--merge", str(file)], standalone_mode=False)
@@ -238,7 +238,7 @@ def test_files_that_are_no_reports_end_with_4(text: str, tmp_path: Path) -> None
     assert str(file) in run.stderr
 
 
-def test_a_campaign_in_pieces_by_the_command(tmp_path: Path) -> None:
+def test_command_merges_partial_campaigns(tmp_path: Path) -> None:
     files = [str(tmp_path / name) for name in ("a.json", "b.json")]
     for file, seeds in zip(files, ("6..7", "8..8"), strict=True):
         CliRunner().invoke(simulate, ["--seeds", seeds, "--jobs", "1", "--report", file])
@@ -251,7 +251,7 @@ def test_a_campaign_in_pieces_by_the_command(tmp_path: Path) -> None:
     assert all(line.count("|") == 3 for line in table)
 
 
-# An end before the end.
+# Worker failures and interrupts
 
 
 def square(number: int) -> int:
@@ -266,7 +266,7 @@ def square_or_die(number: int) -> int:
 
 def square_or_sleep(number: int) -> int:
     while number == 3:
-        time.sleep(10)
+        signal.pause()
     return square(number)
 
 
@@ -278,12 +278,12 @@ def die() -> None:
     os._exit(7)
 
 
-def test_workers_do_everything_once() -> None:
+def test_workers_run_each_task_once() -> None:
     done = list(worker_pool.results(range(9), square, jobs=3, prepare=nothing, seconds_max=60))
     assert sorted(map(str, done)) == sorted(str(square(each)) for each in range(9))
 
 
-def test_a_worker_that_is_killed_costs_its_run_and_no_other() -> None:
+def test_killed_worker_loses_only_its_own_task() -> None:
     done = list(
         worker_pool.results(range(6), square_or_die, jobs=2, prepare=nothing, seconds_max=60)
     )
@@ -293,7 +293,7 @@ def test_a_worker_that_is_killed_costs_its_run_and_no_other() -> None:
     assert sorted(each for each in done if isinstance(each, int)) == [0, 1, 4, 16, 25]
 
 
-def test_a_worker_that_never_comes_back_is_killed() -> None:
+def test_hung_worker_is_killed() -> None:
     done = list(
         worker_pool.results(range(5), square_or_sleep, jobs=2, prepare=nothing, seconds_max=2)
     )
@@ -302,7 +302,7 @@ def test_a_worker_that_never_comes_back_is_killed() -> None:
     ]
 
 
-def test_where_every_worker_dies_no_run_is_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_every_task_is_reported_when_all_workers_die(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(worker_pool, "DEATHS_IN_A_ROW_MAX", 2)
     done = list(worker_pool.results(range(5), square, jobs=2, prepare=die, seconds_max=60))
     cause = "the worker process died (exit code 7)"
@@ -312,7 +312,7 @@ def test_where_every_worker_dies_no_run_is_forgotten(monkeypatch: pytest.MonkeyP
     ) == [*range(5)]
 
 
-def test_a_worker_that_dies_without_a_run_is_no_pass() -> None:
+def test_worker_that_dies_idle_fails_the_campaign() -> None:
     made = report(passed(1))
     made.worker_errors.append("the worker process died (signal 9), before its first run")
     assert made.exit_code is ExitCode.HARNESS
@@ -328,14 +328,6 @@ def children_of(process: int) -> list[int]:
     return [int(each) for each in text.split()]
 
 
-def wait_for(condition: Any, seconds: float = 60) -> Any:
-    end = time.monotonic() + seconds
-    while not (found := condition()):
-        assert time.monotonic() < end, "it does not come"
-        time.sleep(0.02)
-    return found
-
-
 def campaign(seeds: str, *arguments: str) -> subprocess.Popen[str]:
     return subprocess.Popen(
         [sys.executable, "-m", "cli", "simulate", "--seeds", seeds, *arguments],
@@ -347,28 +339,28 @@ def campaign(seeds: str, *arguments: str) -> subprocess.Popen[str]:
 
 
 def busy_workers(process: subprocess.Popen[str]) -> list[int]:
-    """Its workers, once two of them run."""
+    """Waits until two workers are running and returns their PIDs."""
 
-    def looked() -> list[int]:
+    def workers() -> list[int]:
         names = {
             each: Path(f"/proc/{each}/cmdline").read_bytes() for each in children_of(process.pid)
         }
         found = [each for each, name in names.items() if b"spawn_main" in name]
         return found if len(found) == 2 else []
 
-    return list(wait_for(looked))
+    return list(until(workers, "two workers"))
 
 
 @pytest.mark.skipif(not Path("/proc/self/task").exists(), reason="finds workers in Linux's /proc")
-def test_a_killed_worker_fails_the_campaign() -> None:
-    """Whether it had a run by then or not."""
+def test_killed_worker_fails_the_campaign() -> None:
+    """The worker may or may not have had a run at that point."""
     process = campaign("1..6", "--jobs", "2", "--json")
     os.kill(busy_workers(process)[0], signal.SIGKILL)
     out, _ = process.communicate(timeout=120)
     document = json.loads(out)
     assert process.returncode == 4
     assert document["result"] == "harness"
-    assert document["seeds"]["run"] == 6, "the others ran"
+    assert document["seeds"]["run"] == 6, "the other seeds should have run"
     (messages,) = [
         *document["worker_errors"],
         *(each["harness_error"] for each in document["failures"]),
@@ -377,7 +369,7 @@ def test_a_killed_worker_fails_the_campaign() -> None:
 
 
 @pytest.mark.skipif(not Path("/proc/self/task").exists(), reason="finds workers in Linux's /proc")
-def test_an_interrupt_prints_what_came_until_then(tmp_path: Path) -> None:
+def test_interrupt_prints_a_partial_report(tmp_path: Path) -> None:
     file = tmp_path / "report.json"
     process = campaign("1..5000", "--jobs", "2", "--report", str(file))
     ours = busy_workers(process)
@@ -385,12 +377,12 @@ def test_an_interrupt_prints_what_came_until_then(tmp_path: Path) -> None:
     out, error = process.communicate(timeout=60)
     assert process.returncode == 130, error
     assert "Traceback" not in error
-    assert "interrupted; the rest: medlock simulate --seeds " in out
+    assert "interrupted; to resume: medlock simulate --seeds " in out
     document = json.loads(file.read_text(encoding="utf-8"))
     assert document["result"] == "interrupted"
     left = sum(last - first + 1 for first, last in document["missing"])
     assert document["seeds"]["run"] + left == 5_000
-    assert not any(Path(f"/proc/{each}").exists() for each in ours), "no worker is left"
+    assert not any(Path(f"/proc/{each}").exists() for each in ours), "a worker was left running"
 
 
 def test_progress_is_a_bar_on_a_terminal_and_lines_elsewhere(
@@ -408,7 +400,9 @@ def test_progress_is_a_bar_on_a_terminal_and_lines_elsewhere(
         tell = partial(command_line._progress, Watched(), 10)  # type: ignore[arg-type]
         tell()(made)
     assert messages[0] == (2, "2 of 10, 0.2 a second, 1 failed")
-    assert capsys.readouterr().err.count("2 of 10 seeds") == 2, "not before ten seconds"
+    assert capsys.readouterr().err.count("2 of 10 seeds") == 2, (
+        "no line is due in the first ten seconds"
+    )
     monkeypatch.setattr("sys.stderr.isatty", lambda: True)
     made.wall_s = 99.0
     command_line._progress(Watched(), 10)(made)  # type: ignore[arg-type]
@@ -430,13 +424,13 @@ def test_progress_is_a_bar_on_a_terminal_and_lines_elsewhere(
         ["/nowhere/at/all.toml"],
     ],
 )
-def test_command_lines_that_make_no_sense_end_with_4(arguments: list[str]) -> None:
+def test_invalid_command_line_exits_with_4(arguments: list[str]) -> None:
     run = CliRunner().invoke(simulate, arguments, standalone_mode=False)
     assert 4 in {run.return_value, run.exit_code}
     assert "error[E080]" in run.stderr
 
 
-def test_a_failure_of_the_simulator_is_no_broken_promise(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_simulator_failure_is_not_reported_as_a_violation(monkeypatch: pytest.MonkeyPatch) -> None:
     def breaks(*_: object, **__: object) -> None:
         raise TypeError
 
@@ -447,7 +441,7 @@ def test_a_failure_of_the_simulator_is_no_broken_promise(monkeypatch: pytest.Mon
 
 
 @pytest.mark.parametrize("option", [["--report"], ["--json"], ["--json="]])
-def test_the_report_goes_into_a_file(tmp_path: Path, option: list[str]) -> None:
+def test_writes_the_report_to_a_file(tmp_path: Path, option: list[str]) -> None:
     path = str(tmp_path / "report.json")
     given = [f"{option[0]}{path}"] if option[0].endswith("=") else [*option, path]
     run = CliRunner().invoke(simulate, [*given, "--seeds", "1..1", "--jobs", "1"])
@@ -455,7 +449,7 @@ def test_the_report_goes_into_a_file(tmp_path: Path, option: list[str]) -> None:
     assert json.loads(Path(path).read_text(encoding="utf-8"))["seeds"]["run"] == 1
 
 
-def test_json_before_a_scenario_is_no_files_name() -> None:
+def test_json_option_does_not_consume_a_scenario_path() -> None:
     run = CliRunner().invoke(simulate, ["--json", str(SCENARIO), "--jobs", "1"])
     assert run.exit_code == 0
     assert json.loads(run.stdout)["result"] == "pass"

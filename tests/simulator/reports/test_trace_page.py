@@ -1,4 +1,4 @@
-"""The trace page: what it holds, that nothing breaks out of it, and that it stays bounded."""
+"""The content, escaping and size limits of the HTML trace page."""
 
 import io
 import json
@@ -20,7 +20,7 @@ PAGE_INFO = PageInfo("a run", {"a": True, "b": True, "c": False})
 
 
 class Reader(HTMLParser):
-    """What a browser would see: elements, attributes, and the text of each."""
+    """Parses a page into its elements, attributes and text."""
 
     def __init__(self, text: str) -> None:
         super().__init__()
@@ -61,7 +61,7 @@ def prepare(at_us: int, kind: EventKind, node: str, peer: str) -> Event:
     return event(at_us, kind, node, peer, what="prepare", height=1, view=0, block="00ff00ff")
 
 
-def test_a_page_needs_nothing_but_itself() -> None:
+def test_page_is_self_contained() -> None:
     page_of_a_run = read([prepare(1, "send", "a", "b")])
     assert not [
         (tag, attributes)
@@ -75,13 +75,13 @@ def test_a_page_needs_nothing_but_itself() -> None:
     assert not re.findall(r"https?://|import\(|fetch\(|XMLHttpRequest|innerHTML", template)
 
 
-def test_a_message_is_an_arrow_from_its_sending_to_its_arrival() -> None:
+def test_message_is_an_arrow_from_send_to_delivery() -> None:
     run = read([prepare(10, "send", "a", "b"), prepare(35, "deliver", "b", "a")]).run
     assert run["arrows"] == [[10, 35, 0, 1, "prepare", 1, 0, "00ff00ff", "", ARRIVED]]
     assert run["lanes"] == [["a", True], ["b", True], ["c", False]]
 
 
-def test_what_became_of_messages_is_told() -> None:
+def test_shows_the_fate_of_each_message() -> None:
     run = read(
         [
             prepare(5, "deliver", "c", "b"),
@@ -107,7 +107,7 @@ def test_what_became_of_messages_is_told() -> None:
     ]
 
 
-def test_bands_say_height_and_view_and_spans_say_who_was_away() -> None:
+def test_spans_show_height_view_and_downtime() -> None:
     run = read(
         [
             event(0, "start", "a", height=0),
@@ -130,7 +130,7 @@ def test_bands_say_height_and_view_and_spans_say_who_was_away() -> None:
     assert run["absences"] == [[30, 40, 0, "paused"], [50, 70, 0, "down"]]
 
 
-def test_partitions_last_until_the_next_or_until_they_heal() -> None:
+def test_partition_lasts_until_it_is_replaced_or_healed() -> None:
     run = read(
         [
             event(10, "partition", "", note="ab | c"),
@@ -152,7 +152,7 @@ def test_partitions_last_until_the_next_or_until_they_heal() -> None:
 EVIL = "</script><script>alert(1)</script><img src=x onerror=alert(2)>&amp;\u2028'\"@@data@@"
 
 
-def test_no_text_breaks_out_of_the_page() -> None:
+def test_escapes_all_text() -> None:
     info = PageInfo(
         EVIL, {EVIL: True}, violation=EVIL, reproduce=EVIL, commit=EVIL, last=[EVIL, EVIL]
     )
@@ -165,23 +165,23 @@ def test_no_text_breaks_out_of_the_page() -> None:
     assert seen.run["marks"][0][7] == EVIL
 
 
-def test_a_long_run_is_cut_and_says_so(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_long_run_is_truncated_with_a_notice(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(page, "EVENTS_MAX", 10)
     monkeypatch.setattr(page, "MARKS_MAX", 3)
     monkeypatch.setattr(page, "SPANS_MAX", 2)
     events = [prepare(at, "send", "a", "b") for at in range(30)]
     events += [event(30 + at, "commit", "a", height=at) for at in range(5)]
     seen = read(events)
-    assert "messages among the first 25 are cut" in str(seen.texts)
-    assert "the first 2 marks are cut" in str(seen.texts)
-    assert "height and view spans are cut" in str(seen.texts)
+    assert "messages among the first 25 are omitted" in str(seen.texts)
+    assert "the first 2 marks are omitted" in str(seen.texts)
+    assert "height and view spans are omitted" in str(seen.texts)
     assert seen.run["shownFrom"] == 25
     assert len(seen.run["arrows"]) == 5
     assert len(seen.run["marks"]) == 3
     assert len(seen.run["bands"]) == 2
 
 
-def test_the_largest_page_is_still_one_that_opens() -> None:
+def test_largest_page_stays_under_3_mb() -> None:
     note = "x" * 10_000
     messages = [prepare(at, "send", "a", "b") for at in range(page.EVENTS_MAX + 1)]
     seen = io.StringIO()
@@ -190,11 +190,11 @@ def test_the_largest_page_is_still_one_that_opens() -> None:
     assert note not in seen.getvalue()
 
 
-def test_an_empty_run_is_a_page_too() -> None:
+def test_renders_an_empty_run() -> None:
     assert read([]).run["end"] == 0
 
 
-def test_a_run_is_told_from_its_start_to_its_violation(tmp_path: Path) -> None:
+def test_renders_a_run_from_start_to_violation(tmp_path: Path) -> None:
     writer = TraceWriter()
     with Simulation(4, seed=3, keep_trace=True) as simulation:
         simulation.start()

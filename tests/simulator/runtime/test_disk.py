@@ -1,4 +1,4 @@
-"""What a loss of power leaves of files and databases."""
+"""The effect of a power loss on simulated files and databases."""
 
 import errno
 from pathlib import Path
@@ -23,7 +23,7 @@ def machine() -> tuple[SimulatedDisk, MachineDisk]:
 
 
 def written(device: SimulatedDisk, disk: MachineDisk, raw: bytes) -> None:
-    """A file whose bytes and name are durable."""
+    """Writes a file whose content and name are durable."""
     file = disk.open(FILE, create=True)
     file.write_at(0, raw)
     file.sync()
@@ -36,14 +36,14 @@ def content(device: SimulatedDisk) -> bytes | None:
     return None if file is None else bytes(file.content)
 
 
-def test_what_was_synced_stays() -> None:
+def test_synced_data_survives() -> None:
     device, disk = machine()
     written(device, disk, b"kept")
     device.lose_power("torn", Random(1))
     assert content(device) == b"kept"
 
 
-def test_what_was_not_synced_is_lost_or_kept_as_the_crash_wills() -> None:
+def test_unsynced_data_is_lost_or_kept_depending_on_the_crash() -> None:
     for loss, left in (("lost", b"old"), ("kept", b"new")):
         device, disk = machine()
         written(device, disk, b"old")
@@ -53,7 +53,7 @@ def test_what_was_not_synced_is_lost_or_kept_as_the_crash_wills() -> None:
         assert content(device) == left
 
 
-def test_a_torn_write_is_torn_at_sectors() -> None:
+def test_writes_tear_at_sector_boundaries() -> None:
     found = set()
     for seed in range(40):
         device, disk = machine()
@@ -65,7 +65,7 @@ def test_a_torn_write_is_torn_at_sectors() -> None:
     assert found == {one + other for one in halves for other in halves}
 
 
-def test_a_name_is_durable_only_with_its_directory() -> None:
+def test_name_is_durable_only_after_a_directory_sync() -> None:
     device, disk = machine()
     file = disk.open(FILE, create=True)
     file.write_at(0, b"bytes")
@@ -75,7 +75,7 @@ def test_a_name_is_durable_only_with_its_directory() -> None:
     assert content(device) is None
 
 
-def test_a_removed_file_may_come_back() -> None:
+def test_unsynced_removal_can_be_undone() -> None:
     device, disk = machine()
     written(device, disk, b"back")
     disk.remove(FILE)
@@ -84,7 +84,7 @@ def test_a_removed_file_may_come_back() -> None:
     assert content(device) == b"back"
 
 
-def test_a_replaced_file_is_the_old_or_the_new_one() -> None:
+def test_replaced_file_is_either_old_or_new() -> None:
     device, disk = machine()
     written(device, disk, b"old")
     other = disk.open(HERE / "other", create=True)
@@ -96,7 +96,7 @@ def test_a_replaced_file_is_the_old_or_the_new_one() -> None:
     assert content(device) == b"old"
 
 
-def test_a_full_disk_and_a_broken_one_say_so() -> None:
+def test_full_and_failing_disks_raise_errors() -> None:
     device, disk = machine()
     file = disk.open(FILE, create=True)
     device.faults.full = True
@@ -109,7 +109,7 @@ def test_a_full_disk_and_a_broken_one_say_so() -> None:
     assert broken.value.errno == errno.EIO
 
 
-def test_a_flipped_bit_is_read_as_it_is() -> None:
+def test_flipped_bit_is_returned_by_reads() -> None:
     device, disk = machine()
     written(device, disk, b"\0\0")
     file = device.file(FILE)
@@ -118,7 +118,7 @@ def test_a_flipped_bit_is_read_as_it_is() -> None:
     assert disk.open(FILE).read_at(0, 2) == b"\0\2"
 
 
-def test_a_backup_is_of_its_time() -> None:
+def test_backup_is_unaffected_by_later_writes() -> None:
     device, disk = machine()
     written(device, disk, b"old")
     backup = device.copy(HERE)
@@ -127,7 +127,7 @@ def test_a_backup_is_of_its_time() -> None:
     assert content(device) == b"old"
 
 
-def test_a_dead_process_has_no_effects() -> None:
+def test_dead_process_has_no_side_effects() -> None:
     device, disk = machine()
     written(device, disk, b"before")
     disk.power.crash_after(1, "write")
@@ -145,7 +145,7 @@ def database() -> tuple[Tables, MachineKeyValues]:
     return tables, MachineKeyValues(tables, Power(lambda: None))
 
 
-def test_a_synced_batch_stays_and_an_unsynced_one_goes() -> None:
+def test_synced_batch_survives_and_unsynced_batch_is_lost() -> None:
     tables, pairs = database()
     pairs.write_batch([(b"a", b"1"), (b"b", b"1")])
     pairs.write_batch([(b"a", b"2"), (b"b", None)], sync=False)
@@ -154,7 +154,7 @@ def test_a_synced_batch_stays_and_an_unsynced_one_goes() -> None:
     assert (pairs.get(b"a"), pairs.get(b"b")) == (b"1", b"1")
 
 
-def test_of_unsynced_batches_a_first_part_survives() -> None:
+def test_prefix_of_unsynced_batches_survives() -> None:
     found = set()
     for seed in range(40):
         tables, pairs = database()
@@ -167,7 +167,7 @@ def test_of_unsynced_batches_a_first_part_survives() -> None:
     assert found == {(), (0,), (0, 1), (0, 1, 2)}
 
 
-def test_a_later_sync_makes_earlier_batches_durable() -> None:
+def test_later_sync_makes_earlier_batches_durable() -> None:
     tables, pairs = database()
     pairs.write_batch([(b"a", b"1")], sync=False)
     pairs.write_batch([(b"b", b"1")])
@@ -175,7 +175,7 @@ def test_a_later_sync_makes_earlier_batches_durable() -> None:
     assert pairs.get(b"a") == b"1"
 
 
-def test_rot_is_refused_and_never_returned() -> None:
+def test_corrupted_value_raises_instead_of_being_returned() -> None:
     tables, pairs = database()
     pairs.write_batch([(b"a", b"1"), (b"b", b"1")])
     tables.corrupted.add(b"a")

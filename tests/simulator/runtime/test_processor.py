@@ -1,4 +1,4 @@
-"""Where bytes take time: on links, and on the processors of nodes."""
+"""Per-byte costs on simulated links and CPUs."""
 
 from functools import partial
 
@@ -15,7 +15,7 @@ MEGABYTE = 1_000_000
 
 
 def taken_s(simulation: Simulation, size: int) -> float:
-    """How long a frame of `size` from `a` to `b` takes until `b` has handled it."""
+    """Returns the time from sending `size` bytes at a until b handles them."""
     handled: list[float] = []
     machine = simulation.machines["b"]
     assert machine.process is not None
@@ -33,7 +33,7 @@ def taken_s(simulation: Simulation, size: int) -> float:
     return handled[0] - begun_s
 
 
-def test_a_link_takes_time_for_each_byte() -> None:
+def test_link_takes_time_per_byte() -> None:
     with Simulation(
         2, conditions=with_byte_costs(link_ms_per_mb=80, work_ms_per_mb=0)
     ) as simulation:
@@ -42,7 +42,7 @@ def test_a_link_takes_time_for_each_byte() -> None:
         assert 0.8 <= taken_s(simulation, 10 * MEGABYTE) <= 0.81
 
 
-def test_work_takes_time_for_each_byte_and_more_on_a_slow_machine() -> None:
+def test_work_takes_time_per_byte_and_longer_on_a_slow_machine() -> None:
     with Simulation(1, conditions=with_byte_costs(work_ms_per_mb=20)) as simulation:
         simulation.start()
         simulation.advance(1)
@@ -60,7 +60,7 @@ def test_work_takes_time_for_each_byte_and_more_on_a_slow_machine() -> None:
         assert took_s == [0.02, 0.2]
 
 
-def test_who_waits_for_much_does_not_delay_who_waits_for_little() -> None:
+def test_long_queue_does_not_delay_a_short_one() -> None:
     with Simulation(1, conditions=with_byte_costs(work_ms_per_mb=20)) as simulation:
         simulation.start()
         process = simulation.machines["a"].process
@@ -75,10 +75,10 @@ def test_who_waits_for_much_does_not_delay_who_waits_for_little() -> None:
 
         process.context.run(begin)
         simulation.until(lambda: "c" in done)
-        assert done == ["b", "b", "c"], "one was being done, one more had its turn"
+        assert done == ["b", "b", "c"], "only the running job and one more should come first"
 
 
-def test_what_work_raises_reaches_who_waits_for_it() -> None:
+def test_exception_in_work_reaches_the_caller() -> None:
     def reject() -> None:
         raise InvalidMessage("test.refused", "test")
 
@@ -95,7 +95,7 @@ def test_what_work_raises_reaches_who_waits_for_it() -> None:
 
 
 class HintFlooder(Adversary):
-    """Sends everyone as many valid hints as links take."""
+    """Floods every peer with valid attachment announcements."""
 
     def begin(self) -> None:
         process = self.machine.process
@@ -109,7 +109,7 @@ class HintFlooder(Adversary):
 
 
 def deciding_s(simulation: Simulation) -> float:
-    """How long twenty transactions take, one after the other."""
+    """Returns the time that twenty sequential transactions take."""
     simulation.start()
     simulation.advance(3)
     begun_s = simulation.now_s
@@ -119,15 +119,15 @@ def deciding_s(simulation: Simulation) -> float:
     return simulation.now_s - begun_s
 
 
-def test_one_member_that_fills_its_links_delays_the_others_little() -> None:
-    """Its frames wait behind each other, and those of others take turns with them."""
+def test_member_that_saturates_its_links_barely_delays_the_others() -> None:
+    """Its frames queue behind each other, while connections are served round robin."""
     with Simulation(4, conditions=with_byte_costs()) as simulation:
         usual_s = deciding_s(simulation)
     with Simulation(4, conditions=with_byte_costs(), byzantine={"d": HintFlooder()}) as simulation:
         assert deciding_s(simulation) <= 2 * usual_s
 
 
-def test_a_full_link_takes_nothing_more_and_for_votes_begins_anew() -> None:
+def test_full_bulk_channel_rejects_frames_and_full_consensus_channel_resets() -> None:
     with Simulation(2, conditions=with_byte_costs(link_ms_per_mb=10_000)) as simulation:
         simulation.start()
         simulation.advance(1)

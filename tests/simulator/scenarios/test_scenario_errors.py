@@ -1,4 +1,4 @@
-"""Scenario files that cannot mean what they say: file, line, cause, and never a pass."""
+"""Mistakes in scenario files are reported with file, line and cause, and never pass."""
 
 from pathlib import Path
 
@@ -10,7 +10,7 @@ from simulator.scenarios.runner import play
 from simulator.scenarios.scenario import InvalidInput, load_scenario
 
 GOOD = """\
-title = "a story"
+title = "a scenario"
 nodes = 4
 seconds = 20
 
@@ -46,7 +46,7 @@ converged = true
 live = true
 """
 SWARM = """\
-title = "random trouble"
+title = "random faults"
 nodes = 4
 seconds = 5
 
@@ -69,7 +69,7 @@ def scenario(path: Path, text: str) -> Path:
 
 
 @pytest.mark.parametrize("text", [GOOD, SWARM])
-def test_good_ones_play(tmp_path: Path, text: str) -> None:
+def test_valid_scenarios_run(tmp_path: Path, text: str) -> None:
     outcome = play(load_scenario(scenario(tmp_path, text)), 1)
     assert outcome.passed, (outcome.violation, outcome.harness_error)
     assert outcome.faults["crash"] >= 1
@@ -78,21 +78,26 @@ def test_good_ones_play(tmp_path: Path, text: str) -> None:
 CHAIN = 'after = "crash"\ndelay_s = 3'
 EVENT = '[[event]]\nid = "back"'
 BAD = {
-    "a key misspelt": ("seconds = 20", "secnods = 20", 3, "secnods: unknown key; did you mean 'se"),
-    "a deed misspelt": ('"restart"', '"resart"', 17, "do = 'resart'; did you mean 'restart'?"),
-    "an argument misspelt": ("again =", "agian =", 28, "agian: unknown key of submit; did you"),
-    "a state misspelt": ("height = 1,", "heigth = 1,", 13, "unknown key; did you mean 'height'"),
-    "an expectation misspelt": ("live = true", "alive = true", 34, "did you mean 'live'"),
-    "an expectation of nothing": ("height_at_least = 1", "height_at_least = 0", 31, "below 1 it"),
-    "an expectation below nothing": (
+    "misspelled key": ("seconds = 20", "secnods = 20", 3, "secnods: unknown key; did you mean 'se"),
+    "misspelled action": ('"restart"', '"resart"', 17, "do = 'resart'; did you mean 'restart'?"),
+    "misspelled argument": ("again =", "agian =", 28, "agian: unknown key for submit; did you"),
+    "misspelled trigger key": (
+        "height = 1,",
+        "heigth = 1,",
+        13,
+        "unknown key; did you mean 'height'",
+    ),
+    "misspelled expectation": ("live = true", "alive = true", 34, "did you mean 'live'"),
+    "zero expectation": ("height_at_least = 1", "height_at_least = 0", 31, "must be at least 1"),
+    "negative expectation": (
         "acknowledged_at_least = 2",
         "acknowledged_at_least = -2",
         32,
-        "below 1 it expects nothing",
+        "must be at least 1",
     ),
-    "a view that cannot be": ("live = true", "decided_view_at_most = -1", 34, "below 0 nothing"),
-    "a violation of no promise": ("live = true", 'violation = "S99"', 34, "no invariant 'S99'"),
-    "a name that only Python knows": (
+    "negative view": ("live = true", "decided_view_at_most = -1", 34, "must not be negative"),
+    "unknown invariant": ("live = true", 'violation = "S99"', 34, "unknown invariant 'S99'"),
+    "Python attribute as a key": (
         "[expect]",
         "[network]\n__class__ = 1\n[expect]",
         31,
@@ -100,38 +105,48 @@ BAD = {
     ),
     "a duplicate key": ("nodes = 4", "nodes = 4\nnodes = 4", 3, "verwrite"),
     "a duplicate table": ("[expect]", "[expect]\n[expect]", 31, "twice"),
-    "a string for a number": ("nodes = 4", 'nodes = "4"', 2, "nodes: a whole number"),
-    "a number for a string": ('title = "a story"', "title = 3", 1, "title"),
-    "truth for a number": ("at = 1\n", "at = true\n", 7, "at: seconds, 0 or more"),
-    "no number at all": ("at = 1\n", "at = nan\n", 7, "at: seconds, 0 or more"),
-    "a number for a table": ("nodes = 4", "nodes = 4\nnetwork = 3", 3, "network: a table"),
-    "a list for a table": ("nodes = 4", "nodes = 4\nbyzantine = []", 3, "byzantine: a table"),
-    "events in a row": (
+    "a string for a number": ("nodes = 4", 'nodes = "4"', 2, "nodes: expected an integer"),
+    "a number for a string": ('title = "a scenario"', "title = 3", 1, "title"),
+    "boolean for a number": ("at = 1\n", "at = true\n", 7, "at: expected 0 or more seconds"),
+    "NaN for a number": ("at = 1\n", "at = nan\n", 7, "at: expected 0 or more seconds"),
+    "a number for a table": ("nodes = 4", "nodes = 4\nnetwork = 3", 3, "network: expected a table"),
+    "a list for a table": (
+        "nodes = 4",
+        "nodes = 4\nbyzantine = []",
+        3,
+        "byzantine: expected a table",
+    ),
+    "event key in another table": (
         "[expect]",
         "[network]\nevent = 1\n[expect]",
         31,
         "network.event: unknown key",
     ),
-    "a seed below 0": ("nodes = 4", "seed = -1\nnodes = 4", 2, "seed: a whole number"),
-    "too late after": ("delay_s = 3", "delay_s = 20.5", 20, "can never fire"),
-    "too late in sum": (
+    "a seed below 0": ("nodes = 4", "seed = -1\nnodes = 4", 2, "seed: expected an integer"),
+    "delay beyond the end": ("delay_s = 3", "delay_s = 20.5", 20, "can never fire"),
+    "delays add up beyond the end": (
         'when = { height = 1, step = "prepared", node = "d" }',
         "at = 18",
         17,
-        "not before 21 s: this can never fire",
+        "can never fire: it is due at 21 s",
     ),
-    "after nothing": ('after = "crash"', 'after = "crahs"', 19, "no event has the id 'crahs'; did"),
+    "after an unknown id": (
+        'after = "crash"',
+        'after = "crahs"',
+        19,
+        "no event has the id 'crahs'; did",
+    ),
     "after itself": ('after = "crash"', 'after = "back"', 17, "back waits for itself"),
-    "after a number": ('after = "crash"', "after = 3", 19, "after: a string"),
-    "an id twice": ('id = "back"', 'id = "crash"', 17, "'crash' is taken, in line 11"),
-    "three beginnings": (CHAIN, f"{CHAIN}\nat = 3", 17, "an event has either"),
-    "a delay after nothing": ("at = 10", "at = 10\ndelay_s = 1", 26, "delay_s: only with `after`"),
-    "the same as nobody": ('node = "c"', 'node = "same"', 27, "only with after"),
-    "again what is no submit": ('again = "first"', 'again = "crash"', 28, "is no submit"),
-    "again what is unknown": ('again = "first"', 'again = "second"', 28, "no event has the id"),
+    "after a number": ('after = "crash"', "after = 3", 19, "after: expected a string"),
+    "duplicate id": ('id = "back"', 'id = "crash"', 17, "'crash' is already used on line 11"),
+    "two triggers": (CHAIN, f"{CHAIN}\nat = 3", 17, "needs exactly one of"),
+    "delay without after": ("at = 10", "at = 10\ndelay_s = 1", 26, "delay_s: requires `after`"),
+    "same without after": ('node = "c"', 'node = "same"', 27, "'same' requires `after`"),
+    "again names another action": ('again = "first"', 'again = "crash"', 28, "is not a submit"),
+    "again names an unknown id": ('again = "first"', 'again = "second"', 28, "no event has the id"),
     "resumed without a pause": ('do = "restart"', 'do = "resume"', 17, "no pause comes before"),
-    "a backup never made": ('do = "restart"', 'do = "restore_backup"', 17, "no back_up comes"),
-    "a twin of nobody": (
+    "restore without a backup": ('do = "restart"', 'do = "restore_backup"', 17, "no back_up comes"),
+    "node without a twin": (
         'do = "submit"\nnode = "c"\nagain = "first"',
         'do = "show_twin"\nnode = "c"\nto = []',
         27,
@@ -141,45 +156,50 @@ BAD = {
         'do = "submit"\nnode = "c"\nagain = "first"',
         'do = "partition"\ngroups = [["a"], ["b", "a"]]',
         27,
-        "a is named twice",
+        "a is listed twice",
     ),
-    "groups of nothing known": (
+    "group that is not a list": (
         'do = "submit"\nnode = "c"\nagain = "first"',
         'do = "partition"\ngroups = [["a"], "b"]',
         27,
         "a list of lists",
     ),
-    "a filter of an unknown node": (
+    "filter with an unknown node": (
         'do = "submit"\nnode = "c"\nagain = "first"',
         'do = "drop"\nsource = ["a", "q"]',
         27,
-        "no node 'q'",
+        "unknown node 'q'",
     ),
-    "a drift without end": ("[expect]", "[drift_ppm]\na = 1000000\n[expect]", 31, "drift_ppm.a"),
-    "a drift of nobody": ("[expect]", "[drift_ppm]\nz = 10\n[expect]", 31, "no node 'z'"),
+    "drift out of range": ("[expect]", "[drift_ppm]\na = 1000000\n[expect]", 31, "drift_ppm.a"),
+    "drift of an unknown node": (
+        "[expect]",
+        "[drift_ppm]\nz = 10\n[expect]",
+        31,
+        "unknown node 'z'",
+    ),
     "a swarm and events": (
         "[expect]",
         "[swarm]\ncrashes = 1\n[expect]",
         30,
-        "makes its own events",
+        "generates its own events",
     ),
 }
 BAD_SWARMS = {
-    "an unknown knob": ("crashes = 10.5", "crushes = 10.5", 10, "did you mean 'crashes'"),
-    "a negative knob": ("crashes = 10.5", "crashes = -1", 10, "between 0 and"),
-    "a knob of another kind": ("crashes = 10.5", 'crashes = "many"', 10, "a number"),
-    "half a transaction": ("transactions = 5", "transactions = 5.5", 9, "a whole number"),
-    "too many that fail": (
+    "unknown rate": ("crashes = 10.5", "crushes = 10.5", 10, "did you mean 'crashes'"),
+    "negative rate": ("crashes = 10.5", "crashes = -1", 10, "between 0 and"),
+    "string for a rate": ("crashes = 10.5", 'crashes = "many"', 10, "expected a number"),
+    "half a transaction": ("transactions = 5", "transactions = 5.5", 9, "expected an integer"),
+    "too many faulty nodes": (
         "crashes = 10.5",
         'disk_failures = { b = "wipe" }',
         10,
-        "2 of 4 fail; at most 1 are allowed",
+        "2 of 4 are faulty; the limit is 1",
     ),
-    "an unknown loss": (
+    "unknown disk failure": (
         "crashes = 10.5",
         'disk_failures = { a = "flood" }',
         10,
-        "disk_failures.a = 'flood'; there are wipe",
+        "disk_failures.a = 'flood'; valid values: wipe",
     ),
 }
 
@@ -187,7 +207,7 @@ BAD_SWARMS = {
 @pytest.mark.parametrize(
     ("good", "name"), [*((GOOD, name) for name in BAD), *((SWARM, name) for name in BAD_SWARMS)]
 )
-def test_bad_files_are_refused_with_file_line_and_cause(
+def test_rejects_invalid_scenario_with_file_line_and_cause(
     tmp_path: Path, good: str, name: str
 ) -> None:
     old, new, line, cause = (BAD | BAD_SWARMS)[name]
@@ -199,7 +219,7 @@ def test_bad_files_are_refused_with_file_line_and_cause(
     assert cause in str(caught.value)
 
 
-def test_events_that_wait_for_each_other_in_a_circle(tmp_path: Path) -> None:
+def test_rejects_a_cycle_of_events(tmp_path: Path) -> None:
     text = GOOD.replace('when = { height = 1, step = "prepared", node = "d" }', 'after = "back"')
     with pytest.raises(
         InvalidInput, match=r"scenario\.toml:11: .*waits for itself: this can never"
@@ -212,34 +232,34 @@ NOTHING_DONE = {
     "a restart of a running node": (
         AGAIN,
         'at = 10\ndo = "restart"\nnode = "a"',
-        "24: restart: a is up at that moment",
+        "24: restart: a is running at that time",
     ),
     "a wipe of a running node": (
         AGAIN,
         'at = 10\ndo = "wipe"\nnode = "a"',
-        "24: wipe: a is up at that moment, and uses its directories",
+        "24: wipe: a is running at that time and using its directories",
     ),
     "a pause of a dead node": (
         AGAIN,
         'at = 2\ndo = "pause"\nnode = "d"',
-        "24: pause: d is down at that moment",
+        "24: pause: d is down at that time",
     ),
-    "after a state that came too late": (
+    "follows a step that came too late": (
         "delay_s = 3",
         "delay_s = 19.5",
-        "17: restart: the event that this one comes after never came, or too late",
+        "17: restart: the event that this one follows fired too late or never",
     ),
-    "a state that never came": (
+    "waits for a step that never came": (
         "height = 1, step",
         "height = 9, step",
-        "11: crash: the state that this event waits for never came",
+        "11: crash: the step that this event waits for was never reached",
     ),
 }
 
 
 @pytest.mark.parametrize("name", NOTHING_DONE)
-def test_an_event_that_did_nothing_is_no_pass(tmp_path: Path, name: str) -> None:
-    """Known only when its time has come: exit 4, with file and line."""
+def test_skipped_event_fails_the_run(tmp_path: Path, name: str) -> None:
+    """These mistakes are detected only at run time, but still exit with 4 and name the line."""
     old, new, cause = NOTHING_DONE[name]
     text = GOOD.replace("acknowledged_at_least = 2\n", "")
     assert old in text
@@ -249,8 +269,7 @@ def test_an_event_that_did_nothing_is_no_pass(tmp_path: Path, name: str) -> None
     assert f"{path}:{cause}" in run.stdout
 
 
-def test_nothing_happens_any_more_while_the_network_heals(tmp_path: Path) -> None:
-    """A state that comes only in the healing is one that never came."""
+def test_no_event_fires_while_the_network_heals(tmp_path: Path) -> None:
     text = GOOD.replace("height = 1, step", "height = 2, step")
     outcome = play(load_scenario(scenario(tmp_path, text)), 1)
     assert outcome.heights == 2

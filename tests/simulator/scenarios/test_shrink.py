@@ -1,4 +1,4 @@
-"""Smaller cases of a failure, found in products that were broken on purpose."""
+"""Shrinking failures that are caused by deliberately broken code."""
 
 import json
 from collections.abc import Iterable
@@ -31,21 +31,21 @@ pytestmark = pytest.mark.long
 
 
 def written(path: Path, scenario: Scenario) -> Scenario:
-    """What comes back from a file."""
+    """Writes `scenario` to a file and reads it back."""
     file = path / "smaller.toml"
-    file.write_text(to_toml(scenario, "how it came\nto be"), encoding="utf-8")
+    file.write_text(to_toml(scenario, "a comment\nof two lines"), encoding="utf-8")
     return load_scenario(file)
 
 
 @pytest.fixture
 def two_f_plus_one(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Quorums that share no honest member where n is not 3f+1."""
+    """Makes quorums too small to share an honest validator unless n is 3f+1."""
     monkeypatch.setattr("chain.validators.quorum", lambda n: 2 * faults_max(n) + 1)
 
 
 @pytest.fixture
 def view_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A restart that falls back to view 0, with what was accepted forgotten."""
+    """Makes a restart fall back to view 0 and forget the accepted proposal."""
     resume = HeightState.resume
 
     def lower(
@@ -79,15 +79,17 @@ def smaller(seed: int, within_s: float = 300) -> ShrinkResult:
         (277, "show_twin"),
     ],
 )
-def test_a_seed_told_as_events_has_the_same_history(seed: int, action: str, tmp_path: Path) -> None:
-    """Whatever a seed does; `action` is why this one is here."""
+def test_recorded_seed_replays_with_the_same_trace(seed: int, action: str, tmp_path: Path) -> None:
+    """Each seed was chosen because its run includes `action`."""
     once = run_seed(seed)
     swarm, recorder = scenario_for_seed(seed), ScenarioRecorder()
     again = play(written(tmp_path, swarm), seed)
     assert again.trace_hash == once.trace_hash
     play(swarm, seed, actions=ScenarioActions(swarm), observers=(recorder,))
     assert recorder.end_s is not None
-    assert action in {each.action for each in recorder.events}, "another seed has it"
+    assert action in {each.action for each in recorder.events}, (
+        "choose another seed for this action"
+    )
     drift = {name: ppm for name, ppm in recorder.drift_ppm.items() if ppm}
     recorded = replace(
         swarm,
@@ -99,7 +101,7 @@ def test_a_seed_told_as_events_has_the_same_history(seed: int, action: str, tmp_
     assert play(written(tmp_path, recorded), seed).trace_hash == once.trace_hash
 
 
-def test_of_a_network_of_six_with_too_small_quorums_two_members_are_left(
+def test_small_quorum_bug_shrinks_from_six_nodes_to_two(
     two_f_plus_one: None, tmp_path: Path
 ) -> None:
     assert draw(16).n == 6
@@ -112,10 +114,10 @@ def test_of_a_network_of_six_with_too_small_quorums_two_members_are_left(
     assert play(again, again.seed).invariant == "S5"
 
 
-def test_of_a_forgotten_view_a_crash_and_a_transaction_are_left(
+def test_forgotten_view_bug_shrinks_to_a_crash_and_a_transaction(
     view_forgotten: None, tmp_path: Path
 ) -> None:
-    """It takes a crash between two effects at the right moment: that is what must be left."""
+    """The bug needs a precisely timed crash, which shrinking must preserve."""
     profile = FaultProfile(4, transactions=30, crashes=60, armed_crashes=60)
     calm = replace(
         scenario_for_seed(7),
@@ -134,7 +136,7 @@ def test_of_a_forgotten_view_a_crash_and_a_transaction_are_left(
     assert play(again, again.seed).invariant == "S4"
 
 
-def test_the_smaller_case_passes_once_the_bug_is_mended(
+def test_shrunk_scenario_passes_once_the_bug_is_fixed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with monkeypatch.context() as broken:
@@ -144,7 +146,9 @@ def test_the_smaller_case_passes_once_the_bug_is_mended(
     assert play(again, again.seed).passed
 
 
-def test_the_command_writes_a_file_that_reproduces(two_f_plus_one: None, tmp_path: Path) -> None:
+def test_command_writes_a_file_that_reproduces_the_failure(
+    two_f_plus_one: None, tmp_path: Path
+) -> None:
     file = tmp_path / "smaller.toml"
     run = CliRunner().invoke(simulate, ["--shrink", "16", "-o", str(file), "--json"])
     document = json.loads(run.stdout)
@@ -157,7 +161,7 @@ def test_the_command_writes_a_file_that_reproduces(two_f_plus_one: None, tmp_pat
     assert f"medlock simulate {file} --repro" in again.stdout
 
 
-def test_a_scenario_file_is_made_smaller_too(two_f_plus_one: None, tmp_path: Path) -> None:
+def test_shrinks_a_scenario_file(two_f_plus_one: None, tmp_path: Path) -> None:
     shipped = Path(__file__).parents[3] / "configs" / "scenarios" / "power-cut.toml"
     large = tmp_path / "large.toml"
     text = shipped.read_text(encoding="utf-8").replace("nodes = 4", "nodes = 6")
@@ -168,10 +172,10 @@ def test_a_scenario_file_is_made_smaller_too(two_f_plus_one: None, tmp_path: Pat
     assert found.scenario.expectations == load_scenario(large).expectations
 
 
-def test_time_up_hands_out_what_was_found(
+def test_returns_the_best_result_so_far_at_the_time_limit(
     view_forgotten: None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """By a clock on which every try takes three seconds."""
+    """Uses a clock on which every attempt takes three seconds."""
     clock = SimpleNamespace(monotonic=count(0, 3).__next__)
     monkeypatch.setattr("simulator.scenarios.shrink.time", clock)
     found = smaller(9, within_s=60)
@@ -180,15 +184,15 @@ def test_time_up_hands_out_what_was_found(
     assert found.outcome.invariant == "own"
 
 
-def test_a_seed_that_holds_is_nothing_to_shrink() -> None:
-    with pytest.raises(NothingToShrink, match="seed 7 holds"):
+def test_passing_seed_cannot_be_shrunk() -> None:
+    with pytest.raises(NothingToShrink, match="seed 7 passes"):
         shrink(scenario_for_seed(7), within_s=60, progress=lambda _: None)
     run = CliRunner().invoke(simulate, ["--shrink", "7"], standalone_mode=False)
     assert run.return_value == 4
     assert "nothing to shrink" in run.stderr
 
 
-def test_every_kind_of_event_comes_back_from_a_file(tmp_path: Path) -> None:
+def test_every_kind_of_event_survives_a_round_trip(tmp_path: Path) -> None:
     actions: list[tuple[str, dict[str, object]]] = [
         ("submit", {"node": "a", "count": 2, "attachment_bytes": 10, "by_node_clock": True}),
         ("crash", {"node": "a", "loss": "torn", "after_effects": 3, "kind": "sync"}),

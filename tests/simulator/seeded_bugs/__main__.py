@@ -1,9 +1,9 @@
-"""The long search: from seed 0, at which seed is each bug caught, and each control?
+"""Searches from seed 0 for the first seed that catches each seeded bug.
 
-    python -m tests.simulator.seeded_bugs [WORDS OF A NAME]
+    python -m tests.simulator.seeded_bugs [PART OF A NAME]
 
-Prints the table of `docs/seeded-bugs.md`. Exits with 1 where a bug is not caught within 500
-seeds, or a control at its own seed.
+Prints the tables of docs/seeded-bugs.md. Exits with 1 if a bug is not caught within 500 seeds, or a
+negative control is not caught at its own seed.
 """
 
 import logging
@@ -16,11 +16,11 @@ from tests.simulator.seeded_bugs.controls import CONTROLS
 
 
 def main(words: Sequence[str]) -> int:
-    """Searches all bugs whose name holds `words`."""
+    """Searches for every bug whose name contains `words`."""
     logging.disable(logging.CRITICAL)
     missed = 0
     wanted = " ".join(words)
-    _row("bug", "the rule it breaks", "where", "first checker", "caught at seed", "pinned")
+    _row("bug", "broken rule", "run", "first violation", "caught at seed", "pinned")
     _row(*["---"] * 6)
     for bug in BUGS:
         if wanted not in bug.name:
@@ -32,7 +32,7 @@ def main(words: Sequence[str]) -> int:
             caught += f" ({found.noticed_by} at {found.noticed})"
         _row(bug.name, bug.breaks, bug.setting, bug.caught_by, caught, str(bug.seed))
     sys.stdout.write("\n")
-    _row("control", "story", "first checker", "seed")
+    _row("control", "description", "first violation", "seed")
     _row(*["---"] * 4)
     for control in CONTROLS:
         if wanted in control.name:

@@ -1,7 +1,4 @@
-"""Members that lie in just the way that steers the others into a broken rule.
-
-Each goes with a bug of the bank: against the shipped code it achieves nothing.
-"""
+"""Adversaries that each exploit one seeded bug, and are harmless to the unpatched code."""
 
 from collections.abc import Iterable
 
@@ -31,23 +28,20 @@ from simulator.runtime.network import Frame
 
 
 class Mute(Adversary):
-    """Runs, and says nothing of its own in consensus."""
+    """Relays messages but sends no consensus messages of its own."""
 
     def consensus(self, frame: Frame, packet: Packet) -> Iterable[Frame]:
-        """What it relays goes out."""
         return () if packet.signed.sender == self.me else (frame,)
 
 
 class SinglePrepareClaimer(Adversary):
-    """As primary it shows a block for which it keeps its vote back; its view changes then claim
-    that the block was prepared, with a single Prepare to prove it."""
+    """As primary, withholds its votes and then claims the block was prepared, with one Prepare."""
 
     def __init__(self) -> None:
         super().__init__()
         self._block_hash: bytes | None = None
 
     def consensus(self, frame: Frame, packet: Packet) -> Iterable[Frame]:
-        """Every signature is good; they are only too few."""
         message = packet.signed.message
         if packet.signed.sender != self.me:
             return (frame,)
@@ -67,15 +61,13 @@ class SinglePrepareClaimer(Adversary):
 
 
 class Usurper(Adversary):
-    """As primary of a view above 0 it proposes a block of its own, whatever was prepared before:
-    bare, or in a NewView that leaves the proof out."""
+    """As primary above view 0, proposes its own block, bare or in a NewView with no proof."""
 
     def __init__(self, *, bare: bool) -> None:
         super().__init__()
         self._bare = bare
 
     def consensus(self, frame: Frame, packet: Packet) -> Iterable[Frame]:
-        """In place of the NewView that the rules demand."""
         new_view = packet.signed.message
         if packet.signed.sender != self.me:
             return (frame,)
@@ -96,10 +88,9 @@ class Usurper(Adversary):
 
 
 class Impersonator(Adversary):
-    """Votes in the name of everyone, with signatures that are nobody's."""
+    """Sends each of its votes in the name of every validator, with random signatures."""
 
     def consensus(self, frame: Frame, packet: Packet) -> Iterable[Frame]:
-        """A vote of its own goes along with the same vote of all others."""
         message = packet.signed.message
         if packet.signed.sender != self.me or not isinstance(message, Prepare | Commit):
             return (frame,)
@@ -112,16 +103,14 @@ class Impersonator(Adversary):
 
 
 class TimestampShifter(Adversary):
-    """As primary it proposes blocks of another time, further away at every height above the
-    first."""
+    """As primary, shifts the timestamps of its blocks, further at each height after the first."""
 
     def __init__(self, ms_each_height: int) -> None:
-        """Negative: older than their parents. By a second they are near enough to every clock."""
+        """A shift of -1,000 makes a block older than its parent but keeps it within the drift."""
         super().__init__()
         self._ms_each_height = ms_each_height
 
     def consensus(self, frame: Frame, packet: Packet) -> Iterable[Frame]:
-        """What it proposes itself, with another time."""
         signed, block = packet.signed, packet.block
         message = signed.message
         if signed.sender != self.me or block is None or not isinstance(message, PrePrepare):
@@ -133,12 +122,11 @@ class TimestampShifter(Adversary):
 
 
 class FutureVoter(Adversary):
-    """Votes for a hundred heights that nobody has reached, whenever it says where it is."""
+    """Sends validly signed votes for 100 future heights along with every Status."""
 
     HEIGHTS = 100
 
     def consensus(self, frame: Frame, packet: Packet) -> Iterable[Frame]:
-        """All well signed."""
         status = packet.signed.message
         if packet.signed.sender != self.me or not isinstance(status, Status):
             return (frame,)
@@ -150,7 +138,7 @@ class FutureVoter(Adversary):
 
 
 class SerialEquivocator(Adversary):
-    """Contradicts itself three hundred times over."""
+    """Equivocates in 300 views."""
 
     VIEWS = 300
 
@@ -159,7 +147,7 @@ class SerialEquivocator(Adversary):
         self._is_done = False
 
     def consensus(self, frame: Frame, packet: Packet) -> Iterable[Frame]:
-        """Once, to one peer: whoever finds evidence tells everyone."""
+        """Sends the votes once, to one peer, which then shares the evidence with the others."""
         status = packet.signed.message
         mine = packet.signed.sender == self.me and isinstance(status, Status)
         if not mine or self._is_done:
@@ -174,12 +162,11 @@ class SerialEquivocator(Adversary):
 
 
 class FarViewRequester(Adversary):
-    """Asks for a view far above whenever it votes."""
+    """Requests a much higher view along with every Prepare."""
 
     VIEWS = 10
 
     def consensus(self, frame: Frame, packet: Packet) -> Iterable[Frame]:
-        """Along with its Prepare."""
         message = packet.signed.message
         if packet.signed.sender != self.me or not isinstance(message, Prepare):
             return (frame,)
@@ -188,10 +175,9 @@ class FarViewRequester(Adversary):
 
 
 class Fabricator(Adversary):
-    """Hands on transactions in others' names, with signatures that are nobody's."""
+    """Sends a transaction with a forged signature along with every Status."""
 
     def consensus(self, frame: Frame, packet: Packet) -> Iterable[Frame]:
-        """One along with every own Status."""
         if packet.signed.sender != self.me or not isinstance(packet.signed.message, Status):
             return (frame,)
         signed = self.simulation.consortium.transaction(

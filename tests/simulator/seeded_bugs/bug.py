@@ -1,8 +1,7 @@
-"""What a bug of the bank is, how a run of it is played, and how it is found.
+"""Defines a seeded bug, and how to run it and search for a seed that catches it.
 
-A bug is the shipped code with one rule broken: a small patch that lives here and never in the
-product. It is *caught* where the first promise that a run reports broken is the one that the bank
-says.
+A seeded bug is a test-only patch that breaks one rule. It is caught if the first invariant that a
+run reports as violated is the expected one.
 """
 
 from collections.abc import Callable, Iterable
@@ -16,20 +15,20 @@ from simulator.run import Outcome, run_seed
 
 Patch = Callable[[pytest.MonkeyPatch], None]
 Play = Callable[[int], Outcome]
-"""One run of a seed."""
+"""A function that runs one seed."""
 SEEDS_MAX: Final = 500
-"""Within how many seeds every bug has to be caught."""
+"""Every bug must be caught within this many seeds."""
 SEEDS_NEAR: Final = 30
-"""How many seeds from the pinned one on the suite looks at, at most."""
+"""The number of seeds that the test suite tries, starting at the pinned one."""
 
 
 def swarm(seed: int) -> Outcome:
-    """The seed as `medlock simulate` runs it."""
+    """Runs `seed` as `medlock simulate` does."""
     return run_seed(seed)
 
 
 def with_profile(profile: FaultProfile) -> Play:
-    """The seed under these knobs: a short run with the trouble that matters."""
+    """Returns a function that runs a seed with `profile` instead of a random fault profile."""
 
     def play(seed: int) -> Outcome:
         return run_seed(seed, profile=replace(profile))
@@ -39,22 +38,24 @@ def with_profile(profile: FaultProfile) -> Play:
 
 @dataclass(frozen=True, slots=True)
 class Bug:
-    """One rule, broken. `caught_by` is the promise that is the first to be reported broken; `seed`
-    is pinned: `play` of it catches the bug, and passes without. Any change of the product moves
-    what a seed means, so the suite goes on from there for a few seeds (`SEEDS_NEAR`)."""
+    """A patch that breaks one rule, and the run in which the invariant `caught_by` detects it.
+
+    `play(seed)` fails with the patch and passes without it. Product changes can alter what a seed
+    does, so the test suite also tries the next few seeds.
+    """
 
     name: str
     breaks: str
-    """The rule, in words."""
+    """A description of the broken rule."""
     patch: Patch
     caught_by: str
     seed: int
     play: Play = swarm
-    setting: str = "swarm"
-    """Where it is played, in words."""
+    setting: str = "random faults"
+    """A description of `play`."""
 
     def run(self, seed: int) -> Outcome:
-        """Plays `seed` on the code with this bug."""
+        """Runs `seed` with the bug patched in."""
         with pytest.MonkeyPatch.context() as patch:
             self.patch(patch)
             return self.play(seed)
@@ -62,8 +63,7 @@ class Bug:
 
 @dataclass(frozen=True, slots=True)
 class Search:
-    """What a search from seed 0 found: the first seed that reports anything, and what; and the
-    first that reports the promise that the bank says (None: not within `SEEDS_MAX`)."""
+    """The first seed with any violation and its invariant, and the first with the expected one."""
 
     noticed: int | None
     noticed_by: str
@@ -71,7 +71,7 @@ class Search:
 
 
 def search(bug: Bug, seeds: Iterable[int] = range(SEEDS_MAX)) -> Search:
-    """Looks for the first seeds that catch `bug`."""
+    """Tries `seeds` until one catches `bug`."""
     noticed, noticed_by = None, ""
     for seed in seeds:
         outcome = bug.run(seed)

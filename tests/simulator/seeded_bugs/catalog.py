@@ -1,4 +1,4 @@
-"""The whole bug bank, in one tuple."""
+"""The list of all seeded bugs."""
 
 from typing import Final
 

@@ -1,7 +1,6 @@
-"""Negative controls: more members lie, or lose their disks, than the promises allow.
+"""Negative controls: runs with more than f faulty validators, which the checkers must detect.
 
-The checkers have to notice: a network that survives this is not being looked at. Beside each
-control stands the same story with as many as are allowed, which has to pass.
+Each control has a counterpart within the limit, which must pass.
 """
 
 from collections.abc import Collection
@@ -27,7 +26,7 @@ SPLIT_S: Final = 5.0
 
 @dataclass(frozen=True, slots=True)
 class Control:
-    """`too_many` is caught by `caught_by` at `seed`; `allowed` passes at the same seed."""
+    """A pair of runs of `seed`: `too_many` violates `caught_by`, and `allowed` passes."""
 
     name: str
     description: str
@@ -38,7 +37,7 @@ class Control:
 
 
 def split(n: int, twins: str, left: str, right: str, invariants: Invariants = INVARIANTS) -> Play:
-    """Two halves, with one of each pair of twins in either; both halves have work to do."""
+    """Returns a run that splits the network, with a twin of each pair and load in both halves."""
 
     def script(simulation: Simulation, _: DecisionViews) -> None:
         for name in twins:
@@ -55,7 +54,7 @@ def split(n: int, twins: str, left: str, right: str, invariants: Invariants = IN
 
 
 def _equivocation(*, helped: bool) -> Play:
-    """The primary proposes one block to each half; its helper, a pair of twins, votes in both."""
+    """Returns a run in which the primary equivocates. If `helped`, twins vote in both halves."""
 
     def script(simulation: Simulation, _: DecisionViews) -> None:
         if helped:
@@ -70,8 +69,7 @@ def _equivocation(*, helped: bool) -> Play:
 
 
 def _rolled_back(images: str) -> Play:
-    """All but the last decide a block, which the first alone keeps: the disks of `images` are what
-    they were before, and the first is gone when the last comes back."""
+    """Returns a run in which a, b and c decide a block, `images` are rolled back, and a crashes."""
 
     def script(simulation: Simulation, _: DecisionViews) -> None:
         start_connected(simulation)
@@ -105,8 +103,8 @@ def _silence(mute: Collection[str]) -> Play:
 
 
 def _shrunk(*, removed: bool) -> Play:
-    """One of four is on two machines; where an honest one is removed, three are left, and of three
-    none may lie."""
+    """Returns a run with one pair of twins. If `removed`, only three validators remain, so f =
+    0."""
 
     def script(simulation: Simulation, _: DecisionViews) -> None:
         simulation.twin("a")
@@ -126,48 +124,48 @@ def _shrunk(*, removed: bool) -> Play:
 
 CONTROLS: Final = (
     Control(
-        "two twins of four",
-        "each half of the network sees one of either pair",
+        "two pairs of twins among four",
+        "each half of the network sees one twin of each pair",
         "S1",
         0,
         split(4, "ab", "c", "d"),
         split(4, "a", "bc", "d"),
     ),
     Control(
-        "two twins of six",
-        "one more than f, where 2f+1 would not be a quorum",
+        "two pairs of twins among six",
+        "f+1 faulty validators at a size where 2f+1 is not a quorum",
         "S1",
         0,
         split(6, "ab", "cd", "ef"),
         split(6, "a", "bcd", "ef"),
     ),
     Control(
-        "three twins of seven",
-        "f is two",
+        "three pairs of twins among seven",
+        "three faulty validators where f = 2",
         "S1",
         0,
         split(7, "abc", "de", "fg"),
         split(7, "ab", "cde", "fg"),
     ),
     Control(
-        "a twin among three",
-        "f is none",
+        "one pair of twins among three",
+        "one faulty validator where f = 0",
         "S1",
         0,
         split(3, "a", "b", "c"),
         split(3, "", "ab", "c"),
     ),
     Control(
-        "a twin among three that are left",
-        "of four one is removed, and none of the rest may lie any more",
+        "one pair of twins among three remaining",
+        "removing one of four validators lowers f to 0",
         "S1",
         0,
         _shrunk(removed=True),
         _shrunk(removed=False),
     ),
     Control(
-        "an equivocating primary with a helper",
-        "two of four sign whatever either half wants",
+        "equivocating primary with an accomplice",
+        "two of four validators sign for both halves",
         "S1",
         0,
         _equivocation(helped=True),
@@ -175,15 +173,15 @@ CONTROLS: Final = (
     ),
     Control(
         "two disks rolled back",
-        "two of four forget, without a trace, what they voted for",
+        "two of four validators undetectably forget their votes",
         "S6",
         0,
         _rolled_back("bc"),
         _rolled_back("b"),
     ),
     Control(
-        "two mute of four",
-        "the others are no quorum",
+        "two silent validators among four",
+        "the other two are not a quorum",
         "live",
         0,
         _silence("ab"),

@@ -1,8 +1,6 @@
-"""Bugs in who votes at which height: seats, keys, and what a change of them has to wait for.
+"""Seeded bugs in validator set and key changes, with the scripts that expose them.
 
-With the stages on which they matter: networks whose validators change while a message is late, a
-machine dead, or a member that has lost its seat pretends to have it. Rule numbers are those of
-docs/consensus.md.
+Rule numbers refer to docs/consensus.md.
 """
 
 from typing import Any, Final
@@ -35,18 +33,18 @@ from tests.simulator.seeded_bugs.scripts import (
 )
 
 TRIED_S: Final = 10.0
-"""How long administrators try what has to fail."""
+"""The time for which administrators attempt a change that must fail."""
 FOLLOWED_S: Final = 60.0
-"""How long a node that nothing hinders may take to follow."""
+"""The time limit for an unobstructed node to catch up."""
 
 
 def await_changes(simulation: Simulation) -> None:
-    """What administrators want has come to be."""
+    """Waits until all pending membership changes are decided."""
     simulation.until(lambda: not simulation.membership.pending)
 
 
 def add_validator(simulation: Simulation, name: str) -> None:
-    """It is announced, catches up, and is admitted."""
+    """Announces the node of `name` and admits it as a validator."""
     simulation.membership.announce(name)
     await_changes(simulation)
     simulation.membership.admit(name)
@@ -54,29 +52,29 @@ def add_validator(simulation: Simulation, name: str) -> None:
 
 
 def require_catch_up(simulation: Simulation, name: str) -> None:
-    """The node of `name` comes to where the others are."""
+    """Requires `name` to reach the highest height."""
     try:
         simulation.until(
             lambda: simulation.height(name) == max(simulation.heights().values()), FOLLOWED_S
         )
     except NotReached as late:
         raise Violation(
-            "live", name, simulation.height(name), f"it does not follow: {late}"
+            "live", name, simulation.height(name), f"the node does not catch up: {late}"
         ) from late
 
 
-# Stages.
+# Scripts
 
 
 def one_more(simulation: Simulation, views: DecisionViews) -> None:
-    """A fifth member is admitted; then the others go on."""
+    """Admits a fifth validator."""
     start_connected(simulation)
     add_validator(simulation, "e")
     require_progress(simulation, views)
 
 
 def one_less(simulation: Simulation, views: DecisionViews) -> None:
-    """One of four is removed, and goes on running."""
+    """Removes one of four validators, which keeps running."""
     start_connected(simulation)
     simulation.membership.remove("d")
     await_changes(simulation)
@@ -84,7 +82,7 @@ def one_less(simulation: Simulation, views: DecisionViews) -> None:
 
 
 def byzantine_removed(simulation: Simulation, views: DecisionViews) -> None:
-    """A liar is removed and goes on sealing; of those who are left, two are not heard."""
+    """Removes a Byzantine node that keeps signing, and drops the Commits of two honest nodes."""
     start_connected(simulation)
     simulation.membership.remove("e", forced=True)
     await_changes(simulation)
@@ -97,7 +95,7 @@ def byzantine_removed(simulation: Simulation, views: DecisionViews) -> None:
 
 
 def new_key(simulation: Simulation, views: DecisionViews) -> None:
-    """A member gets a new key."""
+    """Rotates a validator's key."""
     start_connected(simulation)
     simulation.membership.rotate("b")
     await_changes(simulation)
@@ -105,7 +103,7 @@ def new_key(simulation: Simulation, views: DecisionViews) -> None:
 
 
 def dead_newcomer(simulation: Simulation, views: DecisionViews) -> None:
-    """One decides alone; the other two want the second among the voters, whose machine is dead."""
+    """Tries to add a second validator whose machine is down."""
     start_connected(simulation)
     simulation.membership.announce("b")
     await_changes(simulation)
@@ -116,7 +114,7 @@ def dead_newcomer(simulation: Simulation, views: DecisionViews) -> None:
 
 
 def dead_remainder(simulation: Simulation, views: DecisionViews) -> None:
-    """Of three one is dead, and all want to be rid of the second: one would be left, and alone."""
+    """Tries to remove one of three validators while another is down."""
     start_connected(simulation)
     simulation.crash("c")
     simulation.membership.remove("b")
@@ -125,7 +123,7 @@ def dead_remainder(simulation: Simulation, views: DecisionViews) -> None:
 
 
 def newcomer_follows(simulation: Simulation, views: DecisionViews) -> None:
-    """A node is announced and has to follow, without a seat."""
+    """Announces a node, which must catch up as an observer."""
     start_connected(simulation)
     simulation.membership.announce("e")
     await_changes(simulation)
@@ -134,8 +132,7 @@ def newcomer_follows(simulation: Simulation, views: DecisionViews) -> None:
 
 
 def no_known_key(simulation: Simulation, views: DecisionViews) -> None:
-    """The only voter gets a new key while an observer is cut off: it knows no key of anyone when it
-    is back."""
+    """Rotates the only validator's key while an observer is cut off, so that it knows no key."""
     start_connected(simulation)
     simulation.membership.announce("b")
     await_changes(simulation)
@@ -160,7 +157,7 @@ announced = scripted(newcomer_follows, standbys=1)
 unknown_keys = scripted(no_known_key, 1, standbys=2)
 
 
-# Bugs.
+# Bugs
 
 
 def _one_block_late(patch: pytest.MonkeyPatch) -> None:
@@ -254,71 +251,71 @@ def _no_hints(patch: pytest.MonkeyPatch) -> None:
 
 BUGS: Final = (
     Bug(
-        "a new set of validators votes one block late",
+        "new validator set applies one block late",
         "rule 24: the validators of h+1 are those in the state after h",
         _one_block_late,
         "S5",
         0,
         grown,
-        "a fifth member is admitted",
+        "a fifth validator is admitted",
     ),
     Bug(
-        "seals of former validators count",
-        "rule 24: a certificate has seals of its height's validators only",
+        "seals of former validators are counted",
+        "rule 24: a certificate has only seals of its height's validators",
         _former_members_known,
         "S5",
         0,
         former_validator_seals,
-        "a liar is removed and goes on sealing; two of the others are not heard",
+        "a removed Byzantine node keeps signing, and two honest Commits are lost",
     ),
     Bug(
-        "votes on without a seat",
-        "rule 24: who has no seat observes",
+        "removed validator keeps voting",
+        "rule 24: a non-validator only observes",
         _votes_after_removal,
         "validator",
         0,
         shrunk,
-        "one of four is removed",
+        "one of four validators is removed",
     ),
     Bug(
-        "votes on with the key of before",
-        "rule 24: a seat votes with its key of that height",
+        "validator keeps signing with its old key",
+        "rule 24: a validator signs with its key for that height",
         _old_key_stays,
         "validator",
         0,
         rekeyed,
-        "a member changes its key",
+        "a validator rotates its key",
     ),
     Bug(
-        "a newcomer that is not ready is admitted",
-        "rule 25: the deciding vote carries the newcomer's readiness",
+        "validator admitted without being ready",
+        "rule 25: the deciding vote has the new validator's readiness statement",
         _newcomer_unready,
         "live",
         0,
         too_early,
-        "one votes, and the second is to vote, whose machine is dead",
+        "a network of one admits a second validator that is down",
     ),
     Bug(
-        "removed though the rest is not ready",
-        "rule 25: the deciding vote carries the readiness of a quorum of those who remain",
+        "validator removed although the rest are not ready",
+        "rule 25: the deciding vote has readiness statements from a remaining quorum",
         _remainder_unready,
         "live",
         0,
         too_few_left,
-        "of three one is dead and another to be removed",
+        "one of three validators is down, and another is being removed",
     ),
     Bug(
-        "who is ahead of a change is punished",
-        "rule 24: a signature that cannot be verified yet is nobody's fault",
+        "peer ahead of a validator change is penalized",
+        "rule 24: a signature that cannot be verified yet is not an offense",
         _unverified_penalized,
         "blame",
         0,
         with_profile(FaultProfile(4, chaos_s=15, transactions=20, standbys=1, membership=120)),
-        "members change, and change their keys",
+        "validator and key changes",
     ),
     Bug(
-        "peers stay those of the start",
-        "the nodes that the state names are the peers",
+        "peer list is never updated",
+        "the peers are the nodes listed in the state",
         _initial_peers_kept,
         "live",
         0,
@@ -326,12 +323,12 @@ BUGS: Final = (
         "a node is announced",
     ),
     Bug(
-        "what strangers say is no hint",
-        "rule 24: who cannot verify anybody any more asks for blocks",
+        "unverifiable messages do not trigger catch-up",
+        "rule 24: a node that can verify no peer requests blocks",
         _no_hints,
         "live",
         0,
         unknown_keys,
-        "the only voter changes its key while an observer is cut off",
+        "the only validator rotates its key while an observer is cut off",
     ),
 )

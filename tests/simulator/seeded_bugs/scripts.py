@@ -1,7 +1,7 @@
-"""Directed runs: a network led to the brink where one broken rule decides what happens.
+"""Scripted runs that steer a network into the state in which one broken rule matters.
 
-On the shipped code every stage passes, at every seed: the weather and all delays differ, the end
-does not. Each ends with the demand that the network goes on.
+The seed still varies all delays. On unpatched code, every script passes with every seed and ends by
+requiring the network to make progress.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -32,12 +32,12 @@ from tests.simulator.seeded_bugs.adversaries import (
 from tests.simulator.seeded_bugs.bug import Play
 
 LOSSY_S: Final = 60.0
-"""How long a block may take at most while a third of all frames is lost."""
+"""The time limit for a block while 30% of frames are lost."""
 Invariants = Iterable[Callable[[], Observer]]
 Script = Callable[[Simulation, DecisionViews], None]
 HOUR_MS: Final = 3_600_000
 FAST_PPM: Final = 50_000
-"""A quartz so fast that its timers run out before those of others."""
+"""A clock drift that makes a node's timers expire before those of the others."""
 
 
 def scripted(
@@ -47,7 +47,7 @@ def scripted(
     invariants: Invariants = INVARIANTS,
     standbys: int = 0,
 ) -> Play:
-    """`script` in a simulation of `n` (and `standbys`) with `adversaries`, as one run of a seed."""
+    """Returns a function that runs `script` with a seed in a simulation of `n` validators."""
 
     def play(seed: int) -> Outcome:
         outcome, views = Outcome(seed, n), DecisionViews()
@@ -62,7 +62,7 @@ def scripted(
             try:
                 script(simulation, views)
             except NotReached as late:
-                outcome.harness_error = f"the stage is not set: {late}"
+                outcome.harness_error = f"the script did not reach its state: {late}"
             except Violation as violation:
                 outcome.invariant, outcome.violation = violation.invariant, str(violation)
                 outcome.last = list(map(str, simulation.trace.last()))
@@ -73,7 +73,7 @@ def scripted(
 
 
 def best_of(play: Play, count: int) -> Play:
-    """So many runs as one: for what a short one seldom meets."""
+    """Returns a function that tries `count` seeds per seed and stops at the first failure."""
 
     def play_all(seed: int) -> Outcome:
         for each in range(seed * count, (seed + 1) * count):
@@ -93,8 +93,8 @@ def lose(
     of: Iterable[str] = (),
     to: Iterable[str] = (),
 ) -> None:
-    """Messages of this kind and view are lost until the simulation heals: everyone's or those `of` some,
-    everywhere or on the way `to` some."""
+    """Drops messages of `kind` and `view` until healing, optionally only `of` or `to` some
+    nodes."""
     authors = frozenset(of) or frozenset(simulation.names)
     targets = frozenset(to) or frozenset(simulation.names)
 
@@ -108,8 +108,7 @@ def lose(
 
 
 def hold(simulation: Simulation, kind: type[Message], view: int) -> list[Frame]:
-    """Messages of this kind and view are held back in the list that this returns, until the simulation
-    heals; `release` then delivers them."""
+    """Diverts messages of `kind` and `view` into the returned list, for `release` to deliver."""
     held: list[Frame] = []
 
     def is_held(frame: Frame, packet: Packet | None) -> bool:
@@ -126,15 +125,15 @@ def hold(simulation: Simulation, kind: type[Message], view: int) -> list[Frame]:
 
 
 def release(simulation: Simulation, held: list[Frame]) -> None:
-    """What was held back arrives after all."""
+    """Delivers the frames that `hold` diverted."""
     for frame in held:
         process = simulation.machines[frame.source].process
-        assert process is not None, "whoever sent it is up"
+        assert process is not None, "the sender must be running"
         simulation.network.inject(process.endpoint, frame)
 
 
 def have_sent(simulation: Simulation, kind: type[Message], view: int, names: Iterable[str]) -> bool:
-    """True once all of `names` have sent their message of this kind in this view."""
+    """Returns whether all of `names` have sent a message of `kind` in `view`."""
     for name in names:
         process = simulation.machines[name].process
         own = process.node.engine.replica._state.own if process is not None else {}
@@ -144,26 +143,25 @@ def have_sent(simulation: Simulation, kind: type[Message], view: int, names: Ite
 
 
 def honest(simulation: Simulation) -> list[str]:
-    """Machines that do not lie."""
     return [name for name, machine in simulation.machines.items() if machine.honest]
 
 
 def require_progress(simulation: Simulation, views: DecisionViews) -> None:
-    """All honest members, with the liars still among them, commit something new."""
+    """Requires the honest nodes to commit a new transaction while adversaries keep running."""
     require_liveness(simulation, honest(simulation), views)
 
 
 def start_connected(simulation: Simulation) -> None:
-    """All are up and connected."""
+    """Starts all nodes and lets them connect."""
     simulation.start()
     simulation.advance(1)
 
 
-# Locks: a block that could have been decided, and a view change.
+# Scripts with a view change after a block could have been decided
 
 
 def locked_by_all(simulation: Simulation, views: DecisionViews) -> None:
-    """All honest members prepare a block in view 0, no Commit arrives, and the view changes."""
+    """Lets all honest nodes prepare in view 0 and drops every Commit, forcing a view change."""
     start_connected(simulation)
     lose(simulation, Commit, view=0)
     simulation.submit("a")
@@ -174,8 +172,10 @@ def locked_by_all(simulation: Simulation, views: DecisionViews) -> None:
 
 
 def locked_by_two(simulation: Simulation, views: DecisionViews) -> None:
-    """Two honest members prepare the block of a traitor; the traitor and the one that never saw it
-    are the first to ask for the next view, so that the two join them."""
+    """Lets two honest nodes prepare a Byzantine primary's block, then jump to the next view.
+
+    The primary and the node that never saw the block request that view first.
+    """
     for name in ("a", "d"):
         simulation.machines[name].clock.drift_ppm = FAST_PPM
     start_connected(simulation)
@@ -189,8 +189,10 @@ def locked_by_two(simulation: Simulation, views: DecisionViews) -> None:
 
 
 def prepared_twice(simulation: Simulation, views: DecisionViews) -> None:
-    """One member alone prepares a block in view 0; the others, who never hear of that, prepare a
-    second one in view 1, and it is decided nowhere. In view 2 one of them is gone, the one back."""
+    """Lets d alone prepare a block in view 0, and the others another in view 1.
+
+    Neither is decided. In view 2, a is down and d is reconnected.
+    """
     start_connected(simulation)
     lose(simulation, Prepare, view=0, to="abc")
     lose(simulation, Commit, view=0)
@@ -206,12 +208,12 @@ def prepared_twice(simulation: Simulation, views: DecisionViews) -> None:
 
 
 def require_progress_without(simulation: Simulation, views: DecisionViews, *down: str) -> None:
-    """The others commit something new."""
+    """Requires the honest nodes other than `down` to commit a new transaction."""
     require_liveness(simulation, [name for name in honest(simulation) if name not in down], views)
 
 
 def two_commits(simulation: Simulation, views: DecisionViews) -> None:
-    """All prepare, but only two Commits get through, each again and again."""
+    """Lets all nodes prepare but delivers only two Commits, each in duplicate."""
     start_connected(simulation)
     simulation.network.conditions = replace(simulation.network.conditions, duplicates=1.0)
     lose(simulation, Commit, view=0, of="cd")
@@ -223,7 +225,7 @@ def two_commits(simulation: Simulation, views: DecisionViews) -> None:
 
 
 def two_commits_twice(simulation: Simulation, views: DecisionViews) -> None:
-    """All prepare one block, in view 0 and again in view 1; one Commit of either view arrives."""
+    """Lets all nodes prepare a block in views 0 and 1, and delivers one Commit from each view."""
     start_connected(simulation)
     lose(simulation, Commit, view=0, of="bcd")
     lose(simulation, Commit, view=1, of="abc")
@@ -235,7 +237,7 @@ def two_commits_twice(simulation: Simulation, views: DecisionViews) -> None:
 
 
 def restarted(simulation: Simulation, views: DecisionViews) -> None:
-    """The primary proposes, crashes, and is back before anything is decided, with other work."""
+    """Restarts the primary between its proposal and the decision, and gives it new work."""
     start_connected(simulation)
     lose(simulation, Commit, view=0)
     simulation.submit("a")
@@ -249,7 +251,7 @@ def restarted(simulation: Simulation, views: DecisionViews) -> None:
 
 
 def restarted_in_view_1(simulation: Simulation, views: DecisionViews) -> None:
-    """The first primary has asked for view 1 when it crashes, and it has work when it is back."""
+    """Restarts the first primary after it requested view 1, and gives it new work."""
     start_connected(simulation)
     lose(simulation, Prepare, view=0)
     simulation.submit("a")
@@ -265,7 +267,7 @@ def restarted_in_view_1(simulation: Simulation, views: DecisionViews) -> None:
 
 
 def disk_lost(what: Literal["data", "all"]) -> Script:
-    """The first primary is back with an empty disk, and with work, and cannot catch up at once."""
+    """Restarts the first primary with a wiped disk and new work, and delays its catch-up."""
 
     def script(simulation: Simulation, views: DecisionViews) -> None:
         start_connected(simulation)
@@ -285,7 +287,7 @@ def disk_lost(what: Literal["data", "all"]) -> Script:
 
 
 def restored_copy(simulation: Simulation, views: DecisionViews) -> None:
-    """The disk of a backup becomes what it was before heights for which its vote was needed."""
+    """Rolls a backup's disk back to before heights that needed its vote."""
     start_connected(simulation)
     simulation.back_up("b")
     simulation.crash("d")
@@ -300,7 +302,7 @@ def restored_copy(simulation: Simulation, views: DecisionViews) -> None:
 
 
 def late_prepares(simulation: Simulation, views: DecisionViews) -> None:
-    """All accept a block, but the Prepares for it arrive only when everyone has left the view."""
+    """Delays all Prepares until every node has left their view."""
     start_connected(simulation)
     held = hold(simulation, Prepare, 0)
     simulation.submit("a")
@@ -311,7 +313,7 @@ def late_prepares(simulation: Simulation, views: DecisionViews) -> None:
 
 
 def learns_by_catching_up(simulation: Simulation, views: DecisionViews) -> None:
-    """One member is down while others commit; when it comes back, a liar is the first to answer."""
+    """Makes a node that was down catch up with only the Byzantine node responding."""
     start_connected(simulation)
     simulation.crash("d")
     submission = simulation.submit("b")
@@ -339,18 +341,18 @@ prepares_too_late = scripted(late_prepares)
 false_source = scripted(learns_by_catching_up, adversaries=lambda: {"a": Counterfeiter()})
 
 
-# Liveness with a liar among those that have to go on.
+# Liveness scripts in which an adversary keeps running
 
 
 def first_blocks(simulation: Simulation, views: DecisionViews) -> None:
-    """Nothing but a transaction, and then another."""
+    """Commits two transactions."""
     start_connected(simulation)
     simulation.submit(honest(simulation)[0])
     require_progress(simulation, views)
 
 
 def requests_view_first(simulation: Simulation, views: DecisionViews) -> None:
-    """The first primary lies, and is the first to ask for the next view."""
+    """Makes the Byzantine first primary request the next view before the others."""
     simulation.machines["a"].clock.drift_ppm = FAST_PPM
     start_connected(simulation)
     simulation.submit("b")
@@ -358,8 +360,7 @@ def requests_view_first(simulation: Simulation, views: DecisionViews) -> None:
 
 
 def view_changes_lost(simulation: Simulation, views: DecisionViews) -> None:
-    """One transaction, while the view changes are lost that bring the prepared block along; they
-    are repeated without it."""
+    """Drops the ViewChanges that carry the prepared block; retransmissions do not carry it."""
     start_connected(simulation)
     simulation.advance(3)
     simulation.drop(
@@ -384,7 +385,7 @@ single_prepare_claim = scripted(
 
 
 def two_heights(simulation: Simulation, views: DecisionViews) -> None:
-    """One block right after the other."""
+    """Commits two blocks in quick succession."""
     start_connected(simulation)
     simulation.submit("b")
     simulation.until(lambda: simulation.height("b") > 0)
@@ -395,7 +396,7 @@ backdated = scripted(two_heights, adversaries=lambda: {"a": TimestampShifter(-1_
 
 
 def some_time(simulation: Simulation, views: DecisionViews) -> None:
-    """Whoever floods the others has time to do it."""
+    """Waits long enough for an adversary to flood the others."""
     start_connected(simulation)
     simulation.advance(10)
     require_progress(simulation, views)
@@ -410,7 +411,7 @@ honest_blocks = scripted(first_blocks)
 
 
 def two_primaries_down(simulation: Simulation, views: DecisionViews) -> None:
-    """The first two primaries crash, with a transaction under way."""
+    """Crashes the first two primaries and submits a transaction."""
     start_connected(simulation)
     simulation.crash("a")
     simulation.crash("b")
@@ -422,7 +423,7 @@ dead_primaries = scripted(two_primaries_down, 7)
 
 
 def proposed_alone(simulation: Simulation, views: DecisionViews) -> None:
-    """The primary, cut off, builds a block that nobody ever sees; the others decide another."""
+    """Isolates the primary, which proposes a block while the others decide another."""
     start_connected(simulation)
     simulation.isolate("a", abrupt=True)
     simulation.submit("a")
@@ -437,7 +438,7 @@ isolated_primary = scripted(proposed_alone)
 
 
 def lossy(simulation: Simulation, views: DecisionViews) -> None:
-    """One is down, so that every other is needed, and a third of all frames is lost."""
+    """Crashes one node, so that all others are needed, and loses 30% of frames."""
     start_connected(simulation)
     simulation.crash("d")
     simulation.network.conditions = replace(simulation.network.conditions, loss=0.3)
@@ -452,8 +453,10 @@ steady_loss = scripted(lossy)
 
 
 def rejected_for_its_timestamp(simulation: Simulation, views: DecisionViews) -> None:
-    """One member's clock is off, so that it refuses a block that all others prepare. The clock is
-    set, the primary crashes, and the block comes again: now it needs that member."""
+    """Makes a node with a wrong clock reject a block that all others prepare.
+
+    The clock is then corrected and the primary crashes, so the re-proposal needs that node's vote.
+    """
     simulation.machines["d"].clock.drift_ppm = -FAST_PPM
     start_connected(simulation)
     simulation.shift_clock("d", -20_000)
@@ -472,8 +475,7 @@ clock_off = scripted(rejected_for_its_timestamp)
 
 
 def an_hour_ahead(simulation: Simulation, views: DecisionViews) -> None:
-    """All follow a source of time that is an hour ahead, a client too, and decide by it. Then it is
-    right again, and the chain goes on."""
+    """Commits a block while all clocks are an hour ahead, and then corrects them."""
     start_connected(simulation)
     for name in simulation.names:
         simulation.shift_clock(name, HOUR_MS)
@@ -493,7 +495,7 @@ postdated = scripted(two_heights, adversaries=lambda: {"a": TimestampShifter(60_
 
 
 def broken_link(simulation: Simulation, views: DecisionViews) -> None:
-    """One is down; of the others two do not hear each other but by the third."""
+    """Crashes one node and leaves two of the others connected only through the third."""
     start_connected(simulation)
     simulation.crash("d")
     simulation.partition({"a", "c"}, {"b"}, abrupt=True)
@@ -506,7 +508,7 @@ one_broken_link = scripted(broken_link)
 
 
 def slowed(work_ms_per_mb: float) -> Play:
-    """After a while, work begins to take time by its bytes."""
+    """Returns a run in which work starts to cost CPU time after one minute."""
 
     def script(simulation: Simulation, views: DecisionViews) -> None:
         start_connected(simulation)

@@ -1,5 +1,5 @@
-"""Bugs that show after hours, under load, and where a liar chooses whom it tells what, or shows a
-block of its own. Rule numbers are those of docs/consensus.md."""
+"""Seeded bugs that appear only after long outages, under load, or with selective or forging
+adversaries. Rule numbers refer to docs/consensus.md."""
 
 from collections import defaultdict
 from dataclasses import replace
@@ -66,19 +66,19 @@ def _checked_again(patch: pytest.MonkeyPatch) -> None:
 
 
 CHECKED_AGAIN: Final = Bug(
-    "all earlier packets are checked again with each new one",
-    "the work for a packet does not grow with the past",
+    "earlier packets are verified again for each new one",
+    "the work per packet does not grow over time",
     _checked_again,
     "live",
     0,
     slowed(work_ms_per_mb=10_000),
-    "slow processors, and links that cost nothing",
+    "slow CPUs and unlimited bandwidth",
 )
 BUGS: Final = (
     CHECKED_AGAIN,
     Bug(
         "attachments of a prepared block expire",
-        "rule 4: no attachment expires that a vote may still need",
+        "rule 4: an attachment that a vote may need does not expire",
         expires_by_the_clock_alone,
         "held",
         8,
@@ -86,18 +86,18 @@ BUGS: Final = (
         "hours without a quorum",
     ),
     Bug(
-        "a certified block is asked for only among decided ones",
-        "rule 5: asked for of all members, by its hash",
+        "certified block is sought only among decided blocks",
+        "rule 5: the block is requested by hash from all members",
         _decided_blocks_only,
         "live",
         2,
         selective_sending,
-        "a liar chooses who gets what, and view changes are lost",
+        "a Byzantine node sends selectively, and ViewChanges are lost",
     ),
     *(
         Bug(
-            f"transactions are offered once, among {n}",
-            "rule 19: what waits is offered again",
+            f"transactions are offered only once, n={n}",
+            "rule 19: pending transactions are offered again",
             _never_offered_again,
             "live",
             seed,
@@ -111,41 +111,41 @@ BUGS: Final = (
                     slowness=60,
                 )
             ),
-            f"n={n}, much is lost, and a slow one has more than it can hand on",
+            f"n={n}, heavy loss, and bursts at a slow node",
         )
         for n, seed in ((10, 1), (13, 2))
     ),
     Bug(
-        "Prepares inside a ViewChange unchecked",
-        "rule 14: signatures inside a message are checked",
+        "Prepares in a ViewChange not verified",
+        "rule 14: nested signatures are verified",
         _prepares_inside_unchecked,
         "S6",
         0,
         with_profile(
             FaultProfile(4, chaos_s=8, transactions=5, outages=30, byzantine={"a": "counterfeiter"})
         ),
-        "a liar vouches for a block of its own",
+        "a Byzantine node forges certificates for its own block",
     ),
     Bug(
-        "ViewChanges inside a NewView unchecked",
-        "rule 14: signatures inside a message are checked",
+        "ViewChanges in a NewView not verified",
+        "rule 14: nested signatures are verified",
         _view_changes_inside_unchecked,
         "own",
         0,
         with_profile(
             FaultProfile(4, chaos_s=8, transactions=5, outages=30, byzantine={"b": "counterfeiter"})
         ),
-        "a liar vouches for a block of its own",
+        "a Byzantine node forges certificates for its own block",
     ),
     Bug(
-        "the proof in a Status unchecked",
-        "rule 14: certificates are quorums",
+        "certificate in a Status not verified",
+        "rule 14: a certificate needs a quorum",
         _proofs_unchecked,
         "S5",
         9,
         with_profile(
             FaultProfile(4, chaos_s=10, transactions=20, byzantine={"a": "counterfeiter"})
         ),
-        "a liar vouches for a block of its own",
+        "a Byzantine node forges certificates for its own block",
     ),
 )

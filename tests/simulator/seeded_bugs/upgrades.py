@@ -1,7 +1,4 @@
-"""Bugs in how releases, rules and parameters change, with the stages on which some of them matter.
-
-The others are played in the family "upgrade", in a small network with few other faults.
-"""
+"""Seeded bugs in upgrades, rule activations and parameter changes, with their scripts."""
 
 from dataclasses import replace
 from typing import Final
@@ -49,27 +46,26 @@ from tests.simulator.upgrades import RELEASES, amended, upgrade
 from tests.support.next_version import installed
 
 SMALL: Final = FaultProfile(4, chaos_s=10, transactions=15, partitions=5)
-SETTING: Final = "an upgrade of four"
-OVERTAKEN: Final = "a transaction of the old rules waits while the new ones are activated"
+SETTING: Final = "an upgrade of four validators"
+OVERTAKEN: Final = "an old-rules transaction is pending during the activation"
 
 
 def small_upgrade(seed: int) -> Outcome:
-    """A seed of the family under `SMALL`."""
+    """Runs an upgrade seed with the `SMALL` profile."""
     return upgrade(seed, replace(SMALL))
 
 
 def committed(simulation: Simulation) -> None:
-    """One more block is decided."""
+    """Commits one more block."""
     submission = simulation.submit("b")
     simulation.until(lambda: submission.state == "acknowledged")
 
 
-# Stages.
+# Scripts
 
 
 def overtaken(seed: int) -> Outcome:
-    """A transaction that only the old rules take waits at one node, which cannot pass it on, until
-    the new rules apply. Then that node is heard again, and proposes in its turn."""
+    """Keeps an old-rules transaction at one node until the activation, then lets it propose."""
     samples = Samples(RELEASES)
 
     def script(simulation: Simulation, views: DecisionViews) -> None:
@@ -91,21 +87,20 @@ def overtaken(seed: int) -> Outcome:
 
 
 def shortest_timeout(simulation: Simulation, views: DecisionViews) -> None:
-    """The members vote for the shortest time-out; then the primary's proposal is lost."""
+    """Lowers the timeout to its minimum and then drops the primary's proposal."""
     start_connected(simulation)
     amended(simulation, timeout_base_ms=PARAMETER_RANGES["timeout_base_ms"].lowest)
     lose(simulation, PrePrepare, view=0)
     lost_s = simulation.now_s
     committed(simulation)
     if simulation.now_s - lost_s >= PARAMETERS.timeout_base_ms / 1_000:
-        raise Violation("live", "b", simulation.height("b"), "it waited as long as genesis says")
+        raise Violation("live", "b", simulation.height("b"), "the genesis timeout was still used")
     simulation.heal()
     require_progress(simulation, views)
 
 
 def repeated_late(simulation: Simulation, views: DecisionViews) -> None:
-    """A transaction is committed that is valid for ten hours. The validity is lowered to one, all
-    nodes restart, and the transaction comes again in its last hour."""
+    """Replays a ten-hour transaction in its last hour, after lowering the limit and restarting."""
     start_connected(simulation)
     amended(simulation, validity_ms_max=12 * HOUR_MS)
     raw = simulation.consortium.transaction("a", simulation.now_ms, valid_ms=10 * HOUR_MS)
@@ -116,7 +111,7 @@ def repeated_late(simulation: Simulation, views: DecisionViews) -> None:
     for name in simulation.names:
         simulation.crash(name, "kept")
     start_connected(simulation)
-    # From a peer: a client would be told that the ledger rejects a second enrolment.
+    # Send it as a peer, since the API would reject a client's duplicate enrollment.
     peer = simulation.machines["b"].process
     assert peer is not None
     batch = encode(TransactionBatch((TransactionItem(raw, ()),)))
@@ -126,7 +121,7 @@ def repeated_late(simulation: Simulation, views: DecisionViews) -> None:
 
 
 def crowded(simulation: Simulation, views: DecisionViews) -> None:
-    """The members vote for blocks of one transaction; then several come at once."""
+    """Limits blocks to one transaction and then submits many together."""
     start_connected(simulation)
     amended(simulation, block_transactions_max=1)
     for _ in range(20):
@@ -134,7 +129,7 @@ def crowded(simulation: Simulation, views: DecisionViews) -> None:
     require_progress(simulation, views)
 
 
-# Bugs.
+# Bugs
 
 
 def _readiness_unchecked(patch: pytest.MonkeyPatch) -> None:
@@ -214,57 +209,57 @@ BUGS: Final = (
         Bug(name, breaks, patch, caught_by, seed, small_upgrade, SETTING)
         for name, breaks, patch, caught_by, seed in (
             (
-                "activated without readiness",
-                "the deciding vote shows that the validators have the rules",
+                "activation without readiness statements",
+                "the deciding vote proves that the validators support the rules",
                 _readiness_unchecked,
                 "ready",
                 0,
             ),
             (
-                "the readiness of an old release counts",
-                "the deciding vote shows that the validators have the rules",
+                "readiness statement for an old version is counted",
+                "the deciding vote proves that the validators support the rules",
                 _any_version_is_ready,
                 "ready",
                 0,
             ),
             (
-                "a new action before its activation",
-                "a block follows the rules that the state names",
+                "new action accepted before its activation",
+                "a block follows the rules version in the state",
                 _newest_rules,
                 "rules",
                 0,
             ),
             (
-                "an old node votes after the activation",
+                "old node votes after the activation",
                 "a node stops before the first block whose rules it lacks",
                 _never_stops,
                 "release",
                 0,
             ),
             (
-                "an old node stops at the deciding vote",
-                "a node works up to the last block of its rules",
+                "old node stops at the deciding vote",
+                "a node runs up to the last block of its rules",
                 _stops_at_the_vote,
                 "stopped",
                 0,
             ),
             (
-                "the store is converted before the activation",
-                "until the activation an operator can go back",
+                "store converted before the activation",
+                "an operator can downgrade until the activation",
                 _converts_early,
                 "release",
                 0,
             ),
             (
-                "the version of the wire is not negotiated",
-                "a connection has the highest version that both ends have",
+                "wire version not negotiated",
+                "a connection uses the highest version that both ends support",
                 _own_wire,
                 "blame",
                 0,
             ),
             (
-                "terms stay those of the start",
-                "parameters apply from the next height on",
+                "term length is never updated",
+                "parameter changes apply from the next height",
                 _initial_terms_kept,
                 "parameters",
                 1,
@@ -272,8 +267,8 @@ BUGS: Final = (
         )
     ),
     Bug(
-        "what waits is not checked by the new rules",
-        "what was accepted is committed, or refused with a code",
+        "pending transactions not revalidated under new rules",
+        "an accepted transaction is committed or rejected with a code",
         _not_checked_again,
         "live",
         0,
@@ -281,8 +276,8 @@ BUGS: Final = (
         OVERTAKEN,
     ),
     Bug(
-        "what no longer fits is dropped in silence",
-        "what was accepted is committed, or refused with a code",
+        "invalidated transactions are dropped silently",
+        "an accepted transaction is committed or rejected with a code",
         _dropped_silently,
         "live",
         0,
@@ -290,30 +285,30 @@ BUGS: Final = (
         OVERTAKEN,
     ),
     Bug(
-        "time-outs stay those of the start",
-        "parameters apply from the next height on",
+        "timeouts are never updated",
+        "parameter changes apply from the next height",
         _initial_timeouts_kept,
         "live",
         0,
         scripted(shortest_timeout),
-        "the time-out is lowered, and a proposal is lost",
+        "the timeout is lowered, and a proposal is lost",
     ),
     Bug(
-        "the limit of a block stays that of genesis",
-        "parameters apply from the next height on",
+        "block size limit is never updated",
+        "parameter changes apply from the next height",
         _limit_of_genesis,
         "parameters",
         0,
         scripted(crowded, invariants=(*INVARIANTS, ActiveParametersApply)),
-        "the limit is lowered, and several transactions come at once",
+        "the limit is lowered, and many transactions arrive together",
     ),
     Bug(
-        "the window for repeated transactions follows a lowered validity",
+        "replay window shrinks with a lowered validity",
         "a transaction executes at most once",
         _window_follows,
         "S8",
         0,
         scripted(repeated_late),
-        "a transaction that was valid for ten hours comes again in its last one",
+        "a ten-hour transaction is replayed in its last hour",
     ),
 )

@@ -1,4 +1,4 @@
-"""The family "upgrade", and what it rests on: releases, versions of the wire, expected stops."""
+"""Simulated upgrades: software versions, wire versions and expected stops."""
 
 from collections import Counter
 from collections.abc import Iterator
@@ -19,11 +19,11 @@ from tests.simulator.upgrades import RELEASES, amended, main, upgrade
 from tests.support.next_version import NEW, OLD, STRICTER, installed
 
 RARE = {"validators change", "rejected by new limit", "old node cannot start"}
-"""Goals that a few dozen seeds may miss: each has a story below."""
+"""Coverage goals that a few dozen seeds may miss. Each has its own test below."""
 
 
 class UpgradeHarness:
-    """Four validators and a spare, under all checkers; "d" alone has the old release."""
+    """Four validators and a standby with all checkers on. Only d has the old version."""
 
     def __init__(self) -> None:
         self.samples = Samples(RELEASES)
@@ -35,13 +35,13 @@ class UpgradeHarness:
         self.simulation.advance(1)
 
     def result_of(self, node: str, release: SoftwareVersion) -> str:
-        """What becomes of a transaction that only the rules of `release` take."""
+        """Submits a transaction that only `release` accepts, and returns its error or state."""
         submission = self.samples.submit(self.simulation, node, release)
         self.simulation.until(lambda: submission.state != "pending")
         return submission.error or submission.state
 
     def force_activation(self, after_blocks: int) -> int:
-        """Returns the height of the first block of the new rules."""
+        """Forces the activation and returns the first height of the new rules."""
         simulation = self.simulation
         simulation.amendments.activate(RELEASES.activation(after_blocks, forced=True))
         simulation.until(lambda: not simulation.amendments.pending)
@@ -57,14 +57,14 @@ def harness() -> Iterator[UpgradeHarness]:
             yield made
 
 
-def test_a_seed_passes_and_gives_the_same_history_again() -> None:
+def test_upgrade_seed_passes_and_is_deterministic() -> None:
     one, other = (upgrade(3, FaultProfile(chaos_s=6, transactions=8, crashes=10)) for _ in range(2))
     assert one.passed, one.violation
     assert one.trace_hash == other.trace_hash
 
 
 @pytest.mark.long
-def test_upgrades_under_all_faults_break_no_promise_and_reach_the_goals() -> None:
+def test_upgrades_under_faults_pass_and_reach_the_coverage_goals() -> None:
     goals: Counter[str] = Counter()
     for seed in range(1, 26):
         outcome = upgrade(seed)
@@ -73,7 +73,7 @@ def test_upgrades_under_all_faults_break_no_promise_and_reach_the_goals() -> Non
     assert {goal for goal in UPGRADE_COVERAGE_GOALS if not goals[goal]} <= RARE
 
 
-def test_the_campaign_names_a_seed_that_fails(
+def test_upgrade_campaign_names_the_failing_seed(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr("simulator.runtime.network.common_version", lambda ours, _: ours.wire_max)
@@ -81,7 +81,7 @@ def test_the_campaign_names_a_seed_that_fails(
     assert "seed 2: blame" in capsys.readouterr().out
 
 
-def test_only_connections_of_two_new_nodes_translate(
+def test_only_connections_between_two_new_nodes_translate(
     harness: UpgradeHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     outgoing, incoming = WIRE_VERSIONS[2][Kind.TRANSACTIONS]
@@ -95,10 +95,10 @@ def test_only_connections_of_two_new_nodes_translate(
     assert harness.result_of("d", OLD) == "acknowledged"
     assert not translated
     assert harness.result_of("b", OLD) == "acknowledged"
-    assert len(translated) == 2, "at a and at c"
+    assert len(translated) == 2, "a and c should each translate once"
 
 
-def test_releases_without_a_common_version_of_the_wire_do_not_connect(
+def test_nodes_without_a_common_wire_version_do_not_connect(
     harness: UpgradeHarness,
 ) -> None:
     simulation = harness.simulation
@@ -108,7 +108,7 @@ def test_releases_without_a_common_version_of_the_wire_do_not_connect(
     assert not simulation.network.is_linked("a", "d")
 
 
-def test_a_plain_activation_waits_for_the_last_validator(harness: UpgradeHarness) -> None:
+def test_unforced_activation_waits_for_the_last_validator(harness: UpgradeHarness) -> None:
     simulation = harness.simulation
     simulation.amendments.activate(RELEASES.activation(1, forced=False))
     simulation.advance(5)
@@ -123,7 +123,7 @@ def test_a_plain_activation_waits_for_the_last_validator(harness: UpgradeHarness
     assert harness.result_of("d", OLD) == STRICTER
 
 
-def test_an_old_node_stops_does_not_start_and_continues_once_upgraded(
+def test_old_node_stops_and_cannot_start_until_it_is_upgraded(
     harness: UpgradeHarness,
 ) -> None:
     simulation = harness.simulation
@@ -141,7 +141,7 @@ def test_an_old_node_stops_does_not_start_and_continues_once_upgraded(
     assert {"old node stops", "old node cannot start", "continues"} <= harness.goals.reached()
 
 
-def test_a_newcomer_gets_a_seat_between_the_vote_and_the_activation(
+def test_validator_is_admitted_between_the_vote_and_the_activation(
     harness: UpgradeHarness,
 ) -> None:
     simulation = harness.simulation
@@ -153,7 +153,7 @@ def test_a_newcomer_gets_a_seat_between_the_vote_and_the_activation(
     assert "validators change" in harness.goals.reached()
 
 
-def test_what_waits_is_refused_when_a_limit_is_lowered(harness: UpgradeHarness) -> None:
+def test_pending_transaction_is_rejected_when_a_limit_is_lowered(harness: UpgradeHarness) -> None:
     simulation = harness.simulation
     simulation.drop(Filter({"message": "transactions", "source": ["d"]}))
     waiting = simulation.submit("d", raw=simulation.consortium.bundle("d", simulation.now_ms, 65))
