@@ -1,4 +1,4 @@
-"""What invariants cost on HL7's examples: `python -m tests.hl7.benchmark_invariants`."""
+"""Measures the cost of invariants on HL7's examples: `python -m tests.hl7.benchmark_invariants`."""
 
 import json
 import sys
@@ -35,7 +35,7 @@ def main() -> None:
     ]
 
     def report(name: str, work: Callable[[], object]) -> None:
-        work()  # loads and parses
+        work()  # warm up the caches
         began = process_time()
         work()
         sys.stdout.write(

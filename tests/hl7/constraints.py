@@ -1,6 +1,6 @@
-"""Turns the constraints of StructureDefinitions into `gateway.fhir.model.r4.Invariant`, as JSON.
+"""Converts StructureDefinition constraints to the JSON of `gateway.fhir.model.r4.Invariant`.
 
-fhirpathpy parses the expressions. Choices of types are resolved here, so that the gateway needs
+fhirpathpy parses the expressions, and choices of types are resolved here, so that the gateway needs
 neither a parser nor a model to evaluate them.
 """
 
@@ -12,10 +12,10 @@ from fhirpathpy.parser import parse
 from tests.hl7.package import Json, Package, last
 
 IN_CODE = {"ctm-1", "dom-2", "dom-3", "ele-1", "obs-7", "ref-1", "txt-1", "txt-2"}
-"""These look beyond their own element, or at XHTML: `gateway.fhir.model.validation` and
-`gateway.fhir.model.invariants` check them, in linear time."""
+"""Constraints that look outside their element or at XHTML. `gateway.fhir.model.validation` and
+`gateway.fhir.model.invariants` check them by hand, in linear time."""
 _CORRECTIONS = {
-    "'no-show'": "'noshow'",  # app-4: the code as its value set spells it
+    "'no-show'": "'noshow'",  # app-4: use the code from the value set
     "'something'": "'http://terminology.hl7.org/CodeSystem/consentscope'",  # ppc-2 to ppc-5
 }
 _AT_FAULT = {"obs-6": "dataAbsentReason", "dom-4": "contained", "dom-5": "contained"}
@@ -23,7 +23,7 @@ _THIS = ["this"]
 
 
 def constraints(element: Json) -> Iterator[Json]:
-    """The constraints of an ElementDefinition that are generated, with R4's misprints corrected."""
+    """Yields the constraints to generate for an ElementDefinition, with R4's errata corrected."""
     for each in element.get("constraint", ()):
         if each["severity"] == "error" and each["key"] not in IN_CODE:
             expression = each["expression"]
@@ -33,16 +33,16 @@ def constraints(element: Json) -> Iterator[Json]:
 
 
 def for_fhirpathpy(constraint: Json, path: str) -> Json:
-    """What `fhirpathpy.evaluate` takes. It lacks hasValue(), which differs from exists() only for
-    a primitive that has nothing but extensions."""
+    """Adapts a constraint for `fhirpathpy.evaluate`, which lacks hasValue(). That differs from
+    exists() only for a primitive that has extensions but no value."""
     text = constraint["expression"].replace(f"{path}.", "").replace("hasValue()", "exists()")
     return {"base": path, "expression": text}
 
 
 def invariants(package: Package, path: str) -> Iterator[Json]:
-    """Those of a type or backbone element, and those that it puts on datatypes in it."""
+    """Yields the invariants of a type or backbone element, including those on its members."""
     if path.startswith("Bundle"):
-        return  # never stored: `gateway.fhir.model.bundles` checks what it needs to carry one out
+        return  # Bundles are never stored, and `gateway.fhir.model.bundles` checks what it needs.
     for each in constraints(package.element(path)):
         yield _invariant(each, _compile(package, each, path), _AT_FAULT.get(each["key"], ""))
     for name, element in package.children(path).items():
@@ -72,7 +72,7 @@ def _compile(package: Package, constraint: Json, context: str) -> list[Any]:
 
 
 def _node(package: Package, node: Json, context: str) -> tuple[list[Any], str]:
-    """(expression, the type of its result if that has elements)."""
+    """Returns the converted expression, and its result type if that type has elements."""
     kind, children = node.get("type", ""), node.get("children", [])
     if kind == "LiteralTerm":
         return [children[0]["type"].removesuffix("Literal").lower(), node["text"].strip("'")], ""

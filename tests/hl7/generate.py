@@ -124,7 +124,7 @@ def _codes(parent: Json) -> Iterator[str]:
 
 
 def _written(value: Any, indent: str) -> str:
-    """JSON with a line for each parameter, binding and invariant, so that diffs are readable."""
+    """Formats JSON with one line per parameter, binding and invariant, for readable diffs."""
     inner = indent + " "
     if isinstance(value, dict) and (len(indent) < 2 or "parameters" in value):
         lines = [f"{inner}{json.dumps(key)}: {_written(one, inner)}" for key, one in value.items()]

@@ -1,4 +1,4 @@
-"""HL7's npm package with every resource of the R4 specification: definitions and examples."""
+"""Reads HL7's npm package, which has all definitions and examples of the R4 specification."""
 
 import json
 import subprocess
@@ -24,7 +24,7 @@ Json = dict[str, Any]
 
 
 class Package:
-    """The contents of `archive`; `ValueError` if it is not the pinned one."""
+    """The contents of `archive`. Raises `ValueError` unless it has the pinned hash."""
 
     def __init__(self, archive: Path) -> None:
         if f"sha512-{b64encode(sha512(archive.read_bytes()).digest()).decode()}" != INTEGRITY:
@@ -49,15 +49,15 @@ class Package:
                     self._children.setdefault(parent, {})[name_of(element)] = element
 
     def all(self, kind: str) -> list[Json]:
-        """The definitions of one resource type, such as SearchParameter."""
+        """Returns all definitions of one resource type, such as SearchParameter."""
         return [each for each in self._resources if each["resourceType"] == kind]
 
     def children(self, path: str) -> dict[str, Json]:
-        """The ElementDefinitions of a type or backbone element, by their names in FHIRPath."""
+        """Returns the ElementDefinitions of a type or backbone element, by FHIRPath name."""
         return self._children.get(path, {})
 
     def members(self, element: Json) -> Iterator[tuple[str, str, Json]]:
-        """For each type of `element`: (JSON member, type or backbone element, entry of `type`)."""
+        """Yields (JSON member, type or backbone element, entry of `type`) for each element type."""
         name = name_of(element)
         if "contentReference" in element:
             yield name, element["contentReference"].removeprefix("#"), {}
@@ -67,12 +67,12 @@ class Package:
             yield name + suffix, element["path"] if inline else each["code"], each
 
     def element(self, path: str) -> Json:
-        """The ElementDefinition of a type or backbone element itself."""
+        """Returns the ElementDefinition of a type or backbone element itself."""
         parent, _, name = path.rpartition(".")
         return self.children(parent)[name]
 
     def objects(self, path: str, found: Json) -> Iterator[tuple[str, Json]]:
-        """`found`, which is of the type `path`, and the objects in it, each with its type."""
+        """Yields `found`, which has type `path`, and every object inside it, each with its type."""
         yield path, found
         for element in self.children(path).values():
             for member, kind, _ in self.members(element):
@@ -82,7 +82,7 @@ class Package:
                         yield from self.objects(kind, each)
 
     def reachable(self) -> list[str]:
-        """Every complex type and backbone element that the gateway may have to validate."""
+        """Returns every complex type and backbone element that the gateway may validate."""
         found, waiting = set(), [*KNOWN_TYPES, "Bundle"]
         while waiting:
             path = waiting.pop()
@@ -94,7 +94,7 @@ class Package:
 
 
 def fetch() -> Package:
-    """Downloads 19 MB, unless npm has them in its cache. Nothing in the package is run."""
+    """Downloads the package (19 MB) unless npm has cached it. Nothing in it is executed."""
     with tempfile.TemporaryDirectory() as folder:
         options = ["--ignore-scripts", "--prefer-offline", "--loglevel=error"]
         subprocess.run(
@@ -113,10 +113,10 @@ def capital(name: str) -> str:
 
 
 def type_name(path: str) -> str:
-    """PatientContact for "Patient.contact"."""
+    """Converts a path such as "Patient.contact" to a type name such as PatientContact."""
     return "".join(map(capital, path.split(".")))
 
 
 def last(url: str) -> str:
-    """The id at the end of a canonical URL."""
+    """Returns the id at the end of a canonical URL."""
     return url.partition("|")[0].rpartition("/")[2]

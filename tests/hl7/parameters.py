@@ -1,4 +1,4 @@
-"""Turns SearchParameter resources into `gateway.fhir.model.r4.Parameter`, as JSON."""
+"""Converts SearchParameter resources to the JSON of `gateway.fhir.model.r4.Parameter`."""
 
 import re
 from collections.abc import Iterator
@@ -12,7 +12,7 @@ US_CORE = (
     ("Encounter", "discharge-disposition", "token", "hospitalization.dischargeDisposition"),
     ("Goal", "description", "token", "description"),
 )
-"""What the server CapabilityStatement of US Core needs beyond R4."""
+"""The parameters that US Core's server CapabilityStatement requires in addition to R4's."""
 
 _SEARCHED = {
     "token": "boolean code id string uri Coding CodeableConcept ContactPoint Identifier",
@@ -22,9 +22,9 @@ _SEARCHED = {
     "quantity": "Quantity Age Duration Range",
     "uri": "uri url canonical",
 }
-"""The datatypes from which `gateway.fhir.model.search.extract` takes values of each kind."""
+"""The data types from which `gateway.fhir.model.search.extract` reads each kind of value."""
 _OWNING = ("patient", "subject", "beneficiary")
-"""The patient compartment has more, such as `performer`; only these say whose record it is."""
+"""The parameters that identify a record's owner. R4's compartment also has `performer` etc."""
 _CAST = re.compile(r"\(([\w.]+) as (\w+)\)|([\w.]+)\.as\((\w+)\)")
 _PATH = re.compile(
     r"(?P<path>[\w.:]+?)(?:\.where\(resolve\(\) is (?P<target>\w+)\)"
@@ -34,7 +34,8 @@ _PATH = re.compile(
 
 
 def parameters(package: Package, kind: str) -> list[Json]:
-    """Those of the type `kind`, by name. An expression of an unknown form is a `ValueError`."""
+    """Returns the parameters of type `kind`, sorted. Raises `ValueError` for unknown
+    expressions."""
     published = package.all("SearchParameter")
     own = [each for each in published if kind in each["base"]] + [
         {"code": name, "type": of, "expression": f"{base}.{path}"}
@@ -48,12 +49,12 @@ def parameters(package: Package, kind: str) -> list[Json]:
         for each in sorted(own, key=lambda each: each["code"])
         if "expression" in each
         and each["type"] != "special"
-        and each["code"] not in {"_id", "_lastUpdated"}  # the record has these, not its content
+        and each["code"] not in {"_id", "_lastUpdated"}  # these are not extracted from content
     ]
 
 
 def _composite(published: Json, names: dict[str, str]) -> Json:
-    # By their definitions: R4 has swapped the expressions in DocumentReference's `relationship`.
+    # Use the component definitions: R4 swapped the expressions of DocumentReference `relationship`.
     first, second = (names[each["definition"]] for each in published["component"])
     pairs = []
     for scope in published["expression"].split(" | "):
@@ -103,14 +104,14 @@ def _forms(expression: str, kind: str) -> Iterator[re.Match[str]]:
         if text.lstrip("(").startswith(f"{kind}."):
             form = _PATH.fullmatch(text)
             if form is None:
-                raise ValueError(f"an expression of an unknown form: {part}")
+                raise ValueError(f"unsupported expression: {part}")
             yield form
 
 
 def _resolve(
     package: Package, owner: str, steps: list[str]
 ) -> Iterator[tuple[list[str], Json, Json]]:
-    """(JSON members, last element, its type) for each way along `steps`: "name" or "name:Type"."""
+    """Resolves `steps` ("name" or "name:Type") to (JSON members, last element, its type) tuples."""
     name, _, cast = steps[0].partition(":")
     element = package.children(owner)[name]
     for member, kind, of in package.members(element):

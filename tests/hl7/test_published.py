@@ -1,4 +1,4 @@
-"""The gateway against what HL7 has published: definitions, search parameters and examples."""
+"""Compares the gateway with HL7's published definitions, search parameters and examples."""
 
 import json
 from functools import cache
@@ -28,7 +28,7 @@ pytestmark = pytest.mark.long
 
 LEFT_OUT = {
     "_content": "needs a full-text index, which would be a second copy of every record",
-    "_text": "the same, for narratives",
+    "_text": "needs a full-text index of narratives",
     "_query": "the gateway has no named queries",
     "near": "needs a spatial index; Location has address-city and address-postalcode",
 }
@@ -44,18 +44,18 @@ def package() -> Package:
     return fetch()
 
 
-def test_the_committed_definitions_are_the_generated_ones(package: Package) -> None:
+def test_committed_definitions_match_the_generated_ones(package: Package) -> None:
     assert FILE.read_text("utf-8").splitlines() == generate(package).splitlines()
     assert ELEMENTS_FILE.read_text("utf-8").splitlines() == generate_elements(package).splitlines()
 
 
-def test_another_package_is_refused(tmp_path: Path) -> None:
+def test_rejects_a_package_with_another_hash(tmp_path: Path) -> None:
     (tmp_path / "other.tgz").write_bytes(b"other")
     with pytest.raises(ValueError, match="pinned hash"):
         Package(tmp_path / "other.tgz")
 
 
-async def test_the_capability_statement_has_every_parameter_of_r4(
+async def test_capability_statement_has_every_r4_parameter(
     package: Package, tmp_path: Path
 ) -> None:
     async with served(Hospitals(), tmp_path) as harness:
@@ -76,7 +76,7 @@ async def test_the_capability_statement_has_every_parameter_of_r4(
     assert [name for _, name, _ in published ^ announced if f"`{name}`" not in page] == []
 
 
-def test_the_validator_knows_the_elements_of_r4(package: Package) -> None:
+def test_validator_knows_every_r4_element(package: Package) -> None:
     different = set()
     for path in package.reachable():
         published = {
@@ -104,7 +104,7 @@ def test_the_validator_knows_the_elements_of_r4(package: Package) -> None:
     assert not different, different
 
 
-def test_the_examples_are_valid(package: Package) -> None:
+def test_hl7_examples_are_valid(package: Package) -> None:
     assert len(package.examples) > 400
     refused = {
         name: {reason for reason, _ in found}
@@ -115,13 +115,13 @@ def test_the_examples_are_valid(package: Package) -> None:
 
 
 _STAND_INS = {"boolean": True, "decimal": 1, "positiveInt": 1, "dateTime": "2020"}
-"""For elements that no example has. Of the others, all that matters is whether they exist."""
+"""Values for elements that no example has. For other types, only their presence matters."""
 
 
-def test_invariants_decide_as_fhirpathpy_does(
+def test_invariants_agree_with_fhirpathpy(
     package: Package, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """On objects that are mixed from the members of HL7's examples."""
+    """Evaluates each invariant on objects assembled from random members of HL7's examples."""
     monkeypatch.setattr(fhirpathpy, "parse", cache(fhirpathpy.parse))
     members: dict[str, dict[str, list[Any]]] = {}
     for _, raw in sorted(package.examples.items()):
@@ -134,7 +134,7 @@ def test_invariants_decide_as_fhirpathpy_does(
         for rule in constraints(package.element(path)):
             text = rule["expression"]
             if "<=" in text or "when in" in text:
-                continue  # FHIRPath leaves cases of these open; see test_invariants.py
+                continue  # FHIRPath leaves some cases of these undefined; see test_invariants.py
             expression = for_fhirpathpy(rule, path)
             used = [
                 [

@@ -1,4 +1,5 @@
-"""A database that is refused, damaged, full, gone or killed: a clear error, and nothing lost."""
+"""A database that is rejected, damaged, full, removed or killed gives a clear error and loses no
+data."""
 
 import subprocess
 import sys
@@ -43,7 +44,7 @@ def refused(database: Database, code: str) -> Iterator[None]:
     assert shown["fix"] in caught.value.cause
 
 
-def test_a_wrong_key_changes_nothing(engine: str, tmp_path: Path) -> None:
+def test_wrong_key_changes_nothing(engine: str, tmp_path: Path) -> None:
     fill(engine, tmp_path)
     with closing(new_database(engine, tmp_path, bytes(32))) as wrong, refused(wrong, "wrong_key"):
         values(wrong).put(b"kept", b"other")
@@ -51,7 +52,7 @@ def test_a_wrong_key_changes_nothing(engine: str, tmp_path: Path) -> None:
         assert values(right).items() == KEPT
 
 
-def test_the_tables_of_another_release_are_left_alone(engine: str, tmp_path: Path) -> None:
+def test_leaves_tables_of_another_software_version_untouched(engine: str, tmp_path: Path) -> None:
     def release(version: int) -> closing[Database]:
         database = new_database(engine, tmp_path)
         database.declare(Schema("things", version, ("CREATE TABLE thing (id {id})",)))
@@ -66,7 +67,7 @@ def test_the_tables_of_another_release_are_left_alone(engine: str, tmp_path: Pat
         assert values(database).items() == KEPT
 
 
-def test_a_changed_bit_in_any_page_is_noticed(tmp_path: Path) -> None:
+def test_detects_a_flipped_bit_in_any_page(tmp_path: Path) -> None:
     def read_all(database: Database) -> None:
         assert values(database).items() == KEPT
         Cursors(database).advance("any", 1)
@@ -84,7 +85,7 @@ def test_a_changed_bit_in_any_page_is_noticed(tmp_path: Path) -> None:
         assert path.read_bytes() == changed
 
 
-def test_a_changed_header_or_a_cut_file_is_refused(tmp_path: Path) -> None:
+def test_rejects_a_changed_header_or_truncated_file(tmp_path: Path) -> None:
     fill("sqlite", tmp_path)
     path = tmp_path / sqlite.DATABASE_FILE
     whole = path.read_bytes()
@@ -95,15 +96,15 @@ def test_a_changed_header_or_a_cut_file_is_refused(tmp_path: Path) -> None:
             values(database).items()
 
 
-def test_the_tables_of_another_program_are_left_alone(database: Database) -> None:
+def test_leaves_tables_of_another_program_untouched(database: Database) -> None:
     with database.writing() as rows:
         rows.run("CREATE TABLE item (price bigint)")
     with refused(database, "foreign"):
         values(database).items()
 
 
-def test_the_file_opens_with_its_own_key_only(tmp_path: Path) -> None:
-    """Asks SQLite itself, since a thief would skip the gateway's check of the key."""
+def test_file_opens_only_with_its_own_key(tmp_path: Path) -> None:
+    """Uses SQLite directly, because a thief would bypass the gateway's key check."""
 
     def tables(key: bytes) -> list[object]:
         with closing(apsw.Connection(str(tmp_path / sqlite.DATABASE_FILE))) as raw:
@@ -116,7 +117,7 @@ def test_the_file_opens_with_its_own_key_only(tmp_path: Path) -> None:
         tables(bytes(32))
 
 
-def test_a_key_that_sqlite_ignores_is_noticed(
+def test_detects_that_sqlite_ignores_the_key(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(sqlite.SqliteDatabase, "_unlock", lambda *_: None)
@@ -124,7 +125,7 @@ def test_a_key_that_sqlite_ignores_is_noticed(
         values(database).put(*KEPT[0])
 
 
-def test_a_full_disk_refuses_writes_until_there_is_room(database: Database) -> None:
+def test_full_disk_rejects_writes_until_space_is_freed(database: Database) -> None:
     values(database).put(*KEPT[0])
     with database.writing() as rows:
         if database.engine == "sqlite":
@@ -140,14 +141,14 @@ def test_a_full_disk_refuses_writes_until_there_is_room(database: Database) -> N
     with refused(database, "full"):
         values(database).put(b"more", bytes(20_000))
     assert values(database).items() == KEPT
-    assert database.problem is not None, "a read proves nothing"
+    assert database.problem is not None, "a successful read must not clear the problem"
     with database.writing() as rows:
         rows.run(make_room)
     values(database).put(b"more", bytes(20_000))
     assert database.problem is None
 
 
-def test_a_database_that_is_removed_meanwhile_is_not_begun_again(database: Database) -> None:
+def test_does_not_recreate_a_database_removed_while_running(database: Database) -> None:
     with database.writing() as rows:
         if isinstance(database, sqlite.SqliteDatabase):
             database.path.unlink()
@@ -159,7 +160,7 @@ def test_a_database_that_is_removed_meanwhile_is_not_begun_again(database: Datab
 
 @pytest.mark.long
 @pytest.mark.parametrize("more", [[], [("a",), ("b",)]], ids=["at the commit", "in a statement"])
-def test_a_server_that_goes_away_in_the_middle_of_a_write(more: list[tuple[str]]) -> None:
+def test_survives_a_server_crash_during_a_write(more: list[tuple[str]]) -> None:
     def write() -> None:
         with database.writing() as rows:
             values(database).put(b"kept", b"half")
@@ -179,7 +180,7 @@ def test_a_server_that_goes_away_in_the_middle_of_a_write(more: list[tuple[str]]
 
 @pytest.mark.long
 @pytest.mark.parametrize("url", ["u:canary@127.0.0.1:1/x", "u:canary%zz@h/x", "h/x?canary=1"])
-def test_no_error_shows_the_password(
+def test_errors_never_show_the_password(
     tmp_path: Path, url: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     database = open_database(tmp_path, KEY, f"postgresql://{url}")
@@ -189,7 +190,7 @@ def test_no_error_shows_the_password(
     assert "canary" not in shown
 
 
-def test_only_one_thread_waits_for_a_server_that_does_not_answer(
+def test_only_one_thread_waits_for_an_unresponsive_server(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     waiting, timed_out = threading.Event(), threading.Event()
@@ -222,7 +223,7 @@ def writer(engine: str, folder: Path, file_bytes_max: str = "") -> subprocess.Po
 
 
 def written(engine: str, folder: Path) -> int:
-    """How many transactions there are; each is whole."""
+    """Returns the number of stored transactions, after checking that each is complete."""
     with closing(new_database(engine, folder)) as database:
         stored = values(database)
         with database.writing():
@@ -232,27 +233,27 @@ def written(engine: str, folder: Path) -> int:
 
 
 @pytest.mark.long
-def test_a_kill_loses_nothing_that_was_acknowledged(engine: str, tmp_path: Path) -> None:
+def test_kill_loses_no_acknowledged_write(engine: str, tmp_path: Path) -> None:
     for turn in range(6):
         with writer(engine, tmp_path) as process:
             assert process.stdout is not None
             first = process.stdout.readline()
-            time.sleep(0.007 * turn)  # Only varies the moment.
+            time.sleep(0.007 * turn)  # Only varies the point at which the process is killed.
             process.kill()
             acknowledged = int((first + process.stdout.read()).split()[-1])
         assert written(engine, tmp_path) in {acknowledged, acknowledged + 1}
 
 
 @pytest.mark.long
-def test_a_file_that_cannot_grow_in_a_checkpoint_loses_nothing(tmp_path: Path) -> None:
+def test_loses_nothing_if_the_file_cannot_grow_during_a_checkpoint(tmp_path: Path) -> None:
     with writer("sqlite", tmp_path, "500000") as process:
         output, errors = process.communicate(timeout=TIMEOUT_S)
     assert errors.split()[-1] in {b"database.not_writable", b"database.full"}
     assert written("sqlite", tmp_path) == int(output.split()[-1])
 
 
-def test_a_database_that_is_set_back_meanwhile_is_refused(engine: str, tmp_path: Path) -> None:
-    """As by a switch to a replica that lags: a revocation may be among what it lacks."""
+def test_rejects_a_database_rolled_back_while_running(engine: str, tmp_path: Path) -> None:
+    """Simulates failover to a lagging replica, which might be missing a revocation."""
     with closing(new_database(engine, tmp_path)) as database:
         values(database).put(*KEPT[0])
         with database.reading() as rows:
@@ -268,7 +269,7 @@ def test_a_database_that_is_set_back_meanwhile_is_refused(engine: str, tmp_path:
         assert values(restarted).items() == KEPT
 
 
-def test_readers_that_overlap_do_not_let_the_log_grow(
+def test_overlapping_readers_do_not_let_the_log_grow_without_bound(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(sqlite, "LOG_PAGES", 4)

@@ -1,4 +1,4 @@
-"""After a purge, SQLite's files have no byte of a deleted row."""
+"""After a purge, no byte of a deleted row remains in SQLite's files."""
 
 import re
 from contextlib import closing
@@ -25,7 +25,7 @@ def opened(folder: Path) -> closing[SqliteDatabase]:
 
 
 def traces_after_erasing(folder: Path) -> set[int]:
-    """Deletes half of so many rows that pages are rebalanced; returns those still to be found."""
+    """Writes enough rows to rebalance pages, deletes half, and returns those still on disk."""
     rng = Random(1)
     ids = rng.sample(range(10**6), 12_000)
     with opened(folder) as database:
@@ -51,7 +51,7 @@ def traces_after_erasing(folder: Path) -> set[int]:
 
 
 @pytest.mark.parametrize("encrypted", [True, False])
-def test_thousands_of_rows_leave_no_trace(
+def test_deleting_thousands_of_rows_leaves_no_trace(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, encrypted: bool
 ) -> None:
     if not encrypted:
@@ -59,15 +59,13 @@ def test_thousands_of_rows_leave_no_trace(
     assert traces_after_erasing(tmp_path) == set()
 
 
-def test_secure_delete_alone_would_leave_some(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_secure_delete_alone_leaves_traces(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(overwriting, "_clear", lambda *_: None)
     assert traces_after_erasing(tmp_path)
 
 
 @pytest.mark.parametrize("step", [SqliteDatabase.purge, SqliteDatabase.close])
-def test_the_log_is_overwritten_before_its_blocks_are_freed(
+def test_log_is_overwritten_before_its_blocks_are_freed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, step
 ) -> None:
     log, synced = tmp_path / "gateway.db-wal", []
@@ -81,7 +79,7 @@ def test_the_log_is_overwritten_before_its_blocks_are_freed(
         assert synced == [bytes(32) + before[32:], bytes(len(before))]
 
 
-def test_a_purge_does_not_succeed_while_a_reader_sees_the_rows(
+def test_purge_fails_while_a_reader_still_sees_the_rows(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(sqlite, "PURGE_WAIT_MS", 1)

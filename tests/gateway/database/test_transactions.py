@@ -1,4 +1,4 @@
-"""What both engines promise to the code above them."""
+"""The guarantees that both database engines give to their callers."""
 
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -28,7 +28,7 @@ def count_on(database: Database) -> None:
         cursors.advance(rows, "test", height(database) + 1)
 
 
-def test_values_come_back_and_text_sorts_by_bytes(database: Database) -> None:
+def test_values_round_trip_and_text_sorts_bytewise(database: Database) -> None:
     database.declare(THINGS)
     things = [("B%s?", b"\0", -(2**63)), ("a", b"", 2**63 - 1), ("ä", None, 0)]
     with database.writing() as rows:
@@ -38,7 +38,7 @@ def test_values_come_back_and_text_sorts_by_bytes(database: Database) -> None:
         assert rows.run("DELETE FROM thing WHERE c >= ?", (0,)) == 2
 
 
-def test_an_error_undoes_nested_writes_and_quotes_no_data(database: Database) -> None:
+def test_error_rolls_back_nested_writes_and_quotes_no_data(database: Database) -> None:
     def write() -> None:
         with database.writing() as rows:
             count_on(database)
@@ -51,7 +51,7 @@ def test_an_error_undoes_nested_writes_and_quotes_no_data(database: Database) ->
     assert (height(database), database.problem) == (0, None)
 
 
-def test_writers_take_turns_while_a_reader_keeps_its_snapshot(database: Database) -> None:
+def test_writers_are_serialized_while_a_reader_keeps_its_snapshot(database: Database) -> None:
     with database.reading(), ThreadPoolExecutor(4) as threads:
         assert height(database) == 0
         list(threads.map(count_on, [database] * 20))
@@ -59,26 +59,26 @@ def test_writers_take_turns_while_a_reader_keeps_its_snapshot(database: Database
     assert height(database) == 20
 
 
-def test_threads_share_a_database_in_memory() -> None:
+def test_threads_share_an_in_memory_database() -> None:
     with closing(in_memory()) as database, ThreadPoolExecutor(4) as threads:
         list(threads.map(count_on, [database] * 20))
         assert height(database) == 20
 
 
-def test_a_query_that_would_not_end_is_stopped(database: Database) -> None:
+def test_endless_query_is_interrupted(database: Database) -> None:
     with pytest.raises(TooCostly), database.reading(limit_s=0.05) as rows:
         rows.all(ENDLESS)
     assert (height(database), database.problem) == (0, None)
 
 
-def test_a_cursor_only_rises(database: Database) -> None:
+def test_cursor_never_moves_backward(database: Database) -> None:
     with database.writing() as rows:
         cursors.advance(rows, "test", 5)
         cursors.advance(rows, "test", 4)
     assert height(database) == 5
 
 
-def test_a_map_keeps_the_last_values_in_the_first_order(database: Database) -> None:
+def test_map_keeps_latest_values_in_insertion_order(database: Database) -> None:
     ours, other = EncryptedMap(database, "ours"), EncryptedMap(database, "other")
     for name, content in ((b"z", b"1"), (b"a", b""), (b"m", b"3"), (b"z", b"4")):
         ours.put(name, content)
@@ -89,7 +89,7 @@ def test_a_map_keeps_the_last_values_in_the_first_order(database: Database) -> N
 
 
 @pytest.mark.parametrize("length", [0, 30, 1_000])
-def test_a_sealed_value_that_was_moved_or_cut_is_refused(database: Database, length: int) -> None:
+def test_rejects_a_moved_or_truncated_sealed_value(database: Database, length: int) -> None:
     names = EncryptedMap(database, "names")
     names.put(b"first", b"Anna")
     names.put(b"second", b"Bert")

@@ -1,4 +1,4 @@
-"""A process that writes until it is killed or refused, and prints what it has acknowledged."""
+"""A subprocess that writes until it is killed or fails, and prints each acknowledged write."""
 
 import itertools
 import resource

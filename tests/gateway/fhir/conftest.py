@@ -1,4 +1,4 @@
-"""The sample bundles; tests that need them are skipped if they are not there."""
+"""Fixtures for the sample bundles. Tests that use them are skipped if the data is missing."""
 
 from pathlib import Path
 
@@ -10,7 +10,7 @@ from tests.support.samples import bundles
 
 @pytest.fixture(scope="session")
 def sample_bundles(fhir: Path) -> dict[str, dict[str, Value]]:
-    """The five bundles by name, parsed once per session: never change them."""
+    """The five bundles by name. They are shared by the whole session, so never modify them."""
     found: dict[str, dict[str, Value]] = {}
     for path in bundles():
         value = parse(path.read_bytes())

@@ -1,4 +1,4 @@
-"""docs/fhir.md agrees with the code: types, codes, limits, names."""
+"""docs/fhir.md matches the code's types, error codes, limits and URNs."""
 
 import re
 from pathlib import Path
@@ -14,12 +14,12 @@ PAGE = (ROOT / "docs" / "fhir.md").read_text()
 CODE = re.compile(r'"((?:fhir|bundle|consent|condition|reference|json)\.[a-z_0-9]+)"')
 
 
-def test_every_type_is_named() -> None:
+def test_documents_every_type() -> None:
     for name in SUPPORTED:
         assert re.search(rf"\b{name}\b", PAGE), name
 
 
-def test_every_code_is_named() -> None:
+def test_documents_every_error_code() -> None:
     sources = [
         *(ROOT / "gateway" / "fhir" / "model").glob("*.py"),
         ROOT / "client" / "fhir_json.py",
@@ -29,7 +29,7 @@ def test_every_code_is_named() -> None:
             assert f"`{code}`" in PAGE, code
 
 
-def test_every_limit_is_true() -> None:
+def test_documented_limits_are_correct() -> None:
     for words, limit in (
         ("entries of a bundle", bundles.ENTRIES_MAX),
         ("conditions of a bundle", planning.LOOKUPS_MAX),
@@ -45,7 +45,7 @@ def test_every_limit_is_true() -> None:
     assert f"±{primitives.DECIMAL_EXPONENT_MAX}" in PAGE
 
 
-def test_every_name_of_ours_is_listed() -> None:
+def test_documents_every_medlock_urn() -> None:
     named = (ROOT / "gateway" / "fhir" / "model" / "names.py").read_text()
     for urn in re.findall(r'"(urn:medlock:[a-z:]+)"', named):
         assert urn in PAGE, urn

@@ -1,4 +1,4 @@
-"""Two hospitals on one chain, each with its gateway and its HTTP port."""
+"""Two hospitals on one chain, each with a gateway and an HTTP port."""
 
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path

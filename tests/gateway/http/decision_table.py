@@ -1,4 +1,4 @@
-"""Persons, and what the ledger says that each may read of one patient."""
+"""A set of callers, and the ledger's decisions on what each may read about one patient."""
 
 from dataclasses import dataclass
 
@@ -12,13 +12,13 @@ from tests.gateway.http.harness import Harness, Hospital, transaction
 from tests.gateway.http.sample_resources import resources
 
 MARK = "CANARYxx"
-"""In each record. Also valid base64, for a Binary."""
+"""A marker in every record. It is also valid base64, for use in a Binary."""
 PURPOSES: tuple[Purpose, ...] = ("TREAT", "HRESCH")
 
 
 @dataclass(frozen=True)
 class Person:
-    """Somebody who asks at a hospital's node."""
+    """A caller at a hospital's node."""
 
     name: str
     hospital: Hospital
@@ -31,7 +31,7 @@ class Person:
 
 @dataclass
 class Table:
-    """Liz's records at hospital A. She lets hospital B do research, and one clinician of A not."""
+    """Liz's records at hospital A. She permits research by hospital B, but not by A's clinician."""
 
     harness: Harness
     liz: bytes
@@ -39,7 +39,7 @@ class Table:
     seen: bytes = b""
 
     def new_accesses(self) -> list[AccessEntry]:
-        """Those since the last call."""
+        """Returns the accesses logged since the last call."""
         state = self.harness.solo.store.state
         found = patient_queries.accesses_of(state, self.liz, 10_000, self.seen)
         if found:
@@ -47,7 +47,7 @@ class Table:
         return [entry for _, entry in found]
 
     def decision(self, person: Person, record: bytes, purpose: Purpose) -> Decision:
-        """The ledger's."""
+        """Returns the ledger's decision for this read."""
         state, wallet = self.harness.solo.store.state, person.wallet
         target = patient_queries.target(state, record)
         assert target is not None
@@ -59,8 +59,8 @@ class Table:
         return self.decision(person, record, purpose).permit
 
     def is_logged(self, person: Person, record: bytes, purpose: Purpose) -> bool:
-        """True if the accesses since the last question are this person's, on the basis that the
-        ledger's decision names, and one is this."""
+        """Returns whether this read was logged since the last call. Asserts that all new accesses
+        are this person's, with the basis from the ledger's decision."""
         found = self.new_accesses()
         decision = self.decision(person, record, purpose)
         entry = (person.wallet.principal, purpose, decision.basis, decision.cited)
@@ -69,7 +69,7 @@ class Table:
         assert target is not None
         whole = AccessedContent(target.category, target.author)
         covers = [record in (each.records or (record,)) for each in found if whole in each.contents]
-        assert any(covers) == bool(found), "something else was read"
+        assert any(covers) == bool(found), "a different record was read"
         return bool(found)
 
 

@@ -1,4 +1,4 @@
-"""A hospital's HTTP port as a FHIR client sees it; blocks are committed at once."""
+"""Hospitals' gateways served over HTTP, on a chain that commits each transaction immediately."""
 
 import asyncio
 import copy
@@ -54,7 +54,7 @@ class Reply:
 
     @property
     def issue(self) -> Any:
-        """The first issue of the OperationOutcome, which every refusal is."""
+        """The first issue of the OperationOutcome in an error response."""
         assert self.headers["Content-Type"].startswith("application/fhir+json"), self.body
         document = self.document
         assert document["resourceType"] == "OperationOutcome", document
@@ -63,7 +63,7 @@ class Reply:
 
     @property
     def reason(self) -> str:
-        """The stable code of a refusal."""
+        """The stable code of an error response."""
         return str(self.issue["details"]["coding"][0]["code"])
 
     @property
@@ -175,8 +175,7 @@ class Harness:
         return self.solo.clock
 
     async def liz(self) -> tuple[bytes, Wallet]:
-        """Registers Liz at hospital A with one observation; returns her pseudonym and her
-        wallet."""
+        """Registers Liz at hospital A with one observation. Returns her pseudonym and wallet."""
         reply = await self.a.post("", transaction(patient("Liz"), observation()))
         assert reply.status == 200, reply.body
         located = reply.document["entry"][0]["response"]["location"]
@@ -188,7 +187,7 @@ class Harness:
         return load_wallet(self.a.gateway.wallets.path(pseudonym), SECRET)
 
     async def grant(self, patient: Wallet, **provision: Any) -> bytes:
-        """The patient permits hospital B something; returns the consent."""
+        """Grants hospital B a consent from `patient`, and returns its id."""
         builder = self.builder(patient)
         consent = builder.grant_consent(
             patient.principal, self.b.gateway.submitter.owner, Provision(**provision)
@@ -269,7 +268,7 @@ async def hospital(
     oidc: OidcSettings | None = None,
     engine: str = "sqlite",
 ) -> AsyncIterator[Hospital]:
-    """As if each hospital had its own node, caught up with every block."""
+    """Serves `member`'s gateway as if it had its own node that has caught up with the chain."""
     backend = copy.copy(solo)
     backend.me, backend.registry = member, CollectorRegistry()
     staff = hospitals.staff[member]
@@ -300,7 +299,7 @@ def open_gateway(
     oidc: OidcSettings | None = None,
     engine: str = "sqlite",
 ) -> Gateway:
-    """Opens the gateway with the files of its previous run."""
+    """Opens the gateway, reusing the files from its previous run."""
     wallet = hospitals.staff[member]["service"]
     submitter = Submitter(backend, wallet, hospitals.random, WallClock(backend.clock))
     folder = path / member / "gateway"
@@ -320,7 +319,7 @@ def open_gateway(
     )
 
 
-# What is written.
+# Sample resources.
 
 
 def patient(family: str, number: str = "1", **more: Any) -> dict[str, Any]:
@@ -360,7 +359,7 @@ def observation(subject: str = "urn:uuid:00000000-0000-4000-8000-000000000000", 
 
 
 def transaction(*resources: Any, kind: str = "transaction") -> dict[str, Any]:
-    """A bundle that creates `resources`, whose fullUrls are numbered from 0."""
+    """Returns a bundle that creates `resources`, with fullUrls numbered from 0."""
     return {
         "resourceType": "Bundle",
         "type": kind,

@@ -3,7 +3,7 @@
 from typing import Any
 
 LIZ = {"reference": "urn:uuid:00000000-0000-4000-8000-000000000000"}
-"""The first resource of the bundle, as in `http_harness.transaction`."""
+"""A reference to the first entry of a bundle built by `harness.transaction`."""
 _SAID = {"text": "x"}
 _CLAIM = {
     "status": "active",
@@ -103,6 +103,6 @@ ABOUT_LIZ: dict[str, dict[str, Any]] = {
 
 
 def resources(marked: str) -> list[dict[str, Any]]:
-    """All of them, the Patient first; each has a tag with the code `marked`."""
+    """Returns all sample resources, the Patient first, each tagged with the code `marked`."""
     meta = {"tag": [{"system": "urn:test", "code": marked}]}
     return [{"resourceType": kind, "meta": meta, **each} for kind, each in ABOUT_LIZ.items()]

@@ -1,8 +1,7 @@
-"""A table of persons, data and interfaces: whoever asks for something of a patient gets the answer
-of the ledger's decision, and what they read is logged in their name before it is answered.
+"""Every caller gets the ledger's decision through every route, and each read is logged first.
 
-Types and interactions come from the CapabilityStatement, the rest from the table of routes. What
-has no row here makes the test fail, until somebody has said how it is asked.
+Types and interactions come from the CapabilityStatement, and the rest from the route table. The
+test fails for any of them that has no row here.
 """
 
 from typing import Any
@@ -31,7 +30,7 @@ ROUTE_OF = {
     "history-instance": "readHistory",
     "search-type": "searchByUrl",
 }
-"""The route of each interaction that reads."""
+"""The route for each read interaction."""
 WRITING = {"create", "update", "patch", "delete"}
 READING: dict[str, tuple[str, str, Any]] = {
     "readResource": ("GET", "/{type}/{id}", None),
@@ -57,10 +56,9 @@ READING: dict[str, tuple[str, str, Any]] = {
     "readBinaryVersion": ("GET", "/Binary/{id}/_history/1", None),
     "readContent": ("GET", "/v1/records/{id}/content?purpose={purpose}", None),
 }
-"""How each route is asked for one resource: the method, the path, and a form or the URL of an entry
-in a batch."""
+"""The request for one resource through each route: method, path, and a form or batch URL."""
 LISTING = {"readTypeHistory", "readSystemHistory"}
-"""These name no patient, so they are for services only."""
+"""Routes that name no patient, and so are for services only."""
 NOT_READING = {
     *("getCapabilities", "createBinary", "validateResource", "createResource", "updateResource"),
     *("deleteResource", "recognizePatient", "listDuplicates", "mergePatients", "separatePatients"),
@@ -68,8 +66,8 @@ NOT_READING = {
     *("updateResourceByCondition", "deleteResourceByCondition"),
     *("patchResource", "patchResourceByCondition"),
 }
-"""Who is who is tested in `test_repairs`, notes and references in `test_records`, what writes
-reveal in `test_patch`."""
+"""Routes tested elsewhere: identity in `test_repairs`, notes and references in `test_records`, and
+information leaks through writes in `test_patch`."""
 
 
 def test_every_route_has_a_row() -> None:
@@ -98,7 +96,7 @@ async def table(harness: Harness) -> Table:
 
 
 async def rows(table: Table) -> list[tuple[str, str, str]]:
-    """(type, id, route) of all that the CapabilityStatement says can be read about a patient."""
+    """Returns (type, id, route) for every patient read that the CapabilityStatement announces."""
     harness = table.harness
     binary = {
         "resourceType": "Binary",
@@ -115,10 +113,10 @@ async def rows(table: Table) -> list[tuple[str, str, str]]:
     found = []
     for each in statement["rest"][0]["resource"]:
         kind, codes = each["type"], {one["code"] for one in each["interaction"]}
-        codes.discard("history-type")  # asked for one type, below
+        codes.discard("history-type")  # tested with one type, below
         if kind in ADMINISTRATIVE_TYPES | LEDGER_TYPES:
             continue
-        assert kind in ABOUT_LIZ or kind == "Binary", f"about_liz has no {kind}"
+        assert kind in ABOUT_LIZ or kind == "Binary", f"sample_resources has no {kind}"
         assert codes <= ROUTE_OF.keys() | WRITING, f"no row for one of {codes}"
         routes = [ROUTE_OF[code] for code in sorted(codes - WRITING)]
         found += [(kind, ids[kind], route) for route in routes]
@@ -130,7 +128,7 @@ async def rows(table: Table) -> list[tuple[str, str, str]]:
 
 
 @pytest.mark.long
-async def test_whoever_asks_gets_the_ledgers_decision_and_is_logged_first(table: Table) -> None:
+async def test_every_caller_gets_the_ledgers_decision_and_is_logged_first(table: Table) -> None:
     told = set()
     for kind, fhir_id, route in await rows(table):
         record = bytes.fromhex(fhir_id)
@@ -154,11 +152,11 @@ async def test_whoever_asks_gets_the_ledgers_decision_and_is_logged_first(table:
 
 
 @pytest.mark.slow
-async def test_what_the_ledger_says_of_a_patient_is_for_those_who_may_know_of_them(
+async def test_ledger_resources_require_a_care_relationship(
     table: Table,
 ) -> None:
-    """Hospital B may do research on Liz, and knows nothing of Ann. Nothing is opened, so nothing is
-    logged."""
+    """Hospital B may do research on Liz, but has no relationship with Ann. No record is opened, so
+    nothing is logged."""
     harness = table.harness
     ann = bytes.fromhex((await harness.a.post("/Patient", patient("Ann"))).document["id"])
     builder = harness.builder(harness.wallet(ann[:16]))
@@ -202,7 +200,7 @@ async def test_what_the_ledger_says_of_a_patient_is_for_those_who_may_know_of_th
 
 
 @pytest.mark.slow
-async def test_without_a_quorum_each_read_is_in_the_local_log_before_it_is_answered(
+async def test_without_a_quorum_each_read_is_logged_locally_first(
     table: Table,
 ) -> None:
     harness = table.harness

@@ -1,5 +1,4 @@
-"""A privacy officer learns who of their staff has read and what is unusual, and nothing of the
-patients."""
+"""A privacy officer sees their staff's accesses and unusual patterns, but no patient details."""
 
 import os
 from dataclasses import replace
@@ -17,7 +16,7 @@ PATH = "/v1/gateway/accesses"
 GIVEN_KEYS = "/v1/gateway/given-keys"
 
 
-async def test_accesses_are_flagged(harness: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_flags_unusual_accesses(harness: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
     names = {harness.a.staff["clinician"].principal: "Dr Bo Lind", bytes(16): "Anna MÜLLER, nurse"}
     monkeypatch.setattr(harness.a.gateway.staff_names, "current", lambda: names)
     rows = [
@@ -47,7 +46,7 @@ async def test_accesses_are_flagged(harness: Harness, monkeypatch: pytest.Monkey
     assert b"anna" not in reply.body.lower()
 
 
-async def test_activations_and_recoveries_are_listed_with_who_signed(
+async def test_lists_activations_and_recoveries_with_their_signer(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     submitter, phone = harness.a.gateway.submitter, new_wallet("patient", None, os.urandom)
@@ -77,7 +76,9 @@ async def test_activations_and_recoveries_are_listed_with_who_signed(
 
 
 @pytest.mark.parametrize("path", [PATH, GIVEN_KEYS])
-async def test_only_the_own_privacy_officers_may_ask(harness: Harness, path: str) -> None:
+async def test_only_the_organizations_own_privacy_officers_have_access(
+    harness: Harness, path: str
+) -> None:
     url = harness.a.runner.url + path
     for who in ("clinician", "service", "administrator"):
         assert (await harness.a.get(url, who=who)).status == 403

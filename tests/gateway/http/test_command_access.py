@@ -1,7 +1,6 @@
-"""The same table for the command line: each command that reads about a patient gives a person what
-the ledger's decision gives them, and opens nothing that is not logged.
+"""Every command that reads patient data follows the ledger's decision, and logs what it opens.
 
-The commands come from `medlock` itself. One that has no row here makes the test fail.
+The commands are listed from `medlock` itself. The test fails for any that has no row here.
 """
 
 import asyncio
@@ -27,7 +26,7 @@ from tests.gateway.http.harness import SECRET, Harness
 PLAN = Path(__file__).parents[3] / "configs" / "samples" / "story" / "care-plan.json"
 
 OPENING = {"record get": ("{record}",), "careplan show": ("{plan}",)}
-"""Commands that open what is sealed."""
+"""Commands that open sealed content."""
 TELLING = {
     "record list": ("--patient", "{patient}"),
     "record history": ("{record}",),
@@ -43,7 +42,7 @@ TELLING = {
     "recovery show": ("--patient", "{patient}"),
     "proxy list": ("--patient", "{patient}"),
 }
-"""Commands that tell what the ledger has about a patient, to those who may know of them."""
+"""Commands that show ledger data about a patient to callers with a care relationship."""
 WRITING = {
     *("record put", "patient merge", "patient separate", "consent grant", "consent revoke"),
     *("access decide", "access dispute", "access request", "access resolve"),
@@ -55,13 +54,13 @@ WRITING = {
     *("recovery open", "recovery cancel", "recovery complete", "recovery overrule"),
 }
 ELSEWHERE = {"patient duplicates", "access disputes"}
-"""Who is who: `test_repairs`. What privacy officers have to judge: `test_duty_reading`."""
+"""Commands tested elsewhere: duplicates in `test_repairs`, disputes in the command-line tests."""
 ABOUT_NO_PATIENT = {"wallet", "principal"}
-"""Groups. Whom goods were given to is on no chain: `test_supply_patients`."""
+"""Command groups that show no patient data."""
 
 
 def commands(name: str, command: click.Command | None) -> Iterator[str]:
-    """The names of a command, or of all commands in a group."""
+    """Yields the name of a command, or of every command in a group."""
     assert command is not None
     if not isinstance(command, click.Group):
         yield name
@@ -71,7 +70,7 @@ def commands(name: str, command: click.Command | None) -> Iterator[str]:
         yield from commands(f"{name} {each}", command.get_command(context, each))
 
 
-def test_every_command_about_patients_has_a_row() -> None:
+def test_every_patient_command_has_a_row() -> None:
     context = click.Context(cli)
     found = {
         command
@@ -82,7 +81,7 @@ def test_every_command_about_patients_has_a_row() -> None:
 
 
 class Desk:
-    """Runs commands as one of the people, at their own hospital's node."""
+    """Runs commands as a given person, at their own hospital's node."""
 
     def __init__(self, harness: Harness, terminal: Terminal) -> None:
         self._harness = harness
@@ -100,7 +99,7 @@ class Desk:
 
 
 def keep_wallets(path: Path, harness: Harness, people: list[Person]) -> None:
-    """As a test network keeps them."""
+    """Saves the people's wallets in the layout of a test network."""
     genesis = harness.hospitals.genesis
     names = tuple(each.id for each in genesis.members)
     node = TestnetNode("hospital-a", "hospital-a", "hospital", harness.a.runner.url, "")
@@ -129,7 +128,7 @@ async def test_commands_give_each_person_the_ledgers_decision(
         named = {each.name: each for each in people}
         about = ("--patient", table.liz.hex())
         clinician = named["hospital-a-clinician"]
-        # Before the plan, which is a record too: the list is in the order of the random ids.
+        # List before proposing the plan, which is also a record: the list is ordered by random id.
         listed = (await desk.ok(patient, "record", "list"))["records"]
         record, other = (each["id"] for each in listed[:2])
         plan = await desk.ok(clinician, "careplan", "propose", PLAN, *about)
@@ -161,7 +160,7 @@ async def check_opening(
                 permitted = table.is_permitted(person, opened, purpose)
                 mark = "Anticoagulation" if is_plan else MARK
                 assert (mark in outcome.out) == permitted, where
-                # Patients read their own with their own keys, which needs no entry.
+                # Patients read their own records with their own keys, which is not logged.
                 is_logged = permitted and person.kind != "patient"
                 assert table.is_logged(person, opened, purpose) == is_logged, where
                 if permitted:

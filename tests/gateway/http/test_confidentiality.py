@@ -1,4 +1,4 @@
-"""What a gateway keeps from those who read its files and logs, and from a suspended member."""
+"""A gateway reveals nothing through its files and logs, or to a suspended member."""
 
 import logging
 from pathlib import Path
@@ -16,7 +16,7 @@ from tests.gateway.http.test_records import read, record_of
 
 
 async def vote(harness: Harness, subject: Subject) -> None:
-    """The two other members decide about hospital B."""
+    """Has the two other members approve a proposal about hospital B."""
     voters = [
         harness.hospitals.staff[each]["administrator"] for each in ("hospital-a", "wholesaler")
     ]
@@ -27,7 +27,7 @@ async def vote(harness: Harness, subject: Subject) -> None:
         await harness.submit(voter, ProposalVote(proposal, "for"))
 
 
-async def test_a_suspended_member_opens_neither_records_nor_notes(harness: Harness) -> None:
+async def test_suspended_member_opens_neither_records_nor_notes(harness: Harness) -> None:
     pseudonym, liz = await harness.liz()
     await harness.grant(liz)
     builder = harness.builder(harness.a.staff["clinician"])
@@ -46,7 +46,7 @@ async def test_a_suspended_member_opens_neither_records_nor_notes(harness: Harne
     assert await statuses() == (200, 200)
 
 
-async def test_no_file_log_metric_or_error_has_personal_data_or_keys(
+async def test_files_logs_metrics_and_errors_have_no_personal_data_or_keys(
     harness: Harness, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(logging.DEBUG, "medlock")

@@ -1,4 +1,4 @@
-"""A gateway whose database is away, full or deleted, and what an erasure leaves in it."""
+"""A gateway whose database is unreachable, full or deleted, and the traces left by an erasure."""
 
 import asyncio
 import shutil
@@ -44,7 +44,7 @@ RECORDING = EpcisSettings(binding=False)
 async def harness(
     hospitals: Hospitals, tmp_path: Path, engine: str, monkeypatch: pytest.MonkeyPatch
 ) -> AsyncIterator[Harness]:
-    """Also checks that no transaction runs in the event loop."""
+    """A harness that also checks that no transaction runs on the event loop."""
     leave_unencrypted(monkeypatch)
     monkeypatch.setattr(standby, "LOOK_S", 0.01)
     monkeypatch.setattr(retry, "RETRY_S_MAX", 0.05)
@@ -54,7 +54,9 @@ async def harness(
 
     def off_the_loop(database: Database, *, writes: bool) -> Any:
         if threading.current_thread() is threading.main_thread():
-            assert asyncio.current_task().cancelling(), "only to save the cursors at the end"
+            assert asyncio.current_task().cancelling(), (
+                "allowed only when saving cursors at shutdown"
+            )
         return begin(database, writes=writes)
 
     monkeypatch.setattr(Database, "_begin", off_the_loop)
@@ -64,7 +66,7 @@ async def harness(
 
 @contextmanager
 def failing(harness: Harness, code: str) -> Iterator[None]:
-    """Hospital A's database has a problem, across restarts too."""
+    """Makes hospital A's database fail with `code`, including across restarts."""
     begin, ours = Database._begin, type(harness.a.gateway.database)
 
     def refuse(database: Database, *, writes: bool) -> Any:
@@ -105,7 +107,7 @@ async def erase(harness: Harness, pseudonym: bytes) -> bytes:
     return case
 
 
-async def test_a_gateway_starts_without_its_database_and_releases_keys(
+async def test_gateway_starts_without_its_database_and_grants_keys(
     harness: Harness, tmp_path: Path
 ) -> None:
     record = await created(harness.a, patient("Liz"))
@@ -128,7 +130,7 @@ async def test_a_gateway_starts_without_its_database_and_releases_keys(
         assert len((await harness.a.get("/Patient?family=Liz")).resources) == 1
 
 
-async def test_an_erasure_waits_for_the_database_and_is_not_set_aside(
+async def test_erasure_waits_for_the_database_instead_of_failing(
     harness: Harness, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level("INFO", "medlock.gateway")
@@ -141,7 +143,7 @@ async def test_an_erasure_waits_for_the_database_and_is_not_set_aside(
     assert attested(harness, case)
 
 
-async def test_a_write_that_only_the_chain_has_is_acknowledged_and_not_overlooked(
+async def test_write_is_acknowledged_and_indexed_later_if_the_database_is_full(
     harness: Harness,
 ) -> None:
     await harness.liz()
@@ -156,7 +158,7 @@ async def test_a_write_that_only_the_chain_has_is_acknowledged_and_not_overlooke
     assert (await created(harness.a, patient("Ames", "2"), 200)) == record
 
 
-async def test_a_deleted_database_is_whole_again_from_the_chain(
+async def test_deleted_database_is_rebuilt_from_the_chain(
     harness: Harness, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def found() -> list[Any]:
@@ -191,7 +193,7 @@ async def test_a_deleted_database_is_whole_again_from_the_chain(
         assert (await created(harness.a, patient("Gone", "2")))[:16] != erased
 
 
-async def test_a_node_that_lost_its_chain_too_answers_from_no_partial_index(
+async def test_node_that_also_lost_its_chain_never_serves_a_partial_index(
     harness: Harness, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await harness.liz()
@@ -215,8 +217,8 @@ async def test_a_node_that_lost_its_chain_too_answers_from_no_partial_index(
             assert (reply.status, b"still indexing" in reply.body) == (503, True), reply.body
 
 
-async def test_a_database_that_comes_and_goes_ends_no_task(harness: Harness) -> None:
-    """Each chain of calls that leads to a transaction fails the first time."""
+async def test_intermittent_database_stops_no_task(harness: Harness) -> None:
+    """Fails each distinct call stack that starts a transaction, the first time it occurs."""
     begin, seen = Database._begin, set()
     ours, epcis = harness.a.gateway.database, EpcisClient(harness.a)
 
@@ -259,7 +261,7 @@ def all_rows(database: Database) -> dict[str, list[tuple[Any, ...]]]:
         return {name: rows.all(f'SELECT * FROM "{name}"') for (name,) in rows.all(asked)}
 
 
-async def test_an_erasure_leaves_no_row_and_in_sqlite_no_byte(
+async def test_erasure_leaves_no_rows_and_no_bytes_in_sqlite(
     harness: Harness, tmp_path: Path
 ) -> None:
     async def tables() -> list[dict[str, list[tuple[Any, ...]]]]:

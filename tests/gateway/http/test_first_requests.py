@@ -1,4 +1,4 @@
-"""The request with which each page for integrators begins, as a reader types it."""
+"""The first example request in each integrator guide works exactly as written."""
 
 import asyncio
 import os
@@ -21,7 +21,7 @@ from tests.node.api.solo import Solo
 @pytest.mark.parametrize(
     ("page", "member"), [("epcis.md", "wholesaler"), ("fhir.md", "hospital-a")]
 )
-async def test_a_page_begins_with_a_request_that_works(
+async def test_guide_starts_with_a_working_request(
     hospitals: Hospitals, tmp_path: Path, page: str, member: str
 ) -> None:
     first = console_blocks((ROOT / "docs" / page).read_text("utf-8"))[0]

@@ -1,5 +1,5 @@
-"""Random people, numbers and histories of writes by every way in: no pseudonym ever stands for two
-people, and whoever always comes with the same number and details has one."""
+"""Random write histories through every interface never give two people one pseudonym, and a person
+who always has the same number and details keeps one pseudonym."""
 
 import json
 import random
@@ -33,7 +33,7 @@ REFUSED = {409, 412, 422}
 
 @dataclass
 class Person:
-    """Somebody who comes to the hospital. `steady`: always with the same number and details."""
+    """A hospital patient. `steady` means that their number and details never change."""
 
     name: int
     numbers: list[str]
@@ -44,7 +44,8 @@ class Person:
     pseudonyms: set[str] = field(default_factory=set)
 
     def resource(self, rng: random.Random) -> Any:
-        """The Patient, with a policy that everybody shares, and identifiers in any order."""
+        """Returns the Patient, with a policy number that everyone shares and shuffled
+        identifiers."""
         record_number = patient("")["identifier"][0]
         identifiers = [record_number | {"value": each} for each in self.numbers]
         identifiers.append({"system": "http://insurer.example/policy", "value": "P1"})
@@ -55,8 +56,8 @@ class Person:
 
 
 def people(rng: random.Random) -> list[Person]:
-    """Few numbers, names and dates, so that much is the same; yet any two people are told apart by
-    number, or by birth date, sex or family name."""
+    """Returns people drawn from few numbers, names and dates, so that they overlap heavily. Any two
+    still differ in number, birth date, sex or family name."""
     made: list[Person] = []
     while len(made) < PEOPLE:
         new = Person(
@@ -79,7 +80,7 @@ def differ(one: Person, other: Person) -> bool:
 
 
 class HospitalTransport:
-    """The command line's connection to hospital A, with the clock of the test."""
+    """The command line's connection to hospital A, using the test's clock."""
 
     def __init__(self, hospital: Hospital) -> None:
         self._hospital = hospital
@@ -101,33 +102,35 @@ class HospitalTransport:
 
 @dataclass
 class History:
-    """Writes about people at random, and remembers whose each record is."""
+    """Makes random writes about people, and tracks who each record belongs to."""
 
     harness: Harness
     rng: random.Random
     path: Path
     people: list[Person]
     records: dict[str, Person] = field(default_factory=dict)
-    """By the id of the Patient resource."""
+    """The person behind each Patient resource, by its id."""
     observations: dict[int, set[str]] = field(default_factory=lambda: defaultdict(set))
     accepted: int = 0
     files: Iterator[int] = field(default_factory=count)
 
     def admitted(self, person: Person, record: str) -> None:
-        assert self.records.setdefault(record, person) is person, "it was somebody else's"
+        assert self.records.setdefault(record, person) is person, (
+            "the record belonged to another person"
+        )
         self.accepted += 1
         person.pseudonyms.add(record[:32])
         shared = {each.name for id_, each in self.records.items() if id_[:32] == record[:32]}
         assert shared == {person.name}, "two people share a pseudonym"
         if person.steady and person.numbers:
-            assert len(person.pseudonyms) == 1, "one person has two"
+            assert len(person.pseudonyms) == 1, "one person has two pseudonyms"
 
     async def observe(self, person: Person, record: str) -> None:
         reply = await self.harness.a.post("/Observation", observation(f"Patient/{record}"))
         assert reply.status == 201, reply.body
         self.observations[person.name].add(reply.document["id"])
 
-    # Ways in.
+    # Ways to write.
 
     async def create(self, person: Person) -> None:
         conditions = (
@@ -158,7 +161,7 @@ class History:
         if self.rng.random() < 0.3:
             query = self.rng.choice(("identifier=http://insurer.example/policy|P1", "gender=male"))
             made["entry"][0]["request"] = {"method": "PUT", "url": f"Patient?{query}"}
-        # Software may write on any condition; people name somebody.
+        # A service may use any condition, but a person must name a patient.
         reply = await self.harness.a.post("", made, who="service")
         assert reply.status in {200, *REFUSED}, reply.body
         if reply.status == 200:
@@ -168,7 +171,7 @@ class History:
                 self.observations[who.name].add(seen)
 
     async def batch(self, person: Person) -> None:
-        """Each entry for itself, at the same time."""
+        """Sends a batch, whose entries run independently and concurrently."""
         others = self.rng.sample(self.people, 2)
         whose = [person, *others]
         made = transaction(*(each.resource(self.rng) for each in whose), kind="batch")
@@ -181,7 +184,7 @@ class History:
                 self.admitted(each, answer["location"].split("/")[1])
 
     async def command(self, person: Person) -> None:
-        """`medlock record put`, sometimes for a pseudonym that is somebody else's."""
+        """Runs `medlock record put`, sometimes with another person's pseudonym."""
         wallet = self.harness.hospitals.staff["hospital-a"]["service"]
         file = self.path / "author.wallet"
         if not file.exists():
@@ -207,7 +210,7 @@ class History:
         self.admitted(person, done["records"][0]["id"])
 
     async def update(self, person: Person) -> None:
-        """Of a Patient who may be somebody else."""
+        """Updates a random Patient, who may be a different person."""
         if self.records:
             record = self.rng.choice(list(self.records))
             resource = person.resource(self.rng) | {"id": record}
@@ -217,7 +220,7 @@ class History:
                 self.admitted(person, record)
 
     async def correct(self, person: Person) -> None:
-        """A new family name, which nobody else has, on top of what was read."""
+        """Changes the family name to a unique one, using If-Match."""
         own = [record for record, whose in self.records.items() if whose is person]
         if not own:
             return
@@ -251,8 +254,7 @@ class History:
     # Repairs.
 
     async def merge_all(self) -> None:
-        """Gives everybody without a number one, which makes matches of their records; merges what
-        is offered."""
+        """Gives a number to everyone without one, then merges the duplicates that this reveals."""
         for person in self.people:
             if not person.numbers:
                 person.numbers = [f"late {person.name}"]
@@ -266,7 +268,7 @@ class History:
         while offered := [each for each in await duplicates(self.harness) if not each["differs"]]:
             pair = {"patient": offered[0]["patient"], "into": offered[0]["other"]}
             whose = [name for name, ids in expected.items() if set(pair.values()) <= ids]
-            assert len(whose) == 1, "two people are offered as one"
+            assert len(whose) == 1, "two people are listed as duplicates"
             merged = await ask(self.harness, "merge", pair)
             if merged.status != 200:  # the id that has keys must remain
                 assert merged.document["code"] == "patient.merge_loses_keys"
@@ -278,7 +280,7 @@ class History:
         return {each["id"] for each in reply.resources}
 
     async def separate(self) -> None:
-        """Puts what is one person's under the pseudonym of another, and has it separated."""
+        """Files one person's records under another's pseudonym, then separates them."""
         records = {person.name: record for record, person in self.records.items()}
         (_, first), (other, _) = self.rng.sample(sorted(records.items()), 2)
         before = await self.found(first)
@@ -299,17 +301,17 @@ class History:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
-async def test_records_of_two_people_never_mix_and_repairs_leave_each_their_own(
+async def test_records_of_two_people_never_mix_and_repairs_restore_each_owner(
     harness: Harness, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:
     monkeypatch.setattr(bundle_submission, "now_ms", lambda: harness.clock.now_ms)
     rng = random.Random(seed)
     history = History(harness, rng, tmp_path, people(rng))
     await history.run()
-    assert history.accepted > PEOPLE, "most writes are honest"
+    assert history.accepted > PEOPLE, "most writes are valid"
     await history.merge_all()
     for record, person in history.records.items():
-        # Where the Patient was deleted, nothing is left that could be offered as a match.
+        # If a Patient was deleted, its pseudonym can no longer be listed as a duplicate.
         merged = {each[:32] for each, whose in history.records.items() if whose is person}
         assert await history.found(record) >= {
             each for each in history.observations[person.name] if each[:32] in merged

@@ -29,7 +29,7 @@ from tests.gateway.http.test_command_access import keep_wallets
 
 
 class Desk:
-    """Runs commands at hospital B's node; the wallets of its staff are named by their kind."""
+    """Runs commands at hospital B's node. Staff wallets are named after their kind."""
 
     def __init__(self, harness: Harness, path: Path, terminal: Terminal) -> None:
         self._harness, self._path, self._terminal = harness, path, terminal
@@ -54,7 +54,7 @@ async def desk(
     harness: Harness, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> AsyncIterator[Desk]:
     async def keep_time() -> None:
-        """Commands sign with the real time."""
+        """Keeps the harness clock current, because commands sign with the real time."""
         while True:
             harness.clock.now_s = time.time()
             await asyncio.sleep(0.01)
@@ -72,7 +72,7 @@ async def desk(
 
 
 def is_current(harness: Harness, wallet: Wallet) -> bool:
-    """True if the ledger has the keys that `wallet` uses, and no others."""
+    """Returns whether the ledger has exactly the keys that `wallet` uses."""
     entry, public = queries.principal(harness.solo.store.state, wallet.principal), card(wallet)
     assert entry is not None
     signing = [each.public_key for each in entry.signing_keys]
@@ -106,7 +106,7 @@ async def test_every_kind_of_principal_replaces_its_own_keys(harness: Harness, d
 
 
 @pytest.mark.parametrize("committed", [False, True])
-async def test_an_interrupted_replacement_loses_no_key(
+async def test_interrupted_replacement_loses_no_key(
     harness: Harness, desk: Desk, *, committed: bool
 ) -> None:
     commit = Session.commit
@@ -126,7 +126,7 @@ async def test_an_interrupted_replacement_loses_no_key(
     assert desk.wallet("clinician").signing_seed not in copied.pending_signing_seeds
 
 
-async def test_a_running_gateway_gets_new_keys_even_if_a_thief_was_first(
+async def test_running_gateway_gets_new_keys_even_if_a_thief_rotated_first(
     harness: Harness, desk: Desk
 ) -> None:
     assert "--gateway" in (await desk.run("principal rotate-key --as service")).err
@@ -145,7 +145,7 @@ async def test_a_running_gateway_gets_new_keys_even_if_a_thief_was_first(
     await harness.b.gateway.writer.put(stolen.author, b"{}")
 
 
-async def test_a_gateway_takes_up_its_new_keys_by_itself(harness: Harness) -> None:
+async def test_gateway_adopts_its_new_keys_automatically(harness: Harness) -> None:
     new = await harness.b.gateway.service_keys.prepare_service_keys()
     await harness.b.gateway.service_keys.prepare_service_keys()
     rotation = KeyRotate(new.id, new.signing_key, new.encryption_key, 0)
@@ -156,7 +156,7 @@ async def test_a_gateway_takes_up_its_new_keys_by_itself(harness: Harness) -> No
 
 
 def opens(harness: Harness, wallet: Wallet, record: bytes) -> bool:
-    """True if `wallet` opens a seal of the record's category key, given a copy of the chain."""
+    """Returns whether `wallet` can open the record's category key, given a copy of the chain."""
     state = decoded(harness.solo.store.state)
     entry, target = queries.record(state, record), patient_queries.target(state, record)
     assert entry is not None
@@ -176,7 +176,7 @@ def opens(harness: Harness, wallet: Wallet, record: bytes) -> bool:
     return True
 
 
-async def test_the_old_key_of_an_organization_opens_nothing_that_anybody_writes_later(
+async def test_old_organization_key_opens_nothing_written_later(
     harness: Harness, desk: Desk
 ) -> None:
     liz, her_wallet = await harness.liz()
@@ -214,7 +214,7 @@ async def test_the_old_key_of_an_organization_opens_nothing_that_anybody_writes_
     assert not harness.b.gateway.document()["keys"]["overlap"]
 
 
-async def test_an_organization_without_a_gateway_names_its_service_wallet(
+async def test_organization_without_a_gateway_must_name_its_service_wallet(
     harness: Harness, desk: Desk
 ) -> None:
     for kind, wallet in harness.hospitals.staff["wholesaler"].items():

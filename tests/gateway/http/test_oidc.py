@@ -1,4 +1,4 @@
-"""Staff sign in with their hospital's provider, and are out when it no longer accepts them."""
+"""Staff sign in with their hospital's identity provider, and lose access when it rejects them."""
 
 import asyncio
 import os
@@ -54,7 +54,7 @@ async def harness(
 
 
 class Browser:
-    """Does what the sign-in page does, at hospital A."""
+    """Performs the web app's sign-in steps at hospital A."""
 
     def __init__(self, harness: Harness, provider: IdentityProvider) -> None:
         self._harness, self._provider = harness, provider
@@ -94,7 +94,7 @@ def browser(harness: Harness, provider: IdentityProvider) -> Browser:
     return Browser(harness, provider)
 
 
-async def test_the_first_sign_in_enrols_and_the_patient_learns_the_name(
+async def test_first_sign_in_enrolls_and_the_patient_sees_the_name(
     harness: Harness, provider: IdentityProvider, browser: Browser, tmp_path: Path
 ) -> None:
     liz, her_wallet = await harness.liz()
@@ -114,7 +114,7 @@ async def test_the_first_sign_in_enrols_and_the_patient_learns_the_name(
 
 
 @pytest.mark.parametrize("refusal", ["oidc.not_accepted", "oidc.no_role", "oidc.provider_failed"])
-async def test_who_is_no_longer_accepted_can_do_nothing_five_minutes_later_at_any_node(
+async def test_rejected_user_loses_access_at_every_node_within_five_minutes(
     harness: Harness, provider: IdentityProvider, browser: Browser, refusal: str
 ) -> None:
     liz, _ = await harness.liz()
@@ -134,7 +134,7 @@ async def test_who_is_no_longer_accepted_can_do_nothing_five_minutes_later_at_an
     await browser.renew()
     harness.clock.now_s += 100
     assert await browser.renew() == refusal
-    # Tokens that would outlast the five minutes.
+    # Get tokens that would outlast the five minutes.
     assert [await browser.get(each) for each in (harness.a, harness.b)] == [200, 200]
     await write()
     harness.clock.now_s += 100
@@ -147,7 +147,7 @@ async def test_who_is_no_longer_accepted_can_do_nothing_five_minutes_later_at_an
 
 
 @pytest.mark.parametrize("refreshed", [{}, {"id_token": None}])
-async def test_a_lease_is_renewed_once_however_often_it_is_asked_for(
+async def test_concurrent_requests_renew_a_lease_once(
     harness: Harness, provider: IdentityProvider, browser: Browser, refreshed: dict[str, Any]
 ) -> None:
     await browser.sign_in()
@@ -162,7 +162,7 @@ async def test_a_lease_is_renewed_once_however_often_it_is_asked_for(
     assert await browser.renew() == "oidc.not_accepted"
 
 
-async def test_a_privacy_officer_without_a_wallet_reads_sealed_notes(
+async def test_privacy_officer_without_a_wallet_reads_sealed_notes(
     harness: Harness, provider: IdentityProvider, browser: Browser
 ) -> None:
     liz, _ = await harness.liz()
@@ -175,14 +175,14 @@ async def test_a_privacy_officer_without_a_wallet_reads_sealed_notes(
     assert await browser.get(harness.a, f"/v1/patients/{liz.hex()}/notes/{note.hex()}") == 200
 
 
-async def test_signing_out_ends_the_key_at_once(harness: Harness, browser: Browser) -> None:
+async def test_signing_out_revokes_the_key_immediately(harness: Harness, browser: Browser) -> None:
     await browser.sign_in()
     assert await browser.get(harness.b) == 200
     assert (await browser.post("end", session=browser.session)).status == 204
     assert (await browser.get(harness.b), await browser.renew()) == (401, "oidc.not_accepted")
 
 
-async def test_a_kind_needs_a_role_and_a_delegation(
+async def test_principal_kind_needs_a_role_and_a_delegation(
     provider: IdentityProvider, browser: Browser
 ) -> None:
     for realm in (None, "doctors", {"roles": "not doctors"}, {"roles": {"doctors": False}}):
@@ -195,7 +195,7 @@ async def test_a_kind_needs_a_role_and_a_delegation(
     assert await browser.renew("auditor") == "ok"
 
 
-async def test_a_code_serves_only_the_browser_that_asked_for_it(
+async def test_code_works_only_for_the_browser_that_requested_it(
     harness: Harness, browser: Browser
 ) -> None:
     for stolen in (["code"], ["state"], ["code", "state"]):
@@ -209,7 +209,7 @@ async def test_a_code_serves_only_the_browser_that_asked_for_it(
     assert await browser.finish(late) == "oidc.not_accepted"
 
 
-async def test_an_id_token_is_checked(provider: IdentityProvider, browser: Browser) -> None:
+async def test_validates_the_id_token(provider: IdentityProvider, browser: Browser) -> None:
     provider.claims = {"nonce": "of another sign-in"}
     assert await browser.finish() == "oidc.not_accepted"
     wrong: list[dict[str, Any]] = [
@@ -235,7 +235,7 @@ async def test_an_id_token_is_checked(provider: IdentityProvider, browser: Brows
         assert await browser.finish() == "oidc.provider_failed", algorithm
 
 
-async def test_a_provider_that_misbehaves_signs_nobody_in(
+async def test_misbehaving_provider_signs_no_one_in(
     harness: Harness, provider: IdentityProvider, browser: Browser
 ) -> None:
     del provider.accounts["ada"]["name"]
@@ -259,7 +259,7 @@ async def test_a_provider_that_misbehaves_signs_nobody_in(
         assert await browser.finish(back) == "oidc.provider_failed", str(fault)[:80]
 
 
-async def test_who_signs_in_all_the_time_loses_only_their_own_sessions(
+async def test_user_who_signs_in_repeatedly_evicts_only_their_own_sessions(
     harness: Harness, provider: IdentityProvider, browser: Browser
 ) -> None:
     await browser.finish()
@@ -271,7 +271,7 @@ async def test_who_signs_in_all_the_time_loses_only_their_own_sessions(
     assert (held["staff sessions"], await browser.renew()) == (SIGNING_KEYS_MAX + 1, "ok")
 
 
-async def test_a_member_that_takes_somebodys_id_does_not_keep_them_out(
+async def test_member_that_squats_on_an_id_cannot_lock_the_user_out(
     harness: Harness, browser: Browser
 ) -> None:
     sessions = harness.a.gateway.staff_sessions

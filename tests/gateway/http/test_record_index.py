@@ -1,4 +1,4 @@
-"""The catalogue of a running gateway: time limits, replaced versions, and what others write."""
+"""The record index of a running gateway: time limits, superseded versions and hostile content."""
 
 import asyncio
 import json
@@ -32,7 +32,7 @@ async def harness(hospitals: Hospitals, tmp_path: Path, engine: str) -> AsyncIte
 
 
 async def put_directly(harness: Harness, pseudonym: bytes, *contents: bytes) -> list[bytes]:
-    """Hospital A writes without its gateway, which would check the contents."""
+    """Writes as hospital A while bypassing its gateway, which would validate the content."""
     builder = harness.builder(harness.a.staff["service"])
     recipients = (recipient(harness.wallet(pseudonym)), harness.a.gateway.submitter.recipient)
     key = builder.open_category(pseudonym, recipients)
@@ -41,9 +41,7 @@ async def put_directly(harness: Harness, pseudonym: bytes, *contents: bytes) -> 
     return records
 
 
-async def test_an_endless_search_is_stopped(
-    harness: Harness, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_endless_search_is_stopped(harness: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
     endless = "WITH RECURSIVE n (id) AS (SELECT 1 UNION ALL SELECT id FROM n) SELECT id FROM n"
     with monkeypatch.context() as patch:
         patch.setattr(Matches, "select", endless)
@@ -54,7 +52,7 @@ async def test_an_endless_search_is_stopped(
     assert (await harness.a.get("/Observation", who="service")).document["total"] == 0
 
 
-async def test_a_conditional_write_does_not_wait_behind_its_callers_searches(
+async def test_conditional_write_does_not_wait_behind_its_callers_searches(
     harness: Harness,
 ) -> None:
     released, turns = Event(), harness.a.gateway.search_executor
@@ -69,7 +67,7 @@ async def test_a_conditional_write_does_not_wait_behind_its_callers_searches(
     assert reply.status == 201
 
 
-async def test_a_replaced_version_counts_in_no_search_while_the_index_lags(
+async def test_superseded_version_is_not_counted_while_the_index_lags(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     pseudonym, wallet = await harness.liz()
@@ -88,7 +86,7 @@ async def test_a_replaced_version_counts_in_no_search_while_the_index_lags(
         assert await counted() == 0
 
 
-async def test_no_content_stops_the_index(harness: Harness) -> None:
+async def test_malformed_content_does_not_stop_indexing(harness: Harness) -> None:
     pseudonym, _ = await harness.liz()
     records = await put_directly(
         harness,
@@ -108,7 +106,7 @@ async def test_no_content_stops_the_index(harness: Harness) -> None:
         assert (reply.status, reply.document["total"]) == (200, total)
 
 
-async def test_rows_and_cursor_change_together(
+async def test_rows_and_cursor_change_atomically(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     pseudonym, _ = await harness.liz()
@@ -131,7 +129,7 @@ async def test_rows_and_cursor_change_together(
     assert await asyncio.to_thread(stored) == (records, True)
 
 
-async def test_a_record_whose_key_is_not_fetched_yet_is_not_skipped(
+async def test_record_whose_key_is_not_fetched_yet_is_not_skipped(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     pseudonym, _ = await harness.liz()
@@ -151,7 +149,7 @@ async def test_a_record_whose_key_is_not_fetched_yet_is_not_skipped(
     assert list(await asyncio.to_thread(ours.known, records)) == records
 
 
-async def test_large_records_are_not_all_in_memory_at_once(
+async def test_large_records_are_indexed_in_batches(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     pseudonym, _ = await harness.liz()

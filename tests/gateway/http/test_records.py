@@ -1,5 +1,4 @@
-"""Staff read a record with their own wallet: decided, logged in their name, and opened by their
-organization's gateway."""
+"""Staff read records with their own wallet. The gateway checks, logs and opens each read."""
 
 from dataclasses import replace
 
@@ -14,18 +13,18 @@ from tests.gateway.http.harness import Harness, Hospital, Reply, observation
 
 
 def record_of(harness: Harness, patient: bytes) -> bytes:
-    """The record of the patient that was written last."""
+    """Returns the patient's most recently written record."""
     listed = queries.records_of(harness.solo.store.state, patient, 100)
     return max(listed, key=lambda each: each[1].timestamp_ms)[0]
 
 
 async def read(hospital: Hospital, record: bytes, query: str = "") -> Reply:
-    """What `medlock record get` asks as the clinician of `hospital`, at that hospital's node."""
-    assert not hospital.staff["clinician"].organization_keys, "the wallet itself opens nothing"
+    """Sends the request of `medlock record get` as `hospital`'s clinician, to its own node."""
+    assert not hospital.staff["clinician"].organization_keys, "the wallet has no organization key"
     return await hospital.get(f"{hospital.runner.url}/v1/records/{record.hex()}/content{query}")
 
 
-async def test_a_clinician_reads_with_a_consent_and_is_named_in_the_log(harness: Harness) -> None:
+async def test_clinician_reads_with_consent_and_is_named_in_the_log(harness: Harness) -> None:
     pseudonym, liz = await harness.liz()
     record = record_of(harness, pseudonym)
     before = harness.accesses(pseudonym)
@@ -45,7 +44,7 @@ async def test_a_clinician_reads_with_a_consent_and_is_named_in_the_log(harness:
     assert (await read(harness.b, record, "?version=2")).status == 404
 
 
-async def test_a_clinician_reads_in_the_emergency_that_they_opened(harness: Harness) -> None:
+async def test_clinician_reads_during_their_own_emergency_access(harness: Harness) -> None:
     pseudonym, liz = await harness.liz()
     tag = {"system": CATEGORY, "code": "emergency-summary"}
     summary = observation(f"Patient/{pseudonym.hex()}", meta={"tag": [tag]})
@@ -63,7 +62,7 @@ async def test_a_clinician_reads_in_the_emergency_that_they_opened(harness: Harn
     assert (last.purpose, last.basis, last.cited) == ("ETREAT", "emergency", emergency)
 
 
-async def test_what_the_own_staff_reads_is_logged_too(harness: Harness) -> None:
+async def test_reads_by_the_authors_own_staff_are_logged(harness: Harness) -> None:
     pseudonym, _ = await harness.liz()
     before = len(harness.accesses(pseudonym))
     assert (await read(harness.a, record_of(harness, pseudonym))).status == 200
@@ -71,7 +70,7 @@ async def test_what_the_own_staff_reads_is_logged_too(harness: Harness) -> None:
     assert (last.actor, last.basis) == (harness.a.staff["clinician"].principal, "author")
 
 
-async def test_without_the_authors_key_a_client_does_not_ask_and_log_again(
+async def test_missing_key_grant_is_a_non_retryable_error(
     harness: Harness,
 ) -> None:
     pseudonym, liz = await harness.liz()
@@ -81,8 +80,8 @@ async def test_without_the_authors_key_a_client_does_not_ask_and_log_again(
     assert (reply.status, reply.document["code"]) == (424, "key.not_released")
 
 
-async def test_who_may_ask(harness: Harness) -> None:
-    """A token for one type of resource is not enough: the type is known when the record is open."""
+async def test_content_route_access_rules(harness: Harness) -> None:
+    """A token for one resource type is not enough, because the type is unknown until opened."""
     route = next(each for each in RECORD_ROUTES if each.name == "readContent")
     url = harness.a.runner.url + route.path.replace("{id}", "0" * 64)
     assert (await harness.a.get(url, scope="system/Observation.rs")).status == 403
@@ -95,7 +94,7 @@ async def test_who_may_ask(harness: Harness) -> None:
     assert (await foreign.get(url)).status == 403, "at the node of another member"
 
 
-async def test_a_privacy_officer_reads_the_reason_that_is_sealed_to_their_hospital(
+async def test_privacy_officer_reads_an_emergency_reason_sealed_to_their_hospital(
     harness: Harness,
 ) -> None:
     pseudonym, liz = await harness.liz()
@@ -117,14 +116,16 @@ async def test_a_privacy_officer_reads_the_reason_that_is_sealed_to_their_hospit
         assert (await harness.a.get(harness.a.runner.url + unknown, who="auditor")).status == 404
 
 
-async def test_a_clinician_without_keys_proposes_a_plan_and_reads_the_question(
+async def test_clinician_without_keys_proposes_a_plan_and_reads_the_question(
     harness: Harness,
 ) -> None:
     pseudonym, liz = await harness.liz()
     own_category = {"meta": {"tag": [{"system": CATEGORY, "code": "c" * 32}]}}
     record = (await harness.a.post("/CarePlan", plan(pseudonym) | own_category)).document["id"]
     path = f"/v1/records/{record}/reference"
-    assert (await harness.b.get(harness.b.runner.url + path)).status == 403, "who may not read it"
+    assert (await harness.b.get(harness.b.runner.url + path)).status == 403, (
+        "hospital B may not read it"
+    )
     reference = (await harness.a.get(harness.a.runner.url + path)).document["reference"]
     clinician = harness.a.staff["clinician"]
     builder = harness.builder(clinician)

@@ -1,4 +1,4 @@
-"""Two records of one person are merged; two people who share one are separated."""
+"""Merging two pseudonyms of one person, and separating two people who share one."""
 
 import asyncio
 from typing import Any
@@ -33,14 +33,14 @@ async def ask(
 
 
 async def duplicates(harness: Harness, *, number: bool = True) -> Any:
-    """Those with a number in common, or the others."""
+    """Returns the possible duplicates that share a patient number or, if not `number`, the rest."""
     reply = await harness.a.get(f"{harness.a.runner.url}{ROUTES}/duplicates", who="service")
     return [each for each in reply.document["duplicates"] if each["number"] == number]
 
 
 async def shared(harness: Harness) -> tuple[str, str, dict[str, Any]]:
-    """Two people under one pseudonym, as if they had been written by other software: the id of each
-    Patient, and the observations of each."""
+    """Files two people under one pseudonym, as other software might. Returns the id of each Patient
+    and each one's observation."""
     father = (await harness.a.post("/Patient", person("Father", "7"))).document["id"]
     writer = harness.a.gateway.writer
     son = person("Son", "8", "2001-01-01")
@@ -55,7 +55,7 @@ async def shared(harness: Harness) -> tuple[str, str, dict[str, Any]]:
     return father, other, made
 
 
-async def test_a_later_match_is_offered_and_merged(harness: Harness) -> None:
+async def test_later_match_is_listed_as_a_duplicate_and_merged(harness: Harness) -> None:
     first = (await harness.a.post("/Patient", person("Ames", "7"))).document
     second = (await harness.a.post("/Patient", person("Ames", None))).document
     ids = [each["id"][:32] for each in (first, second)]
@@ -78,7 +78,7 @@ async def test_a_later_match_is_offered_and_merged(harness: Harness) -> None:
     assert pseudonym(await harness.a.post("/Patient", person("Ames", "7"))) == ids[1]
 
 
-async def test_two_people_who_share_a_record_are_separated(harness: Harness) -> None:
+async def test_separates_two_people_who_share_a_pseudonym(harness: Harness) -> None:
     father, son, observations = await shared(harness)
     asked = {"patient": father[:32], "other": None, "records": [son]}
     done = (await ask(harness, "separate", asked)).document
@@ -98,7 +98,7 @@ async def test_two_people_who_share_a_record_are_separated(harness: Harness) -> 
 
 
 async def merged(harness: Harness) -> tuple[str, str]:
-    """Two Patients of one person, the first of whom is replaced by the second."""
+    """Creates two Patients for one person and merges the first into the second."""
     first = (await harness.a.post("/Patient", person("Ames", "7"))).document["id"]
     second = (await harness.a.post("/Patient", person("Ames", None))).document["id"]
     numbered = person("Ames", "7") | {"id": second}
@@ -123,17 +123,17 @@ async def test_fhir_shows_a_merge_and_finds_both_records(harness: Harness) -> No
         assert {one["id"] for one in found} == set(observations)
         everything = (await harness.a.get(f"/Patient/{each}/$everything")).resources
         assert {one["id"] for one in everything} == {first, second, *observations}
-    # What was read is sent back, and seals no link.
+    # Sending back what was read must not seal the link.
     kept = await harness.a.put(f"/Patient/{first}", replaced)
     assert kept.status == 200, kept.body
-    # A condition finds the Patient who is used.
+    # A condition matches the surviving Patient.
     number = observation("Patient?identifier=urn:hospital-a|-7")
     reply = await harness.a.post("", transaction(number))
     assert reply.status == 200, reply.body
     assert reply.document["entry"][0]["response"]["location"].split("/")[1][:32] == second[:32]
 
 
-async def test_after_a_merge_readers_see_what_their_consent_covers_and_no_more(
+async def test_after_a_merge_readers_see_only_what_their_consent_covers(
     harness: Harness,
 ) -> None:
     first, second = await merged(harness)
@@ -148,8 +148,8 @@ async def test_after_a_merge_readers_see_what_their_consent_covers_and_no_more(
     assert (await harness.b.get(f"/Observation/{made[1]}")).status == 403
 
 
-async def test_after_a_separation_nobody_reads_on_about_the_other(harness: Harness) -> None:
-    """Hospital B may read the shared record, has its key, and has written there itself."""
+async def test_after_a_separation_readers_lose_access_to_the_other_person(harness: Harness) -> None:
+    """Hospital B may read the shared records, has their key, and has written one itself."""
     father, son, made = await shared(harness)
     one = harness.wallet(bytes.fromhex(father[:32]))
     await harness.grant(one, effect="permit")
@@ -164,7 +164,7 @@ async def test_after_a_separation_nobody_reads_on_about_the_other(harness: Harne
     other = (await ask(harness, "separate", asked)).document["other"]
     await harness.settled()
     after = {name: epoch(harness, name.owner, name) for name in before}
-    assert len(before) == 2, "each hospital has a key of its own"
+    assert len(before) == 2, "each hospital has its own key"
     assert all(after[name] > before[name] for name in before)
     later = {}
     for name, patient_ in (("father", father[:32]), ("son", other)):
@@ -176,7 +176,7 @@ async def test_after_a_separation_nobody_reads_on_about_the_other(harness: Harne
     assert (await harness.b.get(f"/Patient/{other}/$everything")).status == 403
 
 
-async def test_the_other_person_sees_who_read_their_records_before(harness: Harness) -> None:
+async def test_separated_person_sees_earlier_accesses_to_their_records(harness: Harness) -> None:
     father, son, made = await shared(harness)
     consent = await harness.grant(harness.wallet(bytes.fromhex(father[:32])), effect="permit")
     assert (await harness.b.get(f"/Observation/{made['son']}")).status == 200
@@ -187,7 +187,9 @@ async def test_the_other_person_sees_who_read_their_records_before(harness: Harn
     other = bytes.fromhex((await ask(harness, "separate", asked)).document["other"])
     theirs = [each for each in harness.accesses(other) if each.organization == "hospital-b"]
     (moved,) = (await harness.a.get(f"/Observation?patient={other.hex()}")).resources
-    assert [len(each.records) for each in theirs] == [1, 2], "one by itself, then all at once"
+    assert [len(each.records) for each in theirs] == [1, 2], (
+        "one single read, then one read of everything"
+    )
     assert theirs[0].records == (bytes.fromhex(moved["id"]),)
     assert {each.cited for each in theirs} == {consent}
     audit = (await harness.a.get(f"/AuditEvent?patient={other.hex()}")).resources
@@ -197,7 +199,7 @@ async def test_the_other_person_sees_who_read_their_records_before(harness: Harn
     assert kept[: len(logged)] == logged, "the log is never rewritten"
 
 
-async def test_another_hospital_moves_what_it_wrote_itself(harness: Harness) -> None:
+async def test_another_hospital_moves_the_records_it_wrote(harness: Harness) -> None:
     father, _, _ = await shared(harness)
     theirs = (await harness.b.post("/Observation", observation(f"Patient/{father[:32]}"))).document
     asked = {"patient": father[:32], "other": None, "records": []}
@@ -211,7 +213,7 @@ async def test_another_hospital_moves_what_it_wrote_itself(harness: Harness) -> 
     assert moved["subject"]["reference"] == f"Patient/{other}"
 
 
-async def test_a_merge_of_people_who_differ_is_refused(harness: Harness) -> None:
+async def test_rejects_merging_people_who_differ(harness: Harness) -> None:
     ids = [
         pseudonym(await harness.a.post("/Patient", each))
         for each in (person("Father", "7"), person("Son", "8", "2001-01-01"))
@@ -226,7 +228,7 @@ async def test_a_merge_of_people_who_differ_is_refused(harness: Harness) -> None
 
 
 def names(harness: Harness, patient_: str) -> list[CategoryName]:
-    """The category keys of a patient."""
+    """Returns the names of a patient's category keys."""
     owner = bytes.fromhex(patient_[:32])
     found = queries.categories_of(harness.solo.store.state, owner, 10)
     return [CategoryName(owner, category, author, 0) for category, author, _ in found]
@@ -238,8 +240,8 @@ def epoch(harness: Harness, owner: bytes, name: CategoryName) -> int:
     return found.epoch
 
 
-async def test_a_separation_that_is_asked_for_twice_is_done_once(harness: Harness) -> None:
-    """As by a client that has lost the answer."""
+async def test_repeated_separation_request_runs_once(harness: Harness) -> None:
+    """Simulates a client that retries because it lost the response."""
     father, son, _ = await shared(harness)
     asked = {"patient": father[:32], "other": None, "records": [son]}
     both = await asyncio.gather(*(ask(harness, "separate", asked) for _ in range(2)))
@@ -248,7 +250,7 @@ async def test_a_separation_that_is_asked_for_twice_is_done_once(harness: Harnes
     assert len((await harness.a.get("/Patient?family=Son")).resources) == 1
 
 
-async def test_a_separation_after_another_merge_is_a_new_one(harness: Harness) -> None:
+async def test_separation_after_another_merge_runs_again(harness: Harness) -> None:
     one, other = [
         pseudonym(await harness.a.post("/Patient", person("Ames", each))) for each in ("7", "8")
     ]
@@ -260,7 +262,7 @@ async def test_a_separation_after_another_merge_is_a_new_one(harness: Harness) -
         assert are_separated(state, bytes.fromhex(one), bytes.fromhex(other))
 
 
-async def test_an_interrupted_separation_goes_on(
+async def test_interrupted_separation_can_be_resumed(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     father, son, made = await shared(harness)
@@ -285,7 +287,7 @@ async def test_an_interrupted_separation_goes_on(
     assert (await harness.a.get(f"/Observation/{made['son']}")).status == 410
 
 
-async def test_twins_who_were_merged_get_their_own_records_back(harness: Harness) -> None:
+async def test_wrongly_merged_twins_get_their_own_records_back(harness: Harness) -> None:
     ids = [pseudonym(await harness.a.post("/Patient", person("Ames", each))) for each in "78"]
     assert (await ask(harness, "merge", {"patient": ids[1], "into": ids[0]})).status == 200
     mistaken = (await harness.a.post("/Patient", person("Ames", "8"))).document["id"]
@@ -300,7 +302,7 @@ async def test_twins_who_were_merged_get_their_own_records_back(harness: Harness
         assert pseudonym(await harness.a.post("/Patient", person("Ames", number))) == expected
 
 
-async def test_what_was_moved_is_overwritten_where_it_was(harness: Harness) -> None:
+async def test_moved_records_are_erased_at_their_old_location(harness: Harness) -> None:
     father, son, made = await shared(harness)
     state = harness.solo.store.state
     entries = [queries.record(state, bytes.fromhex(each)) for each in (son, made["son"])]

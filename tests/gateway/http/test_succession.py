@@ -1,4 +1,4 @@
-"""Hospital B leaves, and hospital A's gateway takes over; and a clinic joins later."""
+"""Hospital B leaves and hospital A's gateway takes over, and a clinic joins later."""
 
 import asyncio
 import logging
@@ -44,7 +44,7 @@ A, B, NEW = "hospital-a", "hospital-b", "clinic"
 
 @pytest.fixture
 def hospitals() -> Hospitals:
-    """Of its own, because the clinic's staff is added to it."""
+    """A separate consortium per test, because the clinic's staff are added to it."""
     return Hospitals()
 
 
@@ -97,7 +97,7 @@ async def b_leaves(harness: Harness, successor: Hospital | None, *more_voters: s
 
 @asynccontextmanager
 async def admitted(harness: Harness, path: Path) -> AsyncIterator[Hospital]:
-    """A clinic with a node; its gateway starts after the vote, from the first block."""
+    """Admits a clinic with a node. Its gateway starts after the vote, from the first block."""
     staff = harness.hospitals.staff[NEW] = harness.hospitals._staff(NEW)
     key = SigningKey(b"c" * 32)
     node = NodeEntry(key.public, transport_certificate(key), ("127.0.0.1:2",))
@@ -112,7 +112,7 @@ async def admitted(harness: Harness, path: Path) -> AsyncIterator[Hospital]:
 
 
 async def patient_of_b(harness: Harness) -> tuple[Wallet, str]:
-    """Liz, and the path of her observation."""
+    """Registers Liz at hospital B. Returns her wallet and the path of her observation."""
     reply = await harness.b.post("", transaction(patient("Liz"), observation()))
     assert reply.status == 200, reply.body
     located = reply.document["entry"][1]["response"]["location"].partition("/_history")[0]
@@ -137,7 +137,7 @@ async def permit(harness: Harness, liz: Wallet, member: str) -> None:
     await harness.finish(builder)
 
 
-async def test_a_successor_releases_keys_for_logged_accesses_only(
+async def test_successor_grants_keys_only_for_logged_accesses(
     harness: Harness, tmp_path: Path
 ) -> None:
     liz, path = await patient_of_b(harness)
@@ -153,9 +153,7 @@ async def test_a_successor_releases_keys_for_logged_accesses_only(
             assert len(harness.accesses(liz.principal)) == before + 1
 
 
-async def test_the_successor_of_a_successor_has_the_keys_too(
-    harness: Harness, tmp_path: Path
-) -> None:
+async def test_successor_of_a_successor_also_has_the_keys(harness: Harness, tmp_path: Path) -> None:
     liz, path = await patient_of_b(harness)
     async with admitted(harness, tmp_path) as clinic:
         await b_leaves(harness, clinic, NEW)
@@ -167,7 +165,7 @@ async def test_the_successor_of_a_successor_has_the_keys_too(
     assert (await harness.a.get(path)).status == 200
 
 
-async def test_a_successor_reseals_old_records_to_a_patients_new_key(harness: Harness) -> None:
+async def test_successor_reseals_old_records_to_a_patients_new_key(harness: Harness) -> None:
     liz, path = await patient_of_b(harness)
     await b_leaves(harness, harness.a)
     phone = new_wallet("patient", None, harness.hospitals.random)
@@ -181,7 +179,7 @@ async def test_a_successor_reseals_old_records_to_a_patients_new_key(harness: Ha
     assert open_category_key(sealed, name, harness.hospitals.genesis.chain_id, keyring).name == name
 
 
-async def test_a_successors_privacy_officer_reads_the_reason_of_an_open_emergency(
+async def test_successors_privacy_officer_reads_the_reason_for_an_open_emergency(
     harness: Harness,
 ) -> None:
     liz, _ = await patient_of_b(harness)
@@ -196,7 +194,7 @@ async def test_a_successors_privacy_officer_reads_the_reason_of_an_open_emergenc
     assert (await harness.a.get(url, who="auditor")).document == {"text": "unconscious"}
 
 
-async def test_a_handover_without_the_present_key_is_not_accepted(
+async def test_rejects_a_handover_without_the_current_key(
     harness: Harness, caplog: pytest.LogCaptureFixture
 ) -> None:
     proposal, service = (
@@ -216,7 +214,7 @@ async def test_a_handover_without_the_present_key_is_not_accepted(
     assert is_accepted(harness, proposal)
 
 
-async def test_without_a_successor_a_reader_is_told_that_only_the_patient_has_the_key(
+async def test_without_a_successor_only_the_patient_has_the_key(
     harness: Harness,
 ) -> None:
     liz, path = await patient_of_b(harness)
@@ -228,7 +226,7 @@ async def test_without_a_successor_a_reader_is_told_that_only_the_patient_has_th
     assert b"has left without a successor" in refused.body
 
 
-async def test_staff_of_a_former_member_are_out_at_once_and_its_patients_are_not(
+async def test_former_members_staff_lose_access_immediately_but_its_patients_do_not(
     harness: Harness,
 ) -> None:
     liz, _ = await patient_of_b(harness)
@@ -238,7 +236,7 @@ async def test_staff_of_a_former_member_are_out_at_once_and_its_patients_are_not
         assert (await visitors.get(url, who=who)).status == 200
     await b_leaves(harness, harness.a)
     for who in harness.b.staff:
-        assert (await visitors.get(url, who=who)).status == 401, "a token from before"
+        assert (await visitors.get(url, who=who)).status == 401, "a token issued earlier"
     visitors.tokens.clear()
     with pytest.raises(AssertionError, match="still a member"):
         await visitors.token("service")
@@ -252,7 +250,7 @@ async def test_staff_of_a_former_member_are_out_at_once_and_its_patients_are_not
     assert (page["suspended"], [each["organization"] for each in page["former"]]) == ([], [B])
 
 
-async def test_what_is_for_all_members_reaches_a_newcomer_and_no_former_member(
+async def test_shared_records_reach_a_new_member_but_not_a_former_one(
     harness: Harness, tmp_path: Path
 ) -> None:
     async def written() -> str:
@@ -273,7 +271,7 @@ async def test_what_is_for_all_members_reaches_a_newcomer_and_no_former_member(
         assert readers(await written()) == {A, NEW, "wholesaler"}
 
 
-async def test_events_for_all_members_reach_a_newcomer_and_no_former_member(
+async def test_shared_events_reach_a_new_member_but_not_a_former_one(
     harness: Harness, tmp_path: Path
 ) -> None:
     def made(number: int) -> dict[str, Any]:
@@ -292,7 +290,7 @@ async def test_events_for_all_members_reach_a_newcomer_and_no_former_member(
     assert organization_owner(B) not in harness.a.gateway.keyring.recipients(name)
 
 
-async def test_a_newcomers_gateway_follows_from_the_first_block_and_attests_only_later_erasures(
+async def test_new_members_gateway_follows_from_genesis_and_attests_only_later_erasures(
     harness: Harness, tmp_path: Path
 ) -> None:
     async def erased() -> bytes:

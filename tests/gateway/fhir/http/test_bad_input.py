@@ -1,5 +1,5 @@
-"""Invalid input gets a 4xx and an OperationOutcome with an expression; it changes nothing and is
-not echoed."""
+"""Invalid input gets a 4xx OperationOutcome with an expression, has no effect, and is not
+echoed."""
 
 import asyncio
 import io
@@ -36,7 +36,7 @@ BODIES = (
 )
 
 
-async def test_bodies(harness: Harness) -> None:
+async def test_rejects_invalid_bodies(harness: Harness) -> None:
     tip = harness.solo.store.tip()
     for body, statuses in BODIES:
         reply = await harness.a.ask("POST", "/Patient", data=body, headers=JSON)
@@ -46,7 +46,7 @@ async def test_bodies(harness: Harness) -> None:
     assert harness.solo.store.tip() == tip
 
 
-async def test_too_much(harness: Harness) -> None:
+async def test_rejects_an_oversized_body(harness: Harness) -> None:
     body = json.dumps(patient("x" * (9 << 20))).encode()
     reply = await harness.a.ask("POST", "/Patient", data=io.BytesIO(body), headers=JSON)
     assert reply.status == 413
@@ -74,7 +74,7 @@ REQUESTS: tuple[tuple[str, str, dict[str, str], int], ...] = (
 )
 
 
-async def test_requests(harness: Harness) -> None:
+async def test_rejects_invalid_requests(harness: Harness) -> None:
     tip = harness.solo.store.tip()
     for method, path, headers, status in REQUESTS:
         body = b"{}" if method == "POST" else b""
@@ -84,7 +84,7 @@ async def test_requests(harness: Harness) -> None:
     assert harness.solo.store.tip() == tip
 
 
-async def test_json_in_every_spelling(harness: Harness) -> None:
+async def test_accepts_every_way_of_requesting_json(harness: Harness) -> None:
     for accept in (
         "application/fhir+json",
         "application/json;q=0.5, application/fhir+xml;q=0",
@@ -95,7 +95,7 @@ async def test_json_in_every_spelling(harness: Harness) -> None:
         assert (await harness.a.get(f"/Patient?name=liz&_format={form}")).status == 200
 
 
-async def test_a_token_of_too_little_scope_opens_nothing(harness: Harness) -> None:
+async def test_denies_a_token_with_insufficient_scope(harness: Harness) -> None:
     made = (await harness.a.post("/Patient", patient("Liz"))).document
     path = f"/Patient/{made['id']}"
     scope = "system/Patient.s"
@@ -114,7 +114,7 @@ async def test_a_token_of_too_little_scope_opens_nothing(harness: Harness) -> No
     assert (await harness.a.put(path, made, scope=scope)).status == 403
 
 
-async def test_without_a_quorum_only_ones_own_is_read(harness: Harness) -> None:
+async def test_without_a_quorum_only_own_records_are_readable(harness: Harness) -> None:
     _, wallet = await harness.liz()
     own = (await harness.a.get("/Observation", who="service")).resources[0]["id"]
     await harness.grant(wallet)
@@ -128,7 +128,7 @@ async def test_without_a_quorum_only_ones_own_is_read(harness: Harness) -> None:
     harness.a.solo.is_ready = harness.b.solo.is_ready = True
 
 
-async def test_what_is_clinical_is_in_no_log_metric_or_block(
+async def test_logs_metrics_and_blocks_contain_no_clinical_data(
     harness: Harness, caplog: pytest.LogCaptureFixture, tmp_path: Path
 ) -> None:
     caplog.set_level("DEBUG")

@@ -1,4 +1,4 @@
-"""Binary resources: as bytes and as FHIR, large ones in pieces, only for those with permission."""
+"""Binary resources as raw bytes and as FHIR, including streaming and access control."""
 
 import os
 from base64 import b64decode, b64encode
@@ -16,7 +16,7 @@ def raw(pseudonym: bytes, media_type: str = "application/pdf") -> dict[str, str]
     }
 
 
-async def test_bytes_come_back(harness: Harness) -> None:
+async def test_raw_bytes_round_trip(harness: Harness) -> None:
     pseudonym, wallet = await harness.liz()
     for size in (1, 2, 3, 300_001):
         sent = os.urandom(size)
@@ -39,7 +39,7 @@ async def stored(harness: Harness, pseudonym: bytes, sent: bytes) -> str:
     return f"/Binary/{made.headers['Location'].split('/')[-3]}"
 
 
-async def test_as_fhir(harness: Harness) -> None:
+async def test_creates_and_deletes_a_binary_as_a_resource(harness: Harness) -> None:
     pseudonym, _ = await harness.liz()
     resource = {
         "resourceType": "Binary",
@@ -56,7 +56,7 @@ async def test_as_fhir(harness: Harness) -> None:
     assert (await harness.a.get(path)).status == 410
 
 
-async def test_what_is_wrong(harness: Harness) -> None:
+async def test_rejects_invalid_uploads(harness: Harness) -> None:
     pseudonym, _ = await harness.liz()
     nobody = await harness.a.ask(
         "POST", "/Binary", data=b"x", headers={"Content-Type": "text/plain"}
@@ -72,7 +72,7 @@ async def test_what_is_wrong(harness: Harness) -> None:
     assert (await harness.a.get(f"/Binary/{observation}")).status == 404
 
 
-async def test_whatever_is_accepted_can_be_read_in_both_forms(harness: Harness) -> None:
+async def test_accepted_binary_is_readable_in_both_forms(harness: Harness) -> None:
     pseudonym, _ = await harness.liz()
     inner = {
         "extension": [{"url": "urn:x", "valueAttachment": {"contentType": "x/y", "data": "AAAA"}}]
@@ -99,7 +99,7 @@ async def test_whatever_is_accepted_can_be_read_in_both_forms(harness: Harness) 
         assert (await harness.a.get(f"{path}?_format=json")).document == sent | made.document
 
 
-async def test_a_piece_may_end_anywhere_in_the_data(harness: Harness) -> None:
+async def test_chunk_may_end_anywhere_in_the_data(harness: Harness) -> None:
     head, rest = b'{"contentType":"x/y","data":"', rb'aGV\r\ns bG8=\n","resourceType":"Binary"}'
 
     async def pieces(cut: int) -> AsyncIterator[bytes]:
@@ -112,7 +112,7 @@ async def test_a_piece_may_end_anywhere_in_the_data(harness: Harness) -> None:
         assert b"".join([each async for each in parts.as_bytes()]) == b"hello"
 
 
-async def test_any_type_but_fhirs_asks_for_the_content_which_runs_no_script(
+async def test_non_fhir_accept_header_returns_sandboxed_content(
     harness: Harness,
 ) -> None:
     pseudonym, _ = await harness.liz()

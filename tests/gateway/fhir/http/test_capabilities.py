@@ -1,5 +1,7 @@
-"""Every interaction that the CapabilityStatement announces works, in each spelling of FHIR R4: by
-HTTP, in a batch and in a transaction. One that is not tried here fails the test."""
+"""Every interaction in the CapabilityStatement works by HTTP, in a batch and in a transaction.
+
+The test fails if the statement announces an interaction that is not exercised here.
+"""
 
 import json
 from base64 import b64encode
@@ -37,14 +39,14 @@ OTHERS = {"create", "update", "patch", "delete", "validate", "batch", "transacti
 
 @dataclass
 class Client:
-    """Sends each request by HTTP, or as the entry of a bundle of the type `way`."""
+    """Sends each request directly, or as an entry in a bundle of type `way`."""
 
     hospital: Hospital
     way: str
     liz: str
 
     async def send(self, status: int, line: str, body: Any = None, **conditions: str) -> Any:
-        """The resource in the response, which has to have `status`."""
+        """Sends a request, checks its `status`, and returns the resource in the response."""
         method, url = line.split(" ")
         headers = {"Prefer": "return=representation", "Accept": "application/fhir+json"}
         if self.way == "http":
@@ -142,8 +144,8 @@ class Client:
 
 
 @pytest.mark.parametrize("way", ["http", "batch", "transaction"])
-async def test_what_is_announced_works(harness: Harness, way: str) -> None:
-    """With one type for each set of promises: the types of a set share their code."""
+async def test_every_announced_interaction_works(harness: Harness, way: str) -> None:
+    """Tests one type per distinct set of capabilities, because such types share their code."""
     (rest,) = (await harness.a.get("/metadata", who=None)).document["rest"]
     client = Client(
         harness.a, way, (await harness.a.post("/Patient", patient("Ann"))).document["id"]

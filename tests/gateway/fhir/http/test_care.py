@@ -1,4 +1,4 @@
-"""Ledger entries about a record that FHIR shows too: a patient's answer, an erasure."""
+"""Ledger entries that are visible through FHIR: a patient's response to a plan, and erasures."""
 
 import json
 from typing import Any
@@ -19,7 +19,7 @@ def plan(pseudonym: bytes) -> dict[str, Any]:
     }
 
 
-async def test_a_care_plan_says_what_the_patient_answered(harness: Harness) -> None:
+async def test_care_plan_shows_the_patients_response(harness: Harness) -> None:
     pseudonym, wallet = await harness.liz()
     made = await harness.a.post("/CarePlan", plan(pseudonym))
     assert made.status == 201, made.body
@@ -46,7 +46,7 @@ async def test_a_care_plan_says_what_the_patient_answered(harness: Harness) -> N
     assert found.document["total"] == 1
 
 
-async def test_an_author_cannot_seal_an_answer_of_the_patient(harness: Harness) -> None:
+async def test_author_cannot_forge_the_patients_response(harness: Harness) -> None:
     pseudonym, _ = await harness.liz()
     key = harness.a.gateway.vault.current_key(pseudonym)
     assert key is not None
@@ -59,7 +59,7 @@ async def test_an_author_cannot_seal_an_answer_of_the_patient(harness: Harness) 
     assert (await harness.a.get(f"/CarePlan/{record.hex()}")).document["extension"] == [{"url": []}]
 
 
-async def test_what_is_erased_is_gone_from_every_answer(harness: Harness) -> None:
+async def test_erased_records_disappear_from_every_response(harness: Harness) -> None:
     pseudonym, wallet = await harness.liz()
     record = (await harness.a.get("/Observation", who="service")).resources[0]["id"]
     erasure = new_case_id(pseudonym, b"e" * 16)
@@ -78,8 +78,8 @@ async def test_what_is_erased_is_gone_from_every_answer(harness: Harness) -> Non
     assert late.status == 410, late.body
 
 
-async def test_records_that_came_another_way_are_found(harness: Harness) -> None:
-    """Written as by `record put`: with ids of their own, by the organization's wallet."""
+async def test_finds_records_written_outside_the_gateway(harness: Harness) -> None:
+    """Writes like `record put`: with the organization's wallet and author-chosen ids."""
     pseudonym, _ = await harness.liz()
     key = harness.a.gateway.vault.current_key(pseudonym)
     assert key is not None

@@ -1,11 +1,11 @@
-"""Ids that clients choose."""
+"""Client-assigned resource ids."""
 
 import asyncio
 
 from tests.gateway.http.harness import Harness, observation, patient, transaction
 
 
-async def test_an_own_id_names_one_resource_in_urls_references_and_searches(
+async def test_client_id_works_in_urls_references_and_searches(
     harness: Harness,
 ) -> None:
     liz = {"resourceType": "Patient", "id": "Liz.1"}
@@ -36,7 +36,7 @@ async def test_an_own_id_names_one_resource_in_urls_references_and_searches(
     assert (await harness.a.get("/Observation/Liz.1")).status == 200
 
 
-async def test_an_own_id_captures_nothing_of_others(harness: Harness) -> None:
+async def test_client_id_cannot_hijack_other_records(harness: Harness) -> None:
     made = await harness.a.put("/Patient/1", patient("Liz", id="1"))
     liz = made.headers["Location"].split("/")[-3][:32]
     assert (await harness.a.put("/Patient/1", patient("Ann", id="1"))).status == 409
@@ -53,7 +53,7 @@ async def test_an_own_id_captures_nothing_of_others(harness: Harness) -> None:
     assert (await harness.a.get("/Location/1")).status == 404
 
 
-async def test_a_conditional_update_with_an_own_id_can_be_sent_again(harness: Harness) -> None:
+async def test_conditional_update_with_a_client_id_is_repeatable(harness: Harness) -> None:
     ward = {"resourceType": "Location", "id": "w-3", "identifier": [{"value": "3"}]}
     for status in (201, 200):
         assert (await harness.a.put("/Location?identifier=3", ward)).status == status

@@ -1,4 +1,4 @@
-"""The work for a transaction grows in proportion to its entries, and its blocks not at all."""
+"""A transaction's work is linear in its entries, and its number of blocks is constant."""
 
 import threading
 from collections import Counter
@@ -19,7 +19,7 @@ COUNTED = ("gateway.fhir.model.", "gateway.fhir.http.", "gateway.records.known_p
 
 
 def admissions(count: int) -> Any:
-    """For each of `count` people a conditional Patient, an Observation and a Location."""
+    """Returns a bundle with a conditional Patient, an Observation and a Location per person."""
     bundle = transaction(
         *(patient(f"Of{count}", str(each)) for each in range(count)),
         *(observation(f"urn:uuid:00000000-0000-4000-8000-{each:012}") for each in range(count)),
@@ -31,9 +31,7 @@ def admissions(count: int) -> Any:
 
 
 @pytest.mark.long
-async def test_no_function_runs_for_each_pair_of_entries(
-    hospitals: Hospitals, tmp_path: Path
-) -> None:
+async def test_no_function_is_called_quadratically(hospitals: Hospitals, tmp_path: Path) -> None:
     calls: list[str] = []
 
     def note(frame: FrameType, event: str, _: object) -> None:
@@ -55,11 +53,11 @@ async def test_no_function_runs_for_each_pair_of_entries(
     finally:
         threading.setprofile(None)
     assert counts[20]["PatientEntries.assign"] >= 20
-    # In proportion it is 4 times as many, for each pair 16 times.
+    # Linear growth gives 4 times as many calls, and quadratic growth 16 times.
     assert not [name for name, many in counts[80].items() if many > 8 * counts[20][name] + 500]
 
 
-async def test_categories_are_opened_and_attachments_announced_together(
+async def test_opens_categories_and_announces_attachments_in_batches(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(writing, "TRANSACTION_CATEGORIES_MAX", 15)

@@ -1,4 +1,4 @@
-"""Consents, accesses and the provenance of versions as resources."""
+"""Reading and searching Consent, AuditEvent and Provenance."""
 
 from base64 import b64decode
 from typing import Any
@@ -36,7 +36,7 @@ def proposed(pseudonym: bytes, **more: Any) -> dict[str, Any]:
     }
 
 
-async def test_consents_are_found_and_read(harness: Harness) -> None:
+async def test_searches_and_reads_consents(harness: Harness) -> None:
     pseudonym, wallet = await harness.liz()
     await harness.grant(wallet)
     found = await harness.b.get(f"/Consent?patient={pseudonym.hex()}")
@@ -51,7 +51,7 @@ async def test_consents_are_found_and_read(harness: Harness) -> None:
     assert (await harness.b.get(f"/Consent/{'A' * 64}")).status == 404
 
 
-async def test_a_consent_that_others_post_asks_the_patient(harness: Harness) -> None:
+async def test_posted_consent_becomes_an_access_request(harness: Harness) -> None:
     pseudonym, _ = await harness.liz()
     reply = await harness.b.post("/Consent", proposed(pseudonym))
     assert reply.status == 201, reply.body
@@ -66,7 +66,7 @@ async def test_a_consent_that_others_post_asks_the_patient(harness: Harness) -> 
     assert reply.status in {404, 422}, reply.body
 
 
-async def test_accesses_are_found_and_nobody_writes_them(harness: Harness) -> None:
+async def test_audit_events_are_searchable_and_read_only(harness: Harness) -> None:
     pseudonym, wallet = await harness.liz()
     await harness.grant(wallet)
     await harness.b.get(f"/Patient/{pseudonym.hex()}/$everything")
@@ -81,8 +81,8 @@ async def test_accesses_are_found_and_nobody_writes_them(harness: Harness) -> No
     assert deleted.status == 405
 
 
-async def test_a_privacy_officer_finds_what_the_own_staff_has_read(harness: Harness) -> None:
-    """By person and time, and without naming a patient."""
+async def test_privacy_officer_finds_accesses_by_their_own_staff(harness: Harness) -> None:
+    """Searches by person and time, without naming a patient."""
     pseudonym, wallet = await harness.liz()
     await harness.grant(wallet)
     for side in (harness.a, harness.b):
@@ -105,7 +105,7 @@ async def test_a_privacy_officer_finds_what_the_own_staff_has_read(harness: Harn
     assert (refused.status, refused.reason) == (403, "search.no_patient"), "a clinician"
 
 
-async def test_what_consents_accesses_and_origins_refer_to_comes_along_for_who_may_see_it(
+async def test_includes_from_ledger_resources_respect_permissions(
     harness: Harness,
 ) -> None:
     pseudonym, wallet = await harness.liz()
@@ -122,7 +122,7 @@ async def test_what_consents_accesses_and_origins_refer_to_comes_along_for_who_m
             modes = [each["search"]["mode"] for each in along.document["entry"]]
             assert modes == ["match"] * along.document["total"] + ["include"]
             assert along.resources[-1]["resourceType"] == "Patient"
-            assert len(harness.accesses(pseudonym)) == logged + 1, "what comes along is logged"
+            assert len(harness.accesses(pseudonym)) == logged + 1, "an included record is logged"
     origins = f"/Provenance?patient={pseudonym.hex()}&_include=Provenance:target"
     along = await harness.a.get(origins)
     assert [each["resourceType"] for each in along.resources].count("Provenance") == 2
@@ -130,7 +130,9 @@ async def test_what_consents_accesses_and_origins_refer_to_comes_along_for_who_m
 
     await harness.revoke(wallet, consent)
     hidden = await harness.b.get(f"/Consent?patient={pseudonym.hex()}&_include=Consent:patient")
-    assert [each["resourceType"] for each in hidden.resources] == ["Consent"], "it names them"
+    assert [each["resourceType"] for each in hidden.resources] == ["Consent"], (
+        "the consent names hospital B"
+    )
     logged = await harness.b.get(f"/AuditEvent?patient={pseudonym.hex()}")
     assert (logged.document["total"], logged.resources) == (0, [])
     event = (await harness.a.get(f"/AuditEvent?patient={pseudonym.hex()}")).resources[0]
@@ -140,7 +142,7 @@ async def test_what_consents_accesses_and_origins_refer_to_comes_along_for_who_m
         assert (reply.status, reply.reason) == (400, "search.unsupported"), refused
 
 
-async def test_provenance_carries_the_receipt(harness: Harness) -> None:
+async def test_provenance_has_the_receipt(harness: Harness) -> None:
     pseudonym, _ = await harness.liz()
     record = (await harness.a.get("/Observation", who="service")).resources[0]["id"]
     found = await harness.a.get(f"/Provenance?target=Observation/{record}")

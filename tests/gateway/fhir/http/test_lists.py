@@ -1,4 +1,4 @@
-"""Histories, searches in several types, and the operations that list a patient's records."""
+"""History, searches across types, and the operations that list a patient's records."""
 
 from typing import Any
 
@@ -12,7 +12,7 @@ from tests.gateway.http.sample_resources import ABOUT_LIZ
 
 
 async def entries(harness: Harness, url: str | None, **request: Any) -> list[Any]:
-    """Of all pages, as the service gets them."""
+    """Returns the entries of all pages, requested as the service."""
     found = []
     while url is not None:
         reply = await harness.a.get(url, who="service", **request)
@@ -22,7 +22,7 @@ async def entries(harness: Harness, url: str | None, **request: Any) -> list[Any
     return found
 
 
-async def test_histories_have_pages_with_every_version(harness: Harness) -> None:
+async def test_history_pages_list_every_version(harness: Harness) -> None:
     liz = (await harness.a.post("/Patient", patient("Liz"))).document
     path = f"/Patient/{liz['id']}"
     second = (await harness.a.put(path, {**liz, "active": True})).document["meta"]["lastUpdated"]
@@ -40,7 +40,7 @@ async def test_histories_have_pages_with_every_version(harness: Harness) -> None
     assert (await harness.b.get(f"{path}/_history?_count=1")).status == 403
 
 
-async def test_lists_keep_to_scopes_and_people_name_a_patient(
+async def test_lists_enforce_scopes_and_require_people_to_name_a_patient(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     liz = (await harness.liz())[0].hex()
@@ -75,14 +75,14 @@ async def test_lists_keep_to_scopes_and_people_name_a_patient(
         (f"/Patient/{liz},x/Observation", "fhir.unknown_compartment"),
     ):
         assert (await harness.a.get(url)).reason == reason, url
-    # This Practitioner is stored for the patient, so its id has their pseudonym.
+    # This Practitioner is stored under the patient, so its id contains their pseudonym.
     await harness.a.post("", transaction(patient("Eve"), {"resourceType": "Practitioner"}))
     for who, count in (("service", 1), ("clinician", 0)):
         reply = await harness.a.get("/Practitioner/_history", who=who)
         assert (reply.status, len(reply.resources)) == (200, count)
 
 
-async def test_operations_select_by_the_dates_of_care(harness: Harness) -> None:
+async def test_operations_filter_by_date_of_care(harness: Harness) -> None:
     years = ("2018", "2019", "2020")
     allergy = {"resourceType": "AllergyIntolerance", **ABOUT_LIZ["AllergyIntolerance"]}
     document = {"resourceType": "DocumentReference", **ABOUT_LIZ["DocumentReference"]}
@@ -123,7 +123,7 @@ async def test_operations_select_by_the_dates_of_care(harness: Harness) -> None:
             assert reply.status == 400
 
 
-async def test_a_history_says_what_it_lacks(
+async def test_history_reports_omitted_versions(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await harness.liz()
@@ -136,7 +136,7 @@ async def test_a_history_says_what_it_lacks(
     assert codes == ["too-costly", "incomplete"]
 
 
-async def test_odd_urls_in_a_batch_are_answered_or_refused(harness: Harness) -> None:
+async def test_unusual_batch_urls_are_answered_or_rejected(harness: Harness) -> None:
     liz = f"Patient/{(await harness.liz())[0].hex()}"
     urls = (
         *("/", "?_type=", "?_sort=_id&_include=*", "$x", "Patient/$everything", "Patient//x"),

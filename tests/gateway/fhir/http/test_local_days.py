@@ -1,4 +1,4 @@
-"""Days are those of the operator's time zone, also after the zone has changed."""
+"""Dates use the gateway's time zone, even after that zone is changed."""
 
 from functools import partial
 from pathlib import Path
@@ -22,7 +22,7 @@ async def times(harness: Harness, path: str) -> list[str]:
     return [each["effectiveDateTime"] for each in reply.resources if "effectiveDateTime" in each]
 
 
-async def test_an_evening_in_los_angeles_belongs_to_its_day(
+async def test_evening_in_los_angeles_belongs_to_the_local_day(
     hospitals: Hospitals, tmp_path: Path, engine: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with served(hospitals, tmp_path, engine=engine) as harness:

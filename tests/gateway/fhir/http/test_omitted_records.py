@@ -1,4 +1,4 @@
-"""A record that does not open hides no other record, and the answer says that it is missing."""
+"""A record that fails to open hides no other record, and the response warns that it is missing."""
 
 import json
 
@@ -28,8 +28,8 @@ def warnings(reply: Reply) -> list[str]:
 
 
 @pytest.mark.parametrize("path", LISTS)
-@pytest.mark.parametrize("fault", ["no key", "another key", "spoilt later", "too large"])
-async def test_the_others_are_listed_with_a_warning(
+@pytest.mark.parametrize("fault", ["no key", "another key", "corrupted later", "too large"])
+async def test_lists_the_other_records_with_a_warning(
     harness: Harness, fault: str, path: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     pseudonym, wallet = await harness.liz()
@@ -44,13 +44,13 @@ async def test_the_others_are_listed_with_a_warning(
     wrong = replace(key, secret=bytes(32))
     content = json.dumps(observation(f"Patient/{pseudonym.hex()}")).encode()
     if fault == "too large":
-        # Nothing indexes it, as with a record of another hospital.
+        # Keep it out of the index, like a record from another hospital.
         monkeypatch.setattr(RecordIndexUpdater, "wants", lambda *_: False)
         monkeypatch.setattr(reading, "WHOLE_BYTES_MAX", 10_000)
         content += b" " * 10_000
     first = builder.put(content, wrong if fault == "another key" else key, pseudonym + bytes(16))
     await harness.finish(builder)
-    if fault == "spoilt later":
+    if fault == "corrupted later":
         await harness.a.get(path)
         builder = harness.builder(harness.a.staff["service"])
         builder.amend(first, 2, content, wrong)
@@ -63,7 +63,9 @@ async def test_the_others_are_listed_with_a_warning(
     assert (await harness.a.get(f"/Patient/{pseudonym.hex()}")).status == 200
 
 
-async def test_nothing_found_is_never_said_while_records_are_unavailable(harness: Harness) -> None:
+async def test_never_returns_an_empty_result_while_records_are_unavailable(
+    harness: Harness,
+) -> None:
     pseudonym, wallet = await harness.liz()
     builder = harness.builder(harness.a.staff["service"])
     builder.put(b"{}", builder.open_category(pseudonym, (recipient(wallet),)))

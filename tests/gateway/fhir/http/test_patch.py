@@ -22,7 +22,7 @@ async def patch(harness: Harness, path: str, changes: Any, **request: Any) -> Re
     return await harness.a.ask("PATCH", path, resource=changes, **request)
 
 
-async def test_a_patch_passes_the_checks_of_an_update_and_keeps_digits(harness: Harness) -> None:
+async def test_patch_is_checked_like_an_update_and_keeps_digits(harness: Harness) -> None:
     liz, _ = await created(harness, patient("Liz"))
     ann, _ = await created(harness, patient("Ann"))
     path, _ = await created(harness, observation(liz[1:]))
@@ -42,7 +42,7 @@ async def test_a_patch_passes_the_checks_of_an_update_and_keeps_digits(harness: 
     assert (stale.status, stale.reason) == (412, "record.other_version")
 
 
-async def test_a_patch_loses_no_write_that_comes_between(
+async def test_patch_does_not_lose_a_concurrent_write(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     path, liz = await created(harness, patient("Liz"))
@@ -59,7 +59,7 @@ async def test_a_patch_loses_no_write_that_comes_between(
     assert (after["language"], after["active"], after["meta"]["versionId"]) == ("en", True, "3")
 
 
-async def test_an_unchanged_update_keeps_its_version_and_is_a_logged_read(harness: Harness) -> None:
+async def test_unchanged_update_keeps_its_version_and_logs_a_read(harness: Harness) -> None:
     path, liz = await created(harness, patient("Liz"))
     for count, (method, body) in enumerate((("PUT", liz), ("PATCH", {"gender": "female"}))):
         reply = await harness.a.ask(method, path, resource=body)
@@ -67,7 +67,7 @@ async def test_an_unchanged_update_keeps_its_version_and_is_a_logged_read(harnes
         assert len(harness.accesses(bytes.fromhex(liz["id"])[:16])) > count
 
 
-async def test_writes_tell_nothing_to_who_may_not_read(harness: Harness) -> None:
+async def test_writes_reveal_nothing_to_callers_who_may_not_read(harness: Harness) -> None:
     path, liz = await created(harness, patient("Liz"))
     owner = bytes.fromhex(liz["id"])[:16]
     builder = harness.builder(harness.wallet(owner))

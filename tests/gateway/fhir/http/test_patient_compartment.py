@@ -1,4 +1,4 @@
-"""A patient's lists have all that is theirs and nothing else, and only those who may get them."""
+"""A patient's lists have all of their records and no others, and only for permitted callers."""
 
 import json
 from functools import partial
@@ -35,7 +35,7 @@ def category(harness: Harness, reference: str) -> bytes:
 
 
 async def self_report(harness: Harness, wallet: Wallet, resource: Any) -> str:
-    """The patient writes `resource` and lets hospital B read it; returns its id."""
+    """Writes `resource` as the patient, lets hospital B read it, and returns its id."""
     builder = harness.builder(wallet)
     readers = recipient(wallet), harness.b.gateway.submitter.recipient
     key = builder.open_category(wallet.principal, readers)
@@ -55,7 +55,7 @@ async def test_self_reports_are_listed_and_do_not_replace_the_patient(harness: H
     assert (await harness.b.get(f"/{liz}")).document["name"][0]["family"] == "Liz"
 
 
-async def test_a_forged_subject_puts_nothing_into_another_patients_lists(harness: Harness) -> None:
+async def test_forged_subject_adds_nothing_to_another_patients_lists(harness: Harness) -> None:
     _, wallet = await harness.liz()
     (bob,) = await write(harness, patient("Bob"))
     await harness.grant(harness.wallet(bytes.fromhex(owner(bob))))
@@ -77,7 +77,7 @@ async def test_another_hospital_finds_the_records_of_a_merged_patient(harness: H
     assert len(await listed(harness.b, f"/Observation?patient={new}")) == 1
 
 
-async def test_a_resource_is_found_while_it_is_updated(
+async def test_resource_stays_searchable_during_an_update(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     liz = (await harness.a.post("/Patient", patient("Liz"))).document
@@ -94,13 +94,13 @@ async def test_a_resource_is_found_while_it_is_updated(
     assert set(totals) == {1}
 
 
-async def test_a_token_that_only_creates_reads_no_known_patient(harness: Harness) -> None:
+async def test_create_only_token_cannot_read_an_existing_patient(harness: Harness) -> None:
     await write(harness, patient("Liz", address=[{"city": "Refuge"}]))
     again = await harness.a.post("/Patient", patient("Liz"), scope="system/Patient.c")
     assert (again.status, again.body) == (200, b"")
 
 
-async def test_what_patients_share_names_none_of_them(harness: Harness) -> None:
+async def test_shared_device_or_ward_does_not_identify_a_patient(harness: Harness) -> None:
     pump = about("Device", None, identifier=[{"value": "pump"}])
     device, ward = await write(harness, pump, {"resourceType": "Organization", "name": "Ward"})
     liz, _, scales = await write(
@@ -119,7 +119,7 @@ async def test_what_patients_share_names_none_of_them(harness: Harness) -> None:
     assert len(await listed(harness.a, f"/Observation?device.identifier=pump&patient={liz}")) == 1
 
 
-async def test_a_day_is_the_operators_also_if_it_has_25_hours(
+async def test_local_day_may_have_25_hours(
     hospitals: Hospitals, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     west = partial(GatewaySettings, time_zone=ZoneInfo("America/Los_Angeles"))
@@ -132,14 +132,14 @@ async def test_a_day_is_the_operators_also_if_it_has_25_hours(
             assert len(await listed(harness.a, url)) == count
 
 
-async def test_a_medication_has_the_category_of_its_prescription(harness: Harness) -> None:
+async def test_medication_takes_the_category_of_its_prescription(harness: Harness) -> None:
     order = about("MedicationRequest", to(entry(0)), medicationReference=to(entry(2)), meta=TAGGED)
     del order["medicationCodeableConcept"]
     *_, drug = await write(harness, patient("Liz"), order, {"resourceType": "Medication"})
     assert category(harness, drug).hex() == SENSITIVE
 
 
-async def test_own_ids_work_in_every_criterion_and_links_do_not_resolve_them(
+async def test_client_ids_work_in_every_criterion_and_stay_unresolved_in_links(
     harness: Harness,
 ) -> None:
     made = await harness.a.put("/Patient/P", patient("Liz", id="P"))
@@ -161,7 +161,7 @@ async def test_own_ids_work_in_every_criterion_and_links_do_not_resolve_them(
     assert (await harness.a.get(f"/Observation?focus={names}")).reason == "search.too_complex"
 
 
-async def test_a_new_patient_can_begin_in_the_emergency_summary(harness: Harness) -> None:
+async def test_new_patient_can_start_in_the_emergency_summary(harness: Harness) -> None:
     summary = {"tag": [{"system": CATEGORY, "code": "emergency-summary"}]}
     keyless = {"Prefer": "no-demo-wallet"}
     made = await harness.a.post("/Patient", patient("Liz", meta=summary), headers=keyless)

@@ -1,4 +1,4 @@
-"""Who is who: no way of writing gives one pseudonym to two people, or two to one."""
+"""No write gives one pseudonym to two people, or two pseudonyms to one person."""
 
 import asyncio
 from typing import Any
@@ -27,7 +27,7 @@ async def post(harness: Harness, resource: Any, **request: Any) -> Reply:
     return await harness.a.post("/Patient", resource, **request)
 
 
-async def test_a_shared_policy_is_no_proof(harness: Harness) -> None:
+async def test_shared_insurance_policy_does_not_prove_identity(harness: Harness) -> None:
     father = pseudonym(await post(harness, person("Father", None)))
     son = pseudonym(await post(harness, person("Son", None, "2001-01-01")))
     assert father != son
@@ -36,7 +36,7 @@ async def test_a_shared_policy_is_no_proof(harness: Harness) -> None:
     assert (await harness.a.get(f"/Observation?patient={son}")).resources == []
 
 
-async def test_the_order_of_identifiers_does_not_matter(harness: Harness) -> None:
+async def test_identifier_order_does_not_matter(harness: Harness) -> None:
     first = person("Ames", "7")
     turned = first | {"identifier": first["identifier"][::-1]}
     assert pseudonym(await post(harness, first)) == pseudonym(await post(harness, turned))
@@ -50,7 +50,7 @@ async def test_the_order_of_identifiers_does_not_matter(harness: Harness) -> Non
         ({"name": [{"family": "Son"}]}, "name"),
     ],
 )
-async def test_a_known_number_with_other_details_is_refused(
+async def test_rejects_a_known_number_with_different_details(
     harness: Harness, other: dict[str, Any], element: str
 ) -> None:
     assert (await post(harness, person("Father", "7"))).status == 201
@@ -63,7 +63,7 @@ async def test_a_known_number_with_other_details_is_refused(
     assert (await harness.a.get("/Patient", who="service")).document["total"] == 1
 
 
-async def test_two_people_of_one_bundle_do_not_share_a_number(harness: Harness) -> None:
+async def test_two_people_in_one_bundle_cannot_share_a_number(harness: Harness) -> None:
     two = transaction(person("Father", "7"), person("Son", "7", "2001-01-01"))
     refused = await harness.a.post("", two)
     assert (refused.status, refused.reason) == (409, "patient.another_person")
@@ -71,17 +71,19 @@ async def test_two_people_of_one_bundle_do_not_share_a_number(harness: Harness) 
     assert len({each["response"]["location"][:40] for each in same.document["entry"]}) == 1
 
 
-async def test_whoever_comes_several_times_at_once_is_one_person(harness: Harness) -> None:
+async def test_concurrent_creates_yield_one_patient(harness: Harness) -> None:
     same = [post(harness, person("Ames", "7")) for _ in range(4)]
     other = [post(harness, person("Brook", "7")) for _ in range(4)]
     replies = await asyncio.gather(*same, *other)
     made = [each for each in replies if each.status < 400]
-    assert sorted(each.status for each in made) == [200, 200, 200, 201], "the first has the number"
+    assert sorted(each.status for each in made) == [200, 200, 200, 201], (
+        "the first request gets the number"
+    )
     assert len({pseudonym(each) for each in made}) == 1
     assert {each.reason for each in replies if each.status >= 400} == {"patient.another_person"}
 
 
-async def test_an_update_does_not_make_somebody_else_of_a_patient(harness: Harness) -> None:
+async def test_update_cannot_turn_a_patient_into_another_person(harness: Harness) -> None:
     made = (await post(harness, person("Father", "7"))).document
     path = f"/Patient/{made['id']}"
     son = person("Son", "8", "2001-01-01") | {"id": made["id"]}
@@ -98,7 +100,7 @@ async def test_an_update_does_not_make_somebody_else_of_a_patient(harness: Harne
     assert (await post(harness, person("Father", "7"))).status == 409
 
 
-async def test_a_condition_that_finds_somebody_else_is_refused(harness: Harness) -> None:
+async def test_rejects_a_condition_that_matches_another_person(harness: Harness) -> None:
     made = (await post(harness, person("Father", None))).document
     son = person("Son", None, "2001-01-01")
     condition = "identifier=http://insurer.example/policy|P1"
@@ -112,7 +114,7 @@ async def test_a_condition_that_finds_somebody_else_is_refused(harness: Harness)
     assert (found.status, found.document["id"]) == (200, made["id"])
 
 
-async def test_a_reference_by_condition_needs_a_number_that_identifies(harness: Harness) -> None:
+async def test_conditional_reference_needs_an_identifying_number(harness: Harness) -> None:
     assert (await post(harness, person("Father", "7"))).status == 201
     policy = observation("Patient?identifier=http://insurer.example/policy|P1")
     refused = await harness.a.post("", transaction(policy))
@@ -124,15 +126,15 @@ async def test_a_reference_by_condition_needs_a_number_that_identifies(harness: 
     assert (await harness.a.post("", transaction(number))).status == 200
 
 
-async def test_an_id_that_two_entries_share_names_nobody(harness: Harness) -> None:
+async def test_id_shared_by_two_entries_resolves_to_neither(harness: Harness) -> None:
     father = person("Father", "7") | {"id": "p1"}
     son = person("Son", "8", "2001-01-01") | {"id": "p1"}
     refused = await harness.a.post("", transaction(father, son, observation("Patient/p1")))
     assert refused.reason == "reference.unknown"
 
 
-async def test_a_number_follows_its_patient(harness: Harness) -> None:
-    """It is somebody else's after it was taken from one Patient, or after that was deleted."""
+async def test_patient_number_can_be_reassigned(harness: Harness) -> None:
+    """A number is free again once it is removed from a Patient, or that Patient is deleted."""
     made = (await post(harness, person("Ames", "7"))).document
     path = f"/Patient/{made['id']}"
     moved = person("Ames", "8") | {"id": made["id"]}
@@ -149,7 +151,7 @@ async def test_a_number_follows_its_patient(harness: Harness) -> None:
     }
 
 
-async def test_staffs_software_asks_who_somebody_is(
+async def test_recognize_endpoint_identifies_a_patient(
     harness: Harness, caplog: pytest.LogCaptureFixture
 ) -> None:
     url = harness.a.runner.url + "/v1/gateway/patients/recognize"
@@ -166,10 +168,10 @@ async def test_staffs_software_asks_who_somebody_is(
     assert (await harness.a.post(url, person("Ames", "7"), who="auditor")).status == 403
 
 
-async def test_pseudonyms_and_categories_follow_from_nothing_about_the_person(
+async def test_pseudonyms_and_categories_are_independent_of_personal_details(
     harness: Harness,
 ) -> None:
-    """The same details, without a number that identifies anybody, are two people."""
+    """The same details without an identifying number create two different patients."""
     details = {"resourceType": "Patient", "name": [{"family": "Twin"}], "birthDate": "1990-01-01"}
     ids: list[bytes] = []
     for _ in range(2):

@@ -1,4 +1,4 @@
-"""Whatever is answered with 201 can be read in every form: each type, with each primitive."""
+"""Every resource that is accepted can be read back in every form, for all types and primitives."""
 
 import json
 from base64 import b64decode
@@ -36,7 +36,7 @@ EDGES: dict[str, list[Any]] = {
     "url": ["data:,"],
     "uuid": ["urn:uuid:ffffffff-ffff-ffff-ffff-ffffffffffff"],
 }
-"""Valid values that code is likely to stumble over."""
+"""Valid edge-case values for each primitive type."""
 NOT_ABOUT_LIZ = {
     "Endpoint": {
         "status": "active",
@@ -49,8 +49,8 @@ NOT_ABOUT_LIZ = {
 
 
 def extreme(kind: str, subject: str, turn: int) -> dict[str, Any]:
-    """A resource with every value of `EDGES` in an extension, and with one in each element of its
-    own that can have it."""
+    """Returns a resource with every `EDGES` value in an extension, and one in each element that
+    accepts it."""
     members = json.dumps((ABOUT_LIZ | NOT_ABOUT_LIZ).get(kind, {}))
     found = value(json.loads(members.replace(LIZ["reference"], subject)) | {"resourceType": kind})
     for name, element in type_definition(kind).elements.items():
@@ -68,7 +68,7 @@ def extreme(kind: str, subject: str, turn: int) -> dict[str, Any]:
 
 
 def forms(kind: str, name: str, liz: str) -> list[tuple[str, bool]]:
-    """The paths that lead to a resource, and whether each gives all of it."""
+    """Returns the URLs that return a resource, and whether each returns all of it."""
     dates = [each.name for each in parameters_of(kind).values() if each.kind == "date"]
     one, search = f"/{kind}/{name}", f"/{kind}?_id={name}"
     whole = [one, f"{one}/_history/1", f"{one}/_history", f"{one}?_summary=data"]
@@ -80,7 +80,7 @@ def forms(kind: str, name: str, liz: str) -> list[tuple[str, bool]]:
 
 
 @pytest.mark.long
-async def test_every_type_with_every_primitive_is_read_as_it_was_written(harness: Harness) -> None:
+async def test_every_type_with_every_primitive_reads_back_unchanged(harness: Harness) -> None:
     liz = f"Patient/{(await harness.liz())[0].hex()}"
     kinds = [name for name, each in SUPPORTED.items() if each.allows("update")]
     for turn, kind in enumerate(kinds):
@@ -95,13 +95,13 @@ async def test_every_type_with_every_primitive_is_read_as_it_was_written(harness
             entries = document.get("entry", [{"resource": document}])
             [read] = [each["resource"] for each in entries if each["resource"].get("id") == name]
             for member in sent.keys() if whole else sent.keys() & read.keys():
-                if member == "extension":  # the gateway adds its own to care plans and goals
+                if member == "extension":  # the gateway adds extensions to care plans and goals
                     assert read[member][: len(sent[member])] == sent[member], path
                 else:
                     assert read[member] == sent[member], path
 
 
-async def test_a_binary_is_refused_or_can_be_fetched(harness: Harness) -> None:
+async def test_binary_is_either_rejected_or_readable(harness: Harness) -> None:
     liz = {"reference": f"Patient/{(await harness.liz())[0].hex()}"}
     absent = {"extension": [{"url": "urn:absent", "valueCode": "unknown"}]}
     valid = [{"data": each} for each in EDGES["base64Binary"]]

@@ -3,7 +3,7 @@
 from tests.gateway.http.harness import Harness, patient
 
 
-async def test_versions_and_history(harness: Harness) -> None:
+async def test_reads_versions_and_history(harness: Harness) -> None:
     made = (await harness.a.post("/Patient", patient("Liz"))).document
     path = f"/Patient/{made['id']}"
     await harness.a.put(path, {**made, "active": True})
@@ -21,7 +21,7 @@ async def test_versions_and_history(harness: Harness) -> None:
     assert (await harness.a.get("/Consent/_history")).status == 405
 
 
-async def test_who_has_it_already_is_told_so_and_logged(harness: Harness) -> None:
+async def test_not_modified_response_is_authorized_and_logged(harness: Harness) -> None:
     made = (await harness.a.post("/Patient", patient("Liz"))).document
     owner = bytes.fromhex(made["id"])[:16]
     before = len(harness.accesses(owner))
@@ -32,7 +32,7 @@ async def test_who_has_it_already_is_told_so_and_logged(harness: Harness) -> Non
     assert other.status == 403
 
 
-async def test_another_type_than_it_is_of_is_not_there(harness: Harness) -> None:
+async def test_wrong_type_or_id_is_not_found(harness: Harness) -> None:
     made = (await harness.a.post("/Patient", patient("Liz"))).document
     for path in (
         f"/Observation/{made['id']}",
@@ -44,7 +44,7 @@ async def test_another_type_than_it_is_of_is_not_there(harness: Harness) -> None
         assert (reply.status, reply.reason) == (404, "resource.unknown")
 
 
-async def test_anyone_may_ask_what_the_gateway_can_do(harness: Harness) -> None:
+async def test_serves_metadata_and_validate(harness: Harness) -> None:
     reply = await harness.a.get("/metadata", who=None)
     assert reply.status == 200, reply.body
     statement = reply.document

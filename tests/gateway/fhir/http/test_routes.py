@@ -1,4 +1,4 @@
-"""The FHIR routes: who may call them, and that the OpenAPI document has them."""
+"""The access rules of the FHIR routes, and their presence in the OpenAPI document."""
 
 from gateway.fhir.http.routes import FHIR_ROUTES
 from tests.gateway.http.harness import Harness
@@ -37,10 +37,10 @@ NEEDS = {
     "readHistory": "r",
     "readVersion": "r",
 }
-"""Written by hand on purpose: a change of the table of routes must be repeated here."""
+"""The scope letters of each route. Written by hand, so that any change must be confirmed here."""
 
 
-def test_every_route_asks_for_its_letters() -> None:
+def test_every_route_requires_its_scope_letters() -> None:
     needs = {
         route.name: None if route.access.public else route.access.fhir.permissions  # type: ignore[union-attr]
         for route in FHIR_ROUTES
@@ -48,7 +48,7 @@ def test_every_route_asks_for_its_letters() -> None:
     assert needs == NEEDS
 
 
-async def test_nobody_else_comes_in(harness: Harness) -> None:
+async def test_denies_unauthenticated_and_unscoped_callers(harness: Harness) -> None:
     for route in FHIR_ROUTES:
         if NEEDS[route.name] is None:
             continue
@@ -62,7 +62,7 @@ async def test_nobody_else_comes_in(harness: Harness) -> None:
         assert (reply.status, reply.reason) == (403, "auth.scope"), route.name
 
 
-async def test_a_privacy_officer_reads_audit_events_and_nothing_else(harness: Harness) -> None:
+async def test_privacy_officer_reads_only_audit_events(harness: Harness) -> None:
     open_to_them = set()
     for route in FHIR_ROUTES:
         path = route.path.removeprefix("/fhir/R4").replace("{compartment}", "Patient")
@@ -83,10 +83,10 @@ async def test_a_privacy_officer_reads_audit_events_and_nothing_else(harness: Ha
     entry = {"request": {"method": "GET", "url": "Patient"}}
     batch = {"resourceType": "Bundle", "type": "batch", "entry": [entry]}
     (answered,) = (await harness.a.post("", batch, who="auditor")).document["entry"]
-    assert answered["response"]["status"].startswith("403"), "a batch allows no more"
+    assert answered["response"]["status"].startswith("403"), "a batch must not bypass scopes"
 
 
-async def test_the_description_knows_them(harness: Harness) -> None:
+async def test_openapi_describes_every_fhir_route(harness: Harness) -> None:
     reply = await harness.a.get(harness.a.runner.url + "/openapi.json", who=None)
     paths = reply.document["paths"]
     for route in FHIR_ROUTES:
@@ -99,7 +99,7 @@ async def test_the_description_knows_them(harness: Harness) -> None:
         assert schema.get("type", "object") in TYPES
 
 
-async def test_an_operator_has_the_index_made_anew(harness: Harness) -> None:
+async def test_administrator_can_rebuild_the_index(harness: Harness) -> None:
     await harness.liz()
     url = harness.a.runner.url + "/v1/gateway/reindex"
     reply = await harness.a.ask("POST", url, who="administrator")

@@ -1,4 +1,4 @@
-"""Searches follow consents at once, also in totals, which no later check of a page corrects."""
+"""Consent changes affect searches immediately, including totals, which are not rechecked later."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -18,7 +18,7 @@ from tests.gateway.http.harness import Harness, Hospital, observation, served
 async def harness(
     hospitals: Hospitals, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> AsyncIterator[Harness]:
-    """Without the background task, as if each search came before it."""
+    """Disables the background task, as if every search ran before it."""
     monkeypatch.setattr(Visibility, "run", lambda _: asyncio.Event().wait())
     async with served(hospitals, tmp_path) as harness:
         yield harness
@@ -30,7 +30,7 @@ async def total(hospital: Hospital, query: str = "code=8302-2", who: str = "serv
     return int(reply.document["total"])
 
 
-async def test_a_search_right_after_a_revocation_finds_nothing(harness: Harness) -> None:
+async def test_search_right_after_a_revocation_finds_nothing(harness: Harness) -> None:
     liz, wallet = await harness.liz()
     consent = await harness.grant(wallet)
     assert await total(harness.b, f"patient={liz.hex()}") == await total(harness.b) == 1
@@ -38,7 +38,7 @@ async def test_a_search_right_after_a_revocation_finds_nothing(harness: Harness)
     assert await total(harness.b) == 0
 
 
-async def test_a_data_period_and_the_end_of_a_consent_bound_a_search(harness: Harness) -> None:
+async def test_data_period_and_consent_expiry_limit_a_search(harness: Harness) -> None:
     liz, wallet = await harness.liz()
     harness.clock.now_s += 10
     between_ms = harness.clock.now_ms
@@ -47,12 +47,12 @@ async def test_a_data_period_and_the_end_of_a_consent_bound_a_search(harness: Ha
     assert await total(harness.b, f"patient={liz.hex()}") == 2
     await harness.grant(wallet, effect="deny", data_period=Period(0, between_ms))
     assert await total(harness.b) == 1
-    assert await total(harness.b, "patient.name=Liz") == 0, "her Patient is in the period"
+    assert await total(harness.b, "patient.name=Liz") == 0, "the Patient is in the denied period"
     harness.clock.now_s += 21
     assert await total(harness.b) == 0
 
 
-async def test_a_denial_hides_the_hospitals_own_records_from_one_clinician(
+async def test_denial_hides_the_hospitals_own_records_from_one_clinician(
     harness: Harness,
 ) -> None:
     liz, wallet = await harness.liz()
@@ -65,7 +65,7 @@ async def test_a_denial_hides_the_hospitals_own_records_from_one_clinician(
     assert await total(harness.a, "patient.name=Liz", "clinician") == 1
 
 
-async def test_a_patient_with_dozens_of_data_periods_is_found_by_name(harness: Harness) -> None:
+async def test_finds_a_patient_with_dozens_of_data_periods(harness: Harness) -> None:
     liz, wallet = await harness.liz()
     builder = harness.builder(wallet)
     for grantee in (harness.a.gateway.submitter.owner, harness.a.staff["clinician"].principal):
@@ -77,7 +77,7 @@ async def test_a_patient_with_dozens_of_data_periods_is_found_by_name(harness: H
     assert [each["search"]["mode"] for each in found.document["entry"]] == ["match"]
 
 
-async def test_a_search_says_that_a_patient_is_left_out(
+async def test_search_warns_that_a_patient_was_omitted(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     liz, wallet = await harness.liz()

@@ -1,4 +1,4 @@
-"""Searches by URL and by form: pages, totals, links, summaries; unknown parameters are reported."""
+"""Searches by URL and form: paging, totals, links, summaries and restrictions on clinicians."""
 
 import pytest
 
@@ -13,7 +13,7 @@ async def written(harness: Harness, count: int) -> None:
     assert reply.status == 200, reply.body
 
 
-async def test_pages_follow_each_other_to_the_end(harness: Harness) -> None:
+async def test_follows_next_links_to_the_last_page(harness: Harness) -> None:
     await written(harness, 7)
     url: str | None = "/Observation?patient.name=liz&_count=3&_sort=date"
     days: list[str] = []
@@ -28,7 +28,7 @@ async def test_pages_follow_each_other_to_the_end(harness: Harness) -> None:
     assert (len(days), pages) == (7, 3)
 
 
-async def test_a_link_is_good_for_who_got_it(harness: Harness) -> None:
+async def test_page_link_works_only_for_its_caller(harness: Harness) -> None:
     await written(harness, 3)
     following = (await harness.a.get("/Observation?patient.name=liz&_count=1")).link("next")
     assert following is not None
@@ -37,7 +37,7 @@ async def test_a_link_is_good_for_who_got_it(harness: Harness) -> None:
     assert (await harness.a.get(following)).status == 200
 
 
-async def test_a_form_searches_as_the_url_does(harness: Harness) -> None:
+async def test_form_search_equals_url_search(harness: Harness) -> None:
     await written(harness, 2)
     reply = await harness.a.ask("POST", "/Observation/_search", data={"patient.name": "liz"})
     assert (reply.status, reply.document["total"]) == (200, 2)
@@ -58,7 +58,7 @@ NOT_UNDERSTOOD: tuple[tuple[str, int, str | None], ...] = (
 )
 
 
-async def test_what_is_not_understood_is_said(harness: Harness) -> None:
+async def test_reports_unsupported_parameters(harness: Harness) -> None:
     for path, status, place in NOT_UNDERSTOOD:
         reply = await harness.a.get(path)
         assert reply.status == status, reply.body
@@ -67,7 +67,7 @@ async def test_what_is_not_understood_is_said(harness: Harness) -> None:
         assert b"yesterday" not in reply.body
 
 
-async def test_a_lenient_client_gets_an_answer_and_is_told(harness: Harness) -> None:
+async def test_lenient_client_gets_results_and_a_warning(harness: Harness) -> None:
     await written(harness, 1)
     reply = await harness.a.get(
         "/Observation?colour=red&patient.name=liz", headers={"Prefer": "handling=lenient"}
@@ -77,7 +77,7 @@ async def test_a_lenient_client_gets_an_answer_and_is_told(harness: Harness) -> 
     assert reply.document["entry"][-1]["search"]["mode"] == "outcome"
 
 
-async def test_cuts(harness: Harness) -> None:
+async def test_summary_and_elements_trim_results(harness: Harness) -> None:
     await written(harness, 1)
     count = await harness.a.get("/Observation?patient.name=liz&_summary=count")
     assert (count.document["total"], count.resources) == (1, [])
@@ -90,7 +90,7 @@ async def test_cuts(harness: Harness) -> None:
 
 
 @pytest.mark.skipif(not FHIR.exists(), reason="the sample records are not here")
-async def test_everything_of_a_bundle_is_found_and_comes_in_pages(harness: Harness) -> None:
+async def test_everything_returns_a_whole_bundle_in_pages(harness: Harness) -> None:
     sent = synthea("Liz_Conn.json")
     reply = await harness.a.post("", sent)
     owner = reply.document["entry"][0]["response"]["location"].split("/")[1][:32]
@@ -115,7 +115,7 @@ async def test_everything_of_a_bundle_is_found_and_comes_in_pages(harness: Harne
     assert along.status == 200
 
 
-async def test_clinicians_search_for_somebody_and_never_list_everybody(
+async def test_clinicians_must_name_a_patient(
     harness: Harness, caplog: pytest.LogCaptureFixture
 ) -> None:
     await harness.liz()
@@ -145,8 +145,8 @@ async def test_clinicians_search_for_somebody_and_never_list_everybody(
     assert f"{reader} searched for Patient by family: 1 found" in caplog.messages
 
 
-async def test_no_other_type_chain_or_include_lists_the_patients(harness: Harness) -> None:
-    """What a clinician asks about one patient, or about nobody, tells nothing of the others."""
+async def test_no_type_chain_or_include_lists_all_patients(harness: Harness) -> None:
+    """A clinician's search for one patient, or for none, reveals nothing about other patients."""
     clinic = {"resourceType": "Organization", "name": "A Clinic"}
     made = await harness.a.post("/Organization", clinic)
     at_clinic = {"managingOrganization": {"reference": f"Organization/{made.document['id']}"}}
@@ -160,7 +160,7 @@ async def test_no_other_type_chain_or_include_lists_the_patients(harness: Harnes
         ids[name] = reply.document["entry"][0]["response"]["location"].split("/")[1]
         await harness.grant(harness.wallet(bytes.fromhex(ids[name][:32])))
 
-    # A Practitioner who comes with a patient's records belongs to them, and treats others, too.
+    # A Practitioner sent with a patient's records is stored under them, but treats others too.
     midwife = {"resourceType": "Practitioner", "name": [{"family": "Midwife"}]}
     reply = await harness.a.post("", transaction(patient("Eve"), midwife))
     treats = reply.document["entry"][1]["response"]["location"].partition("/_history")[0]
@@ -205,10 +205,10 @@ async def test_no_other_type_chain_or_include_lists_the_patients(harness: Harnes
             assert any(each[:32] in listed.body.decode() for each in ids.values()), query
 
 
-async def test_what_fits_many_patients_names_none_of_them(
+async def test_details_that_match_many_patients_are_denied(
     harness: Harness, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    assert patient_searches.NAMED_PATIENTS_MAX == 50, "as docs/privacy.md promises"
+    assert patient_searches.NAMED_PATIENTS_MAX == 50, "the limit documented in docs/privacy.md"
     monkeypatch.setattr(patient_searches, "NAMED_PATIENTS_MAX", 2)
     caplog.set_level("INFO", "medlock.gateway")
     for day, family in enumerate(("Ames", "Brook", "Cole"), start=1):
@@ -224,7 +224,7 @@ async def test_what_fits_many_patients_names_none_of_them(
         "Patient?name=mr&_summary=count",
         "Patient?family=am,br,co",
         "Patient?birthdate=1970-01-01,1970-01-02,1970-01-03",
-        # These find one patient, but by what is wrong with them and not by who they are.
+        # These match one patient, but by their condition rather than by their identity.
         "Observation?patient.name=mr&date=2020-01-01",
         "Condition?patient.name=mr",
     ):
@@ -242,7 +242,7 @@ async def test_what_fits_many_patients_names_none_of_them(
         assert (await harness.a.get(f"/{somebody}")).document["total"] == total, somebody
 
 
-async def test_a_number_of_a_type_names_a_patient_and_a_sound_does_not(harness: Harness) -> None:
+async def test_typed_identifier_names_a_patient_but_phonetic_does_not(harness: Harness) -> None:
     await written(harness, 1)
     number = "identifier:of-type=http://terminology.hl7.org/CodeSystem/v2-0203|MR|Liz-1"
     tall = "code-value-quantity=8302-2$gt170"

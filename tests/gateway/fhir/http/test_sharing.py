@@ -1,10 +1,10 @@
-"""Another hospital reads through its own gateway: permission is checked and the access logged
-before anything is decrypted."""
+"""Another hospital reads through its own gateway, which checks and logs access before
+decrypting."""
 
 from tests.gateway.http.harness import Harness, observation, transaction
 
 
-async def test_what_nothing_permits_is_denied_and_says_why(harness: Harness) -> None:
+async def test_denies_access_without_consent_and_gives_the_reason(harness: Harness) -> None:
     pseudonym, _ = await harness.liz()
     own = await harness.a.get("/Observation", who="service")
     record = own.resources[0]["id"]
@@ -19,7 +19,7 @@ async def test_what_nothing_permits_is_denied_and_says_why(harness: Harness) -> 
     assert all(entry.organization == "hospital-a" for entry in harness.accesses(pseudonym))
 
 
-async def test_a_consent_opens_everything_after_it_is_logged(harness: Harness) -> None:
+async def test_consent_allows_reading_after_the_access_is_logged(harness: Harness) -> None:
     pseudonym, wallet = await harness.liz()
     consent = await harness.grant(wallet)
     reply = await harness.b.get(f"/Patient/{pseudonym.hex()}/$everything")
@@ -29,7 +29,7 @@ async def test_a_consent_opens_everything_after_it_is_logged(harness: Harness) -
     last = harness.accesses(pseudonym)[-1]
     assert (last.organization, last.basis, last.cited) == ("hospital-b", "consent", consent)
     assert last.actor == harness.b.staff["clinician"].principal
-    assert last.records == (), "all of the category at once"
+    assert last.records == (), "one entry covers the whole category"
     record = reply.resources[1]["id"]
     read = await harness.b.get(f"/Observation/{record}")
     assert read.status == 200
@@ -38,7 +38,7 @@ async def test_a_consent_opens_everything_after_it_is_logged(harness: Harness) -
     assert (patient.status, patient.document["id"]) == (200, reply.resources[0]["id"])
 
 
-async def test_a_search_that_names_the_patient_finds_what_is_new(harness: Harness) -> None:
+async def test_search_that_names_the_patient_finds_new_records(harness: Harness) -> None:
     pseudonym, wallet = await harness.liz()
     await harness.grant(wallet)
     path = f"/Observation?patient=Patient/{pseudonym.hex()}"
@@ -46,13 +46,13 @@ async def test_a_search_that_names_the_patient_finds_what_is_new(harness: Harnes
     made = await harness.a.post("/Observation", observation(f"Patient/{pseudonym.hex()}"))
     assert made.status == 201, made.body
     assert (await harness.b.get("/Observation", who="service")).document["total"] == 1, (
-        "nothing is opened for it"
+        "a search without a patient opens nothing"
     )
     assert (await harness.b.get(path)).document["total"] == 2
     assert (await harness.b.get("/Observation", who="service")).document["total"] == 2
 
 
-async def test_after_a_revocation_nothing_of_it_is_left_to_be_seen(harness: Harness) -> None:
+async def test_revocation_hides_all_records(harness: Harness) -> None:
     pseudonym, wallet = await harness.liz()
     consent = await harness.grant(wallet)
     everything = await harness.b.get(f"/Patient/{pseudonym.hex()}/$everything")
@@ -80,7 +80,7 @@ async def test_after_a_revocation_nothing_of_it_is_left_to_be_seen(harness: Harn
     assert len(harness.accesses(pseudonym)) == logged
 
 
-async def test_other_purposes_than_the_consents_are_denied(harness: Harness) -> None:
+async def test_denies_purposes_outside_the_consent(harness: Harness) -> None:
     pseudonym, wallet = await harness.liz()
     await harness.grant(wallet, purposes=("HRESCH",))
     path = f"/Patient/{pseudonym.hex()}/$everything"
@@ -90,7 +90,7 @@ async def test_other_purposes_than_the_consents_are_denied(harness: Harness) -> 
     assert harness.accesses(pseudonym)[-1].purpose == "HRESCH"
 
 
-async def test_contradicting_consents_deny_and_both_are_named(harness: Harness) -> None:
+async def test_contradicting_consents_deny_access_and_are_both_listed(harness: Harness) -> None:
     pseudonym, wallet = await harness.liz()
     await harness.grant(wallet)
     await harness.grant(wallet, effect="deny")
@@ -102,14 +102,14 @@ async def test_contradicting_consents_deny_and_both_are_named(harness: Harness) 
         assert (await harness.b.get(f"/{each}")).status == 200
 
 
-async def test_callers_of_another_organization_get_no_scope(harness: Harness) -> None:
+async def test_administrators_and_auditors_have_no_patient_scope(harness: Harness) -> None:
     for who in ("administrator", "auditor"):
         reply = await harness.a.get("/Patient", who=who)
         assert (reply.status, reply.reason) == (403, "auth.scope")
     assert (await harness.a.get("/Patient", who="service")).status == 200
 
 
-async def test_what_comes_along_is_of_types_that_the_token_allows(harness: Harness) -> None:
+async def test_includes_are_limited_to_the_tokens_types(harness: Harness) -> None:
     await harness.liz()
     path = "/Observation?_include=Observation:patient"
     whole = await harness.a.get(path, who="service")
@@ -120,7 +120,7 @@ async def test_what_comes_along_is_of_types_that_the_token_allows(harness: Harne
     assert (chained.status, chained.reason) == (403, "auth.scope")
 
 
-async def test_organizations_own_records_are_everybodys(harness: Harness) -> None:
+async def test_every_member_can_read_an_organizations_own_records(harness: Harness) -> None:
     made = await harness.a.post(
         "/Organization", {"resourceType": "Organization", "name": "A Clinic"}
     )
@@ -130,7 +130,7 @@ async def test_organizations_own_records_are_everybodys(harness: Harness) -> Non
     assert (await harness.b.get("/Organization?name=a clin")).document["total"] == 1
 
 
-async def test_the_catalogue_outlives_a_restart_and_can_be_made_again(harness: Harness) -> None:
+async def test_record_index_survives_a_restart_and_can_be_rebuilt(harness: Harness) -> None:
     await harness.a.post("", transaction({"resourceType": "Organization", "name": "A Clinic"}))
     await harness.liz()
     record_index = harness.a.gateway.record_index

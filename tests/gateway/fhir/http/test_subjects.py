@@ -1,4 +1,4 @@
-"""Whose a resource is, for every type and every way that FHIR R4 has to name a subject."""
+"""The owner of a resource, for every type and every way to name a subject in FHIR R4."""
 
 import json
 from dataclasses import dataclass
@@ -24,7 +24,7 @@ TAGGED = {"tag": [{"system": CATEGORY, "code": SENSITIVE}]}
 
 
 def about(kind: str, subject: Any, **more: Any) -> Any:
-    """A resource with the Reference `subject`; for None, without the element that has it."""
+    """Returns a resource with the Reference `subject`, or without that element if it is None."""
     liz, template = json.dumps(LIZ), TEMPLATES[kind]
     if subject is None:
         template = {name: each for name, each in template.items() if liz not in json.dumps(each)}
@@ -49,7 +49,7 @@ def owner(reference: str) -> str:
 
 
 async def write(harness: Harness, *resources: Any) -> list[str]:
-    """References to what a transaction has written."""
+    """Writes `resources` in one transaction and returns references to them."""
     reply = await harness.a.post("", transaction(*resources))
     assert reply.status == 200, reply.body
     places = [each["response"]["location"] for each in reply.document["entry"]]
@@ -63,7 +63,7 @@ def refusal(reply: Reply) -> tuple[int, str]:
 
 @dataclass
 class Known:
-    """Two patients, an encounter of Liz, and three things of the hospital."""
+    """Two patients, one of Liz's encounters, and three resources that the hospital owns."""
 
     liz: str
     bob: str
@@ -81,7 +81,7 @@ async def known(harness: Harness) -> Known:
 
 
 @pytest.mark.slow
-async def test_every_way_that_names_a_known_patient(harness: Harness, known: Known) -> None:
+async def test_accepts_every_way_to_name_a_known_patient(harness: Harness, known: Known) -> None:
     ways = (
         to(known.liz),
         to(f"Patient/{owner(known.liz)}"),
@@ -99,14 +99,14 @@ async def test_every_way_that_names_a_known_patient(harness: Harness, known: Kno
     assert len(found.resources) == len(ways)
 
 
-async def test_a_number_names_a_patient_of_the_same_bundle(harness: Harness) -> None:
+async def test_number_names_a_patient_in_the_same_bundle(harness: Harness) -> None:
     weight = about("Observation", number("Bob"))
     _, bob, made = await write(harness, patient("Liz"), patient("Bob"), weight)
     assert owner(made) == owner(bob)
 
 
 @pytest.mark.slow
-async def test_every_way_that_names_nobody_for_certain(harness: Harness, known: Known) -> None:
+async def test_rejects_every_ambiguous_subject(harness: Harness, known: Known) -> None:
     contained = {"contained": [{"resourceType": "Patient", "id": "p"}]}
     ways: list[tuple[Any, Any, tuple[int, str]]] = [
         ({"display": "Liz"}, {}, (400, "bundle.no_patient")),
@@ -120,7 +120,7 @@ async def test_every_way_that_names_nobody_for_certain(harness: Harness, known: 
     for kind in TYPES:
         for subject, more, expected in ways:
             if kind == "Binary" and more:
-                continue  # it cannot contain resources
+                continue  # a Binary cannot contain resources
             resource = about(kind, subject, **more)
             alone = await harness.a.post(f"/{kind}", resource)
             beside = await harness.a.post("", transaction(patient("New"), resource))
@@ -128,7 +128,9 @@ async def test_every_way_that_names_nobody_for_certain(harness: Harness, known: 
 
 
 @pytest.mark.slow
-async def test_nothing_clinical_becomes_the_organizations(harness: Harness, known: Known) -> None:
+async def test_clinical_resources_never_belong_to_the_organization(
+    harness: Harness, known: Known
+) -> None:
     accepted = set()
     for kind in TYPES:
         for subject in (None, *map(to, (known.device, known.location, known.group))):
@@ -143,7 +145,9 @@ async def test_nothing_clinical_becomes_the_organizations(harness: Harness, know
         assert refusal(await harness.a.post("", beside)) == (400, "bundle.no_patient")
 
 
-async def test_a_pump_is_the_hospitals_and_stays_so(harness: Harness, known: Known) -> None:
+async def test_hospital_device_cannot_be_reassigned_to_a_patient(
+    harness: Harness, known: Known
+) -> None:
     assert owner(known.device) == harness.a.gateway.submitter.owner.hex()
     await write(harness, about("Device", to(known.liz)))
     await harness.settled()
@@ -157,7 +161,7 @@ async def test_a_pump_is_the_hospitals_and_stays_so(harness: Harness, known: Kno
     assert refusal(await harness.a.put(f"/{known.group}", named)) == (422, "record.owner_changed")
 
 
-async def test_without_a_subject_a_resource_follows_its_references(
+async def test_resource_without_a_subject_follows_its_references(
     harness: Harness, known: Known
 ) -> None:
     hers = to(known.encounter)
@@ -173,7 +177,7 @@ async def test_without_a_subject_a_resource_follows_its_references(
     assert set(map(owner, made)) == {owner(known.liz)}
 
 
-async def test_without_a_subject_a_resource_follows_what_refers_to_it(
+async def test_resource_without_a_subject_follows_its_referrers(
     harness: Harness, known: Known
 ) -> None:
     order = about("MedicationRequest", to(known.liz), medicationReference=to(entry(1)))
@@ -185,7 +189,7 @@ async def test_without_a_subject_a_resource_follows_what_refers_to_it(
     assert set(map(owner, made)) == {owner(known.liz)}
 
 
-async def test_the_only_patient_of_a_bundle_gets_what_names_nobody(
+async def test_only_patient_in_a_bundle_owns_resources_without_a_subject(
     harness: Harness, known: Known
 ) -> None:
     bare = about("Observation", None)
@@ -200,7 +204,7 @@ async def test_the_only_patient_of_a_bundle_gets_what_names_nobody(
         assert refusal(reply) == (400, "bundle.no_patient")
 
 
-async def test_a_resource_about_several_patients_is_refused(harness: Harness, known: Known) -> None:
+async def test_rejects_a_resource_about_several_patients(harness: Harness, known: Known) -> None:
     both = to(known.liz), to(known.bob)
     inner = observation(known.bob, id="o")
     for resource in (
@@ -214,7 +218,7 @@ async def test_a_resource_about_several_patients_is_refused(harness: Harness, kn
         assert refusal(reply) == (400, "bundle.several_patients")
 
 
-async def test_a_binary_has_the_category_of_its_document(harness: Harness, known: Known) -> None:
+async def test_binary_takes_the_category_of_its_document(harness: Harness, known: Known) -> None:
     content = [{"attachment": {"url": entry(1)}}]
     letter = about("DocumentReference", to(known.liz), content=content)
     attached = letter | {"meta": TAGGED}, about("Binary", None)
@@ -236,11 +240,13 @@ async def test_a_binary_has_the_category_of_its_document(harness: Harness, known
     assert refusal(public) == (422, "binary.no_owner")
 
 
-async def test_a_patient_who_is_sent_again_is_updated(harness: Harness, known: Known) -> None:
+async def test_resending_a_patient_updates_it(harness: Harness, known: Known) -> None:
     again = await harness.a.post("/Patient", patient("Liz", active=True))
     assert (again.status, f"Patient/{again.document['id']}") == (200, known.liz)
     creating = await harness.a.post("/Patient", patient("Liz"), scope="system/Patient.cr")
-    assert (creating.status, creating.document) == (200, again.document), "it may not update"
+    assert (creating.status, creating.document) == (200, again.document), (
+        "this token may not update"
+    )
     assert await write(harness, patient("Liz"), patient("Liz")) == [known.liz] * 2
     assert len((await harness.a.get("/Patient?family=Liz")).resources) == 1
     (copy,) = await write(harness, patient("Liz", meta=TAGGED))
@@ -248,13 +254,13 @@ async def test_a_patient_who_is_sent_again_is_updated(harness: Harness, known: K
     assert owner(copy) == owner(known.liz)
 
 
-async def test_a_patient_with_few_details_does_not_become_two_people(harness: Harness) -> None:
+async def test_patient_with_few_details_cannot_become_two_people(harness: Harness) -> None:
     await write(harness, patient("Liz", gender="unknown"))
     two = transaction(patient("Liz"), patient("Liz", gender="male"))
     assert refusal(await harness.a.post("", two)) == (409, "patient.another_person")
 
 
-async def test_another_hospital_writes_without_consent_and_gains_nothing(
+async def test_another_hospital_can_write_without_consent_but_gains_no_access(
     harness: Harness, known: Known
 ) -> None:
     made = await harness.b.post("/Observation", observation(f"Patient/{owner(known.liz)}"))

@@ -1,5 +1,4 @@
-"""Bundles: transactions are atomic, resources are returned as sent, and entries of a batch are
-independent."""
+"""Transactions are atomic, batch entries are independent, and resources read back as sent."""
 
 from typing import Any
 
@@ -18,7 +17,7 @@ def locations(reply: Any) -> list[str]:
 
 
 def bare(resource: Any) -> Any:
-    """A resource without what the server adds, and without references."""
+    """Returns a resource without server-assigned elements and references."""
     if isinstance(resource, dict):
         return {
             name: bare(value)
@@ -30,7 +29,7 @@ def bare(resource: Any) -> Any:
 
 @needs_samples
 @pytest.mark.parametrize("name", ["Liz_Conn.json", "hospitalInformation.json"])
-async def test_every_resource_reads_back_as_it_was_written(harness: Harness, name: str) -> None:
+async def test_every_resource_reads_back_unchanged(harness: Harness, name: str) -> None:
     sent = synthea(name)
     height = harness.solo.store.tip().header.height  # type: ignore[union-attr]
     reply = await harness.a.post("", sent)
@@ -47,7 +46,7 @@ async def test_every_resource_reads_back_as_it_was_written(harness: Harness, nam
         assert "urn:uuid" not in read.body.decode()
 
 
-async def test_numbers_keep_every_digit_and_references_lead_to_ids(harness: Harness) -> None:
+async def test_keeps_digits_and_rewrites_references(harness: Harness) -> None:
     places = locations(await harness.a.post("", transaction(patient("Liz"), observation())))
     read = await harness.a.get(f"/{places[1]}")
     assert b'"value":170.1' in read.body
@@ -55,7 +54,7 @@ async def test_numbers_keep_every_digit_and_references_lead_to_ids(harness: Harn
     assert read.headers["ETag"] == 'W/"1"'
 
 
-async def test_two_patients_who_come_under_one_urn_stay_two(harness: Harness) -> None:
+async def test_two_patients_with_the_same_urn_stay_separate(harness: Harness) -> None:
     first, other, again = [
         locations(await harness.a.post("", transaction(patient("Liz", number))))[0]
         for number in ("1", "2", "1")
@@ -70,7 +69,7 @@ async def test_two_patients_who_come_under_one_urn_stay_two(harness: Harness) ->
     assert come.partition("/")[2][:32] not in owners
 
 
-async def test_a_bundle_that_half_fails_changes_nothing(harness: Harness) -> None:
+async def test_partly_invalid_transaction_changes_nothing(harness: Harness) -> None:
     height = harness.solo.store.tip()
     wrong = observation(status="imaginary")
     lost = observation(NOWHERE)
@@ -91,7 +90,7 @@ async def test_a_bundle_that_half_fails_changes_nothing(harness: Harness) -> Non
     assert (await harness.a.get("/Patient", who="service")).document["total"] == 0
 
 
-async def test_entries_of_a_batch_stand_alone(harness: Harness) -> None:
+async def test_batch_entries_are_independent(harness: Harness) -> None:
     bundle = transaction(
         patient("Liz"), {"resourceType": "Patient", "gender": "alien"}, kind="batch"
     )
@@ -117,7 +116,7 @@ async def test_entries_of_a_batch_stand_alone(harness: Harness) -> None:
     assert entries[2]["response"]["status"].startswith("404")
 
 
-async def test_what_is_there_already_is_not_made_again(harness: Harness) -> None:
+async def test_conditional_create_does_not_duplicate(harness: Harness) -> None:
     condition = {"If-None-Exist": "identifier=urn:hospital-a|Liz-1"}
     created = await harness.a.post("/Patient", patient("Liz"), headers=condition)
     assert created.status == 201, created.body
@@ -133,13 +132,13 @@ async def test_what_is_there_already_is_not_made_again(harness: Harness) -> None
     assert empty.status == 412
 
 
-async def test_a_known_patient_keeps_the_pseudonym(harness: Harness) -> None:
+async def test_known_patient_keeps_their_pseudonym(harness: Harness) -> None:
     first = locations(await harness.a.post("", transaction(patient("Liz"), observation())))
     again = locations(await harness.a.post("", transaction(patient("Liz"), observation())))
     assert {each.split("/")[1][:32] for each in (*first, *again)} == {first[0].split("/")[1][:32]}
 
 
-async def test_conditions_and_references_by_condition_inside_of_a_bundle(harness: Harness) -> None:
+async def test_resolves_conditional_references_in_a_bundle(harness: Harness) -> None:
     await harness.a.post("/Patient", patient("Liz"))
     bundle = transaction(observation("Patient?identifier=urn:hospital-a|Liz-1"))
     reply = await harness.a.post("", bundle)
@@ -150,11 +149,11 @@ async def test_conditions_and_references_by_condition_inside_of_a_bundle(harness
     assert reply.issue["expression"] == ["Bundle.entry[0].resource.subject.reference"]
 
 
-async def test_a_transaction_that_cannot_fit_is_refused_whole(harness: Harness) -> None:
+async def test_rejects_an_oversized_transaction_as_a_whole(harness: Harness) -> None:
     resources = [patient("Liz"), *(observation() for _ in range(1_000))]
     reply = await harness.a.post("", transaction(*resources))
     assert (reply.status, reply.reason) == (413, "bundle.too_many")
-    # One action more than the ledger takes: the patient is registered, too.
+    # Registering the patient adds an action, which exceeds the ledger's limit by one.
     reply = await harness.a.post("/", transaction(*resources[:512]))
     assert reply.status == 413, reply.body
     assert reply.issue["expression"] == ["Bundle"]
@@ -162,7 +161,7 @@ async def test_a_transaction_that_cannot_fit_is_refused_whole(harness: Harness) 
     assert (await harness.a.get("/Observation", who="service")).document["total"] == 0
 
 
-async def test_a_transaction_writes_or_reads(harness: Harness) -> None:
+async def test_transaction_cannot_mix_reads_and_writes(harness: Harness) -> None:
     bundle = transaction(patient("Liz"))
     bundle["entry"].append({"request": {"method": "GET", "url": "Patient"}})
     reply = await harness.a.post("", bundle)

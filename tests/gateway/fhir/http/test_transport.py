@@ -6,7 +6,7 @@ from client.wire import DISCOVERY_PATH
 from tests.gateway.http.harness import APP, Harness, patient
 
 
-async def test_responses_are_compressed_for_who_accepts_it(harness: Harness) -> None:
+async def test_compresses_responses_if_the_client_accepts_gzip(harness: Harness) -> None:
     made = await harness.a.post("/Patient", patient("Liz", address=[{"text": "x" * 2_000}]))
     for path in ("/metadata", "/Patient?name=liz", f"/Patient/{made.document['id']}"):
         plain, refused, packed = [
@@ -18,14 +18,14 @@ async def test_responses_are_compressed_for_who_accepts_it(harness: Harness) -> 
         assert plain.headers["Vary"] == packed.headers["Vary"] == "Accept-Encoding"
 
 
-async def test_head_is_a_logged_read_without_the_body(harness: Harness) -> None:
+async def test_head_is_a_logged_read_without_a_body(harness: Harness) -> None:
     owner, _ = await harness.liz()
     reply = await harness.a.ask("HEAD", f"/Patient/{owner.hex()}")
     assert (reply.status, reply.headers["ETag"], reply.body) == (200, 'W/"1"', b"")
     assert len(harness.accesses(owner)) == 1
 
 
-async def test_only_named_origins_are_allowed_and_only_for_fhir(harness: Harness) -> None:
+async def test_cors_allows_only_listed_origins_and_only_for_fhir(harness: Harness) -> None:
     root = harness.a.runner.url
     for origin, path, allowed in (
         (APP, "/Patient", True),
@@ -42,7 +42,7 @@ async def test_only_named_origins_are_allowed_and_only_for_fhir(harness: Harness
             assert "Access-Control-Allow-Credentials" not in reply.headers
 
 
-async def test_the_token_endpoint_is_found_from_the_base(harness: Harness) -> None:
+async def test_token_endpoint_is_discoverable_from_the_base_url(harness: Harness) -> None:
     below = (await harness.a.get(DISCOVERY_PATH, who=None)).document
     assert below == (await harness.a.get(harness.a.runner.url + DISCOVERY_PATH, who=None)).document
     security = (await harness.a.get("/metadata", who=None)).document["rest"][0]["security"]

@@ -1,6 +1,6 @@
-"""The searches that US Core demands (SHALL) or advises (SHOULD) of a server: all are answered.
+"""The gateway supports every search that US Core requires (SHALL) or recommends (SHOULD).
 
-Where each parameter looks is written here by hand, so that it checks the generated definitions.
+Each parameter's path is written by hand here, as a check on the generated definitions.
 """
 
 import json
@@ -18,7 +18,7 @@ TERMINOLOGY = "http://terminology.hl7.org/CodeSystem"
 
 
 class Case(NamedTuple):
-    """A search for `asked` finds the value `right` at `path`, and not the value `wrong`."""
+    """A search for `asked` must match the value `right` at `path`, but not the value `wrong`."""
 
     path: str
     asked: str
@@ -124,7 +124,7 @@ def put(kind: str, into: dict[str, Any], path: str, value: Any) -> None:
 
 
 def made(kind: str, cases: dict[str, Case], differing: str, subject: str) -> dict[str, Any]:
-    """A resource that matches all `cases` except the one named `differing`."""
+    """Returns a resource that matches all `cases` except the one named `differing`."""
     found = json.loads(json.dumps(ABOUT_LIZ.get(kind, {})).replace(LIZ["reference"], subject))
     for name, case in cases.items():
         put(kind, found, case.path, case.wrong if name == differing else case.right)
@@ -139,7 +139,7 @@ async def created(harness: Harness, *resources: Any) -> list[str]:
 
 @pytest.mark.long
 @pytest.mark.skipif(not SEARCHES.exists(), reason="needs the sample data")
-async def test_each_search_finds_what_matches_and_nothing_else(harness: Harness) -> None:
+async def test_each_search_finds_exactly_its_matches(harness: Harness) -> None:
     searches = json.loads(SEARCHES.read_bytes())
     assert len(searches) == 110
     liz, bob = await created(harness, patient("Liz"), patient("Bob"))

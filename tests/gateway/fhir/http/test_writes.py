@@ -1,9 +1,9 @@
-"""Creating, updating and deleting one resource, and the response that the client prefers."""
+"""Creating, updating and deleting a single resource."""
 
 from tests.gateway.http.harness import Harness, observation, patient
 
 
-async def test_create_answers_where_it_is(harness: Harness) -> None:
+async def test_create_returns_location_and_version(harness: Harness) -> None:
     reply = await harness.a.post("/Patient", patient("Liz"))
     assert reply.status == 201
     assert reply.headers["ETag"] == 'W/"1"'
@@ -12,7 +12,7 @@ async def test_create_answers_where_it_is(harness: Harness) -> None:
     assert reply.document["meta"]["versionId"] == "1"
 
 
-async def test_the_client_says_how_much_comes_back(harness: Harness) -> None:
+async def test_prefer_header_selects_the_response_body(harness: Harness) -> None:
     minimal = await harness.a.post("/Patient", patient("A"), headers={"Prefer": "return=minimal"})
     assert (minimal.status, minimal.body) == (201, b"")
     assert "Location" in minimal.headers
@@ -22,7 +22,7 @@ async def test_the_client_says_how_much_comes_back(harness: Harness) -> None:
     assert (said.status, said.document["resourceType"]) == (201, "OperationOutcome")
 
 
-async def test_update_makes_the_next_version_on_top_of_the_one_that_is_named(
+async def test_update_creates_the_next_version_and_honors_if_match(
     harness: Harness,
 ) -> None:
     made = (await harness.a.post("/Patient", patient("Liz"))).document
@@ -41,14 +41,14 @@ async def test_update_makes_the_next_version_on_top_of_the_one_that_is_named(
     assert [each["meta"]["versionId"] for each in found.resources] == ["3"]
 
 
-async def test_update_does_not_create_and_needs_its_id(harness: Harness) -> None:
+async def test_update_needs_a_matching_id_and_cannot_create_a_server_id(harness: Harness) -> None:
     unknown = await harness.a.put(f"/Patient/{'1' * 64}", {**patient("Liz"), "id": "1" * 64})
     assert (unknown.status, unknown.reason) == (405, "fhir.update_as_create")
     other = await harness.a.put(f"/Patient/{'1' * 64}", patient("Liz"))
     assert (other.status, other.issue["expression"]) == (400, ["Patient.id"])
 
 
-async def test_a_record_never_changes_its_patient(harness: Harness) -> None:
+async def test_record_cannot_change_its_patient(harness: Harness) -> None:
     liz = (await harness.a.post("/Patient", patient("Liz"))).document
     ann = (await harness.a.post("/Patient", patient("Ann"))).document
     made = await harness.a.post("/Observation", observation(f"Patient/{liz['id']}"))
@@ -59,7 +59,7 @@ async def test_a_record_never_changes_its_patient(harness: Harness) -> None:
     assert reply.issue["expression"] == ["Observation.subject.reference"]
 
 
-async def test_delete_marks_it_as_entered_in_error(harness: Harness) -> None:
+async def test_delete_marks_the_resource_as_entered_in_error(harness: Harness) -> None:
     made = (await harness.a.post("/Patient", patient("Liz"))).document
     path = f"/Patient/{made['id']}"
     stale = await harness.a.delete(path, headers={"If-Match": 'W/"7"'})
@@ -79,13 +79,13 @@ async def test_delete_marks_it_as_entered_in_error(harness: Harness) -> None:
     assert [each["request"]["method"] for each in history["entry"]] == ["DELETE", "POST"]
 
 
-async def test_only_its_author_changes_a_record(harness: Harness) -> None:
+async def test_only_the_author_can_change_a_record(harness: Harness) -> None:
     made = (await harness.a.post("/Patient", patient("Liz"))).document
     reply = await harness.b.put(f"/Patient/{made['id']}", made)
     assert (reply.status, reply.reason) == (403, "record.not_author")
 
 
-async def test_what_is_wrong_with_a_resource_is_named(harness: Harness) -> None:
+async def test_reports_the_invalid_elements(harness: Harness) -> None:
     reply = await harness.a.post("/Patient", patient("Liz", gender="alien", colour="red"))
     assert reply.status == 422
     places = {each for issue in reply.document["issue"] for each in issue["expression"]}

@@ -1,4 +1,4 @@
-"""A small index of resources with short names, and searches as a client writes them."""
+"""A small search index whose resources have short names, queried in URL syntax."""
 
 import json
 from collections.abc import Iterable
@@ -17,7 +17,7 @@ NOW_MS = 1_700_000_000_000
 
 
 def named(name: str) -> bytes:
-    """The 16-byte id for a name."""
+    """Returns the 16-byte id for a name."""
     return sha256(name.encode()).digest()[:16]
 
 
@@ -28,7 +28,7 @@ EVERYTHING = Sees(lambda owner, category, author: True)
 
 
 def value(resource: dict[str, Any]) -> dict[str, Value]:
-    """A resource as the gateway parses it: numbers keep their original text."""
+    """Parses a resource as the gateway does, so that numbers keep their text."""
     read = parse(json.dumps(resource).encode())
     assert isinstance(read, dict)
     return read
@@ -39,7 +39,7 @@ def query_of(resource_type: str, text: str = "", **options: Any) -> Query:
 
 
 class Archive:
-    """Resources have short names; results are given as these names."""
+    """An index that stores resources under short names and returns results as those names."""
 
     def __init__(self, database: Database) -> None:
         self.index = Stored(database, HOSPITAL_A)
@@ -59,7 +59,7 @@ class Archive:
         record_id: str | None = None,
         **elements: Any,
     ) -> str:
-        """Creates or updates `name`; returns the FHIR id."""
+        """Creates or updates `name`, and returns its FHIR id."""
         record = self.records.setdefault(name, owner + named(name))
         self._names[record] = name
         before = self.index.version(record) or 0
@@ -83,7 +83,7 @@ class Archive:
         return [self._names[each] for each in records]
 
     def search(self, resource_type: str, text: str = "", visible: Sees = EVERYTHING) -> list[str]:
-        """The names of the matches on the first page, in order."""
+        """Returns the names of the matches on the first page, in order."""
         return self.names(self.ask(resource_type, text, visible).matches)
 
     def found(self, resource_type: str, text: str = "") -> set[str]:

@@ -1,4 +1,4 @@
-"""One database of each engine for a module: `Stored` empties it."""
+"""One database per engine and test module. `Stored` empties it for each test."""
 
 from collections.abc import Iterator
 from contextlib import closing
@@ -18,7 +18,7 @@ def database(request: pytest.FixtureRequest) -> Iterator[Database]:
 
 @pytest.fixture(params=["by lists", "one by one"])
 def way(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> str:
-    """Each criterion in both of its forms: as the list that is read, and as a condition."""
+    """Runs a test twice: with criteria evaluated as index lists, and as per-row conditions."""
     if request.param == "one by one":
         monkeypatch.setattr(Conditions, "source", lambda *_: None)
     return str(request.param)

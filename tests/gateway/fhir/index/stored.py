@@ -1,4 +1,4 @@
-"""An index in a database, with a transaction for each call and permissions as functions."""
+"""A database-backed index that uses one transaction per call and functions as permissions."""
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
@@ -13,14 +13,14 @@ from gateway.fhir.model.search.query import Query
 
 
 class Sees(NamedTuple):
-    """What a reader sees: by owner, category and author, and by record."""
+    """A reader's permissions, by (owner, category, author) and by record."""
 
     group: Callable[[bytes, bytes, bytes], bool]
     record: Callable[[bytes], bool] | None = None
 
 
 class Stored:
-    """Starts empty, whatever `database` has."""
+    """An index that starts empty, whatever `database` contained before."""
 
     def __init__(self, database: Database, organization: bytes = b"") -> None:
         self.database = database
@@ -49,7 +49,7 @@ class Stored:
         return known[record].version if known else None
 
     def sizes(self) -> dict[str, int]:
-        """The number of rows in each table."""
+        """Returns the number of rows in each table."""
         with self.database.reading() as rows:
             return {each: rows.value(f"SELECT count(*) FROM {each}") for each in TABLES}
 

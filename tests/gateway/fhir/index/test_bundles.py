@@ -1,4 +1,4 @@
-"""Five real bundles: every resource is found by each of its values."""
+"""Every resource in five real bundles can be found by each of its values."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -36,7 +36,7 @@ class Loaded:
     index: Stored
     entries: dict[bytes, Entry]
     records: dict[str, bytes]
-    """By their ids in the file."""
+    """The indexed resources, by their ids in the file."""
 
 
 @pytest.fixture(scope="module")
@@ -75,9 +75,9 @@ def _escaped(text: str) -> str:
 
 
 def _queries(entry: Entry, parameter: Parameter) -> Iterator[str]:
-    """A query for each value of `entry`, with each modifier and prefix."""
+    """Yields a query for each value of `entry`, with each modifier and prefix."""
     if parameter.kind == "composite":
-        return  # It has no values of its own.
+        return  # A composite has no values of its own.
     yield from _token_queries(entry, parameter.name)
     yield from _string_queries(entry, parameter)
     yield from _range_queries(entry, parameter.name)
@@ -100,7 +100,7 @@ def _token_queries(entry: Entry, name: str) -> Iterator[str]:
 def _string_queries(entry: Entry, parameter: Parameter) -> Iterator[str]:
     name = parameter.name
     if parameter.phonetic:
-        # The entry has the sounds; clients send names.
+        # The entry has Soundex codes, but clients send names.
         for text in entry.strings.get("family", entry.strings.get("name", ()))[:1]:
             yield f"{name}={_escaped(text)}"
         return
@@ -126,7 +126,7 @@ def _range_queries(entry: Entry, name: str) -> Iterator[str]:
 
 
 @pytest.mark.long
-def test_every_resource_is_found_by_each_of_its_values(loaded: Loaded, way: str) -> None:
+def test_finds_every_resource_by_each_of_its_values(loaded: Loaded, way: str) -> None:
     wanted: dict[tuple[str, str], set[bytes]] = {}
     for record, entry in loaded.entries.items():
         for parameter in parameters_of(entry.type).values():
@@ -135,7 +135,7 @@ def test_every_resource_is_found_by_each_of_its_values(loaded: Loaded, way: str)
     assert len(wanted) > 2_000
     for (resource_type, text), records in wanted.items():
         if way == "one by one" and sha256(text.encode()).digest()[0] % 8:
-            continue  # what is found one by one takes long: an eighth of it
+            continue  # per-row conditions are slow, so sample one in eight
         found = set(_all(loaded.index, resource_type, text))
         assert records <= found, (resource_type, text)
 
@@ -152,7 +152,7 @@ def _all(index: Stored, resource_type: str, text: str) -> Iterator[bytes]:
 
 
 @pytest.mark.parametrize("name", PATIENTS)
-def test_a_patient_has_what_the_bundle_has(loaded: Loaded, name: str) -> None:
+def test_patient_compartment_matches_the_bundle(loaded: Loaded, name: str) -> None:
     owner = named(name)
     mine = {each for each in loaded.entries if each[:16] == owner}
     patient = next(each for each in mine if loaded.entries[each].type == "Patient")
@@ -165,7 +165,7 @@ def test_a_patient_has_what_the_bundle_has(loaded: Loaded, name: str) -> None:
                 assert set(_all(loaded.index, each, spelling)) == own
 
 
-def test_what_the_bundles_say_of_each_other(loaded: Loaded) -> None:
+def test_follows_references_between_bundles(loaded: Loaded) -> None:
     liz = f"patient={named('Liz_Conn').hex()}"
     find = loaded.index.find
     page = find(query_of("Encounter", f"{liz}&_include=Encounter:practitioner"), EVERYTHING)
@@ -183,7 +183,7 @@ def test_what_the_bundles_say_of_each_other(loaded: Loaded) -> None:
     assert loaded.records["Liz_Conn/ee9f8dd8-72d2-4769-8020-89e504b1504b"] in has.matches
 
 
-def test_an_entry_is_small(loaded: Loaded) -> None:
+def test_index_entries_are_small(loaded: Loaded) -> None:
     sizes = [len(ENTRY.encode(each)) for each in loaded.entries.values()]
     assert sum(sizes) / len(sizes) < 1_200
     assert not any(each.cut for each in loaded.entries.values())

@@ -55,7 +55,7 @@ def paged(archive: Archive, text: str, *types: str, position: Position | None = 
             return found
 
 
-def test_many_matches_are_counted_on_request(
+def test_large_totals_are_counted_only_on_request(
     archive: Archive, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(search, "TOTAL_MAX", 7)
@@ -68,7 +68,7 @@ def test_many_matches_are_counted_on_request(
         assert archive.ask("Observation", text).total == 8
 
 
-def test_many_matches_are_not_sorted_by_a_code(
+def test_rejects_sorting_many_matches_by_a_code(
     archive: Archive, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(matches, "SORTED_ENTRIES_MAX", 7)
@@ -84,7 +84,7 @@ def test_many_matches_are_not_sorted_by_a_code(
     "sort",
     ["-_lastUpdated", "_lastUpdated", "date", "-date,value-string", "-_id", "status,-date"],
 )
-def test_pages_make_the_whole_also_if_the_last_match_is_gone(archive: Archive, sort: str) -> None:
+def test_pages_are_complete_even_if_the_last_match_is_gone(archive: Archive, sort: str) -> None:
     whole, text = archive.search("Observation", f"_sort={sort}"), f"_sort={sort}&_count=2"
     assert paged(archive, text) == whole
     position = archive.ask("Observation", text).next
@@ -93,7 +93,7 @@ def test_pages_make_the_whole_also_if_the_last_match_is_gone(archive: Archive, s
     assert paged(archive, text, position=position) == whole[2:]
 
 
-def test_several_types_are_one_list(archive: Archive) -> None:
+def test_merges_several_types_into_one_list(archive: Archive) -> None:
     before = archive.search("Observation")
     archive.put("first", "Condition", at_ms=NOW_MS - 1)
     archive.put("last", "Condition", at_ms=NOW_MS + 9)
@@ -105,7 +105,7 @@ def test_several_types_are_one_list(archive: Archive) -> None:
     assert paged(archive, "_count=2&_sort=_id", *types) == by_id
 
 
-def test_ids_that_collide_lose_nothing_and_show_in_no_token(
+def test_colliding_ids_lose_nothing_and_never_appear_in_tokens(
     database: Database, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(Keys, "place", lambda _, record, at_ms: first_id(at_ms + 1) - 4)
@@ -122,7 +122,7 @@ def test_ids_that_collide_lose_nothing_and_show_in_no_token(
     assert pages[0] == pages[1]
 
 
-def test_history_has_each_visible_version_once(archive: Archive) -> None:
+def test_history_lists_each_visible_version_once(archive: Archive) -> None:
     archive.put("bob", "Observation", BOB)
     archive.put("bob", "Observation", BOB, at_ms=NOW_MS + 5)
     archive.put("o0", "Observation", at_ms=NOW_MS + 5)
@@ -155,14 +155,14 @@ def test_history_has_each_visible_version_once(archive: Archive) -> None:
     assert not any(archive.index.sizes().values())
 
 
-def test_a_new_group_reaches_every_row(archive: Archive) -> None:
+def test_regrouping_updates_every_row(archive: Archive) -> None:
     with archive.index.database.writing() as rows:
         archive.index.index.regroup(rows, LIZ, GENERAL, HOSPITAL_A, 77)
         for table in ("resource", *LISTS):
             assert rows.all(f"SELECT DISTINCT grp FROM {table}") == [(77,)], table
 
 
-def test_no_author_captures_a_reference_by_choosing_an_id(archive: Archive, way: str) -> None:
+def test_author_cannot_hijack_a_reference_by_choosing_an_id(archive: Archive, way: str) -> None:
     visit = archive.put("visit", "Encounter", id="v", status="finished")
     for reference in ("urn:uuid:v", "Encounter/v", f"Encounter/{visit}"):
         archive.put(reference, "Condition", encounter={"reference": reference})
@@ -183,7 +183,7 @@ _INCOMPRESSIBLE = "".join(map(chr, Random(1).sample(range(0x20000, 0x2A000), 512
     ["a\0b", "x' OR 1=1 --", "%s?%_", "\U0010ffff\U0010ffff", "\ufdfa" * 512, _INCOMPRESSIBLE],
     ids=["nul", "quote", "marks", "last", "expanding", "wide"],
 )
-def test_any_text_is_stored_and_found(database: Database, way: str, text: str) -> None:
+def test_stores_and_finds_any_text(database: Database, way: str, text: str) -> None:
     archive = Archive(database)
     for name, each in (("odd", text), ("plain", "plain")):
         values: dict[str, Any] = {
@@ -198,7 +198,7 @@ def test_any_text_is_stored_and_found(database: Database, way: str, text: str) -
         assert archive.found("Patient", f"{name}={quote(text)}&_sort=name") == {"odd"}, name
 
 
-def test_thousands_of_values_and_extreme_ones_are_indexed(archive: Archive) -> None:
+def test_indexes_thousands_of_values_and_extreme_values(archive: Archive) -> None:
     numbers = [1e300, -1e300, 1e-300, *range(2_000)]
     components = [{"valueQuantity": {"value": each}} for each in numbers]
     archive.put("many", "Observation", component=components, effectivePeriod={"start": "0001"})
@@ -208,7 +208,7 @@ def test_thousands_of_values_and_extreme_ones_are_indexed(archive: Archive) -> N
     assert archive.found("Observation", dates) == {"many"}
 
 
-def test_a_large_query_is_answered_or_too_costly(archive: Archive, way: str) -> None:
+def test_large_query_succeeds_or_is_too_costly(archive: Archive, way: str) -> None:
     years = ",".join(str(1900 + each) for each in range(128))
     assert len(archive.found("Observation", "&".join([f"date={years}"] * 8))) == 5
     systems = ",".join(f"s{each}|c" for each in range(128))
@@ -228,6 +228,6 @@ _DECIMALS = st.builds(
 
 
 @given(_DECIMALS, _DECIMALS)
-def test_numbers_as_texts_keep_their_order(one: Decimal, other: Decimal) -> None:
+def test_sortable_numbers_keep_their_order(one: Decimal, other: Decimal) -> None:
     assert (sortable(one) < sortable(other)) == (one < other)
     assert sortable(one) == sortable(one.normalize())

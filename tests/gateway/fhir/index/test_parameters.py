@@ -1,4 +1,4 @@
-"""Every generated parameter finds its values; composites, `:of-type` and `phonetic`."""
+"""Every generated search parameter finds its values, including composites and modifiers."""
 
 from typing import Any
 
@@ -43,7 +43,7 @@ SAMPLES: dict[str, Any] = {
 
 
 def holding(kind: str, path: Path, depth: int = 0) -> Any:
-    """An object with a value at `path`, shaped as the validator's definitions say."""
+    """Returns an object with a value at `path`, structured according to the type definitions."""
     if depth == len(path.elements):
         return SAMPLES[kind] | dict([path.where]) if path.where else SAMPLES[kind]
     element = type_definition(kind).elements[path.elements[depth]]
@@ -51,7 +51,7 @@ def holding(kind: str, path: Path, depth: int = 0) -> Any:
     return {element.name: [inner] if element.many else inner}
 
 
-def test_every_path_of_every_parameter_gives_a_value() -> None:
+def test_every_path_of_every_parameter_yields_a_value() -> None:
     for kind in TYPES:
         for parameter in parameters_of(kind).values():
             for path in parameter.paths:
@@ -66,7 +66,7 @@ def test_every_path_of_every_parameter_gives_a_value() -> None:
                 assert any(parameter.name in each for each in kept), (kind, path)
 
 
-def test_both_parts_of_a_composite_match_in_the_same_element(database: Database) -> None:
+def test_both_parts_of_a_composite_must_match_in_the_same_element(database: Database) -> None:
     archive = Archive(database)
     archive.put("high", "Observation", component=[measured("sys", 150), measured("dia", 80)])
     archive.put("turned", "Observation", component=[measured("sys", 80), measured("dia", 150)])
@@ -95,7 +95,7 @@ def test_both_parts_of_a_composite_match_in_the_same_element(database: Database)
     assert archive.found("Patient", f"{has}=sys$151") == set()
 
 
-def test_a_document_is_found_by_how_it_relates_to_another(database: Database) -> None:
+def test_finds_a_document_by_its_relationship_to_another(database: Database) -> None:
     archive = Archive(database)
     old, other = (archive.put(each, "DocumentReference") for each in ("old", "other"))
     relations = [
@@ -107,7 +107,7 @@ def test_a_document_is_found_by_how_it_relates_to_another(database: Database) ->
     assert archive.found("DocumentReference", f"relationship={other}$replaces") == set()
 
 
-def test_type_and_value_belong_to_the_same_identifier(database: Database) -> None:
+def test_type_and_value_must_belong_to_the_same_identifier(database: Database) -> None:
     archive = Archive(database)
     for name, numbers in (("a", {"MR": "1", "SS": "2"}), ("b", {"MR": "2", "SS": "3"})):
         identifiers = [{"type": concept(kind), "value": each} for kind, each in numbers.items()]
@@ -117,7 +117,7 @@ def test_type_and_value_belong_to_the_same_identifier(database: Database) -> Non
     assert archive.found("Patient", "identifier:of-type=urn:s|MR|3,urn:s|SS|2") == {"a"}
 
 
-def test_names_are_found_by_their_sound(database: Database) -> None:
+def test_finds_names_phonetically(database: Database) -> None:
     coded = soundex_codes("Ashcraft Tymczak Pfister Honeyman O'Hara 王")
     assert coded == ["a261", "t522", "p236", "h555", "o600", "王"]
     archive = Archive(database)
@@ -127,7 +127,7 @@ def test_names_are_found_by_their_sound(database: Database) -> None:
     assert archive.found("Patient", "phonetic=Anne Mayr") == {"ann"}
 
 
-def test_a_canonical_is_found_with_and_without_its_version(database: Database) -> None:
+def test_finds_a_canonical_with_and_without_its_version(database: Database) -> None:
     archive = Archive(database)
     archive.put("a", "QuestionnaireResponse", questionnaire="urn:q|1")
     archive.put("b", "QuestionnaireResponse", questionnaire="urn:q|2")
@@ -135,7 +135,7 @@ def test_a_canonical_is_found_with_and_without_its_version(database: Database) -
     assert archive.found("QuestionnaireResponse", "questionnaire=urn:q|2") == {"b"}
 
 
-def test_the_largest_queries_are_answered(database: Database) -> None:
+def test_answers_the_largest_allowed_queries(database: Database) -> None:
     archive = Archive(database)
     archive.put("a", "Observation", **measured("c63", 1))
     values = ",".join(f"c{each}$1" for each in range(64))
@@ -161,13 +161,13 @@ def test_the_largest_queries_are_answered(database: Database) -> None:
         ("Patient", "phonetic:exact=a", "unsupported"),
     ],
 )
-def test_wrong_values_are_refused(kind: str, text: str, code: str) -> None:
+def test_rejects_invalid_values(kind: str, text: str, code: str) -> None:
     with pytest.raises(SearchProblem) as refused:
         query_of(kind, text)
     assert refused.value.code == f"search.{code}"
 
 
-def test_an_entry_fits_whatever_the_resource_has() -> None:
+def test_entry_fits_the_size_limit_for_any_resource() -> None:
     wide = "\U00020000" * 512
     one = dict.fromkeys(("system", "code", "display", "reference", "unit", "value"), wide)
     one |= {"identifier": dict(one), "type": concept(wide, wide)}

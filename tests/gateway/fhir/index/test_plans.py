@@ -1,4 +1,4 @@
-"""Searches use the intended index, whatever the engine believes about its tables."""
+"""Searches use the intended database index, regardless of table statistics."""
 
 import re
 from collections.abc import Iterator, Sequence
@@ -25,7 +25,7 @@ INDEXES = {
     "dates_pkey": "PRIMARY KEY (id=?",
     "resource_pkey": "INTEGER PRIMARY KEY (rowid=?",
 }
-"""How SQLite shows the indexes that only PostgreSQL names."""
+"""SQLite's descriptions of the indexes that only PostgreSQL gives a name."""
 IN_ORDER = {
     f"Observation?code={LOINC}|7-0": "terms_pkey",
     "Observation?code=7-0": "terms_pkey",
@@ -34,7 +34,7 @@ IN_ORDER = {
     "Observation?_lastUpdated=gt2023-11-14T22:13:25Z&_sort=_lastUpdated": "terms_pkey",
     "Patient?identifier=1": "terms_pkey",
 }
-"""These read one page of a list, and sort nothing."""
+"""Searches that read one page of a list and need no sorting."""
 SEARCHES = IN_ORDER | {
     f"Observation?patient={pseudonym(1).hex()}&date=gt2001&_sort=-date": "refers_pkey dates_pkey",
     "Patient?family=family001": "texts_value",
@@ -46,7 +46,7 @@ SEARCHES = IN_ORDER | {
 
 
 class Explaining:
-    """Notes the plan of each statement."""
+    """Records the query plan of each statement."""
 
     def __init__(self, rows: Rows, engine: str) -> None:
         self.rows = rows
@@ -61,7 +61,7 @@ class Explaining:
 
 @pytest.fixture(scope="module", params=[0, 12], ids=["empty", "full"])
 def stored(request: pytest.FixtureRequest, database: Database) -> Iterator[Stored]:
-    # A database of its own: what another test left behind would change the estimates.
+    # Use a separate database, because rows left by another test would change the estimates.
     with closing(new_database(database.engine)) as own:
         yield filled(own, request.param)
 
@@ -83,7 +83,7 @@ def filled(database: Database, patients: int) -> Stored:
 
 
 def plan_of_page(stored: Stored, url: str) -> str:
-    """Also checks that no statement of the search reads a whole table."""
+    """Returns the plan of the page query, after checking that no statement scans a whole table."""
     with stored.database.reading() as rows:
         noted = Explaining(rows, stored.database.engine)
         search = Search(
@@ -103,13 +103,13 @@ def assert_uses(stored: Stored, plan: str, indexes: str) -> None:
 
 
 @pytest.mark.parametrize("url", SEARCHES)
-def test_the_plan_names_the_expected_index(stored: Stored, url: str) -> None:
+def test_plan_uses_the_expected_index(stored: Stored, url: str) -> None:
     plan = plan_of_page(stored, url)
     assert_uses(stored, plan, SEARCHES[url])
     assert url not in IN_ORDER or not re.search("Sort|FOR ORDER BY", plan), plan
 
 
-def test_with_a_long_inner_list_has_begins_at_the_patients(
+def test_has_starts_from_the_patients_if_the_inner_list_is_long(
     stored: Stored, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(matches, "PROBED_ROWS_MAX", 0)

@@ -1,4 +1,4 @@
-"""Searches as a clinician's system makes them, parameter by parameter."""
+"""Typical searches by a clinical system, one parameter at a time."""
 
 import pytest
 
@@ -25,8 +25,8 @@ def coded(code: str, system: str = LOINC, display: str = "") -> dict[str, object
 
 @pytest.fixture
 def archive(database: Database, way: str) -> Archive:
-    """Liz has an encounter with two findings and a condition; Bob has one finding. Doctor Who and
-    the hospital are hospital A's own records."""
+    """Liz has an encounter with two observations and a condition, and Bob has one observation. The
+    doctor and the clinic are hospital A's own records."""
     made = Archive(database)
     made.put(
         "liz",
@@ -128,7 +128,7 @@ def archive(database: Database, way: str) -> Archive:
         ("value-quantity=gt1%7Curn:x%7Ccm", set()),
         ("date=2012-08-10", {"height"}),
         ("date=2012-08-10T20:37:06Z", {"height"}),
-        ("date=2012-08-10T22:37:06+02:00", {"height"}),  # the plus comes as a blank
+        ("date=2012-08-10T22:37:06+02:00", {"height"}),  # the plus sign arrives as a space
         ("date=2012-08-10T22:37:06%2B02:00", {"height"}),
         ("date=2012-08-10T22:37:06Z", set()),
         ("date=2013", {"weight"}),
@@ -159,7 +159,7 @@ def archive(database: Database, way: str) -> Archive:
         ("_lastUpdated=gt2023-11-14", set()),
     ],
 )
-def test_observations(archive: Archive, text: str, names: set[str]) -> None:
+def test_observation_searches(archive: Archive, text: str, names: set[str]) -> None:
     assert archive.found("Observation", text) == names
 
 
@@ -195,11 +195,11 @@ def test_observations(archive: Archive, text: str, names: set[str]) -> None:
         ("_has:Encounter:patient:_has:Condition:encounter:code=195967001", {"liz"}),
     ],
 )
-def test_patients(archive: Archive, text: str, names: set[str]) -> None:
+def test_patient_searches(archive: Archive, text: str, names: set[str]) -> None:
     assert archive.found("Patient", text) == names
 
 
-def test_a_record_is_its_owners_whatever_it_says(archive: Archive) -> None:
+def test_record_belongs_to_its_owner_regardless_of_its_subject(archive: Archive) -> None:
     archive.put("stray", "Observation", code=coded("x"), subject={"reference": "Patient/nobody"})
     liz = archive.records["liz"].hex()
     assert archive.found("Observation", f"patient=Patient/{liz}") == {"height", "weight", "stray"}
@@ -212,8 +212,8 @@ def test_a_record_is_its_owners_whatever_it_says(archive: Archive) -> None:
     assert archive.found("Condition", f"encounter={visit}") == {"asthma"}
 
 
-def test_other_hospitals_ids_mean_nothing_here(archive: Archive) -> None:
-    """ "Encounter/visit-1" is an id of hospital A only; others may name its UUIDs."""
+def test_author_chosen_ids_do_not_apply_to_other_hospitals(archive: Archive) -> None:
+    """The id in "Encounter/visit-1" is local to hospital A, but others may use its UUIDs."""
     archive.put("b1", "Condition", author=HOSPITAL_B, encounter={"reference": "Encounter/visit-1"})
     archive.put("b2", "Condition", author=HOSPITAL_B, encounter={"reference": "urn:uuid:visit-1"})
     archive.put("b3", "Condition", BOB, encounter={"reference": "urn:uuid:visit-1"})
@@ -222,7 +222,7 @@ def test_other_hospitals_ids_mean_nothing_here(archive: Archive) -> None:
     assert archive.found("Condition", "asserter.name=who") == set()
 
 
-def test_includes(archive: Archive) -> None:
+def test_includes_and_revincludes(archive: Archive) -> None:
     ask = archive.included
     assert ask("Observation", "code=8302-2&_include=Observation:encounter") == {"visit"}
     assert ask("Observation", "code=8302-2&_include=*") == {"visit", "liz"}
@@ -240,7 +240,9 @@ def test_includes(archive: Archive) -> None:
     assert archive.names(page.included) == ["liz", "asthma"]
 
 
-def test_a_page_takes_only_so_much_along(archive: Archive, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_included_resources_are_limited_per_page(
+    archive: Archive, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(search_module, "INCLUDED_MAX", 2)
     page = archive.ask("Patient", "name=conn&_revinclude=Observation:patient")
     assert len(page.included) == 2
@@ -251,7 +253,7 @@ def test_a_page_takes_only_so_much_along(archive: Archive, monkeypatch: pytest.M
     assert page.truncated
 
 
-def test_order(archive: Archive) -> None:
+def test_sort_order(archive: Archive) -> None:
     search = archive.search
     assert search("Observation", "_sort=date") == ["pressure", "height", "weight"]
     assert search("Observation", "_sort=-date") == ["weight", "height", "pressure"]
@@ -260,7 +262,7 @@ def test_order(archive: Archive) -> None:
     assert search("Observation", "_sort=status,-date") == ["height", "pressure", "weight"]
     assert search("Patient", "_sort=-name") == ["liz", "bob"]
     assert search("Patient", "_sort=birthdate") == ["liz", "bob"]
-    assert search("Patient", "_sort=-birthdate") == ["liz", "bob"], "what has none comes last"
+    assert search("Patient", "_sort=-birthdate") == ["liz", "bob"], "missing values sort last"
     ids = sorted(archive.records[each] for each in ("height", "weight", "pressure"))
     assert search("Observation", "_sort=_id") == archive.names(ids)
     archive.put("height", "Observation", at_ms=NOW_MS + 1)
@@ -268,7 +270,7 @@ def test_order(archive: Archive) -> None:
     assert search("Observation", "_sort=_lastUpdated")[-1] == "height"
 
 
-def test_pages_fit_together_while_others_write(database: Database) -> None:
+def test_pages_stay_consistent_during_concurrent_writes(database: Database) -> None:
     archive = Archive(database)
     for number in range(7):
         archive.put(f"n{number}", "Condition", at_ms=NOW_MS + number, code=coded(f"c{number}"))
@@ -289,7 +291,7 @@ def test_pages_fit_together_while_others_write(database: Database) -> None:
     assert whole.total == 7
 
 
-def test_only_the_current_version_is_found(archive: Archive) -> None:
+def test_finds_only_the_current_version(archive: Archive) -> None:
     record = archive.records["height"]
     archive.put("height", "Observation", code=coded("new"), status="amended")
     assert archive.index.version(record) == 2
@@ -300,7 +302,7 @@ def test_only_the_current_version_is_found(archive: Archive) -> None:
     assert archive.found("Observation", "status=amended") == set()
 
 
-def test_everything_of_a_patient(archive: Archive) -> None:
+def test_lists_all_records_of_a_patient(archive: Archive) -> None:
     everyone = Sees(lambda owner, category, author: True)
     own = archive.names(archive.index.compartment(LIZ, everyone))
     assert own[0] == "liz"
@@ -313,7 +315,7 @@ def test_everything_of_a_patient(archive: Archive) -> None:
     assert "weight" not in archive.names(archive.index.compartment(LIZ, general))
 
 
-def test_what_is_hidden_is_in_no_chain(archive: Archive) -> None:
+def test_chains_ignore_hidden_resources(archive: Archive) -> None:
     nobody = Sees(
         lambda owner, category, author: True, lambda record: record != archive.records["liz"]
     )
@@ -326,7 +328,7 @@ def test_what_is_hidden_is_in_no_chain(archive: Archive) -> None:
     }
 
 
-def test_what_is_hidden_leads_nowhere_and_is_led_to_from_nowhere(archive: Archive) -> None:
+def test_references_to_and_from_hidden_resources_are_not_followed(archive: Archive) -> None:
     general = Sees(lambda owner, category, author: category == GENERAL)
     assert archive.search("Patient", "_has:Observation:patient:code=29463-7", general) == []
     assert archive.included("Patient", "name=conn&_revinclude=Observation:patient", general) == {
@@ -340,10 +342,10 @@ def test_what_is_hidden_leads_nowhere_and_is_led_to_from_nowhere(archive: Archiv
     assert set(archive.search("Observation", f"patient={hidden.hex()}", others)) == {
         "height",
         "weight",
-    }, "what cannot be seen cannot be told from a Patient that is not there"
+    }, "a hidden Patient must look the same as a missing one"
 
 
-def test_what_the_ledger_keeps_is_found_for_one_request(database: Database) -> None:
+def test_searches_ledger_resources_in_a_temporary_index(database: Database) -> None:
     archive = Archive(database)
     consent = archive.put(
         "consent",

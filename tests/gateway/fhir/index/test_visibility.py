@@ -1,5 +1,4 @@
-"""Hidden records have no influence on results: the result is the same as from an index that never
-contained them."""
+"""Hidden records never affect results, which equal those of an index that never had them."""
 
 from dataclasses import dataclass
 from typing import Any
@@ -50,7 +49,7 @@ RECORDS = _records()
 
 
 def references(*types: str) -> st.SearchStrategy[dict[str, str]]:
-    """References to these types, in all forms."""
+    """Generates references to these types, in every form."""
     return st.one_of(
         st.sampled_from(types).map(lambda each: f"urn:uuid:{NAMES[each]}"),
         st.sampled_from(types).map(lambda each: f"{each}/{NAMES[each]}"),
@@ -175,7 +174,7 @@ _ASKED: dict[str, tuple[str, ...]] = {
 
 @st.composite
 def questions(draw: st.DrawFn) -> tuple[str, str]:
-    """A type and a search for it."""
+    """Generates a resource type and a search for it."""
     resource_type = draw(st.sampled_from(TYPES))
     asked = draw(st.lists(st.sampled_from(_ASKED[resource_type]), max_size=2, unique=True))
     if sum("_sort" in each for each in asked) > 1:
@@ -208,7 +207,7 @@ _HIDDEN = st.builds(
 
 
 def _answers(index: Stored, resource_type: str, text: str, visible: Sees) -> list[SearchResult]:
-    """The results on all pages."""
+    """Returns the results of all pages."""
     query = query_of(resource_type, text)
     pages = [index.find(query, visible)]
     while pages[-1].next is not None:
@@ -226,14 +225,14 @@ def _latest(data: list[SearchItem]) -> list[SearchItem]:
 
 
 def _filled(database: Database, data: list[SearchItem]) -> Stored:
-    """In two transactions, so that the second replaces versions."""
+    """Fills an index in two transactions, so that the second one replaces versions."""
     index = Stored(database, HOSPITAL_A)
     index.add(*data[:5])
     index.add(*data[5:])
     return index
 
 
-def test_what_is_hidden_influences_nothing(database: Database, way: str) -> None:
+def test_hidden_records_do_not_affect_results(database: Database, way: str) -> None:
     @settings(max_examples=30, deadline=None)
     @given(
         data=st.lists(listings(), min_size=6, max_size=16),
@@ -251,8 +250,8 @@ def test_what_is_hidden_influences_nothing(database: Database, way: str) -> None
     run()
 
 
-def test_no_search_leads_through_a_hidden_resource(database: Database, way: str) -> None:
-    """Random resources seldom form a chain. Here they do, and each link is hidden in turn."""
+def test_no_search_follows_a_hidden_resource(database: Database, way: str) -> None:
+    """Random resources rarely form a chain, so this builds one and hides each link in turn."""
     person, visit, _ = (each.hex() for each in RECORDS[:3])
     about = {"subject": {"reference": f"Patient/{person}"}}
     coded = {"coding": [{"system": "urn:s", "code": "a"}]}
@@ -286,7 +285,7 @@ def test_no_search_leads_through_a_hidden_resource(database: Database, way: str)
         assert answers == _all_answers(cleaned, asked, EVERYTHING)
 
 
-def test_lists_and_looking_one_by_one_agree(database: Database) -> None:
+def test_index_lists_and_row_conditions_agree(database: Database) -> None:
     @settings(max_examples=25, deadline=None)
     @given(
         data=st.lists(listings(), min_size=6, max_size=16),
@@ -304,7 +303,7 @@ def test_lists_and_looking_one_by_one_agree(database: Database) -> None:
     run()
 
 
-def test_what_was_removed_leaves_nothing(database: Database) -> None:
+def test_removed_records_leave_no_trace(database: Database) -> None:
     @settings(max_examples=15, deadline=None)
     @given(
         data=st.lists(listings(), min_size=6, max_size=16),

@@ -1,4 +1,4 @@
-"""Short ways to write request bundles, and the plans for them."""
+"""Helpers that build and plan request bundles."""
 
 import json
 from collections.abc import Callable
@@ -23,7 +23,7 @@ KNOWN = "ab" * 32
 
 
 class Strangers:
-    """The `People` of a hospital that recognises nobody."""
+    """A `People` implementation that recognizes no one."""
 
     def person(self, owner: bytes) -> bytes | None:
         return owner if any(owner) else None
@@ -36,7 +36,7 @@ class Strangers:
 
 
 def ids() -> Callable[[Entry, Owner], str]:
-    """Ids as a gateway assigns them: 16 bytes of the owner, then 16 of the entry."""
+    """Returns a function that assigns ids like a gateway: 16 owner bytes, then 16 for the entry."""
     patients: dict[int, str] = {}
 
     def assign(entry: Entry, owner: Owner) -> str:
@@ -54,12 +54,12 @@ def ids() -> Callable[[Entry, Owner], str]:
 
 
 def bundle(*entries: dict[str, Any], kind: str = "transaction", **members: Any) -> BundleRequest:
-    """The request bundle with `entries`."""
+    """Returns a parsed request bundle with `entries`."""
     return read_bundle(document(*entries, kind=kind, **members))
 
 
 def document(*entries: Any, kind: str = "transaction", **members: Any) -> dict[str, Value]:
-    """The same as JSON."""
+    """Returns a request bundle with `entries` as JSON."""
     raw = {"resourceType": "Bundle", "type": kind, "entry": list(entries)} | members
     value = parse(json.dumps(raw).encode())
     assert isinstance(value, dict)
@@ -69,7 +69,7 @@ def document(*entries: Any, kind: str = "transaction", **members: Any) -> dict[s
 def post(
     resource: dict[str, Any], full_url: str | None = None, /, **request: Any
 ) -> dict[str, Any]:
-    """An entry that creates `resource`."""
+    """Returns an entry that creates `resource`."""
     entry: dict[str, Any] = {
         "resource": resource,
         "request": {"method": "POST", "url": resource["resourceType"]} | request,
@@ -78,7 +78,7 @@ def post(
 
 
 def ask(method: str, url: str, resource: dict[str, Any] | None = None, **request: Any) -> Any:
-    """An entry with the request `method` `url`."""
+    """Returns an entry with the given request method and URL."""
     entry: dict[str, Any] = {"request": {"method": method, "url": url} | request}
     return entry if resource is None else entry | {"resource": resource}
 

@@ -1,4 +1,4 @@
-"""Small valid resources, the faults of changed ones, and fhir.resources as a second validator."""
+"""Small valid resources, and access to our validator and to fhir.resources for comparison."""
 
 import json
 from importlib import import_module
@@ -72,7 +72,7 @@ MINIMAL: dict[str, dict[str, Any]] = {
 
 
 def resource(kind: str, **members: Any) -> dict[str, Value]:
-    """A small valid resource of type `kind`, changed by `members`."""
+    """Returns a small valid resource of type `kind`, with `members` overridden."""
     text = json.dumps({"resourceType": kind} | MINIMAL[kind] | members)
     value = parse(text.encode())
     assert isinstance(value, dict)
@@ -80,7 +80,7 @@ def resource(kind: str, **members: Any) -> dict[str, Value]:
 
 
 def faults(value: dict[str, Value]) -> list[tuple[str, str]]:
-    """(Medlock's code, expression) of each fault of `value`."""
+    """Returns (code, expression) for each validation issue in `value`."""
     found = validate(value)
     if found is None:
         return []
@@ -89,6 +89,6 @@ def faults(value: dict[str, Value]) -> list[tuple[str, str]]:
 
 
 def model_of(name: str) -> Any:
-    """The class that fhir.resources has for the type `name`."""
+    """Returns the fhir.resources class for the type `name`."""
     types = import_module("fhir.resources.R4B.fhirtypes")
     return getattr(types, f"{name}Type").get_model_klass()

@@ -1,5 +1,4 @@
-"""References within a bundle are rewritten to the new ids of its resources; everything else stays
-unchanged."""
+"""References within a bundle are rewritten to the new ids, and nothing else changes."""
 
 import pytest
 
@@ -30,7 +29,7 @@ from tests.support.cpu_time import cpu_s
 # The real bundles.
 
 
-def test_every_reference_of_the_samples_is_rewritten_and_nothing_else(
+def test_rewrites_every_sample_reference_and_nothing_else(
     sample_bundles: dict[str, dict[str, Value]],
 ) -> None:
     for value in sample_bundles.values():
@@ -53,7 +52,7 @@ def test_every_reference_of_the_samples_is_rewritten_and_nothing_else(
             assert canonical(step.resource) == expected
 
 
-def test_the_samples_belong_to_their_patient_or_to_the_hospital(
+def test_samples_belong_to_their_patient_or_the_hospital(
     sample_bundles: dict[str, dict[str, Value]],
 ) -> None:
     for name, value in sample_bundles.items():
@@ -70,7 +69,7 @@ def test_a_sample_bundle_is_planned_in_time(sample_bundles: dict[str, dict[str, 
 # Rewriting.
 
 
-def test_references_of_every_spelling_lead_to_the_new_id() -> None:
+def test_rewrites_references_in_every_form() -> None:
     full = "http://old.example/fhir/Patient/7"
     request = bundle(
         post(patient(id="7"), full),
@@ -87,7 +86,7 @@ def test_references_of_every_spelling_lead_to_the_new_id() -> None:
         assert step.owner == NewPatient(0)
 
 
-def test_oids_uris_extensions_contained_and_narratives_are_rewritten() -> None:
+def test_rewrites_oids_uris_extensions_contained_resources_and_narratives() -> None:
     oid = "urn:oid:1.2.3"
     request = bundle(
         post(patient(), PATIENT),
@@ -133,14 +132,14 @@ def test_oids_uris_extensions_contained_and_narratives_are_rewritten() -> None:
     }
 
 
-def test_what_was_sent_is_not_changed() -> None:
+def test_does_not_modify_the_input() -> None:
     value = document(post(patient(), PATIENT), post(weight()))
     before = canonical(value)
     planned(read_bundle(value))
     assert canonical(value) == before
 
 
-def test_a_urn_that_no_entry_has_is_a_reference_to_nothing() -> None:
+def test_rejects_a_urn_that_matches_no_entry() -> None:
     found = refusal(lambda: planned(bundle(post(patient(), PATIENT), post(weight(OBSERVATION)))))
     assert found.status == 400
     assert faults(found) == [
@@ -148,7 +147,7 @@ def test_a_urn_that_no_entry_has_is_a_reference_to_nothing() -> None:
     ]
 
 
-def test_a_urn_of_the_wrong_type_is_found() -> None:
+def test_rejects_a_urn_of_the_wrong_type() -> None:
     request = bundle(
         post(patient(), PATIENT), post({"resourceType": "Practitioner"}, OBSERVATION),
         post(weight(encounter={"reference": OBSERVATION})),
@@ -158,7 +157,7 @@ def test_a_urn_of_the_wrong_type_is_found() -> None:
     ]
 
 
-def test_references_to_what_is_there_are_handed_on() -> None:
+def test_reports_references_to_existing_resources() -> None:
     request = bundle(
         post(weight(f"Patient/{KNOWN}", performer=[{"reference": f"{BASE}/Organization/{KNOWN}"}]))
     )
@@ -172,7 +171,7 @@ def test_references_to_what_is_there_are_handed_on() -> None:
     assert made.steps[0].owner == KnownPatient(bytes.fromhex("ab" * 16))
 
 
-def test_foreign_urls_stay() -> None:
+def test_keeps_foreign_urls() -> None:
     elsewhere = "https://elsewhere.example/fhir/Organization/1"
     request = bundle(post(weight(f"Patient/{KNOWN}", performer=[{"reference": elsewhere}])))
     [step] = planned(request).steps
@@ -181,7 +180,7 @@ def test_foreign_urls_stay() -> None:
 
 
 @pytest.mark.parametrize("piece", ["<a ", "<a href", "<a href= ", "<img src = '", "<a b='"])
-def test_a_narrative_that_begins_many_links_costs_no_more_than_its_length(piece: str) -> None:
+def test_narrative_with_many_unclosed_links_takes_linear_time(piece: str) -> None:
     div = f"<div>a<!-- {piece * (200_000 // len(piece))} --></div>"
     request = bundle(post(patient(text={"status": "generated", "div": div})))
     assert cpu_s(lambda: planned(request)) < 1

@@ -1,4 +1,4 @@
-"""Transactions and batches: parsed, planned, rewritten, answered."""
+"""Parsing, planning and responses for transactions and batches."""
 
 import json
 from random import Random
@@ -44,7 +44,7 @@ from tests.gateway.fhir.model.bundle_harness import (
 # Conditions.
 
 
-def test_conditional_references_are_looked_up_and_rewritten() -> None:
+def test_resolves_and_rewrites_conditional_references() -> None:
     request = bundle(post(weight("Patient?identifier=a|b")))
     asked = Lookup("Patient", "identifier=a|b")
     assert lookups(request.entries) == (asked,)
@@ -54,7 +54,7 @@ def test_conditional_references_are_looked_up_and_rewritten() -> None:
     assert step.owner == KnownPatient(bytes.fromhex("ab" * 16))
 
 
-def test_a_conditional_reference_must_find_exactly_one() -> None:
+def test_conditional_reference_must_match_exactly_one_resource() -> None:
     request = bundle(
         post(patient(), PATIENT),
         post(weight(performer=[{"reference": "Practitioner?identifier=a"}])),
@@ -66,7 +66,7 @@ def test_a_conditional_reference_must_find_exactly_one() -> None:
         assert (reason, "Bundle.entry[1].resource.performer[0].reference") in faults(found)
 
 
-def test_a_conditional_create_keeps_what_is_there() -> None:
+def test_conditional_create_keeps_the_existing_resource() -> None:
     request = bundle(
         post(patient(), PATIENT, ifNoneExist="identifier=a"), post(weight(), OBSERVATION)
     )
@@ -99,7 +99,7 @@ def test_conditional_updates_and_deletes() -> None:
     assert created.action == "create"
 
 
-def test_a_conditional_update_with_another_id_is_refused() -> None:
+def test_rejects_conditional_update_with_a_different_id() -> None:
     request = bundle(ask("PUT", "Patient?identifier=a", patient(id="x")))
     [asked] = lookups(request.entries)
     assert faults(refusal(lambda: planned(request, {asked: [KNOWN]}))) == [
@@ -107,7 +107,7 @@ def test_a_conditional_update_with_another_id_is_refused() -> None:
     ]
 
 
-def test_one_resource_is_not_changed_twice() -> None:
+def test_rejects_changing_one_resource_twice() -> None:
     request = bundle(
         ask("PUT", f"Patient/{KNOWN}", patient(id=KNOWN)), ask("DELETE", f"Patient/{KNOWN}")
     )
@@ -126,7 +126,7 @@ def test_one_resource_is_not_changed_twice() -> None:
 # Owners and order.
 
 
-def test_one_bundle_may_be_about_several_patients() -> None:
+def test_bundle_may_cover_several_patients() -> None:
     other = "urn:uuid:00000000-0000-4000-8000-000000000003"
     request = bundle(
         post(weight(other)),
@@ -144,7 +144,7 @@ def test_one_bundle_may_be_about_several_patients() -> None:
     assert made.steps[0].id[:32] == made.steps[3].id[:32]
 
 
-def test_a_resource_about_two_patients_is_refused() -> None:
+def test_rejects_a_resource_about_two_patients() -> None:
     other = "urn:uuid:00000000-0000-4000-8000-000000000003"
     request = bundle(
         post(patient(), PATIENT),
@@ -164,7 +164,7 @@ def test_a_resource_about_two_patients_is_refused() -> None:
     ]
 
 
-def test_what_is_shared_belongs_to_the_organization() -> None:
+def test_shared_resources_belong_to_the_organization() -> None:
     request = bundle(
         post(patient(), PATIENT),
         post({"resourceType": "Organization", "name": "x"}, ifNoneExist="identifier=a"),
@@ -176,7 +176,7 @@ def test_what_is_shared_belongs_to_the_organization() -> None:
     ]  # fmt: skip
 
 
-def test_the_order_is_delete_post_put_get() -> None:
+def test_steps_are_ordered_delete_post_put_get() -> None:
     request = bundle(
         ask("GET", f"Patient/{KNOWN}/_history/1"),
         ask("PUT", f"Observation/{KNOWN}", weight(f"Patient/{KNOWN}", id=KNOWN), ifMatch='W/"2"'),
@@ -194,7 +194,7 @@ def test_the_order_is_delete_post_put_get() -> None:
     assert steps[4].entry.request.query == "code=a"
 
 
-# Bad bundles.
+# Invalid bundles.
 
 
 @pytest.mark.parametrize(
@@ -249,7 +249,7 @@ def test_the_order_is_delete_post_put_get() -> None:
          "Bundle.entry[0].response"),
     ],
 )  # fmt: skip
-def test_bad_bundles_are_refused_with_the_place(
+def test_rejects_invalid_bundles_with_an_expression(
     value: dict[str, Value], status: int, reason: str, where: str
 ) -> None:
     found = refusal(lambda: read_bundle(value))
@@ -257,7 +257,7 @@ def test_bad_bundles_are_refused_with_the_place(
     assert (reason, where) in faults(found)
 
 
-def test_everything_wrong_is_found_at_once() -> None:
+def test_reports_all_issues_together() -> None:
     found = refusal(
         lambda: bundle(
             post(patient(gender="alien"), PATIENT),
@@ -273,7 +273,7 @@ def test_everything_wrong_is_found_at_once() -> None:
     ]
 
 
-def test_in_a_batch_every_entry_stands_alone() -> None:
+def test_batch_entries_are_validated_independently() -> None:
     request = bundle(
         post(patient(), PATIENT), post(patient(gender="alien")), post(weight(), PATIENT),
         kind="batch",
@@ -289,17 +289,17 @@ def test_in_a_batch_every_entry_stands_alone() -> None:
     )
 
 
-def test_an_empty_transaction_is_nothing_to_do() -> None:
+def test_empty_transaction_has_no_steps() -> None:
     value: dict[str, Value] = {"resourceType": "Bundle", "type": "transaction"}
     assert planned(read_bundle(value)).steps == ()
 
 
-def test_the_largest_bundle_is_read() -> None:
+def test_accepts_the_largest_allowed_bundle() -> None:
     entries = [post(patient(), PATIENT)] + [post(weight()) for _ in range(ENTRIES_MAX - 1)]
     assert len(planned(bundle(*entries)).steps) == ENTRIES_MAX
 
 
-def test_the_answer_has_an_entry_for_each() -> None:
+def test_response_has_an_entry_for_each_request() -> None:
     answer = response_bundle(
         "transaction",
         [
@@ -324,7 +324,7 @@ def test_the_answer_has_an_entry_for_each() -> None:
     ]  # fmt: skip
 
 
-# Whatever comes.
+# Arbitrary input.
 
 _LEAVES = (
     st.none()
@@ -364,7 +364,7 @@ _JSON = st.recursive(
 
 @settings(max_examples=150, deadline=None)
 @given(seed=st.integers(0, 2**32 - 1), piece=_JSON, kind=st.sampled_from(["transaction", "batch"]))
-def test_a_bundle_with_anything_anywhere_is_taken_or_refused(
+def test_bundle_with_arbitrary_json_is_accepted_or_rejected(
     seed: int, piece: Any, kind: str
 ) -> None:
     choice = Random(seed)

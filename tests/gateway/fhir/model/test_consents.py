@@ -25,7 +25,7 @@ CONSENT = PATIENT + organization_owner("hospital-b") + b"r" * 16
 
 
 def entry(**members: Any) -> ConsentEntry:
-    """A consent for one month, as the ledger stores it."""
+    """Returns a one-month consent as the ledger stores it."""
     fields = {
         "effect": "permit",
         "purposes": ("TREAT",),
@@ -42,7 +42,7 @@ def entry(**members: Any) -> ConsentEntry:
 
 
 def shown(found: ConsentEntry, at_ms: int = NOW_MS, **members: Any) -> dict[str, Value]:
-    """The same as a resource, changed by `members`."""
+    """Returns the consent as a resource, with `members` overridden."""
     by = Principal(found.granted_by, "patient")
     resource = consents.consent_resource(CONSENT, found, HOSPITAL, by, at_ms)
     assert validate(resource) is None
@@ -50,21 +50,21 @@ def shown(found: ConsentEntry, at_ms: int = NOW_MS, **members: Any) -> dict[str,
 
 
 def provision(**members: Any) -> dict[str, Value]:
-    """The provision of the same resource, changed by `members`."""
+    """Returns the consent's provision, with `members` overridden."""
     found = shown(entry())["provision"]
     assert isinstance(found, dict)
     return {name: value for name, value in (found | members).items() if value is not None}
 
 
 def refused(resource: dict[str, Value], *, draft: bool = False) -> list[str]:
-    """The expression of what cannot be represented on the ledger."""
+    """Returns the expressions of the elements that the ledger cannot represent."""
     with pytest.raises(FhirProblem) as found:
         consents.to_draft(resource, "hospital-b") if draft else consents.to_grant(resource)
     assert found.value.status == 422
     return [each.expression[0] for each in found.value.issues]
 
 
-def test_a_consent_is_shown_as_fhir_says_it() -> None:
+def test_converts_a_consent_to_fhir() -> None:
     found = shown(entry())
     assert found["id"] == consent_id(CONSENT)
     assert found["status"] == "active"
@@ -112,7 +112,7 @@ def test_status_and_version_follow_the_ledger() -> None:
 
 
 _TIMES = st.integers(1, FOREVER_MS - 365 * DAY_MS)
-"""Up to the year 9999; later ends count as none."""
+"""Times before the year 9999, because later ends count as open."""
 _PERIODS = st.tuples(_TIMES, _TIMES).filter(lambda each: each[0] != each[1]).map(sorted)
 
 
@@ -125,7 +125,7 @@ _PERIODS = st.tuples(_TIMES, _TIMES).filter(lambda each: each[0] != each[1]).map
     validity=_PERIODS,
     clinician=st.booleans(),
 )
-def test_what_is_shown_can_be_read_back(
+def test_consent_round_trips_through_fhir(
     effect: Any, purposes: Any, categories: Any, dates: Any, validity: Any, clinician: bool
 ) -> None:
     data_period = None if dates is None else Period(*dates)
@@ -152,7 +152,7 @@ def test_what_is_shown_can_be_read_back(
     )
 
 
-def test_a_proxy_is_shown_as_who_granted() -> None:
+def test_proxy_is_shown_as_the_performer() -> None:
     proxy = Principal(b"x" * 16, "proxy")
     resource = consents.consent_resource(CONSENT, entry(), HOSPITAL, proxy, NOW_MS)
     assert validate(resource) is None
@@ -164,7 +164,7 @@ def test_a_proxy_is_shown_as_who_granted() -> None:
     ]
 
 
-def test_far_times_of_other_clients_are_shown_all_the_same() -> None:
+def test_shows_extreme_times_written_by_other_clients() -> None:
     found = entry(
         valid_from_ms=2**62,
         valid_until_ms=2**63 - 1,
@@ -189,7 +189,7 @@ def test_far_times_of_other_clients_are_shown_all_the_same() -> None:
         (None, None, None),
     ],
 )
-def test_periods_are_read_as_fhir_means_them(value: Any, start_ms: Any, end_ms: Any) -> None:
+def test_parses_periods_with_fhir_semantics(value: Any, start_ms: Any, end_ms: Any) -> None:
     assert (consents.start_of(value), consents.end_of(value)) == (start_ms, end_ms)
 
 
@@ -197,7 +197,7 @@ def test_periods_are_read_as_fhir_means_them(value: Any, start_ms: Any, end_ms: 
 
 
 def request(**members: Any) -> RequestEntry:
-    """A request that has not been answered."""
+    """Returns a request that the patient has not answered."""
     fields = {
         "organization": "hospital-b",
         "requested_by": CLINICIAN,
@@ -214,7 +214,7 @@ def request(**members: Any) -> RequestEntry:
     return RequestEntry(**fields)  # type: ignore[arg-type]
 
 
-def test_a_request_is_a_proposed_consent_and_back() -> None:
+def test_request_round_trips_as_a_proposed_consent() -> None:
     resource = consents.request_resource(PATIENT + b"q" * 16, request(), HOSPITAL)
     assert validate(resource) is None
     assert resource["status"] == "proposed"
@@ -223,7 +223,7 @@ def test_a_request_is_a_proposed_consent_and_back() -> None:
     )
 
 
-def test_an_answered_request_says_how() -> None:
+def test_answered_request_shows_the_outcome() -> None:
     denied = request(effect="deny", decided_by=PATIENT, decided_ms=NOW_MS + 1)
     permitted = request(effect="permit", consent=CONSENT, decided_by=PATIENT, decided_ms=NOW_MS + 1)
     for found, status in ((denied, "rejected"), (permitted, "inactive")):
@@ -246,11 +246,13 @@ def test_an_answered_request_says_how() -> None:
          "Consent.provision.actor"),
     ],
 )  # fmt: skip
-def test_what_a_request_cannot_say(members: dict[str, Any], where: str) -> None:
+def test_rejects_elements_that_a_request_cannot_express(
+    members: dict[str, Any], where: str
+) -> None:
     assert where in refused(shown(entry(), **{"status": "proposed"} | members), draft=True)
 
 
-# What the ledger cannot express.
+# Consents that the ledger cannot express.
 
 
 @pytest.mark.parametrize(
@@ -299,11 +301,13 @@ def test_what_a_request_cannot_say(members: dict[str, Any], where: str) -> None:
         ({"provision": provision(period={"start": "1066"})}, "Consent.provision.period.start"),
     ],
 )  # fmt: skip
-def test_what_the_ledger_cannot_express_is_refused(members: dict[str, Any], where: str) -> None:
+def test_rejects_elements_that_the_ledger_cannot_express(
+    members: dict[str, Any], where: str
+) -> None:
     assert where in refused(shown(entry(), **members))
 
 
-def test_everything_that_cannot_be_expressed_is_said_at_once() -> None:
+def test_reports_all_inexpressible_elements_together() -> None:
     resource = shown(
         entry(),
         identifier=[{"value": "1"}],
@@ -314,5 +318,5 @@ def test_everything_that_cannot_be_expressed_is_said_at_once() -> None:
     ]  # fmt: skip
 
 
-def test_without_a_provision_everything_is_unsaid() -> None:
+def test_consent_without_a_provision() -> None:
     assert refused(shown(entry(), provision=None)) == ["Consent.provision.actor"]

@@ -1,5 +1,4 @@
-"""The type definitions and the table of bindings, compared with each other and with
-fhir.resources."""
+"""Compares the type definitions and bindings with each other and with fhir.resources."""
 
 import subprocess
 import sys
@@ -16,7 +15,7 @@ from gateway.fhir.model.supported import KNOWN_TYPES
 from tests.gateway.fhir.model.minimal import model_of
 
 
-def test_every_known_type_loads_with_everything_inside() -> None:
+def test_loads_every_known_type_and_its_nested_types() -> None:
     seen: dict[str, Definition] = {}
     waiting = []
     for name in KNOWN_TYPES:
@@ -37,16 +36,15 @@ def test_every_known_type_loads_with_everything_inside() -> None:
     assert len(seen) > 200
 
 
-def test_the_table_of_bindings_names_elements_that_exist() -> None:
+def test_bindings_name_existing_elements() -> None:
     beyond = {"Bundle", "BundleEntryRequest", "BundleEntrySearch"}
     for name, element in CODES.keys() | CODINGS.keys() | SYSTEMS.keys():
         if name not in beyond:
             assert element in type_definition(name).elements, (name, element)
 
 
-def test_the_table_of_bindings_has_every_code_that_the_definitions_list() -> None:
-    """fhir.resources lists short code sets next to elements; "+" means that there are more
-    codes."""
+def test_bindings_have_every_code_that_fhir_resources_lists() -> None:
+    """fhir.resources lists short code sets with each element. "+" means that there are more."""
     for (name, element), codes in CODES.items():
         model = model_of(name)
         field = next(each for each in model.model_fields.values() if each.alias == element)
@@ -56,7 +54,7 @@ def test_the_table_of_bindings_has_every_code_that_the_definitions_list() -> Non
             assert "+" in listed or set(listed) == codes, (name, element)
 
 
-def test_memory_with_the_types_of_the_samples_stays_small(
+def test_loading_the_sample_types_uses_little_memory(
     sample_resources: list[dict[str, Value]],
 ) -> None:
     kinds = sorted({str(each["resourceType"]) for each in sample_resources})

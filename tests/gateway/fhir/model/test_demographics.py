@@ -1,4 +1,4 @@
-"""Which numbers prove who somebody is, and what contradicts them."""
+"""The patient numbers that prove identity, and the details that contradict it."""
 
 from typing import Any
 
@@ -57,16 +57,16 @@ def person(*identifiers: Any, **more: Any) -> Demographics:
         ("7", False),
     ],
 )
-def test_what_proves_who_somebody_is(identifier: Any, proves: bool) -> None:
+def test_which_identifiers_prove_identity(identifier: Any, proves: bool) -> None:
     assert bool(issued_by(person(identifier).numbers, OURS)) == proves
 
 
-def test_no_value_spells_a_number_of_another_issuer() -> None:
+def test_value_cannot_imitate_another_issuers_number() -> None:
     sly = person(number("mrn|7", system="urn"))
     assert not issued_by(sly.numbers, {"urn|mrn", "urn:mrn"})
 
 
-def test_a_patient_may_have_any_number_of_numbers_and_anything_else_is_none() -> None:
+def test_accepts_many_numbers_and_ignores_other_resource_types() -> None:
     assert len(person(*(number(str(each)) for each in range(999))).numbers) == NUMBERS_MAX
     assert demographics_of({"resourceType": "Person", "identifier": [number()]}, TODAY_MS) is None
     assert person(identifier="7", name=7, birthDate=[], gender={}) == Demographics(
@@ -93,12 +93,12 @@ def test_a_patient_may_have_any_number_of_numbers_and_anything_else_is_none() ->
         ({"name": [{"family": "Ames"}]}, {"name": [{"text": "A. Brook"}]}, ()),
     ],
 )
-def test_what_tells_two_people_apart(one: Any, other: Any, differs: tuple[str, ...]) -> None:
+def test_contradicting_details(one: Any, other: Any, differs: tuple[str, ...]) -> None:
     pair = person(**one), person(**other)
     assert contradictions(*pair) == contradictions(*reversed(pair)) == differs
 
 
-def test_an_update_keeps_a_number_or_every_detail() -> None:
+def test_update_must_keep_a_number_or_every_detail() -> None:
     def found(new: Demographics, *, correcting: bool = False) -> tuple[str, ...]:
         return identity_conflicts(current, new, OURS, correcting=correcting)
 

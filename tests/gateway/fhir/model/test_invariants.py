@@ -1,4 +1,4 @@
-"""R4's invariants. `tests/hl7` compares the generated ones with fhirpathpy."""
+"""The FHIR R4 invariants. `tests/hl7` compares the generated ones with fhirpathpy."""
 
 import json
 import sys
@@ -48,14 +48,14 @@ PRIVACY = {
         ("trd-3", "TriggerDefinition", {"type": "data-added"}, {"data": [{}]}),
     ],
 )  # fmt: skip
-def test_an_invariant_is_broken_until_it_is_corrected(
+def test_reports_an_invariant_until_it_is_corrected(
     key: str, kind: str, wrong: dict[str, Any], correction: dict[str, Any]
 ) -> None:
     assert [each.reason for each in violations(kind, value(wrong), kind)] == [f"fhir.{key}"]
     assert list(violations(kind, value(wrong | correction), kind)) == []
 
 
-def test_what_is_contained_is_referred_to_or_refers_back() -> None:
+def test_contained_resource_must_be_referenced_or_refer_back() -> None:
     device = {"resourceType": "Device", "id": "d"}
     assert faults(resource("Patient", contained=[device])) == [
         ("fhir.dom-3", "Patient.contained[0]")
@@ -68,7 +68,7 @@ def test_what_is_contained_is_referred_to_or_refers_back() -> None:
         assert faults(resource("Patient", **{"contained": [device]} | members)) == []
 
 
-def test_an_id_alone_is_no_element() -> None:
+def test_rejects_an_element_with_only_an_id() -> None:
     assert faults(resource("Patient", name=[{"id": "a"}])) == [("fhir.ele-1", "Patient.name[0]")]
 
 
@@ -76,7 +76,7 @@ def _names(expression: Any) -> set[str]:
     return {expression} if isinstance(expression, str) else set().union(*map(_names, expression))
 
 
-def test_no_json_makes_an_invariant_fail() -> None:
+def test_invariants_never_raise_on_arbitrary_json() -> None:
     pieces = (None, "", "T", "0001-01-01T00:00:00+14:00", 1e308, True, [], [[1]], {"value": {}})
     for kind, invariants in R4.invariants.items():
         names = _names([each.expression for each in invariants])
@@ -86,7 +86,7 @@ def test_no_json_makes_an_invariant_fail() -> None:
 
 
 def _calls(members: dict[str, Any]) -> int:
-    """The function calls that validation takes: unlike time, the same on every machine."""
+    """Counts the function calls in a validation, which unlike time is the same on every machine."""
     checked, count = resource("Observation", **members), 0
 
     def counted(*_: object) -> None:
@@ -102,7 +102,7 @@ def _calls(members: dict[str, Any]) -> int:
     return count
 
 
-def test_work_grows_with_size_and_not_with_its_square() -> None:
+def test_validation_work_is_linear_in_size() -> None:
     def large(count: int) -> dict[str, Any]:
         return {
             "code": {"coding": [{"code": f"a{each}"} for each in range(count)]},
@@ -114,12 +114,12 @@ def test_work_grows_with_size_and_not_with_its_square() -> None:
     assert _calls(large(200)) < 4 * _calls(large(50))
 
 
-def test_what_the_limit_on_size_does_not_count_is_not_evaluated() -> None:
+def test_skips_invariants_for_values_not_counted_toward_the_size_limit() -> None:
     few, many = ({"referenceRange": [{"low": [{}] * count}]} for count in (1, 5_000))
     assert _calls(many) < 2 * _calls(few)
 
 
-def test_the_projects_own_samples_are_valid() -> None:
+def test_project_sample_resources_are_valid() -> None:
     checked = 0
     for file in (Path(__file__).parents[4] / "configs").rglob("*.json"):
         document = json.loads(file.read_bytes())

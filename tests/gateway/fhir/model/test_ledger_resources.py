@@ -1,5 +1,4 @@
-"""AuditEvent, Provenance, care plans, CapabilityStatement: valid, and in agreement with the
-chain."""
+"""AuditEvent, Provenance, care plans and the CapabilityStatement are valid and match the chain."""
 
 import json
 from base64 import b64decode
@@ -48,7 +47,7 @@ def access(**members: Any) -> AccessEntry:
 
 
 def valid(resource: dict[str, Value]) -> dict[str, Value]:
-    """`resource`, after validating it."""
+    """Validates `resource` and returns it."""
     found = validate(resource)
     assert found is None, [(each.reason, each.expression) for each in found.issues]
     assert canonical(parse(canonical(resource))) == canonical(resource)
@@ -58,7 +57,7 @@ def valid(resource: dict[str, Value]) -> dict[str, Value]:
 # AuditEvent.
 
 
-def test_an_access_says_who_what_why_and_by_which_right() -> None:
+def test_audit_event_has_actor_records_purpose_and_basis() -> None:
     found = valid(
         audit.audit_event(
             ACCESS,
@@ -89,7 +88,7 @@ def test_an_access_says_who_what_why_and_by_which_right() -> None:
     ]
 
 
-def test_everything_of_a_category_is_one_entity() -> None:
+def test_whole_category_is_one_entity() -> None:
     emergency = PATIENT + b"e" * 16
     found = valid(
         audit.audit_event(
@@ -105,7 +104,7 @@ def test_everything_of_a_category_is_one_entity() -> None:
     assert category["detail"] == [{"type": "author", "valueString": AUTHOR.hex()}]
 
 
-def test_a_patient_who_reads_is_the_only_agent() -> None:
+def test_patient_reading_their_own_record_is_the_only_agent() -> None:
     patient = Principal(PATIENT, "patient")
     entry = access(actor=PATIENT, organization=None, signer=PATIENT, basis="patient", cited=None)
     found = valid(audit.audit_event(ACCESS, entry, patient, HOSPITAL, signer=patient))
@@ -113,7 +112,7 @@ def test_a_patient_who_reads_is_the_only_agent() -> None:
     assert agent["who"] == {"reference": f"Patient/{PATIENT.hex()}"}
 
 
-def test_a_deferred_access_says_when_it_happened() -> None:
+def test_deferred_access_has_its_original_time() -> None:
     deferred = Deferred(AT_MS - 60_000, bytes(32), bytes(32))
     found = valid(audit.audit_event(ACCESS, access(deferred=deferred), CLINICIAN, HOSPITAL))
     earlier = instant(AT_MS - 60_000)
@@ -127,12 +126,12 @@ def test_a_deferred_access_says_when_it_happened() -> None:
     )
 
 
-def test_a_clock_that_was_wrong_does_no_harm() -> None:
+def test_tolerates_a_wrong_clock() -> None:
     deferred = Deferred(2**63 - 1, bytes(32), bytes(32))
     valid(audit.audit_event(ACCESS, access(deferred=deferred), CLINICIAN, HOSPITAL))
 
 
-def test_a_dispute_and_its_answer_are_shown() -> None:
+def test_audit_event_shows_a_dispute_and_its_outcome() -> None:
     open_one = DisputeEntry(PATIENT, AT_MS + 1, None, None, None, None, None, None)
     resolved = DisputeEntry(PATIENT, AT_MS + 1, None, None, "unjustified", READER, AT_MS + 2, None)
     for dispute, version in ((open_one, "2"), (resolved, "3")):
@@ -149,7 +148,7 @@ def version(number: int = 1, *, retracted: bool = False) -> RecordEntry:
     return RecordEntry(number, "hospital-b", SERVICE, b"t" * 32, AT_MS, content)
 
 
-def test_a_version_says_who_wrote_and_signed_it_and_carries_the_receipt() -> None:
+def test_provenance_has_author_signer_and_receipt() -> None:
     service = Principal(SERVICE, "service")
     receipt = b"\x01receipt"
     found = valid(
@@ -171,7 +170,7 @@ def test_a_version_says_who_wrote_and_signed_it_and_carries_the_receipt() -> Non
     ]
 
 
-def test_what_was_done_follows_from_the_version() -> None:
+def test_provenance_activity_follows_from_the_version() -> None:
     patient = Principal(PATIENT, "patient")
     for entry, code in (
         (version(1), "CREATE"), (version(2), "UPDATE"), (version(3, retracted=True), "NULLIFY"),
@@ -210,7 +209,7 @@ def plan(**members: Any) -> CarePlanEntry:
     return CarePlanEntry(**fields)  # type: ignore[arg-type]
 
 
-def test_a_care_plan_has_the_patients_answer_and_when() -> None:
+def test_care_plan_has_the_patients_response_and_its_time() -> None:
     answered = plan(answer="accept", answered_by=PATIENT, answered_ms=AT_MS + 7)
     found = valid(careplans.with_answer(CARE_PLAN, PLAN, answered, Principal(PATIENT, "patient")))
     theirs, ours = json.loads(canonical(found["extension"]))
@@ -223,13 +222,13 @@ def test_a_care_plan_has_the_patients_answer_and_when() -> None:
     assert parts["answeredBy"]["valueReference"] == {"reference": f"Patient/{PATIENT.hex()}"}
 
 
-def test_a_care_plan_without_an_answer_says_so() -> None:
+def test_care_plan_without_a_response() -> None:
     found = valid(careplans.with_answer(CARE_PLAN, PLAN, plan(), None))
     parts = {each["url"] for each in json.loads(canonical(found["extension"]))[1]["extension"]}
     assert parts == {"plan", "version", "proposed"}
 
 
-def test_what_the_ledger_says_goes_off_again() -> None:
+def test_strips_ledger_extensions() -> None:
     found = careplans.with_answer(CARE_PLAN, PLAN, plan(), None)
     again = careplans.with_answer(found, PLAN, plan(version=3), None)
     assert len(again["extension"]) == 2  # type: ignore[arg-type]
@@ -240,7 +239,7 @@ def test_what_the_ledger_says_goes_off_again() -> None:
     assert careplans.without_ledger_extensions(bare) is bare
 
 
-def test_a_goal_has_its_reports() -> None:
+def test_goal_has_its_reports() -> None:
     goal: dict[str, Value] = {
         "resourceType": "Goal",
         "lifecycleStatus": "active",
@@ -267,7 +266,7 @@ class _Parameter:
     kind: str
 
 
-def test_the_statement_says_what_the_tables_say() -> None:
+def test_capability_statement_matches_the_tables() -> None:
     search = {name: (_Parameter("_id", "token"), _Parameter("date", "date")) for name in SUPPORTED}
     found = capability_statement(
         search,
@@ -300,7 +299,7 @@ def test_the_statement_says_what_the_tables_say() -> None:
     model.model_validate(document)
 
 
-def test_what_is_supported_can_be_validated() -> None:
+def test_every_supported_type_can_be_validated() -> None:
     assert SUPPORTED.keys() <= KNOWN_TYPES
 
 
@@ -328,6 +327,6 @@ def test_what_is_supported_can_be_validated() -> None:
         "Provenance",
     ],
 )
-def test_the_types_that_are_searched_are_there(name: str) -> None:
+def test_searchable_types_are_supported(name: str) -> None:
     assert SUPPORTED[name].allows("read")
     assert SUPPORTED[name].allows("search-type")

@@ -1,4 +1,4 @@
-"""Adding and removing id and meta, with everything else unchanged byte for byte."""
+"""Adding and removing id and meta leaves all other bytes unchanged."""
 
 import pytest
 
@@ -14,7 +14,7 @@ from gateway.fhir.model.meta import (
 ID = "ab" * 32
 
 
-def test_what_was_sealed_leaves_with_id_version_and_time() -> None:
+def test_read_adds_id_version_and_time() -> None:
     content = b'{"resourceType":"Observation","valueQuantity":{"value":1.10}}'
     assert read_form(content, ID, 3, 1_500) == (
         b'{"id":"' + ID.encode() + b'","meta":{"lastUpdated":"1970-01-01T00:00:01.500Z",'
@@ -22,7 +22,7 @@ def test_what_was_sealed_leaves_with_id_version_and_time() -> None:
     )
 
 
-def test_what_the_author_says_in_meta_stays() -> None:
+def test_keeps_the_authors_meta_elements() -> None:
     raw = b'{"id":"x","meta":{"profile":["http://a"],"versionId":"9"},"resourceType":"Basic"}'
     value = parse(raw)
     assert isinstance(value, dict)
@@ -33,10 +33,10 @@ def test_what_the_author_says_in_meta_stays() -> None:
         "versionId": "1",
         "lastUpdated": "1970-01-01T00:00:00.000Z",
     }
-    assert canonical(value) == raw, "the argument is not changed"
+    assert canonical(value) == raw, "the argument must not change"
 
 
-def test_every_sample_comes_back_as_it_was(sample_resources: list[dict[str, Value]]) -> None:
+def test_every_sample_round_trips_unchanged(sample_resources: list[dict[str, Value]]) -> None:
     for resource in sample_resources:
         sealed = seal_form(resource)
         shown = parse(read_form(sealed, ID, 1, 0))
@@ -48,6 +48,6 @@ def test_every_sample_comes_back_as_it_was(sample_resources: list[dict[str, Valu
 
 
 @pytest.mark.parametrize("content", [b"[1]", b'"x"', b"{", b"\xff", b""])
-def test_what_is_no_resource_is_said_so(content: bytes) -> None:
+def test_rejects_content_that_is_not_a_resource(content: bytes) -> None:
     with pytest.raises(InvalidMessage):
         read_form(content, ID, 1, 0)

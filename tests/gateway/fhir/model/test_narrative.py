@@ -1,4 +1,4 @@
-"""Narratives: plain XHTML without active content."""
+"""Narratives must be plain XHTML without active content."""
 
 import re
 from collections.abc import Iterator, Mapping
@@ -31,7 +31,7 @@ from gateway.fhir.model.narrative import DEPTH_MAX, fault, sanitize
         "<div><table border='1'><tr><td colspan='2'>a</td></tr></table></div>",
     ],
 )
-def test_plain_narratives_are_taken(div: str) -> None:
+def test_accepts_plain_narratives(div: str) -> None:
     assert fault(div) is None
 
 
@@ -79,20 +79,20 @@ def test_plain_narratives_are_taken(div: str) -> None:
         "<div><a href='data:image/svg+xml,a'>a</a></div>",
     ],
 )
-def test_what_may_run_or_is_broken_is_refused(div: str) -> None:
+def test_rejects_active_or_malformed_narratives(div: str) -> None:
     found = fault(div)
     assert found is not None
     assert found[0] == "txt-1"
 
 
 @pytest.mark.parametrize("div", ["<div/>", "<div> </div>", "<div><p>\n</p></div>"])
-def test_a_narrative_says_something(div: str) -> None:
-    assert fault(div) == ("txt-2", "a text that says something expected")
+def test_rejects_an_empty_narrative(div: str) -> None:
+    assert fault(div) == ("txt-2", "the narrative has no content")
 
 
 @settings(max_examples=100)
 @given(st.text(alphabet="<>/div &;a='\"!-[]?\x00\ud800", max_size=60))
-def test_no_text_breaks_the_reader(text: str) -> None:
+def test_arbitrary_text_raises_no_exception(text: str) -> None:
     fault(text)
     fault(f"<div>{text}</div>")
 
@@ -150,7 +150,7 @@ PIECES: Final = st.sampled_from(
 
 
 def active_content(html: str) -> Iterator[str]:
-    """What a browser could run, by a parser that follows the HTML standard."""
+    """Yields the content that a browser could run, according to a standard HTML parser."""
     for node in LexborHTMLParser(html).css("body *"):
         if node.tag in ACTIVE.split():
             yield node.tag
@@ -163,14 +163,14 @@ def active_content(html: str) -> Iterator[str]:
                 yield f"{node.tag} {name}"
 
 
-def test_the_browser_s_parser_sees_active_content() -> None:
+def test_html_parser_detects_active_content() -> None:
     assert list(active_content("<a href='java&Tab;script&colon;a()'>a</a>")) == ["a href"]
     assert list(active_content("<!--><img src=a onerror=a()> -->")) == ["img onerror"]
 
 
 @settings(max_examples=1_000)
 @given(st.lists(PIECES, max_size=9))
-def test_a_browser_finds_nothing_to_run_in_an_accepted_narrative(pieces: list[str]) -> None:
+def test_accepted_narrative_has_no_active_content_in_a_browser(pieces: list[str]) -> None:
     div = f"<div>a{''.join(pieces)}</div>"
     if fault(div) is None:
         assert list(active_content(div)) == []
@@ -181,7 +181,7 @@ Element = tuple[str, frozenset[tuple[str, str]]]
 IMPLIED: Final[set[Element]] = {
     (name, frozenset()) for name in ("br", "colgroup", "p", "tbody", "tr")
 }
-"""What HTML adds, without attributes, to complete a table or to match an end tag."""
+"""Elements that HTML inserts, without attributes, to complete a table or match an end tag."""
 VOID: Final = ("area", "br", "col", "hr", "img")
 PARENTS: Final = {"col": "colgroup", "td": "tr", "th": "tr", "tr": "tbody"} | dict.fromkeys(
     ("caption", "colgroup", "tbody", "tfoot", "thead"), "table"
@@ -189,7 +189,8 @@ PARENTS: Final = {"col": "colgroup", "td": "tr", "th": "tr", "tr": "tbody"} | di
 
 
 def approved(div: str) -> list[Element]:
-    """The elements that the filter has checked, with their attributes; none if it refuses."""
+    """Returns the elements and attributes that the filter approved, or none if it rejected
+    `div`."""
     found: list[Element] = []
 
     class Recorder(narrative._Reader):
@@ -203,17 +204,17 @@ def approved(div: str) -> list[Element]:
 
 
 def parsed(div: str) -> list[Element]:
-    """The same, as a browser sees them."""
+    """Returns the elements and attributes that a browser sees."""
     return [element(str(each.tag), each.attributes) for each in LexborHTMLParser(div).css("body *")]
 
 
 def element(name: str, attributes: Mapping[str, str | None]) -> Element:
-    """XML reads a tab or a line break in an attribute as a space."""
+    """Normalizes an element, because XML reads a tab or newline in an attribute as a space."""
     pairs = ((key, re.sub(r"[\t\n\r]", " ", value or "")) for key, value in attributes.items())
     return name, frozenset(pairs)
 
 
-def test_a_browser_sees_exactly_the_approved_elements_and_attributes() -> None:
+def test_browser_sees_exactly_the_approved_elements_and_attributes() -> None:
     attributes = " ".join(f"{each}='a&amp;\">'" for each in narrative._ATTRIBUTES - {"xmlns"})
     for name in narrative._ELEMENTS:
         content = (
@@ -229,7 +230,7 @@ def test_a_browser_sees_exactly_the_approved_elements_and_attributes() -> None:
         assert parsed(div) == approved(div), name
 
 
-def test_a_browser_sees_exactly_the_approved_link_however_it_is_spelled() -> None:
+def test_browser_sees_exactly_the_approved_link_in_any_encoding() -> None:
     spelled = [f"&{name}" for name in html5]
     spelled += [each for code in range(256) for each in (chr(code), f"&#{code};", f"&#x{code:x};")]
     divs = (f"<div><a href='a{each}b'>a</a></div>" for each in spelled)
@@ -248,19 +249,20 @@ TREES: Final = st.recursive(
 
 @settings(max_examples=200)
 @given(TREES)
-def test_no_nesting_makes_a_browser_see_what_was_not_approved(tree: str) -> None:
-    """HTML drops or repeats elements that stand where it does not expect them."""
+def test_nesting_never_reveals_unapproved_markup_to_a_browser(tree: str) -> None:
+    """HTML drops or repeats elements in positions where it does not expect them."""
     div = f"<div>a{tree}</div>"
     assert set(parsed(div)) <= {*approved(div), *IMPLIED}
 
 
 XSS_INPUTS: Final = Path("/usr/share/wfuzz/wordlist/Injections/XSS.txt")
-"""A public collection, from the Debian package wfuzz."""
+"""A public collection of attacks, from the Debian package wfuzz."""
 
 
 def spellings(attack: str) -> Iterator[str]:
-    """Most known attacks are not well-formed XML, and would be refused for that alone. So each is
-    also tried with its tag closed, and as the well-formed elements that a browser makes of it."""
+    """Yields variants of an attack. Most are malformed XML and would be rejected for that alone, so
+    each is also tried with its tag closed, and as the well-formed elements a browser makes of it.
+    """
     yield attack
     yield attack.lower().removesuffix(">") + "/>"
     for node in LexborHTMLParser(f"<body>{attack}").css("body *"):
@@ -270,7 +272,7 @@ def spellings(attack: str) -> Iterator[str]:
 
 @pytest.mark.long
 @pytest.mark.skipif(not XSS_INPUTS.exists(), reason="wfuzz is not installed")
-def test_known_attacks_are_refused() -> None:
+def test_rejects_known_attacks() -> None:
     attacks = map(unquote, XSS_INPUTS.read_text("latin-1").splitlines())
     divs = {f"<div>a{each}</div>" for attack in attacks for each in spellings(attack)}
     active = [div for div in divs if any(active_content(div))]
@@ -279,12 +281,12 @@ def test_known_attacks_are_refused() -> None:
 
 
 @pytest.mark.parametrize("div", [["<img src=a onerror=a()>"], [["<img src=a onerror=a()>"]]])
-def test_a_narrative_that_is_not_a_string_is_not_displayed(div: Value) -> None:
-    """JavaScript turns an array into its text when it is assigned to `innerHTML`."""
+def test_hides_a_narrative_that_is_not_a_string(div: Value) -> None:
+    """JavaScript converts an array to text when it is assigned to `innerHTML`."""
     assert "onerror" not in str(sanitize({"text": {"status": "generated", "div": div}}))
 
 
-def test_what_others_wrote_is_displayed_only_if_it_is_safe() -> None:
+def test_sanitize_hides_only_unsafe_narratives() -> None:
     safe = {"status": "generated", "div": "<div>a</div>"}
     unsafe = {"status": "generated", "div": "<div onclick='a()'>a</div>"}
     resource = {"text": safe, "contained": [{"text": unsafe}], "active": True}
@@ -292,4 +294,4 @@ def test_what_others_wrote_is_displayed_only_if_it_is_safe() -> None:
     assert isinstance(shown, dict)
     assert shown | {"contained": []} == resource | {"contained": []}
     assert "onclick" not in str(shown)
-    assert "not shown" in str(shown["contained"])
+    assert "is hidden because it is not safe" in str(shown["contained"])

@@ -1,4 +1,4 @@
-"""The three formats of patches, and hostile ones."""
+"""The three patch formats, with valid and hostile input."""
 
 import json
 from contextlib import suppress
@@ -31,7 +31,7 @@ def applied(patch: Any, resource: Any = LIZ) -> Any:
 
 
 def fhirpath(kind: str, path: str, **parts: Any) -> dict[str, Any]:
-    """A FHIRPath Patch of one operation."""
+    """Returns a FHIRPath Patch with one operation."""
     typed = {str: "valueString", int: "valueInteger"}
     listed = [
         {"name": name, **(value if isinstance(value, dict) else {typed[type(value)]: value})}
@@ -87,7 +87,7 @@ def fhirpath(kind: str, path: str, **parts: Any) -> dict[str, Any]:
         (fhirpath("move", "Patient.telecom", source=0, destination=1), {"telecom": [EMAIL, PHONE]}),
     ],
 )
-def test_a_patch_changes_what_it_names(patch: Any, changed: dict[str, Any]) -> None:
+def test_patch_changes_only_its_target(patch: Any, changed: dict[str, Any]) -> None:
     expected = {name: each for name, each in (LIZ | changed).items() if each is not None}
     assert applied(patch) == expected
 
@@ -114,14 +114,14 @@ def test_a_patch_changes_what_it_names(patch: Any, changed: dict[str, Any]) -> N
         (fhirpath("move", "Patient.telecom", source=2, destination=0), 422),
     ],
 )
-def test_a_bad_patch_is_refused_without_quoting_anything(patch: Any, status: int) -> None:
+def test_rejects_an_invalid_patch_without_quoting_content(patch: Any, status: int) -> None:
     with pytest.raises(FhirProblem) as refusal:
         applied(patch)
     assert refusal.value.status == status
     assert b"Secret" not in canonical(refusal.value.document())
 
 
-def test_the_work_of_paths_is_bounded() -> None:
+def test_path_evaluation_is_bounded() -> None:
     patch = fhirpath("delete", "Patient.telecom.where(system='fax')")
     patch["parameter"] *= OPERATIONS_MAX
     with pytest.raises(FhirProblem, match=r"patch\.too_costly"):
@@ -154,6 +154,6 @@ OPERATIONS = st.fixed_dictionaries(
 
 @settings(max_examples=100)
 @given(st.lists(OPERATIONS, max_size=3))
-def test_odd_pointers_are_refusals_and_no_errors(patch: Any) -> None:
+def test_unusual_pointers_are_rejected_without_crashing(patch: Any) -> None:
     with suppress(FhirProblem):
         assert applied(patch)["id"] == "1"

@@ -1,4 +1,4 @@
-"""Whose each record is, of two people who shared one pseudonym."""
+"""Assigning each record to one of two people who shared a pseudonym."""
 
 from typing import Any
 
@@ -26,7 +26,7 @@ def names(records: tuple[bytes, ...]) -> set[str]:
     return {each[16:].decode().strip() for each in records}
 
 
-def test_what_is_about_a_patient_goes_with_them() -> None:
+def test_records_move_with_their_patient() -> None:
     records = [
         FATHER,
         SON,
@@ -36,7 +36,7 @@ def test_what_is_about_a_patient_goes_with_them() -> None:
         held("by urn", "3", "Condition", **about("urn:uuid:p2")),
         held("father's", "2", "Observation", **about(FATHER)),
         held("son's doctor", "2", "Practitioner"),
-        held("his doctor", "1", "Practitioner"),
+        held("father's doctor", "1", "Practitioner"),
         held("report", "4", "DocumentReference", **about(SON), content=[{"reference": "Binary/b"}]),
         held("scan", "5", "Binary", id="b"),
         held("whose", "6", "Observation", **about(f"Patient/{P.hex()}")),
@@ -49,20 +49,20 @@ def test_what_is_about_a_patient_goes_with_them() -> None:
     assert names(found.unclear) == {"whose"}
 
 
-def test_single_records_move_alone() -> None:
+def test_moves_individual_records_alone() -> None:
     wrong = held("wrong", "1", "Observation", **about(FATHER))
     other = held("other", "1", "Observation", **about(FATHER))
     found = separate_records([FATHER, wrong, other], {wrong.record})
     assert (names(found.moved), found.unclear) == ({"wrong"}, ())
 
 
-def test_an_id_that_both_patients_have_tells_nothing() -> None:
+def test_id_shared_by_both_patients_decides_nothing() -> None:
     twin = held("twin", "2", "Patient", id="p1")
     unclear = held("unclear", "3", "Observation", **about("Patient/p1"))
     assert names(separate_records([FATHER, twin, unclear], {twin.record}).unclear) == {"unclear"}
 
 
-def test_references_follow_and_nothing_else_changes() -> None:
+def test_rewrites_references_and_nothing_else() -> None:
     old, new = SON.record, Q + b"new".ljust(16)
     text = f"Patient/{old.hex()} of {P.hex()}, not {FATHER.record.hex()} or {old.hex()}0"
     changed = f"Patient/{new.hex()} of {Q.hex()}, not {FATHER.record.hex()} or {old.hex()}0"

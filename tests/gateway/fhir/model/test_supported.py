@@ -1,4 +1,4 @@
-"""A resource type is one row of `gateway/fhir/model/supported.py`; everything else is generated."""
+"""A resource type is declared once, in `supported.py`, and everything else is generated."""
 
 import re
 from pathlib import Path
@@ -10,14 +10,14 @@ from gateway.fhir.model.supported import SUPPORTED
 ROOT = Path(__file__).parents[4]
 
 
-def test_every_row_has_its_definitions() -> None:
+def test_every_supported_type_has_definitions() -> None:
     assert R4.resources.keys() == SUPPORTED.keys(), "run scripts/definitions"
     assert set(TYPES) == {name for name, each in SUPPORTED.items() if each.allows("search-type")}
 
 
 def test_no_other_code_lists_the_types() -> None:
-    """A type without rules of its own is named in one place. The pages have headings and words for
-    some types, and show the others under "Other entries"."""
+    """A type without special rules is named in one place only. The web app has headings and labels
+    for some types, and shows the rest under "Other entries"."""
     ordinary = re.compile(r"\b(?:SupplyDelivery|FamilyMemberHistory)\b")
     naming = [
         file.relative_to(ROOT).as_posix()
@@ -28,7 +28,7 @@ def test_no_other_code_lists_the_types() -> None:
     assert naming == ["gateway/fhir/model/supported.py"]
 
 
-def test_the_index_can_hold_every_parameter() -> None:
+def test_index_can_store_every_parameter() -> None:
     for kind in TYPES:
         table = parameters_of(kind)
         assert len(table) <= 62, "the bits of a bigint, for :missing"

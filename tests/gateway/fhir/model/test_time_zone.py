@@ -1,4 +1,4 @@
-"""A date without a time zone is read in the operator's."""
+"""A date without a time zone is interpreted in the gateway's configured zone."""
 
 from datetime import UTC
 from pathlib import Path
@@ -27,12 +27,12 @@ WEST = "America/Los_Angeles"
         (WEST, "2019-03-08T18:00:00Z", "2019-03-08T18:00Z", "2019-03-08T18:00:01Z"),
         (WEST, "2016-12-31T23:59:60Z", "2017-01-01T00:00Z", "2017-01-01T00:00:01Z"),
         (WEST, f"2019-03-08T18:00:00.{0:020}Z", "2019-03-08T18:00Z", "2019-03-08T18:00:00.001Z"),
-        # A day without a midnight, and one that was skipped.
+        # A day without a midnight, and a day that was skipped.
         ("America/Sao_Paulo", "2018-11-04", "2018-11-04T03:00Z", "2018-11-05T02:00Z"),
         ("Pacific/Apia", "2011-12-30", "2011-12-30T10:00Z", "2011-12-30T10:00:00.001Z"),
     ],
 )
-def test_dates_and_periods_follow_local_clocks(zone: str, text: str, start: str, end: str) -> None:
+def test_dates_and_periods_use_local_time(zone: str, text: str, start: str, end: str) -> None:
     local, expected = ZoneInfo(zone), (to_milliseconds(start), to_milliseconds(end))
     assert parse_date(text, local) == expected
     assert consents.start_of({"start": text}, local) == expected[0]
@@ -41,18 +41,18 @@ def test_dates_and_periods_follow_local_clocks(zone: str, text: str, start: str,
 
 @pytest.mark.parametrize("zone", [WEST, "Asia/Tokyo"])
 @pytest.mark.parametrize("year", ["0001", "9999"])
-def test_the_first_and_the_last_year_are_whole(zone: str, year: str) -> None:
+def test_first_and_last_year_are_complete(zone: str, year: str) -> None:
     found = parse_date(year, ZoneInfo(zone))
     assert found is not None
     assert found.high - found.low == 365 * 86_400_000
 
 
-def test_an_edition_depends_on_the_rules_and_not_on_the_name() -> None:
+def test_zone_edition_depends_on_rules_not_name() -> None:
     assert zone_edition(UTC) == zone_edition(ZoneInfo("Etc/UTC"))
     assert zone_edition(ZoneInfo("America/Denver")) != zone_edition(ZoneInfo("America/Phoenix"))
 
 
-def test_the_systems_zone_is_the_default(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_system_zone_is_the_default(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("TZ", "Asia/Tokyo")
     assert time_zone_of(NodeConfig()) == ZoneInfo("Asia/Tokyo")
     monkeypatch.setenv("TZ", "Nowhere")
@@ -64,7 +64,7 @@ def test_the_systems_zone_is_the_default(monkeypatch: pytest.MonkeyPatch) -> Non
 @pytest.mark.parametrize(
     "value", ["5", '""', '"Europe"', '"../x"', '"zone.tab"', '"a\\u0000"', '"__init__/x"']
 )
-def test_an_unknown_zone_is_refused(tmp_path: Path, value: str) -> None:
+def test_rejects_an_unknown_zone(tmp_path: Path, value: str) -> None:
     (tmp_path / "node.toml").write_text(f"time_zone = {value}", "utf-8")
     with pytest.raises(OperatorError, match="the name of a time zone"):
         load(tmp_path, {}, {})

@@ -1,4 +1,4 @@
-"""Valid resources are accepted, and every fault is reported at its place."""
+"""Valid resources are accepted, and every issue is reported with its position."""
 
 from typing import Any
 
@@ -21,7 +21,7 @@ def test_minimal_resources_are_valid(kind: str) -> None:
     assert faults(resource(kind)) == []
 
 
-def test_a_gender_alien_is_refused() -> None:
+def test_rejects_an_unknown_gender_code() -> None:
     found = validate(resource("Patient", gender="alien"))
     assert found is not None
     [issue] = found.issues
@@ -30,7 +30,7 @@ def test_a_gender_alien_is_refused() -> None:
     assert "alien" not in str(found.document())
 
 
-def test_all_faults_are_found_at_once_and_none_is_repeated() -> None:
+def test_reports_all_issues_together_without_echoing_values() -> None:
     value = resource(
         "Patient",
         gender=1,
@@ -57,7 +57,7 @@ def test_all_faults_are_found_at_once_and_none_is_repeated() -> None:
     assert "tartan" not in str(found.document())
 
 
-def test_odd_names_of_elements_are_not_repeated() -> None:
+def test_does_not_echo_unusual_element_names() -> None:
     value = resource("Patient")
     value["John Doe, 4 Elm St"] = True
     assert faults(value) == [("fhir.unknown_element", "Patient.?")]
@@ -148,13 +148,13 @@ def test_odd_names_of_elements_are_not_repeated() -> None:
         ({"_name": [{}]}, "fhir.unknown_element", "Patient._name"),
         ({"name": [{"given": ["a"], "_given": [None, {"id": "b"}]}]}, "fhir.uneven_arrays",
          "Patient.name[0].given"),
-        # What fhir.resources itself would take.
+        # Input that fhir.resources would accept.
         ({"fhir_comments": "a"}, "fhir.unknown_element", "Patient.fhir_comments"),
         ({"gender__ext": {"id": "a"}}, "fhir.unknown_element", "Patient.gender__ext"),
         ({"resource_type": "Patient"}, "fhir.unknown_element", "Patient.resource_type"),
     ],
 )  # fmt: skip
-def test_what_is_wrong_with_a_patient(members: dict[str, Any], reason: str, where: str) -> None:
+def test_invalid_patient_elements(members: dict[str, Any], reason: str, where: str) -> None:
     assert (reason, where) in faults(resource("Patient", **members))
 
 
@@ -203,7 +203,7 @@ def test_what_is_wrong_with_a_patient(members: dict[str, Any], reason: str, wher
         ("Consent", {"provision": {"type": "allow"}}, "fhir.wrong_code", "Consent.provision.type"),
     ],
 )  # fmt: skip
-def test_what_is_wrong_with_others(
+def test_invalid_elements_of_other_types(
     kind: str, members: dict[str, Any], reason: str, where: str
 ) -> None:
     assert (reason, where) in faults(resource(kind, **members))
@@ -219,7 +219,7 @@ def test_what_is_wrong_with_others(
         if element.required
     ],
 )
-def test_what_is_required_is_missed(kind: str, element: str) -> None:
+def test_reports_missing_required_elements(kind: str, element: str) -> None:
     value = resource(kind)
     del value[element]
     assert ("fhir.missing", f"{kind}.{element}") in faults(value)
@@ -248,11 +248,11 @@ def test_what_is_required_is_missed(kind: str, element: str) -> None:
         },
     ],
 )
-def test_what_r4_allows_is_allowed(members: dict[str, Any]) -> None:
+def test_accepts_what_r4_allows(members: dict[str, Any]) -> None:
     assert faults(resource("Patient", **members)) == []
 
 
-def test_decimals_are_not_touched() -> None:
+def test_preserves_decimals() -> None:
     raw = (
         b'{"code":{"text":"a"},"resourceType":"Observation","status":"final",'
         b'"valueQuantity":{"value":1.100}}'
@@ -285,14 +285,14 @@ def test_decimals_are_not_touched() -> None:
         (b'{"resourceType":"Observation"}', "fhir.wrong_type"),
     ],
 )
-def test_bytes_that_are_no_patient(raw: bytes, reason: str) -> None:
+def test_rejects_bytes_that_are_not_a_patient(raw: bytes, reason: str) -> None:
     with pytest.raises(FhirProblem) as refused:
         parse_resource(raw, "Patient")
     assert refused.value.status == 400
     assert refused.value.reason == reason
 
 
-def test_too_large_a_document_is_413() -> None:
+def test_oversized_document_is_413() -> None:
     with pytest.raises(FhirProblem) as refused:
         parse_resource(b" " * ((16 << 20) + 1))
     assert refused.value.status == 413

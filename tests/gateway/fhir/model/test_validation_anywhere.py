@@ -1,4 +1,4 @@
-"""Arbitrary JSON anywhere in a resource causes an issue where it should, and never an exception."""
+"""Arbitrary JSON anywhere in a resource is reported as an issue and never raises an exception."""
 
 import json
 from collections.abc import Iterator
@@ -33,10 +33,10 @@ _PIECES: tuple[Any, ...] = (
 )  # fmt: skip
 
 
-def test_whatever_fhir_resources_refuses_is_refused(
+def test_rejects_everything_that_fhir_resources_rejects(
     sample_resources: list[dict[str, Value]],
 ) -> None:
-    """A real resource with one random change, compared with the parser of fhir.resources."""
+    """Makes one random change to a real resource, and compares the result with fhir.resources."""
     for seed in range(400):
         choice = Random(seed)
         value = deepcopy(choice.choice(sample_resources))
@@ -54,7 +54,7 @@ def test_whatever_fhir_resources_refuses_is_refused(
 
 
 @pytest.mark.parametrize("kind", sorted(MINIMAL))
-def test_anything_in_any_place_is_an_issue_and_no_failure(kind: str) -> None:
+def test_arbitrary_value_at_any_position_raises_no_exception(kind: str) -> None:
     for path in _places(resource(kind)):
         for piece in _PIECES:
             value = resource(kind)
@@ -120,8 +120,8 @@ _JSON = st.recursive(
     kind=st.sampled_from(["Condition", "Consent", "Observation", "Patient"]),
     members=st.dictionaries(_NAMES, _JSON, max_size=6),
 )
-def test_no_json_breaks_the_walk(kind: str, members: dict[str, Any]) -> None:
-    """Lone surrogates and the like are refused earlier, by the JSON parser."""
+def test_arbitrary_json_raises_no_exception(kind: str, members: dict[str, Any]) -> None:
+    """The JSON parser rejects lone surrogates and similar input before validation."""
     try:
         value = parse(json.dumps(members | {"resourceType": kind}).encode())
     except InvalidMessage:

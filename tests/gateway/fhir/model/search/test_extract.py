@@ -1,4 +1,4 @@
-"""The search values of a resource, also of one that is not valid FHIR."""
+"""Extraction of search values from valid and invalid resources."""
 
 from decimal import Decimal
 from typing import Any
@@ -48,7 +48,7 @@ def entry(resource_type: str, **elements: Any) -> Entry:
         ("9999-12", 253399622400000 + 0 * DAY_MS, 31 * DAY_MS),
     ],
 )
-def test_dates_are_as_wide_as_they_are_imprecise(text: str, low: int, width: int) -> None:
+def test_date_range_width_matches_its_precision(text: str, low: int, width: int) -> None:
     assert parse_date(text) == (low, low + width)
 
 
@@ -59,17 +59,17 @@ def test_dates_are_as_wide_as_they_are_imprecise(text: str, low: int, width: int
      "1970-01-01T00:00:00.Z",
      "1970-01-01T00:00:00+14:01", "1970-01-01T00:00:00+01:60", "1970\n", "19７0"],
 )  # fmt: skip
-def test_other_text_is_no_date(text: str) -> None:
+def test_rejects_text_that_is_not_a_date(text: str) -> None:
     assert parse_date(text) is None
 
 
-def test_about_is_a_tenth_of_the_way_from_now() -> None:
+def test_approximate_date_widens_by_a_tenth_of_its_distance_from_now() -> None:
     wanted = parse_date("1970-01-11")
     assert wanted is not None
     assert approximate(wanted, 0) == (wanted.low - 1.1 * DAY_MS, wanted.high + 1.1 * DAY_MS)
 
 
-def test_numbers_are_as_wide_as_they_are_imprecise() -> None:
+def test_number_range_width_matches_its_precision() -> None:
     """The examples of FHIR R4 §3.1.1.4.6."""
     for text, low, high in (("100", "99.5", "100.5"), ("100.00", "99.995", "100.005")):
         number = parse_number(text)
@@ -79,7 +79,7 @@ def test_numbers_are_as_wide_as_they_are_imprecise() -> None:
         assert parse_number(text) is None
 
 
-def test_text_is_folded_alike_in_every_locale() -> None:
+def test_text_folding_is_locale_independent() -> None:
     assert fold("  ÉLOÏSE\u00a0 Straße ") == "eloise strasse"
     assert fold("İSTANBUL") == fold("istanbul") == "istanbul"
     assert fold("e\u0301") == fold("é") == "e"
@@ -88,7 +88,7 @@ def test_text_is_folded_alike_in_every_locale() -> None:
     assert fold_code("É") == fold_code("e\u0301") == "é"
 
 
-def test_choices_and_data_types() -> None:
+def test_extracts_choices_and_data_types() -> None:
     made = entry(
         "Observation",
         status="final",
@@ -120,7 +120,7 @@ def test_choices_and_data_types() -> None:
     assert made.strings["_profile"] == ("http://p|1",)
 
 
-def test_open_and_turned_periods() -> None:
+def test_extracts_open_and_reversed_periods() -> None:
     assert entry("Encounter", period={"start": "1970"}).dates["date"] == ((0, OPEN_HIGH_MS),)
     assert entry("Encounter", period={"start": "1971", "end": "1970"}).dates["date"] == (
         (365 * DAY_MS, 365 * DAY_MS + 1),
@@ -128,7 +128,7 @@ def test_open_and_turned_periods() -> None:
     assert entry("Encounter", period={"id": "x"}).bare == ("date",)
 
 
-def test_an_onset_is_a_range_or_a_number() -> None:
+def test_extracts_onset_as_a_range_or_number() -> None:
     made = entry("Condition", onsetRange={"low": {"value": 30.50, "unit": "a"}})
     assert made.quantities["onset-age"] == (("30.5", "", "", "", "a"),)
     made = entry("Condition", subject={"reference": "Group/1"})
@@ -138,7 +138,7 @@ def test_an_onset_is_a_range_or_a_number() -> None:
     assert entry("Patient", deceasedBoolean=False).tokens["deceased"] == (("", "false"),)
 
 
-def test_a_resource_with_too_much_is_cut_and_says_where() -> None:
+def test_truncates_oversized_resource_and_lists_truncated_parameters() -> None:
     many = [{"system": "s", "value": f"{number}"} for number in range(VALUES_MAX + 1)]
     made = entry("Patient", identifier=many)
     assert made.cut == ("identifier",)
@@ -166,9 +166,7 @@ def _over(inner: st.SearchStrategy[Any]) -> st.SearchStrategy[Any]:
     st.sampled_from(TYPES),
     st.lists(st.tuples(st.integers(0, 99), _over(_over(_over(_LEAVES)))), max_size=4),
 )
-def test_what_is_nothing_like_fhir_gives_no_error(
-    resource_type: str, members: list[tuple[int, Any]]
-) -> None:
+def test_non_fhir_json_raises_no_error(resource_type: str, members: list[tuple[int, Any]]) -> None:
     names = sorted(
         {path.elements[0] for each in parameters_of(resource_type).values() for path in each.paths}
     )
@@ -177,7 +175,7 @@ def test_what_is_nothing_like_fhir_gives_no_error(
     assert ENTRY.encode(decode_entry(raw)) == raw
 
 
-def test_entries_of_others_are_refused() -> None:
+def test_rejects_foreign_index_entries() -> None:
     raw = extract_bytes(value({"resourceType": "Patient"}))
     for wrong in (b"", raw[:-1], raw + b"\x00", b"\x02" + raw[1:], b"\xff" * 10):
         with pytest.raises(InvalidMessage):

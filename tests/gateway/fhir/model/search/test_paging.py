@@ -1,5 +1,4 @@
-"""A page token works only for the caller and the search that it was made for, and only for a
-limited time."""
+"""A page token is valid only for its own caller and search, and only for a limited time."""
 
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 
@@ -25,7 +24,7 @@ def refused(token: str, digest: bytes = DIGEST, key: bytes = KEY, reader: bytes 
     return caught.value.code
 
 
-def test_a_token_opens_until_it_is_too_old() -> None:
+def test_token_is_valid_until_it_expires() -> None:
     for later in (0, AGE_MS_MAX):
         assert open_position(TOKEN, DIGEST, KEY, NOW_MS + later, b"dr who") == POSITION
     for at in (NOW_MS + AGE_MS_MAX + 1, NOW_MS - 1):
@@ -35,13 +34,13 @@ def test_a_token_opens_until_it_is_too_old() -> None:
         assert caught.value.issue == "expired"
 
 
-def test_a_token_is_of_one_query_one_reader_and_one_gateway() -> None:
+def test_token_is_bound_to_one_query_reader_and_gateway() -> None:
     assert refused(TOKEN, digest=query_of("Patient", "name=other").digest) == "search.wrong_page"
     assert refused(TOKEN, key=b"l" * 32) == "search.wrong_page"
     assert refused(TOKEN, reader=b"dr no") == "search.wrong_page"
 
 
-def test_a_token_fits_a_url_and_says_nothing_of_the_search() -> None:
+def test_token_is_url_safe_and_reveals_nothing_about_the_search() -> None:
     assert len(TOKEN) < 250
     assert TOKEN.replace("-", "").replace("_", "").isalnum()
     assert b"conn" not in urlsafe_b64decode(TOKEN + "=" * (-len(TOKEN) % 4))
@@ -50,12 +49,12 @@ def test_a_token_fits_a_url_and_says_nothing_of_the_search() -> None:
 @pytest.mark.parametrize(
     "token", ["", "a", "=", TOKEN + "=", TOKEN + "A", "ä", " " + TOKEN, "A" * 500]
 )
-def test_other_text_is_no_token(token: str) -> None:
+def test_rejects_text_that_is_not_a_token(token: str) -> None:
     assert refused(token) == "search.wrong_page"
 
 
 @given(st.integers(0, 10_000), st.integers(1, 255))
-def test_every_bit_counts(at: int, change: int) -> None:
+def test_rejects_a_token_with_any_bit_changed(at: int, change: int) -> None:
     raw = bytearray(urlsafe_b64decode(TOKEN + "=" * (-len(TOKEN) % 4)))
     raw[at % len(raw)] ^= change
     assert refused(urlsafe_b64encode(raw).decode().rstrip("=")) == "search.wrong_page"

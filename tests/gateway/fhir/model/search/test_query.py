@@ -1,4 +1,4 @@
-"""Invalid searches are refused with the exact reason and without an echo; valid ones are parsed."""
+"""Valid searches are parsed. Invalid ones are rejected with a reason and are never echoed."""
 
 import pytest
 from hypothesis import given
@@ -105,7 +105,7 @@ LONG = "x" * 513
         ("code=%FF", "not_utf8", "http.?"),
     ],
 )
-def test_wrong_questions(text: str, code: str, field: str) -> None:
+def test_rejects_invalid_queries(text: str, code: str, field: str) -> None:
     with pytest.raises(SearchProblem) as caught:
         query_of("Observation", text)
     assert caught.value.code == f"search.{code}"
@@ -115,7 +115,7 @@ def test_wrong_questions(text: str, code: str, field: str) -> None:
     assert "secret" not in str(caught.value)
 
 
-def test_a_lenient_client_is_told_what_was_dropped() -> None:
+def test_lenient_parsing_reports_ignored_parameters() -> None:
     text = "cod=1&code=a&code:in=b&_has:Nothing:x:y=1"
     query = query_of("Observation", text, lenient=True)
     assert query.ignored == ("cod", "code:in", "_has:Nothing:x:y")
@@ -126,13 +126,13 @@ def test_a_lenient_client_is_told_what_was_dropped() -> None:
             query_of("Observation", wrong, lenient=True)
 
 
-def test_other_types_are_found_by_what_all_have() -> None:
+def test_unsupported_types_have_the_common_parameters() -> None:
     assert len(query_of("Binary", "_id=1&_lastUpdated=ge2012&_tag=x").criteria) == 3
     with pytest.raises(SearchProblem):
         query_of("Binary", "patient=1")
 
 
-def test_results_are_read() -> None:
+def test_parses_result_parameters() -> None:
     query = query_of("Observation", "_count=999999999&_total=none&_elements=code,value&_pretty=x")
     assert query.count == COUNT_MAX
     assert query.total == "none"
@@ -142,7 +142,7 @@ def test_results_are_read() -> None:
     assert query_of("Observation").count == 50
 
 
-def test_a_query_has_one_name_whatever_page_of_it_is_asked_for() -> None:
+def test_query_digest_is_the_same_for_every_page() -> None:
     digest = query_of("Observation", "code=a&_sort=date").digest
     assert query_of("Observation", "code=a&_sort=date&_page=abc&_format=json").digest == digest
     assert query_of("Observation", "code=a&_sort=date&_page=abc").page == "abc"
@@ -156,12 +156,12 @@ def test_a_query_has_one_name_whatever_page_of_it_is_asked_for() -> None:
     assert query_of("Condition", "code=a").digest != query_of("Observation", "code=a").digest
 
 
-def test_form_and_query_string_are_one() -> None:
+def test_combines_form_and_query_string() -> None:
     pairs = decode_pairs("code=a", "date=2012&code=b%2Cc")
     assert pairs == (("code", "a"), ("date", "2012"), ("code", "b,c"))
 
 
-def test_escapes() -> None:
+def test_parses_escapes() -> None:
     """FHIR R4 §3.1.1.4.4."""
 
     def operands(text: str) -> tuple[object, ...]:
@@ -176,7 +176,7 @@ def test_escapes() -> None:
     assert criterion.operands == (TokenOperand("s|t", "a$b"),)
 
 
-def test_our_own_address_is_no_other_server() -> None:
+def test_own_base_url_is_treated_as_local() -> None:
     base = "https://hospital-a.example/fhir/R4"
     text = f"subject={base}/Patient/1,https://elsewhere.example/Patient/1,Patient/1/_history/2"
     (criterion,) = query_of("Observation", text, base=base).criteria
@@ -188,14 +188,14 @@ def test_our_own_address_is_no_other_server() -> None:
     )
 
 
-def test_whoever_guards_scopes_sees_every_type_that_is_asked_about() -> None:
+def test_parameters_lists_every_type_for_scope_checks() -> None:
     query = query_of("Patient", "_has:Observation:patient:encounter.status=finished")
     seen = {kind for each in query.criteria for kind, _ in parameters(each, query.type)}
     assert seen == {"Observation", "Encounter"}
 
 
 @given(st.text(max_size=80), st.sampled_from(("Patient", "Observation", "Binary", "Consent")))
-def test_nothing_but_problems(text: str, resource_type: str) -> None:
+def test_arbitrary_queries_raise_only_search_problems(text: str, resource_type: str) -> None:
     try:
         query_of(resource_type, text)
     except SearchProblem as problem:
@@ -208,7 +208,7 @@ _NAMES = st.sampled_from(
 
 
 @given(_NAMES, st.text(max_size=40))
-def test_nothing_but_problems_in_values(name: str, text: str) -> None:
+def test_arbitrary_values_raise_only_search_problems(name: str, text: str) -> None:
     try:
         parse_query("Observation", ((name, text),), NOW_MS)
     except SearchProblem as problem:

@@ -1,4 +1,4 @@
-"""Resources are reduced to the requested elements, and tagged as such."""
+"""Resources are trimmed to the requested elements and tagged SUBSETTED."""
 
 from gateway.fhir.model.search.summary import SUBSETTED, subset
 from tests.gateway.fhir.index.archive import value
@@ -29,7 +29,7 @@ HEIGHT = value(
 )
 
 
-def test_summaries() -> None:
+def test_summary_modes() -> None:
     assert subset(LIZ, "false") is LIZ
     assert set(subset(LIZ, "true")) == {
         "resourceType",
@@ -44,7 +44,7 @@ def test_summaries() -> None:
     assert "text" not in subset(value({"resourceType": "Basic", "text": {}, "code": {}}), "true")
 
 
-def test_elements() -> None:
+def test_elements_parameter() -> None:
     assert set(subset(HEIGHT, "false", ("value",))) == {
         "resourceType",
         "id",
@@ -64,13 +64,13 @@ def test_elements() -> None:
     assert "note" not in subset(HEIGHT, "true", ("note", "value"))
 
 
-def test_what_is_cut_says_so_and_the_original_does_not() -> None:
+def test_tags_the_subset_and_leaves_the_original_unchanged() -> None:
     meta = subset(LIZ, "true")["meta"]
     assert meta == {"versionId": "3", "tag": [{"code": "mine"}, SUBSETTED]}
     assert LIZ["meta"] == {"versionId": "3", "tag": [{"code": "mine"}]}
 
 
-def test_a_mandatory_choice_stays() -> None:
+def test_keeps_a_mandatory_choice() -> None:
     taken = value({"resourceType": "MedicationStatement", "medicationReference": {}, "note": []})
     assert set(subset(taken, "false", ("status",))) == {
         "resourceType",
