@@ -109,10 +109,7 @@ class Client:
         template = re.sub(r"\{\w+\}", "{}", endpoint.path)
         url = template.format(*(quote(_text(part), safe="") for part in path))
         given = {name.rstrip("_"): _text(it) for name, it in query.items() if it is not None}
-        json = (await self._get(url, given)).document()
-        if isinstance(endpoint, Listing) and isinstance(json, dict) and "items" not in json:
-            json["items"] = next((it for it in json.values() if isinstance(it, list)), None)
-        return decode(endpoint.response, json)
+        return decode(endpoint.response, (await self._get(url, given)).document())
 
     async def pages(
         self, endpoint: Endpoint[P], cursor: str, *path: Argument, **query: Argument | None

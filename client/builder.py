@@ -467,7 +467,7 @@ class TransactionBuilder:
         """Marks `record` as entered in error; this is version `version`, its last."""
         self._actions.append(RecordRetract(record, version))
 
-    def enrol(self, principal: GenesisPrincipal) -> None:
+    def enroll(self, principal: GenesisPrincipal) -> None:
         """Enrols a person, device or service of the sender's own organization.
 
         Raises `InvalidMessage` for a patient or a proxy.

@@ -10,6 +10,7 @@ from chain.block import Result
 from chain.codec import Value
 from chain.genesis import Genesis
 from chain.readiness import SignedReadiness
+from client.models.node import NodeStatus, PeerStatus
 from consensus.evidence import VerifiedEvidence
 from ledger.prepare import Prepared
 from limits.usage import Tables
@@ -107,13 +108,13 @@ class Backend(Protocol):
     async def in_thread(self, work: Callable[[], T]) -> T:
         """Runs blocking storage or cryptographic work in a worker thread."""
 
-    def status(self) -> dict[str, Any]:
+    def status(self) -> NodeStatus:
         """Returns the response body of `GET /v1/status`."""
 
     def consensus(self) -> dict[str, Any]:
-        """Returns the response body of `GET /v1/consensus` and `GET /v1/why-stalled`."""
+        """Returns the response body of `GET /v1/consensus`."""
 
-    def peers(self) -> list[dict[str, Any]]:
+    def peers(self) -> list[PeerStatus]:
         """Returns the response body of `GET /v1/peers`."""
 
     def reasons(self) -> tuple[Reason, ...]:

@@ -1,12 +1,13 @@
 """Implements `node.backend.Backend`, where the methods are documented, on a running node."""
 
 from collections.abc import AsyncIterator, Callable, Collection, Sequence
-from typing import Any, Final, TypeVar
+from typing import Any, Final, TypeVar, cast
 
 from msgspec.structs import asdict
 
 from chain.errors import InvalidMessage, Rejected
 from chain.readiness import SignedReadiness
+from client.models.node import DiskStatus, NodeStatus, PeerStatus
 from consensus.evidence import VerifiedEvidence
 from limits.usage import Tables
 from node.backend import Busy, Committed, FreshBlock
@@ -168,7 +169,7 @@ class NodeBackend:
 
     # Status.
 
-    def status(self) -> dict[str, Any]:
+    def status(self) -> NodeStatus:
         node = self._node
         replica, tip = node.engine.replica, node.engine.tip
         return {
@@ -228,7 +229,7 @@ class NodeBackend:
         stall = explain_stall(explanation, peers, now, override).document(now)
         return {**stall, "reasons": [reason.document() for reason in self.reasons()]}
 
-    def peers(self) -> list[dict[str, Any]]:
+    def peers(self) -> list[PeerStatus]:
         now = self._node.parts.clock.monotonic_s()
         return [
             {
@@ -255,9 +256,9 @@ class NodeBackend:
             for peer in self._node.parts.mesh.peers()
         ]
 
-    def _disk(self, member: str) -> dict[str, Any] | None:
+    def _disk(self, member: str) -> DiskStatus | None:
         report = self._node.disks.get(member)
-        return None if report is None else asdict(report)
+        return None if report is None else cast("DiskStatus", asdict(report))
 
     def reasons(self) -> tuple[Reason, ...]:
         return self._node.health.reasons()

@@ -40,7 +40,7 @@ def enrol_people(network: Testnet, patient: str) -> None:
                 os.urandom,
                 RANDOM_PASSPHRASE,
             )
-            builder.enrol(card(wallet))
+            builder.enroll(card(wallet))
             names.append(f'{wallet.principal.hex()} = "{name}"\n')
         (network.directory(HOSPITAL).path / STAFF_FILE).write_text("".join(names), "utf-8")
         await session.commit(builder)

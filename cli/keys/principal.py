@@ -49,7 +49,7 @@ def enroll(invocation: Invocation, card: Path) -> None:
 
     async def act(session: Session) -> dict[str, Any]:
         builder = session.builder()
-        builder.enrol(person)
+        builder.enroll(person)
         return await session.enact(
             builder,
             {

@@ -14,7 +14,7 @@ from cli.arguments import proof_file, trusted_block
 from cli.connection import ConnectionOptions, connection_options, resolve
 from cli.output import Bar, json_option, print_document
 from client.transport import Request, Transport
-from node.api.routes.documents import BlockDocument
+from client.models.blocks import BlockDetails
 from node.operator.chain_file import CHECKED, ChainEntry, ChainWriter, verify_chain
 from node.operator.directory import read_genesis
 from node.operator.errors import UnexpectedResponse
@@ -100,7 +100,7 @@ async def _export(
 
 async def _fetch(transport: Transport, height: int) -> ChainEntry:
     answer = await transport.call(Request("GET", f"/v1/blocks/{height}"))
-    found = from_document(BlockDocument, answer.document())
+    found = from_document(BlockDetails, answer.document())
     if found.certificate is None:
         raise UnexpectedResponse(f"the node has no certificate for block {height}")
     return ChainEntry(

@@ -174,7 +174,7 @@ def evidence(options: ConnectionOptions) -> None:
 @json_option
 def why_stalled(options: ConnectionOptions) -> None:
     """Shows which votes are missing and what the node will do next."""
-    document = _get(options, "/v1/why-stalled")
+    document = _get(options, "/v1/consensus")
     print_document(document, "\n".join([*_reasons(document), *document["explanation"]]))
 
 

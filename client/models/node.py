@@ -1,5 +1,7 @@
 """Responses about a node itself."""
 
+from typing import Any, TypedDict
+
 from chain.codec import Record
 from chain.readiness import SignedReadiness
 from chain.types import (
@@ -67,3 +69,91 @@ class EvidenceList(Record, frozen=True):
     """All evidence of equivocation that the node has recorded."""
 
     evidence: tuple[Equivocation, ...]
+
+
+# Status and peers are dictionaries, because the command line passes them on as JSON.
+class DiskStatus(TypedDict):
+    """A node's disk usage. `days_left` estimates the time until it stops accepting writes."""
+
+    level: str
+    free_percent: int
+    days_left: int | None
+
+
+class MempoolSize(TypedDict):
+    """The transactions that are waiting to be committed."""
+
+    transactions: int
+    bytes: int
+
+
+class NodeStatus(TypedDict):
+    """A node's position on the chain and in consensus, and its health.
+
+    `reasons` lists why the node is not ready, `tables` the usage of its bounded tables, and `rules`
+    the rules version and each peer's software version. Hashes are in hex.
+    """
+
+    chain_id: str
+    genesis_hash: str
+    node: str
+    height: int
+    block_hash: str
+    state_root: str
+    timestamp_ms: int
+    view: int
+    phase: str
+    primary: str
+    validators: list[str]
+    quorum: int
+    peers: list[str]
+    mempool: MempoolSize
+    evidence: int
+    equivocators: list[str]
+    vote_override: dict[str, Any] | None
+    attachments_missing: int
+    disk: DiskStatus | None
+    syncing: bool
+    validator_removal: dict[str, Any] | None
+    reasons: list[dict[str, Any]]
+    warnings: list[dict[str, Any]]
+    rules: dict[str, Any]
+    tables: list[dict[str, Any]]
+    gateway: dict[str, Any] | None
+    version: str
+
+
+class PeerStatus(TypedDict):
+    """The connection to another member's node. `connected` is true if all channels are open, and
+    `cut` if a simulated partition blocks them."""
+
+    member: str
+    connected: bool
+    channels: list[str]
+    address: str | None
+    connected_s: float | None
+    last_heard_s: float | None
+    round_trip_ms: float | None
+    bytes_in: int
+    bytes_out: int
+    queue_bytes: int
+    score: float
+    banned_s: float | None
+    disk: DiskStatus | None
+    cut: bool
+    last_error: str | None
+
+
+class PeerList(TypedDict):
+    """The connections to all other members' nodes."""
+
+    peers: list[PeerStatus]
+
+
+class TokenResponse(Record, frozen=True):
+    """An access token (RFC 6749 §5.1)."""
+
+    access_token: str
+    token_type: str
+    expires_in: Unsigned
+    scope: str

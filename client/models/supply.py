@@ -12,7 +12,7 @@ from ledger.schema.goods import (
     ProductEntry,
     ShipmentEntry,
 )
-from ledger.schema.quality import AcknowledgementEntry, RecallEntry, VerificationEntry
+from ledger.schema.quality import AcknowledgementEntry, RecallEntry
 from ledger.schema.supply_fields import (
     Amount,
     Gln,

@@ -6,19 +6,20 @@ from typing import Final
 from aiohttp import web
 
 from chain.codec import Record
+from client.models.paging import Page
+from client.models.patients import ListedAccess
 from gateway.http.app_key import gateway_of
 from gateway.records.access_flags import AccessFlags, Flag
 from ledger.access import task_queries
 from ledger.identity.persons import same_person
 from ledger.ids import owner_of
-from ledger.schema.recovery import GivenKeysEntry
+from ledger.schema.recovery import GIVEN_KEYS_CURSOR_BYTES, GivenKeysEntry
 from ledger.state import StateReader, decoded
 from node.api.auth.access import Scope, scoped
-from node.api.routes.documents import AccessDocument
-from node.api.routes.duty_reads import access_page
-from node.api.routes.duty_routes import GIVEN_KEYS_PARAMETERS, STAFF_ACCESS_PARAMETERS
+from node.api.routes.privacy import ACCESS_FILTERS, PERIOD, access_page
 from node.api.server.calls import Call
-from node.api.server.paging import page, read_state
+from node.api.server.paging import read_page, read_state
+from node.api.server.parameters import LIMIT, paginated
 from node.api.server.problems import Problem
 from node.api.server.routing import Route, responds_with
 
@@ -28,16 +29,9 @@ class FlaggedAccess(Record, frozen=True):
     `no_encounter` (no encounter with the patient within 30 days), `colleague` (the patient has the
     name of a staff member) and `same_family_name` (reader and patient share a family name)."""
 
-    logged: AccessDocument
+    logged: ListedAccess
     name: str | None
     flags: tuple[Flag, ...]
-
-
-class FlaggedAccessPage(Record, frozen=True):
-    """A page of flagged accesses. Pass `next` as `after` to continue; it is null at the end."""
-
-    accesses: tuple[FlaggedAccess, ...]
-    next: str | None
 
 
 class GivenKeys(Record, frozen=True):
@@ -47,31 +41,24 @@ class GivenKeys(Record, frozen=True):
     name: str | None
 
 
-class GivenKeysPage(Record, frozen=True):
-    """A page of issued keys. Pass `next` as `after` to continue; it is null at the end."""
-
-    given_keys: tuple[GivenKeys, ...]
-    next: str | None
-
-
 async def accesses(call: Call) -> web.Response:
     gateway = gateway_of(call)
     member = _own_organization(call)
     await gateway.indexed()
 
-    def read(state: StateReader) -> FlaggedAccessPage:
+    def read(state: StateReader) -> Page[FlaggedAccess]:
         view, names = decoded(state), gateway.staff_names.current()
         flags = AccessFlags(gateway.record_index, names.values())
 
-        def flagged(each: AccessDocument) -> FlaggedAccess:
-            name = names.get(each.access.actor)
+        def flagged(each: ListedAccess) -> FlaggedAccess:
+            name = names.get(each.entry.actor)
             if each.reader.kind != "clinician":
                 return FlaggedAccess(each, name, ())
             person = same_person(view, owner_of(each.id))
             return FlaggedAccess(each, name, tuple(flags.of(person, name, each.logged_ms)))
 
         found = access_page(view, member, call.arguments)
-        return FlaggedAccessPage(tuple(map(flagged, found.accesses)), found.next)
+        return Page(tuple(map(flagged, found.items)), found.next)
 
     return call.reply(await read_state(call, read))
 
@@ -80,14 +67,14 @@ async def given_keys(call: Call) -> web.Response:
     member = _own_organization(call)
     names = await call.backend.in_thread(gateway_of(call).staff_names.current)
     from_ms, until_ms = call.arguments["from"], call.arguments["until"]
-    found = await page(
+    found = await read_page(
         call,
         lambda state, limit, after: task_queries.given_keys(
             state, member, limit, after, from_ms=from_ms, until_ms=until_ms
         ),
         lambda _, entry: GivenKeys(entry, names.get(entry.actor)),
     )
-    return call.reply(GivenKeysPage(*found))
+    return call.reply(found)
 
 
 def _own_organization(call: Call) -> str:
@@ -111,8 +98,8 @@ ACCESS_ROUTES: Final = (
         "List record accesses by this organization's staff, with names and anomaly flags",
         accesses,
         scoped(Scope.LEDGER_AUDIT),
-        responds_with(FlaggedAccessPage),
-        STAFF_ACCESS_PARAMETERS,
+        responds_with(Page[FlaggedAccess]),
+        (*ACCESS_FILTERS, LIMIT),
         problems=(503,),
     ),
     Route(
@@ -122,7 +109,7 @@ ACCESS_ROUTES: Final = (
         "List patient activations and key recoveries signed by this organization's staff",
         given_keys,
         scoped(Scope.LEDGER_AUDIT),
-        responds_with(GivenKeysPage),
-        GIVEN_KEYS_PARAMETERS,
+        responds_with(Page[GivenKeys]),
+        (*PERIOD, *paginated(GIVEN_KEYS_CURSOR_BYTES)),
     ),
 )

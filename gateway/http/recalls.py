@@ -6,12 +6,13 @@ from typing import Annotated, Final
 from aiohttp import web
 from msgspec import Meta
 
-from chain.codec import Record
 from chain.document import from_document
 from chain.errors import InvalidMessage
 from client.crypto.note import open_note
 from client.dispensing import patient_of, tag_keys
 from client.errors import NotARecipient, Tampered
+from client.models.paging import Page
+from client.models.supply import Dispensing
 from client.redacted import Redacted
 from gateway.http.app_key import gateway_of
 from gateway.http.records import NoteDocument
@@ -19,9 +20,7 @@ from ledger.ids import organization_owner
 from ledger.state import StateReader
 from ledger.supply.queries import quality
 from node.api.auth.access import Scope, fhir, scoped
-from node.api.routes.supply_documents import DispensingDocument
-from node.api.routes.supply_reads import dispensings_of
-from node.api.routes.supply_routes import AFTER_DISPENSING, RECALL_ID
+from node.api.routes.supply import AFTER_DISPENSING, RECALL_ID, dispensings_of
 from node.api.server.bodies import parse_json, read_bounded
 from node.api.server.calls import JSON, Call
 from node.api.server.paging import or_404, read_state
@@ -49,16 +48,9 @@ class MatchDocument(Redacted, frozen=True):
     """A dispensing and the candidate `patient` who received it. `patient` is null if no candidate
     matches or if the event is not `readable` by this gateway."""
 
-    dispensing: DispensingDocument
+    dispensing: Dispensing
     patient: str | None
     readable: bool
-
-
-class MatchPage(Record, frozen=True):
-    """A page of dispensings. Pass `next` as `after` to continue; it is null at the end."""
-
-    matches: tuple[MatchDocument, ...]
-    next: str | None
 
 
 async def patients(call: Call) -> web.Response:
@@ -67,7 +59,7 @@ async def patients(call: Call) -> web.Response:
     body = await read_bounded(call.request, (JSON,), _BODY_BYTES_MAX)
     names = from_document(Candidates, parse_json(body)).patients
     page = await dispensings_of(call, gateway.submitter.member)
-    opened = await gateway.supply.events.open([each.number for each in page.dispensings])
+    opened = await gateway.supply.events.open([each.number for each in page.items])
     keys = tag_keys(gateway.submitter.wallet)
 
     def search() -> dict[int, str | None]:
@@ -85,10 +77,9 @@ async def patients(call: Call) -> web.Response:
         call.arguments["id"].hex(),
     )
     matches = tuple(
-        MatchDocument(each, found.get(each.number), each.number in found)
-        for each in page.dispensings
+        MatchDocument(each, found.get(each.number), each.number in found) for each in page.items
     )
-    return call.reply(MatchPage(matches, page.next))
+    return call.reply(Page(matches, page.next))
 
 
 async def note(call: Call) -> web.Response:
@@ -117,7 +108,7 @@ RECALL_ROUTES: Final = (
         patients,
         # The response identifies patients, so the supply chain query scope is not enough.
         fhir("rs", "Patient"),
-        responds_with(MatchPage),
+        responds_with(Page[MatchDocument]),
         (
             RECALL_ID,
             AFTER_DISPENSING,

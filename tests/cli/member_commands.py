@@ -30,7 +30,8 @@ from client.wallets.wallet import Wallet, card, load_wallet, new_wallet, save_wa
 from ledger.access import patient_queries
 from ledger.ids import organization_owner, owner_of
 from ledger.schema.consent import ACCESS
-from node.api.server.app import make_app, serve
+from node.api.server.app import make_app
+from node.api.server.listener import serve
 from testnet.state import PASSPHRASE, Testnet, TestnetNode, save_testnet
 from tests.cli.terminal import Outcome, Terminal, forget_settings
 from tests.node.api.solo import ME, Clock, Consortium, Solo

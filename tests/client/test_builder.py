@@ -197,9 +197,9 @@ def test_keys_rotate_with_proof_of_possession(
 
 def test_only_staff_is_enrolled(consortium: Consortium, rng: Random) -> None:
     builder = TransactionBuilder(consortium.network, consortium.wallets["hospital-a"], rng)
-    builder.enrol(card(new_wallet("clinician", "hospital-a", rng)))
+    builder.enroll(card(new_wallet("clinician", "hospital-a", rng)))
     with pytest.raises(InvalidMessage):
-        builder.enrol(card(new_wallet("patient", None, rng)))
+        builder.enroll(card(new_wallet("patient", None, rng)))
 
 
 def test_real_bundles_commit_whole(

@@ -145,7 +145,7 @@ def populate(network: Testnet) -> tuple[dict[str, Wallet | None], dict[str, list
     enrolling = TransactionBuilder(network.network, administrator, random_bytes)
     for kind in STAFF:
         wallets[kind] = new_wallet(kind, AT, random_bytes, suite=Suite.X25519)
-        enrolling.enrol(card(wallets[kind]))
+        enrolling.enroll(card(wallets[kind]))
     patient = new_wallet("patient", None, random_bytes, suite=Suite.X25519)
     wallets["patient"] = patient
     builder = TransactionBuilder(network.network, service, random_bytes)

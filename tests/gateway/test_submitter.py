@@ -120,7 +120,7 @@ async def test_without_a_quorum_nothing_is_sent(harness: Harness) -> None:
 async def test_a_malformed_transaction_and_a_busy_node_are_told_apart(harness: Harness) -> None:
     unregistered = new_wallet("service", "hospital-a", harness.hospitals.random)
     builder = harness.builder(unregistered)
-    builder.enrol(card(new_wallet("clinician", "hospital-a", harness.hospitals.random)))
+    builder.enroll(card(new_wallet("clinician", "hospital-a", harness.hospitals.random)))
     with pytest.raises(InvalidMessage) as unknown:
         await harness.a.submitter.commit(builder)
     assert unknown.value.code == "transaction.unknown_sender"

@@ -67,7 +67,7 @@ class Gateways:
             wallet = new_wallet(kind, organization, random_bytes)  # type: ignore[arg-type]
             administrator = f"{organization}-administrator"
             builder = self.builder(self.network.wallet(administrator))
-            builder.enrol(card(wallet))
+            builder.enroll(card(wallet))
             await self.commit(organization, builder, administrator)
             self.staff[name] = wallet
             path = self.network.path / "wallets"

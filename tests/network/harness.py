@@ -186,14 +186,14 @@ class Testnet:
         return int(float(counted[1]))
 
     async def why_stalled(self, node: str) -> dict[str, Any]:
-        return await self.get(node, "/v1/why-stalled")
+        return await self.get(node, "/v1/consensus")
 
     def new_transaction(self) -> BuiltTransaction:
         """Returns an independent, valid transaction in which hospital A enrolls a clinician."""
         builder = TransactionBuilder(
             self.network, self.wallet("hospital-a-administrator"), random_bytes
         )
-        builder.enrol(card(new_wallet("clinician", "hospital-a", random_bytes, suite=Suite.X25519)))
+        builder.enroll(card(new_wallet("clinician", "hospital-a", random_bytes, suite=Suite.X25519)))
         return builder.sign(in_half_an_hour_ms())
 
     async def commit(self, node: str, deadline_s: float = TIMEOUT_S) -> int:

@@ -22,7 +22,7 @@ from ledger.actions import ACTION, Action
 from ledger.prepare import prepare
 from ledger.request import BlockContext
 from ledger.schema.consortium import NodeAnnounce
-from node.api.routes.chain_reads import _block
+from node.api.routes.blocks import _block
 from node.assembly import begin_chain
 from node.blocks.admission import Admission, Admitted, Offered, Outcome
 from node.blocks.execution import Executed, Executor, InvalidBlock

@@ -10,7 +10,8 @@ from ledger.schema.consortium import Subject
 from ledger.schema.supply_fields import QuarantineReason, RecallClass, SuspectReason
 from ledger.supply.queries.alerts import SupplyAlertKind
 from ledger.supply.queries.evidence import EVIDENCE
-from node.api.routes.verdict import STEPS, FindingCode, ScannerFault, Step
+from node.api.routes.verdict import STEPS
+from client.models.supply import FindingCode, ScannerFault, StepCode
 from node.blocks.stall import SENTENCES
 from node.condition import CODES, Facts, Refused, Unaccepted, reasons
 from node.software import WARNING_CODES
@@ -40,7 +41,7 @@ def test_every_code_has_words(group: str) -> None:
 
 def test_pages_and_commands_say_the_same() -> None:
     assert {code: ENGLISH[f"network.statements.{code}"] for code in SENTENCES} == SENTENCES
-    for step in get_args(Step):
+    for step in get_args(StepCode):
         assert ENGLISH[f"goods.scan.steps.{step}"] == f"{STEPS[step].capitalize()}."
 
 

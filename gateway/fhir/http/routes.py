@@ -12,7 +12,7 @@ from gateway.fhir.http.negotiation import JSON_TYPES, check_binary_format
 from gateway.fhir.http.read_interactions import READ_INTERACTIONS, ReadInteraction
 from gateway.fhir.model.patches import JSON_PATCH
 from node.api.auth.access import PUBLIC, Access, fhir
-from node.api.routes.operations import smart_configuration
+from node.api.routes.operations import get_smart_configuration
 from node.api.server.bodies import FORM
 from node.api.server.calls import JSON
 from node.api.server.openapi import FHIR_JSON, OPERATION_OUTCOME
@@ -148,7 +148,7 @@ FHIR_ROUTES: Final = (
         DISCOVERY_PATH,
         "getFhirSmartConfiguration",
         "Get the SMART configuration",
-        smart_configuration,
+        get_smart_configuration,
         PUBLIC,
         (ResponseSpec(200, "SMART configuration", (Media(JSON, _OBJECT),)),),
     ),

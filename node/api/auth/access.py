@@ -78,6 +78,12 @@ def fhir(permissions: str, resource_type: str | None = None) -> Access:
     return Access(fhir=FhirNeed(permissions, resource_type))
 
 
+ANY_TOKEN: Final = scoped(*Scope)
+COMMON_DATA: Final = scoped(Scope.LEDGER_COMMON)
+SUBMITTERS: Final = scoped(Scope.LEDGER_SUBMIT)
+PATIENT_DATA: Final = scoped(Scope.LEDGER_READ, Scope.RECORDS_READ)
+"""Not sufficient alone: the handler must also check the patient with `node.api.auth.visibility`."""
+
 _SOFTWARE: Final = frozenset({Scope.LEDGER_READ, Scope.LEDGER_COMMON, Scope.LEDGER_SUBMIT})
 _STAFF: Final = frozenset({Scope.LEDGER_COMMON, Scope.RECORDS_READ, Scope.LEDGER_SUBMIT})
 SCOPES_OF_KIND: Final[dict[PrincipalKind, frozenset[Scope]]] = {

@@ -11,6 +11,7 @@ import msgspec
 from aiohttp import web
 
 from chain.document import to_document
+from client.models.node import TokenResponse
 from client.wire import ASSERTION_TYPE
 from ledger import queries
 from ledger.governance.succession import former_member
@@ -29,7 +30,6 @@ from node.api.auth.access import (
 )
 from node.api.auth.assertions import Claims, refused
 from node.api.auth.registered_keys import RegisteredKey
-from node.api.routes.documents import TokenResponse
 from node.api.server.bodies import read_form
 from node.api.server.calls import JSON, ApiState, Call
 from node.api.server.limits import SCOPES_MAX, TOKEN_LIFE_S

@@ -49,13 +49,11 @@ async def may_see(
     if call.authenticated.kind not in PROXY_KINDS:
         return await read_state(
             call,
-            lambda state: may_know_of(state, caller, owner, call.api.next_block_ms(state.header)),
+            lambda state: may_know_of(state, caller, owner, call.next_block_ms(state)),
         )
     return await read_state(
         call,
-        lambda state: acts_for(
-            state, caller, owner, call.api.next_block_ms(state.header), power, category
-        ),
+        lambda state: acts_for(state, caller, owner, call.next_block_ms(state), power, category),
     )
 
 
@@ -83,7 +81,7 @@ async def is_or_acts_for(call: Call, patient: bytes) -> bool:
 
     def is_appointed(state: StateSnapshot) -> bool:
         entry = APPOINTMENT.get(decoded(state), patient, caller)
-        return entry is not None and in_force(entry, call.api.next_block_ms(state.header))
+        return entry is not None and in_force(entry, call.next_block_ms(state))
 
     return caller == patient or await read_state(call, is_appointed)
 

@@ -10,9 +10,11 @@ import logging
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Final, TypeAlias
+from itertools import islice
+from typing import Final, NamedTuple, TypeAlias
 
 from chain.block import Result
+from chain.codec import Record
 from chain.transaction import BODY, SIGNED, Transaction
 from ledger.access.patient_queries import emergency, in_surge
 from ledger.actions import Action, decode_action, kind_of
@@ -36,7 +38,17 @@ from ledger.schema.consent import (
     ConsentGrant,
     ConsentRevoke,
 )
+from ledger.schema.goods import SupplyCapture
 from ledger.schema.person import PatientMerge
+from ledger.schema.quality import (
+    QuarantinePlace,
+    QuarantineRelease,
+    RecallClose,
+    RecallOpen,
+    SuspectReport,
+    VerificationRequest,
+    VerificationRespond,
+)
 from ledger.schema.recovery import (
     PatientActivate,
     RecoveryCancel,
@@ -45,8 +57,10 @@ from ledger.schema.recovery import (
     RecoveryOverrule,
 )
 from ledger.state import StateReader
+from ledger.supply.naming import is_class
 from ledger.supply.queries.evidence import evidence_in
-from node.api.routes.goods import GOODS, Told, happened_in
+from ledger.supply.queries.quality import excursions_of_event, verification
+from ledger.supply.queries.recalled import covered
 from node.containment import in_short, is_local
 
 _LOG: Final = logging.getLogger("medlock.api")
@@ -77,6 +91,22 @@ ALERTING: Final[tuple[type[Action], ...]] = (
     HoldRelease,
     *_ABOUT_KEYS,
 )
+GOODS: Final[tuple[type[Record], ...]] = (
+    QuarantinePlace,
+    QuarantineRelease,
+    RecallClose,
+    RecallOpen,
+    SupplyCapture,
+    SuspectReport,
+    VerificationRequest,
+    VerificationRespond,
+)
+"""The kinds of actions that can cause an alert."""
+
+RECALLED_NAMED_MAX: Final = 256
+"""Lots and products that the alert about a recall names: those in its scope first."""
+
+_Subject: TypeAlias = tuple[bytes | None, tuple[str, ...]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,6 +135,14 @@ class GoodsAlert:
 
 
 Alert: TypeAlias = PatientAlert | GoodsAlert
+
+
+class _Details(NamedTuple):
+    """What an alert contains besides its transaction: see `node.api.routes.alerts.GoodsAlert`."""
+
+    kind: str
+    subject: bytes | None
+    things: tuple[str, ...]
 
 
 def alerts_of(
@@ -160,14 +198,14 @@ def _goods_alerts(
     assert sender is not None, "a committed transaction has a known sender"
     actions = {index: decode_action(body.actions[index], f"actions[{index}]") for index in indexes}
     member = sender.organization
-    told = happened_in(actions, member, state) if result.ok else _attempted(actions, result)
-    for each in told:
+    details = _effects_of(actions, member, state) if result.ok else _attempted(actions, result)
+    for each in details:
         yield GoodsAlert(each.kind, result.code, each.subject, each.things, body.sender, member)
 
 
-def _attempted(actions: Mapping[int, Action], result: Result) -> Iterator[Told]:
+def _attempted(actions: Mapping[int, Action], result: Result) -> Iterator[_Details]:
     for attempt in evidence_in(actions, result):
-        yield Told(attempt.kind, None, attempt.things)
+        yield _Details(attempt.kind, None, attempt.things)
 
 
 def subject_of(action: Action, timestamp_ms: int) -> bytes:  # noqa: PLR0911 - one visible match
@@ -197,3 +235,36 @@ def subject_of(action: Action, timestamp_ms: int) -> bytes:  # noqa: PLR0911 - o
             return hold
         case _:
             raise AssertionError("unexpected kind of action")
+
+
+def _effects_of(
+    actions: Mapping[int, Action], organization: str, state: StateReader
+) -> Iterator[_Details]:
+    """The alerts caused by actions of `organization` that took effect."""
+    for action in actions.values():
+        details = _subject_and_goods(action, state)
+        if details is not None:
+            yield _Details(str(action.__struct_config__.tag), *details)
+        elif isinstance(action, SupplyCapture):
+            things = excursions_of_event(state, action.event, organization)
+            if things:
+                yield _Details("excursion", None, things)
+
+
+def _subject_and_goods(action: Action, state: StateReader) -> _Subject | None:
+    match action:
+        case RecallOpen() | RecallClose():
+            found = islice(covered(state, action.recall), RECALLED_NAMED_MAX)
+            named = (each.item_class for _, each in found)
+            return action.recall, tuple(each for each in named if is_class(each))
+        case QuarantinePlace() | QuarantineRelease():
+            return None, (action.subject,)
+        case SuspectReport():
+            return action.report, (action.item,)
+        case VerificationRequest():
+            return action.verification, (action.item,)
+        case VerificationRespond():
+            request = verification(state, action.verification)
+            return action.verification, () if request is None else (request.item,)
+        case _:
+            return None

@@ -10,12 +10,15 @@ from typing import Final
 
 from aiohttp import web
 
+from client.models.blocks import StoredAttachment
 from ledger import queries
-from node.api.routes.documents import StoredAttachment
+from node.api.auth.access import PATIENT_DATA, SUBMITTERS
 from node.api.server.bodies import check_stream, too_slow
 from node.api.server.calls import Call
 from node.api.server.limits import ATTACHMENT_CHUNK_BYTES, CHUNK_S_MAX
+from node.api.server.parameters import identifier
 from node.api.server.problems import Problem, not_found
+from node.api.server.routing import BYTES, Media, Router, responds_as, responds_with
 from node.backend import Busy
 from node.blocks.admission import QUOTA_EXCEEDED, account_of
 from storage.attachments import AttachmentStore, AttachmentWriter
@@ -27,13 +30,25 @@ from storage.errors import (
     QuotaExceeded,
 )
 
+ROUTES: Final = Router()
 OCTETS: Final = "application/octet-stream"
 QUOTA_RETRY_S: Final = 10
+_HASH: Final = identifier("hash", 32, "the SHA-256 of the attachment")
 
 
-async def put(call: Call) -> web.Response:
-    """Stores a body under its hash. It is deleted after a while unless a transaction refers to
-    it."""
+@ROUTES.route(
+    "PUT /v1/attachments/{hash}",
+    SUBMITTERS,
+    (
+        *responds_with(StoredAttachment, "Already stored"),
+        *responds_with(StoredAttachment, "Stored", 201),
+    ),
+    _HASH,
+    body=(Media(OCTETS, BYTES),),
+    problems=(409, 411, 422, 503),
+)
+async def put_attachment(call: Call) -> web.Response:
+    """Uploads an attachment. The node deletes it unless a transaction refers to it in time."""
     check_stream(call.request, (OCTETS,))
     call.api.check_writable()
     digest: bytes = call.arguments["hash"]
@@ -68,9 +83,11 @@ async def put(call: Call) -> web.Response:
     return call.reply(StoredAttachment(digest, size), status=200 if known else 201)
 
 
-async def get(call: Call) -> web.StreamResponse:
-    """Streams an attachment. The last piece is sent only if the whole attachment matches its
-    hash."""
+@ROUTES.route(
+    "GET /v1/attachments/{hash}", PATIENT_DATA, responds_as(OCTETS, BYTES, "The attachment"), _HASH
+)
+async def get_attachment(call: Call) -> web.StreamResponse:
+    """Downloads an attachment. The last chunk is sent only if the content matches its hash."""
     digest: bytes = call.arguments["hash"]
     store = call.backend.attachments
     try:

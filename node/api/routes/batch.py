@@ -18,6 +18,7 @@ from aiohttp import web
 from chain.errors import InvalidMessage
 from chain.transaction import SIGNED
 from client.wire import SUBMISSION, Submission
+from node.api.auth.access import SUBMITTERS
 from node.api.server import problems
 from node.api.server.bodies import check_stream, too_slow
 from node.api.server.body_memory import HELD
@@ -30,8 +31,10 @@ from node.api.server.limits import (
     SUBMISSION_BODY_BYTES_MAX,
 )
 from node.api.server.problems import Problem
+from node.api.server.routing import BYTES, TEXT, Media, Router, responds_as
 from node.backend import Busy
 
+ROUTES: Final = Router()
 NDJSON: Final = "application/x-ndjson"
 LENGTH_BYTES: Final = 4
 _ACCEPTED: Final = b'{"id":"%s","status":"accepted"}\n'
@@ -108,8 +111,18 @@ class _Answer:
         return self._response
 
 
+@ROUTES.route(
+    "POST /v1/transactions/batch",
+    SUBMITTERS,
+    responds_as(NDJSON, TEXT, "One line per transaction, in order"),
+    body=(Media(MSGPACK, BYTES),),
+    problems=(503,),
+)
 async def submit_batch(call: Call) -> web.StreamResponse:
-    """Responds in order; a line has either a status or the code and field of a refusal."""
+    """Submits a stream of transactions, each prefixed with its length (4 bytes, big-endian).
+
+    Each line of the response has either a status, or the code and field of an error.
+    """
     check_stream(call.request, (MSGPACK,))
     answer = _Answer(call.request)
     try:

@@ -21,23 +21,21 @@ from aiohttp import web
 
 from chain.block import Header
 from chain.document import to_document
+from client.models.blocks import GoodsAlertEvent, PatientAlertEvent, TransactionPosition
 from ledger.identity.proxies import PROXY_KINDS
-from node.api.auth.access import Scope
+from node.api.auth.access import PATIENT_DATA, Scope
 from node.api.auth.visibility import acts_for
 from node.api.routes.alerts import Alert, GoodsAlert, PatientAlert, alerts_of
-from node.api.routes.documents import GoodsAlertDocument, PatientAlertDocument, TransactionPlace
+from node.api.routes.blocks import tip_header
 from node.api.server.calls import Call
 from node.api.server.limits import CHUNK_S_MAX, EVENT_BEAT_S, EVENT_STREAMS_CALLER_MAX
+from node.api.server.parameters import number
 from node.api.server.problems import Problem
+from node.api.server.routing import TEXT, Router, responds_as
 from storage.protocols import StateSnapshot, Store
 
+ROUTES: Final = Router()
 EVENT_STREAM: Final = "text/event-stream"
-EVENT_SCHEMA: Final[dict[str, Any]] = {
-    "type": "string",
-    "description": "server-sent events: `transaction`, `block`, and `alert`, whose data is a "
-    "PatientAlert or a GoodsAlert. Browsers read it with `fetch`, because `EventSource` cannot "
-    "send the Authorization header",
-}
 _EVENT_ID: Final = re.compile(r"(0|[1-9][0-9]{0,17})(?:\.(0|[1-9][0-9]{0,5}))?\Z")
 _TRANSACTIONS_PER_WRITE: Final = 256
 
@@ -70,8 +68,20 @@ def position_of(event_id: str) -> Position:
     return Position(int(height), None if index is None else int(index))
 
 
-async def events(call: Call) -> web.StreamResponse:
-    """Streams until the client leaves, the node stops or the caller's token ends."""
+@ROUTES.route(
+    "GET /v1/events",
+    PATIENT_DATA,
+    responds_as(EVENT_STREAM, TEXT, "An endless stream of server-sent events"),
+    number("after", 0, 2**63 - 1, "start after this height instead of at the latest block"),
+    problems=(409,),
+)
+async def stream_events(call: Call) -> web.StreamResponse:
+    """Streams transactions, blocks and alerts. Send Last-Event-ID to resume without a gap.
+
+    The event types are `transaction`, `block` and `alert`, whose data is a PatientAlertEvent or a
+    GoodsAlertEvent. The stream ends when the node stops or the token expires. Browsers must use
+    `fetch`, because `EventSource` cannot send the Authorization header.
+    """
     # Patients are many, and their open pages must leave streams for the hospital's software.
     group = PROXY_KINDS if call.authenticated.kind in PROXY_KINDS else None
     with call.api.streams.taken(call.authenticated.party, EVENT_STREAMS_CALLER_MAX, group):
@@ -143,7 +153,7 @@ class _Stream:
 
 
 async def _start(call: Call) -> Position:
-    tip_height = await call.backend.in_thread(lambda: _tip_height(call.backend.store))
+    tip_height = await call.backend.in_thread(lambda: tip_header(call.backend.store).height)
     event_id = call.request.headers.get("Last-Event-ID")
     if event_id is not None:
         position = position_of(event_id)
@@ -178,12 +188,6 @@ async def _pump(call: Call, stream: _Stream, position: Position) -> None:
             await stream.write(b"".join(lines[start : start + _TRANSACTIONS_PER_WRITE]))
 
 
-def _tip_height(store: Store) -> int:
-    tip = store.tip()
-    assert tip is not None, "a running node has a genesis block"
-    return tip.header.height
-
-
 def _events_of(store: Store, height: int, first: int, heard: _Heard) -> list[bytes]:
     """What happened at `height` from transaction number `first` on, as far as it is for the
     listener."""
@@ -195,7 +199,7 @@ def _events_of(store: Store, height: int, first: int, heard: _Heard) -> list[byt
         for index, (raw, result) in enumerate(zip(block.transactions, results or (), strict=True)):
             if index < first:
                 continue
-            place = TransactionPlace(ids[index], height, index)
+            place = TransactionPosition(ids[index], height, index)
             lines += [
                 _event("alert", None, to_document(_alert(each, place)))
                 for each in alerts_of(raw, result, header.timestamp_ms, state)
@@ -219,12 +223,12 @@ def _events_of(store: Store, height: int, first: int, heard: _Heard) -> list[byt
     return [*lines, _event("block", str(height), document)]
 
 
-def _alert(alert: Alert, place: TransactionPlace) -> PatientAlertDocument | GoodsAlertDocument:
+def _alert(alert: Alert, place: TransactionPosition) -> PatientAlertEvent | GoodsAlertEvent:
     match alert:
         case PatientAlert():
-            return PatientAlertDocument(alert.kind, alert.patient, alert.subject, place)
+            return PatientAlertEvent(alert.kind, alert.patient, alert.subject, place)
         case GoodsAlert():
-            return GoodsAlertDocument(
+            return GoodsAlertEvent(
                 alert.kind,
                 alert.code,
                 alert.subject,

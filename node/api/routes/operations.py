@@ -1,142 +1,169 @@
-"""The node about itself: status, links, health, metrics, its own description, fault injection."""
+"""Routes about the node itself: status, health, metrics, API description, sign-in and fault
+injection."""
 
-from typing import Any, Final
+from typing import Annotated, Any, Final
 
 import msgspec
 from aiohttp import web
+from msgspec import Meta
 from prometheus_client import CONTENT_TYPE_LATEST, generate_latest
 
+from chain.codec import Record
 from chain.document import from_document
-from consensus.evidence import SignedVote, VerifiedEvidence
-from node.api.auth.access import Scope
-from node.api.auth.assertions import ALGORITHMS
-from node.api.auth.fhir_scopes import FHIR_SCOPES
-from node.api.routes.documents import (
-    ContradictingVote,
-    CutLinks,
-    EvidenceDocument,
-    EvidencePage,
-    ReadinessDocument,
-    TimeDocument,
+from chain.types import MemberId
+from chain.validators import VALIDATORS_MAX
+from client import endpoints
+from client.models.node import (
+    ChainTime,
+    ConflictingVote,
+    Equivocation,
+    EvidenceList,
+    NodeStatus,
+    PeerList,
+    ReadinessStatements,
+    TokenResponse,
 )
-from node.api.server.bodies import read_document
-from node.api.server.calls import JSON, Call
-from node.api.server.problems import Problem, not_found
+from client.wire import ASSERTION_TYPE, DISCOVERY_PATH, TOKEN_PATH
+from consensus.evidence import VerifiedEvidence
+from node.api.auth.access import ANY_TOKEN, PUBLIC, Scope, scoped
+from node.api.auth.assertions import ALGORITHMS
+from node.api.auth.authentication import sign_in
+from node.api.auth.fhir_scopes import FHIR_SCOPES
+from node.api.routes.blocks import tip_header
+from node.api.server.bodies import FORM, read_document
+from node.api.server.calls import CHAIN_BYTES, JSON, Call
+from node.api.server.openapi import PAGE_POLICY
+from node.api.server.paging import or_404
+from node.api.server.parameters import identifier, named
+from node.api.server.problems import Problem
+from node.api.server.routing import OBJECT, TEXT, Media, Router, responds_as, responds_with
 from node.backend import NotReady
 from node.blocks.authentication import signing_payload
 
-_SOON: Final = {"Retry-After": "1"}
+ROUTES: Final = Router()
+_OPERATE: Final = scoped(Scope.NODE_OPERATE)
+_STATUS: Final = scoped(Scope.LEDGER_COMMON, Scope.NODE_OPERATE)
+_RETRY_SOON: Final = {"Retry-After": "1"}
+_TOKEN: Final = responds_as(JSON, TokenResponse, "An access token")
+_TOKEN_FORM: Final[dict[str, Any]] = {
+    "type": "object",
+    "properties": {
+        "grant_type": {"const": "client_credentials"},
+        "client_assertion_type": {"const": ASSERTION_TYPE},
+        "client_assertion": TEXT,
+        "scope": TEXT,
+    },
+    "required": ["grant_type", "client_assertion_type", "client_assertion"],
+}
 
 
-async def status(call: Call) -> web.Response:
-    """Where this node stands."""
-    return call.reply(call.backend.status())
+class CutLinks(Record, frozen=True):
+    """The members from which a development node disconnects."""
+
+    cut: Annotated[tuple[MemberId, ...], Meta(max_length=VALIDATORS_MAX)]
 
 
-async def time(call: Call) -> web.Response:
-    """The time of the chain."""
-    tip = call.backend.store.tip()
-    assert tip is not None, "a running node has a genesis block"
-    return call.reply(TimeDocument(tip.header.height, tip.header.timestamp_ms))
+@ROUTES.get(endpoints.STATUS, _STATUS)
+async def get_status(call: Call) -> NodeStatus:
+    """Returns the node's status."""
+    return call.backend.status()
 
 
-async def consensus(call: Call) -> web.Response:
-    """What this node is voting on."""
+@ROUTES.get(endpoints.TIME, ANY_TOKEN)
+async def get_time(call: Call) -> ChainTime:
+    """Returns the chain time, from which a transaction's validity counts."""
+    header = tip_header(call.backend.store)
+    return ChainTime(header.height, header.timestamp_ms)
+
+
+@ROUTES.route("GET /v1/consensus", _OPERATE, responds_with(OBJECT))
+async def get_consensus(call: Call) -> web.Response:
+    """Returns the consensus state, including which votes are missing and why.
+
+    `height` is the latest block and `next_height` the one being decided. Each of the `validators`
+    has its latest `height`, its last `vote`, and the validators that it reports it `hears` directly
+    (null while it is unreachable). `explanation` has sentences in English, and `statements` has the
+    same as `code` and `values` for translation. `reasons` lists why this node is not ready.
+    """
     return call.reply(call.backend.consensus())
 
 
-async def peers(call: Call) -> web.Response:
-    """Its links."""
-    return call.reply({"peers": call.backend.peers()})
+@ROUTES.get(endpoints.PEERS, _OPERATE)
+async def get_peers(call: Call) -> PeerList:
+    """Lists the node's connections to other members."""
+    return {"peers": call.backend.peers()}
 
 
-async def evidence(call: Call) -> web.Response:
-    """Who has signed two votes where one is allowed, with both."""
+@ROUTES.get(endpoints.EVIDENCE, _OPERATE)
+async def list_evidence(call: Call) -> EvidenceList:
+    """Lists the evidence of equivocation: pairs of conflicting votes signed by one member."""
     genesis_hash = call.backend.genesis.hash
-    return call.reply(
-        EvidencePage(
-            tuple([_evidence(each, genesis_hash) for each in call.backend.list_evidence()])
+    return EvidenceList(tuple(_evidence(it, genesis_hash) for it in call.backend.list_evidence()))
+
+
+def _evidence(verified: VerifiedEvidence, genesis_hash: bytes) -> Equivocation:
+    first = verified.evidence.first
+    votes = tuple(
+        ConflictingVote(
+            it.message.block_hash, signing_payload(it.message, genesis_hash), it.signature
         )
+        for it in (first, verified.evidence.second)
     )
-
-
-def _evidence(verified: VerifiedEvidence, genesis_hash: bytes) -> EvidenceDocument:
-    first, second = verified.evidence.first, verified.evidence.second
     message = first.message
-    return EvidenceDocument(
-        first.sender,
-        str(type(message).__struct_config__.tag),
-        message.height,
-        message.view,
-        verified.key,
-        (_vote(first, genesis_hash), _vote(second, genesis_hash)),
-    )
+    kind = str(message.__struct_config__.tag)
+    return Equivocation(first.sender, kind, message.height, message.view, verified.key, votes)
 
 
-def _vote(vote: SignedVote, genesis_hash: bytes) -> ContradictingVote:
-    covered = signing_payload(vote.message, genesis_hash)
-    return ContradictingVote(vote.message.block_hash, covered, vote.signature)
+@ROUTES.get(endpoints.READINESS, _STATUS, problems=(503,))
+async def get_readiness(call: Call) -> ReadinessStatements:
+    """Returns the node's signed statements that it is ready to vote."""
+    try:
+        return ReadinessStatements(call.backend.readiness())
+    except NotReady as error:
+        fix = "run medlock why-stalled to see what is missing"
+        raise Problem(503, "node.not_ready", error.cause, fix=fix, headers=_RETRY_SOON) from None
 
 
-async def why_stalled(call: Call) -> web.Response:
-    """Which votes are missing, and why."""
-    return call.reply(call.backend.consensus())
-
-
-async def healthy(call: Call) -> web.Response:
-    """The process answers."""
+@ROUTES.route("GET /healthz", PUBLIC, responds_with(OBJECT))
+async def is_alive(call: Call) -> web.Response:
+    """Checks that the process is running."""
     return call.reply({"status": "ok"})
 
 
-async def ready(call: Call) -> web.Response:
-    """The node can do its work; else the reasons why not."""
+@ROUTES.route("GET /readyz", PUBLIC, responds_with(OBJECT), problems=(503,))
+async def is_ready(call: Call) -> web.Response:
+    """Checks that the node is ready to serve, and lists the reasons if it is not."""
     if reasons := call.backend.reasons():
-        raise Problem(
-            503,
-            "node.not_ready",
-            reasons[0].cause,
-            fix=reasons[0].fix,
-            headers=_SOON,
-            extra={"reasons": [reason.document() for reason in reasons]},
-        )
+        extra = {"reasons": [reason.document() for reason in reasons]}
+        cause, fix = reasons[0].cause, reasons[0].fix
+        raise Problem(503, "node.not_ready", cause, fix=fix, headers=_RETRY_SOON, extra=extra)
     return call.reply({"status": "ready"})
 
 
-async def readiness(call: Call) -> web.Response:
-    """The node's word that it is ready to vote."""
-    try:
-        return call.reply(ReadinessDocument(call.backend.readiness()))
-    except NotReady as refusal:
-        fix = "medlock why-stalled says what is missing"
-        raise Problem(503, "node.not_ready", refusal.cause, fix=fix, headers=_SOON) from None
-
-
-async def metrics(call: Call) -> web.Response:
-    """Prometheus text."""
+@ROUTES.route("GET /metrics", _OPERATE, responds_as("text/plain", TEXT, "The metrics"))
+async def get_metrics(call: Call) -> web.Response:
+    """Returns metrics in the Prometheus text format."""
     body = await call.backend.in_thread(lambda: generate_latest(call.backend.registry))
     return web.Response(body=body, headers={"Content-Type": CONTENT_TYPE_LATEST})
 
 
-async def openapi(call: Call) -> web.Response:
-    """This API, described from its own table of routes."""
+@ROUTES.route("GET /openapi.json", PUBLIC, responds_as(JSON, OBJECT, "OpenAPI 3.1"))
+async def get_description(call: Call) -> web.Response:
+    """Returns the OpenAPI document of this API."""
     return web.Response(body=await call.backend.in_thread(call.api.openapi), content_type=JSON)
 
 
-async def docs(call: Call) -> web.Response:
-    """The same, to read."""
-    page = await call.backend.in_thread(call.api.docs)
-    return web.Response(
-        body=page.body,
-        headers={
-            "Content-Type": "text/html; charset=utf-8",
-            "Content-Security-Policy": page.content_security_policy,
-        },
-    )
+@ROUTES.route("GET /docs", PUBLIC, responds_as("text/html", TEXT, "The API reference"))
+async def read_description(call: Call) -> web.Response:
+    """Returns the API reference as a web page."""
+    headers = {"Content-Type": "text/html; charset=utf-8", "Content-Security-Policy": PAGE_POLICY}
+    return web.Response(body=await call.backend.in_thread(call.api.docs), headers=headers)
 
 
-async def smart_configuration(call: Call) -> web.Response:
-    """How to get a token (SMART App Launch 2.2, well-known URIs)."""
-    document: dict[str, Any] = {
+@ROUTES.route(f"GET {DISCOVERY_PATH}", PUBLIC, responds_as(JSON, OBJECT, "The configuration"))
+async def get_smart_configuration(call: Call) -> web.Response:
+    """Returns the token endpoint and the supported scopes (SMART App Launch 2.2)."""
+    configuration = {
         "token_endpoint": call.api.token_endpoint(call.request),
         "grant_types_supported": ["client_credentials"],
         "token_endpoint_auth_methods_supported": ["private_key_jwt"],
@@ -144,30 +171,58 @@ async def smart_configuration(call: Call) -> web.Response:
         "scopes_supported": sorted(scope.value for scope in (*Scope, *FHIR_SCOPES)),
         "capabilities": ["client-confidential-asymmetric", "permission-v1", "permission-v2"],
     }
-    return web.Response(body=msgspec.json.encode(document), content_type=JSON)
+    return web.Response(body=msgspec.json.encode(configuration), content_type=JSON)
 
 
-async def reindex(call: Call) -> web.Response:
-    """Makes the gateway's indexes anew from the chain."""
-    if call.api.reindex is None:
-        raise not_found("gateway", "path")
-    return call.reply(await call.api.reindex())
+@ROUTES.route(
+    f"POST {TOKEN_PATH}", PUBLIC, _TOKEN, body=(Media(FORM, _TOKEN_FORM),), problems=(401, 503)
+)
+async def get_token(call: Call) -> web.Response:
+    """Exchanges a signed JWT assertion for a short-lived access token."""
+    return await sign_in(call)
 
 
+@ROUTES.route(
+    f"POST {TOKEN_PATH}/{{chain}}/{{member}}",
+    PUBLIC,
+    _TOKEN,
+    identifier("chain", CHAIN_BYTES, "the first bytes of the genesis hash"),
+    named("member", str, "the member that runs the node", "path"),
+    body=(Media(FORM, _TOKEN_FORM),),
+    problems=(401, 503),
+)
+async def get_token_of_member(call: Call) -> web.Response:
+    """Issues an access token, at the endpoint that a node without a public URL advertises."""
+    return await sign_in(call)
+
+
+@ROUTES.route("POST /v1/gateway/reindex", _OPERATE, responds_with(OBJECT), problems=(404, 503))
+async def reindex_gateway(call: Call) -> web.Response:
+    """Rebuilds the gateway's indexes from the chain."""
+    return call.reply(await or_404(call.api.reindex, "gateway", "path")())
+
+
+@ROUTES.route(
+    "POST /v1/dev/links",
+    _OPERATE,
+    responds_with(CutLinks),
+    body=(Media(JSON, CutLinks),),
+    problems=(422,),
+    development=True,
+)
 async def cut_links(call: Call) -> web.Response:
-    """Drops links with members and refuses new ones, to rehearse a partition."""
-    wanted = from_document(CutLinks, await read_document(call.request))
+    """Disconnects from the given members, to simulate a network partition."""
+    links = from_document(CutLinks, await read_document(call.request))
     peers = {peer["member"] for peer in call.backend.peers()}
-    for index, member in enumerate(wanted.cut):
+    for index, member in enumerate(links.cut):
         if member not in peers:
-            raise Problem(
-                422, "links.no_peer", "no other member's node has this name", field=f"cut[{index}]"
-            )
-    call.backend.cut_links(wanted.cut)
-    return call.reply({"cut": list(wanted.cut)})
+            raise Problem(422, "links.no_peer", "no peer has this name", field=f"cut[{index}]")
+    call.backend.cut_links(links.cut)
+    return call.reply(links)
 
 
+@ROUTES.route("DELETE /v1/dev/links", _OPERATE, responds_with(CutLinks), development=True)
 async def heal_links(call: Call) -> web.Response:
-    """Undoes every cut."""
+    """Ends a simulated network partition."""
     call.backend.heal_links()
-    return call.reply({"cut": []})
+    return call.reply(CutLinks(()))

@@ -1,48 +1,75 @@
 """Submitting transactions, and reading their status."""
 
-from typing import Final
+from typing import Any, Final
 
 from aiohttp import web
 
 from chain.errors import Rejected
 from chain.receipt import RECEIPT
 from chain.transaction import BODY, SIGNED
-from ledger.access import patient_queries
+from client import endpoints
+from client.models.blocks import (
+    AcceptedTransaction,
+    CommittedTransaction,
+    TransactionReceipt,
+    TransactionStatus,
+)
+from client.models.patients import ExplainedExemption
+from client.wire import Submission
 from ledger.access.emergencies import overdue_review
 from ledger.actions import decode_action
 from ledger.ids import organization_owner
-from ledger.schema.consent import ConsentGrant
-from ledger.state import ScannedState, StateReader
-from node.api.auth.access import Scope
-from node.api.routes.consent_reads import exemptions_of
-from node.api.routes.documents import (
-    Accepted,
-    CommittedTransaction,
-    ExemptionDocument,
-    ReceiptDocument,
-    TransactionState,
-)
+from ledger.schema.consent import CONSENT, ConsentGrant
+from ledger.state import ScannedState, StateReader, decoded
+from node.api.auth.access import SUBMITTERS, Scope, scoped
+from node.api.routes.consents import exemptions_of
 from node.api.server import problems
 from node.api.server.bodies import read_submission
-from node.api.server.calls import MSGPACK, Call
+from node.api.server.calls import JSON, MSGPACK, Call
+from node.api.server.limits import COMMIT_WAIT_MS_DEFAULT, COMMIT_WAIT_MS_MAX
 from node.api.server.paging import read_state
+from node.api.server.parameters import choice, identifier, number
 from node.api.server.problems import Problem, not_found
+from node.api.server.routing import BYTES, Media, ResponseSpec, Router, responds_with
 
-MS_PER_S: Final = 1_000
+ROUTES: Final = Router()
+_TRANSACTION_ID: Final = identifier("id", 32, "the transaction's ID")
+_OUTCOME: Final = scoped(Scope.LEDGER_READ, Scope.LEDGER_SUBMIT)
 _GRANT: Final = str(ConsentGrant.__struct_config__.tag).encode()
 
 
-async def submit(call: Call) -> web.Response:
-    """Admits one transaction and, on request, waits until it is committed."""
+def _json_or_receipt(schema: Any, description: str) -> ResponseSpec:
+    return ResponseSpec(200, description, (Media(JSON, schema), Media(MSGPACK, BYTES)))
+
+
+@ROUTES.route(
+    "POST /v1/transactions",
+    SUBMITTERS,
+    (
+        *responds_with(AcceptedTransaction, "Accepted by this node", 202),
+        _json_or_receipt(CommittedTransaction, "Committed, with its receipt"),
+    ),
+    choice(
+        "wait",
+        ("none", "accepted", "committed"),
+        "accepted",
+        "when to respond: once the node has accepted it (none, accepted) or it is committed",
+    ),
+    number("timeout_ms", 0, COMMIT_WAIT_MS_MAX, "how long to wait", COMMIT_WAIT_MS_DEFAULT),
+    body=(Media(MSGPACK, BYTES), Media(JSON, Submission)),
+    problems=(409, 422, 503, 504),
+)
+async def submit_transaction(call: Call) -> web.Response:
+    """Submits a signed transaction with its attachments."""
     submission = await read_submission(call.request)
     try:
         transaction_id = await call.backend.submit(submission.transaction, submission.attachments)
     except Rejected as refusal:
         raise await _explained(call, refusal) from None
     if call.arguments["wait"] != "committed":
-        return call.reply(Accepted(transaction_id, "accepted"), status=202)
+        return call.reply(AcceptedTransaction(transaction_id, "accepted"), status=202)
     timeout_ms: int = call.arguments["timeout_ms"]
-    committed = await call.backend.committed(transaction_id, timeout_ms / MS_PER_S)
+    committed = await call.backend.committed(transaction_id, timeout_ms / 1_000)
     receipt = await call.backend.receipt(transaction_id) if committed else None
     if committed is None or receipt is None:
         raise Problem(
@@ -66,17 +93,17 @@ async def submit(call: Call) -> web.Response:
     )
 
 
-async def _exemptions(call: Call, raw: bytes) -> tuple[ExemptionDocument, ...]:
+async def _exemptions(call: Call, raw: bytes) -> tuple[ExplainedExemption, ...]:
     """What the denials in a committed transaction do not stop."""
     if _GRANT not in raw:
         return ()  # as nearly every time; nothing else is decoded again
 
-    def read(state: StateReader) -> tuple[ExemptionDocument, ...]:
-        found: dict[ExemptionDocument, None] = {}
+    def read(state: StateReader) -> tuple[ExplainedExemption, ...]:
+        found: dict[ExplainedExemption, None] = {}
         for index, encoded in enumerate(BODY.decode(SIGNED.decode(raw).body).actions):
             action = decode_action(encoded, f"actions[{index}]")
             if isinstance(action, ConsentGrant):
-                entry = patient_queries.consent(state, action.consent)
+                entry = CONSENT.get(decoded(state), action.consent)
                 assert entry is not None, "a committed consent stands in the state"
                 found |= dict.fromkeys(exemptions_of(state, action.consent, entry))
         return tuple(found)
@@ -91,9 +118,7 @@ async def _explained(call: Call, refusal: Rejected) -> Problem:
         owner = organization_owner(call.authenticated.member)
         overdue = await read_state(
             call,
-            lambda state: overdue_review(
-                ScannedState(state), owner, call.api.next_block_ms(state.header)
-            ),
+            lambda state: overdue_review(ScannedState(state), owner, call.next_block_ms(state)),
         )
         if overdue is not None:
             problem.detail += f" It is emergency {overdue.hex()}."
@@ -101,28 +126,35 @@ async def _explained(call: Call, refusal: Rejected) -> Problem:
     return problem
 
 
-async def receipt(call: Call) -> web.Response:
-    """The receipt of a committed transaction."""
+@ROUTES.route(
+    f"GET {endpoints.RECEIPT.path}",
+    _OUTCOME,
+    [_json_or_receipt(endpoints.RECEIPT.response, "The receipt")],
+    _TRANSACTION_ID,
+)
+async def get_receipt(call: Call) -> web.Response:
+    """Returns the receipt that proves that a transaction was committed."""
     transaction_id: bytes = call.arguments["id"]
     raw = await call.backend.receipt(transaction_id)
     if raw is None or not await call.backend.in_thread(lambda: _may_see_receipt(call, raw)):
         raise not_found("receipt", "path.id")
     if call.wants_msgpack:
         return web.Response(body=raw, content_type=MSGPACK)
-    return call.reply(ReceiptDocument(transaction_id, raw))
+    return call.reply(TransactionReceipt(transaction_id, raw))
 
 
-async def transaction(call: Call) -> web.Response:
-    """The status of a transaction. "Unknown" is a valid status, not an error."""
+@ROUTES.get(endpoints.TRANSACTION, _OUTCOME, _TRANSACTION_ID)
+async def get_transaction(call: Call) -> TransactionStatus:
+    """Returns the status of a transaction. "unknown" is a valid status, not an error."""
     transaction_id: bytes = call.arguments["id"]
     found = await call.backend.in_thread(lambda: _find(call, transaction_id))
     if found is None:
         status = "pending" if call.backend.pending(transaction_id) else "unknown"
-        found = TransactionState(transaction_id, status, None, None, None)
-    return call.reply(found)
+        found = TransactionStatus(transaction_id, status)
+    return found
 
 
-def _find(call: Call, transaction_id: bytes) -> TransactionState | None:
+def _find(call: Call, transaction_id: bytes) -> TransactionStatus | None:
     store = call.backend.store
     place = store.find_transaction(transaction_id)
     if place is None:
@@ -133,7 +165,7 @@ def _find(call: Call, transaction_id: bytes) -> TransactionState | None:
     assert results is not None, "a block has its results"
     if not (call.may(Scope.LEDGER_COMMON) or _may_see(call, block.transactions[index])):
         return None
-    return TransactionState(transaction_id, "committed", height, index, results[index])
+    return TransactionStatus(transaction_id, "committed", height, index, results[index])
 
 
 def _may_see_receipt(call: Call, raw: bytes) -> bool:

@@ -6,13 +6,12 @@ The command line and the pages show this one verdict. Pure: state and time come 
 import datetime as dt
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final, Literal
+from typing import Final
 from urllib.parse import unquote
 
-from chain.codec import Record
-from chain.types import MemberId, Milliseconds
 from client.epcis.barcode import joined
 from client.epcis.facts import day_after_ms, hidden_name
+from client.models.supply import Finding, FindingCode, StepCode
 from client.scanned import Scanned, scan
 from client.supply_text import HOLDS, format_expiry, format_time_ago
 from ledger.schema.supply_fields import Hold
@@ -24,45 +23,7 @@ from ledger.supply.queries.inventory import IN_HAND
 from ledger.supply.queries.reading import Reason, Where, class_reasons, where_is
 from ledger.supply.queries.stocks import stocks
 
-FindingCode = Literal[
-    Hold,
-    "unknown",
-    "serial_hidden",
-    "lot_differs",
-    "expiry_differs",
-    "no_pack",
-    "no_lot",
-    "no_serial",
-    "dispensed",
-    "administered",
-    "destroyed",
-    "exported",
-    "decommissioned",
-    "consumed",
-    "undone",
-    "in_transit",
-    "not_custodian",
-    "packed",
-]
-ScannerFault = Literal["letter_case", "separator"]
-Step = Literal[
-    "report",
-    "follow_recall",
-    "dispose",
-    "await_manufacturer",
-    "await_release",
-    "check_records",
-    "check_scanner",
-    "scan_pack",
-    "request_key",
-    "ask_supplier",
-    "receive",
-    "unpack",
-    "compare_label",
-    "dispense",
-]
-
-STEPS: Final[Mapping[Step, str]] = {
+STEPS: Final[Mapping[StepCode, str]] = {
     "report": "lock it away, do not send it back, and tell your quality officer now",
     "follow_recall": "take it out of stock with the rest of its lot, and follow the recall",
     "dispose": "take it out of stock for disposal, and use another pack",
@@ -79,7 +40,7 @@ STEPS: Final[Mapping[Step, str]] = {
     "dispense": "dispense it, and record that you did",
 }
 """The most urgent first: of the steps that the findings call for, the first is the next."""
-_STEP_AFTER: Final[Mapping[FindingCode, Step]] = {
+_STEP_AFTER: Final[Mapping[FindingCode, StepCode]] = {
     "recalled": "follow_recall",
     "expired": "dispose",
     "suspect": "report",
@@ -98,21 +59,6 @@ _STEP_AFTER: Final[Mapping[FindingCode, Step]] = {
 """The steps that do not depend on who asks."""
 _SCANNER: Final = "check the scanner's settings"
 _NO_SEPARATOR: Final = f"a separator is missing after the {{}}: {_SCANNER}"
-
-
-class Finding(Record, frozen=True):
-    """One reason against dispensing: a stable `code`, and what it `says` in English.
-
-    `organization` is who has the pack, who is to receive it, or who dispensed or otherwise ended it
-    at `at_ms`. `scanner` is the fault of a scanner that would explain the finding. Members that do
-    not apply are null.
-    """
-
-    code: FindingCode
-    says: str
-    organization: MemberId | None = None
-    at_ms: Milliseconds | None = None
-    scanner: ScannerFault | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -164,7 +110,7 @@ class Examiner:
         findings = tuple(self._findings(label, found))
         return Examined(findings, name, _lot_of(found) or None, _expiry_of(found), found.reasons)
 
-    def next_step(self, label: Scanned, examined: Examined) -> Step:
+    def next_step(self, label: Scanned, examined: Examined) -> StepCode:
         """What to do with the goods."""
         steps = {self._step_after(each) for each in examined.findings}
         # An event with the disposition "stolen" holds a pack like any quarantine.
@@ -173,7 +119,7 @@ class Examiner:
         steps.add("compare_label" if not_compared(label) else "dispense")
         return next(each for each in STEPS if each in steps)
 
-    def _step_after(self, finding: Finding) -> Step:
+    def _step_after(self, finding: Finding) -> StepCode:
         if finding.scanner is not None:
             return "check_scanner"
         is_ours = finding.organization == self.organization

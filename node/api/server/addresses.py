@@ -14,7 +14,7 @@ from ipaddress import (
     ip_address,
     ip_network,
 )
-from typing import Final, TypeAlias
+from typing import Final, NamedTuple, TypeAlias
 
 from aiohttp import web
 
@@ -23,6 +23,10 @@ Network: TypeAlias = IPv4Network | IPv6Network
 _PARTY_BITS: Final = 64
 _FORWARDING: Final = re.compile(r"\r\n(forwarded|x-forwarded-for):([^\r]*)")
 _FOR: Final = re.compile(r'(?:^|;)\s*for="?([^";]*)')
+_PROXY_V1: Final = re.compile(rb"PROXY (?:TCP[46] ([0-9A-Fa-f.:]{2,45}) |UNKNOWN)[ -~]{0,92}\r\n")
+_PROXY_V2: Final = re.compile(rb"\r\n\r\n\x00\r\nQUIT\n([\x20\x21].)(..)", re.DOTALL)
+_ADDRESS_BYTES: Final = {b"\x21\x11": 4, b"\x21\x21": 16}
+"""By command and transport: a forwarded TCP connection over IPv4, or over IPv6."""
 
 
 def party_of(text: str) -> str:
@@ -103,3 +107,25 @@ def _address(text: str) -> Address | None:
     except ValueError:
         return None
     return getattr(address, "ipv4_mapped", None) or address
+
+
+class ProxyHeader(NamedTuple):
+    """`source` is None where the proxy names nobody, as in its own health checks."""
+
+    size: int
+    source: str | None
+
+
+def read_proxy_header(received: bytes) -> ProxyHeader:
+    """The header at the start of `received`; of size 0 unless there is a whole one. The protocol
+    demands that it is sent in one piece."""
+    if text := _PROXY_V1.match(received):
+        return ProxyHeader(text.end(), text[1].decode() if text[1] else None)
+    if binary := _PROXY_V2.match(received):
+        start, width = binary.end(), _ADDRESS_BYTES.get(binary[1], 0)
+        size = start + int.from_bytes(binary[2])
+        if start + width <= size <= len(received):
+            return ProxyHeader(
+                size, str(ip_address(received[start : start + width])) if width else None
+            )
+    return ProxyHeader(0, None)

@@ -1,23 +1,51 @@
 """The web application of a node, made from the table of routes."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from functools import cache, partial
 from ipaddress import ip_network
+from typing import Final
 
 import msgspec
 from aiohttp import web
 
+from client.wire import DISCOVERY_PATH, TOKEN_PATH
 from node.api.auth.registered_keys import RegisteredKeys
-from node.api.routes.table import ROUTES
-from node.api.server import openapi, reference_page
-from node.api.server.calls import ApiState
-from node.api.server.cors import add_cors_headers, answer_preflight
+from node.api.routes import (
+    attachments,
+    batch,
+    blocks,
+    consents,
+    consortium,
+    cosigning,
+    events,
+    operations,
+    patients,
+    privacy,
+    records,
+    supply,
+    transactions,
+    web_app,
+)
+from node.api.server import openapi
+from node.api.server.calls import ApiMetrics, ApiState
 from node.api.server.dispatch import API, add_security_headers, counted, delay_anonymous, endpoint
-from node.api.server.listener import Runner, TlsFiles, serve
-from node.api.server.metrics import ApiMetrics
 from node.api.server.problems import answer_problems
 from node.api.server.routing import Extension, Route, check_table
 from node.backend import Backend
+
+_MODULES: Final = (
+    *(web_app, transactions, batch, blocks, attachments, events, records, consents, patients),
+    *(cosigning, privacy, supply, consortium, operations),
+)
+ROUTES: Final = tuple(route for module in _MODULES for route in module.ROUTES)
+_CORS_PATHS: Final = ("/fhir/", DISCOVERY_PATH, TOKEN_PATH)
+_PREFLIGHT: Final = {
+    "Access-Control-Allow-Methods": "GET, HEAD, POST, PUT, PATCH, DELETE",
+    "Access-Control-Allow-Headers": "Accept, Authorization, Cache-Control, Content-Type, If-Match, "
+    "If-Modified-Since, If-None-Exist, If-None-Match, Prefer, Purpose-Of-Use, X-Security-Context",
+    "Access-Control-Max-Age": "600",
+}
+_EXPOSED: Final = "ETag, Last-Modified, Location, Retry-After, WWW-Authenticate"
 
 
 def make_app(  # noqa: PLR0913 - composed once, by the daemon
@@ -58,16 +86,16 @@ def make_app(  # noqa: PLR0913 - composed once, by the daemon
     # Built on first use, because it would be most of the cost of creating the application.
     describe = partial(openapi.describe, served, backend.version)
     api.openapi = cache(lambda: msgspec.json.encode(describe()))
-    api.docs = cache(lambda: reference_page.reference(describe()))
+    api.docs = cache(lambda: openapi.reference_page(describe()))
     error_handlers = extension.error_handlers if extension is not None else {}
     app = web.Application(
-        middlewares=[delay_anonymous, answer_preflight, answer_problems(error_handlers)]
+        middlewares=[delay_anonymous, _handle_preflight, answer_problems(error_handlers)]
     )
     app[API] = api
     if extension is not None:
         extension.attach(app)
     app.on_response_prepare.append(add_security_headers)
-    app.on_response_prepare.append(add_cors_headers)
+    app.on_response_prepare.append(_add_cors_headers)
     app.on_shutdown.append(_end_streams)
     for route in served:
         handler = counted(route, endpoint(route))
@@ -81,4 +109,27 @@ async def _end_streams(app: web.Application) -> None:
     app[API].closing.set()
 
 
-__all__ = ["Runner", "TlsFiles", "make_app", "serve"]
+@web.middleware
+async def _handle_preflight(
+    request: web.Request, handler: Callable[[web.Request], Awaitable[web.StreamResponse]]
+) -> web.StreamResponse:
+    """Answers a browser's preflight request, which carries no token."""
+    is_preflight = (
+        request.method == "OPTIONS" and "Access-Control-Request-Method" in request.headers
+    )
+    if is_preflight and _allows_origin(request):
+        return web.Response(status=204, headers=_PREFLIGHT)
+    return await handler(request)
+
+
+async def _add_cors_headers(request: web.Request, response: web.StreamResponse) -> None:
+    """Lets a page of an allowed origin read the response, refusals included."""
+    if _allows_origin(request):
+        response.headers["Access-Control-Allow-Origin"] = request.headers["Origin"]
+        response.headers["Access-Control-Expose-Headers"] = _EXPOSED
+        response.headers.add("Vary", "Origin")
+
+
+def _allows_origin(request: web.Request) -> bool:
+    origin = request.headers.get("Origin")
+    return origin in request.app[API].cors_origins and request.path.startswith(_CORS_PATHS)

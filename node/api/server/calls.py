@@ -4,6 +4,7 @@ Must not know any route.
 """
 
 import asyncio
+from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Hashable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -11,33 +12,35 @@ from typing import Any, Final
 
 import msgspec
 from aiohttp import web
+from prometheus_client import CollectorRegistry, Counter, Histogram
 
 from chain.block import Header
 from chain.codec import Record
 from chain.document import to_document
+from client.wallets.cosigning import Cosigning
 from client.wire import CONTENT_TYPE, TOKEN_PATH
 from limits.budget import FairBudget
+from limits.table import FairTable
 from limits.usage import Producer, Usage
 from node.api.auth.access import Caller, Party, Scope
 from node.api.auth.assertions import ReplayGuard
 from node.api.auth.registered_keys import RegisteredKeys
 from node.api.auth.tokens import Tokens
-from node.api.routes.cosignings import Cosignings
 from node.api.server.addresses import Network
 from node.api.server.body_memory import BodyMemory
 from node.api.server.limits import (
     BODY_MEMORY_BYTES_MAX,
     CALLER_REQUESTS_MAX,
+    COSIGNINGS_MAX,
     EVENT_STREAMS_CALLER_MAX,
     EVENT_STREAMS_MAX,
     REQUESTS_MAX,
     TOKENS_MAX,
 )
-from node.api.server.metrics import ApiMetrics
 from node.api.server.problems import Problem
-from node.api.server.reference_page import Page
 from node.backend import Backend
 from node.clock import next_block_ms
+from storage.protocols import StateSnapshot
 
 MSGPACK: Final = CONTENT_TYPE
 JSON: Final = "application/json"
@@ -71,6 +74,70 @@ class Slots:
             self.budget.give_back(path, 1)
 
 
+class Cosignings:
+    """Where the table is full, whoever has opened the most loses the oldest of theirs."""
+
+    def __init__(self) -> None:
+        self._parties: OrderedDict[bytes, Party] = OrderedDict()
+        self._shares: FairTable[Party, bytes, Cosigning] = FairTable(COSIGNINGS_MAX)
+
+    def add(self, party: Party, cosigning: Cosigning, now_ms: int) -> None:
+        """Keeps a new one, on the share of `party`."""
+        self._drop_expired(now_ms)
+        self._parties[cosigning.code] = party
+        displaced = self._shares.put(party, cosigning.code, cosigning)
+        if displaced is not None:
+            del self._parties[displaced.code]
+
+    def find(self, code: bytes, now_ms: int) -> Cosigning | None:
+        """None if there never was one, or it has ended."""
+        party = self._parties.get(code)
+        found = None if party is None else self._shares.get(party, code)
+        return found if found is not None and now_ms < found.expires_ms else None
+
+    def update(self, cosigning: Cosigning) -> None:
+        """Replaces one that was just found."""
+        self._shares.put(self._parties[cosigning.code], cosigning.code, cosigning)
+
+    def remove(self, code: bytes) -> None:
+        """Ends one that was just found."""
+        self._shares.pop(self._parties.pop(code), code)
+
+    def usage(self) -> Usage:
+        """How full the table is."""
+        held = len(self._shares)
+        return Usage("co-signings", Producer.CALLERS, held, COSIGNINGS_MAX, COSIGNINGS_MAX)
+
+    def _drop_expired(self, now_ms: int) -> None:
+        """All have the same lifetime, so the oldest expire first."""
+        while self._parties and self.find(oldest := next(iter(self._parties)), now_ms) is None:
+            self.remove(oldest)
+
+
+class ApiMetrics:
+    """Labels are the routes of the table, never paths as they were sent."""
+
+    def __init__(self, registry: CollectorRegistry) -> None:
+        self._requests = Counter(
+            "medlock_http_requests",
+            "Requests answered",
+            ("method", "route", "status"),
+            registry=registry,
+        )
+        self._seconds = Histogram(
+            "medlock_http_request_seconds",
+            "From the headers of a request to the end of its answer",
+            ("method", "route"),
+            registry=registry,
+            buckets=(0.001, 0.005, 0.02, 0.05, 0.2, 1.0, 5.0, 30.0),
+        )
+
+    def answered(self, method: str, route: str, status: int, seconds: float) -> None:
+        """Counts one answer."""
+        self._requests.labels(method, route, str(status)).inc()
+        self._seconds.labels(method, route).observe(seconds)
+
+
 @dataclass(slots=True)
 class ApiState:
     """What the routes of a node share. `clock` is the wall clock, in seconds since 1970."""
@@ -94,7 +161,7 @@ class ApiState:
     started_s: float = field(init=False)
     closing: asyncio.Event = field(default_factory=asyncio.Event)
     openapi: Callable[[], bytes] = field(init=False)
-    docs: Callable[[], Page] = field(init=False)
+    docs: Callable[[], bytes] = field(init=False)
     reindex: Callable[[], Awaitable[Mapping[str, int]]] | None = None
     """Makes the indexes of the node's gateway anew, where it has one."""
     serial_key: Callable[[str], bytes | None] = lambda _: None
@@ -173,6 +240,10 @@ class Call:
         assert self.caller is not None, "the route is not public"
         return self.caller
 
+    def next_block_ms(self, state: StateSnapshot) -> int:
+        """Returns the earliest possible timestamp of the block after `state`."""
+        return self.api.next_block_ms(state.header)
+
     def may(self, scope: Scope) -> bool:
         """True if the caller has `scope`."""
         return self.caller is not None and self.caller.may(scope)
@@ -187,7 +258,7 @@ class Call:
             for each in line.split(",")
         )
 
-    def reply(self, document: Record | Mapping[str, Any], status: int = 200) -> web.Response:
+    def reply(self, document: object, status: int = 200) -> web.Response:
         """`document` as JSON, or the same document in MessagePack."""
         plain = to_document(document) if isinstance(document, Record) else document
         if self.wants_msgpack:

@@ -21,7 +21,13 @@ from typing import Final, Protocol, cast
 from limits.table import FairTable
 from limits.usage import Producer, Usage
 from node.api.auth.access import Party
-from node.api.server.addresses import Network, forwarded_party, is_trusted, party_of
+from node.api.server.addresses import (
+    Network,
+    forwarded_party,
+    is_trusted,
+    party_of,
+    read_proxy_header,
+)
 from node.api.server.limits import (
     ANONYMOUS_CONNECTIONS_FEW,
     ANONYMOUS_HISTORY_S,
@@ -31,7 +37,6 @@ from node.api.server.limits import (
     ANONYMOUS_WINDOW_S,
     HANDSHAKE_S_MAX,
 )
-from node.api.server.proxy_protocol import read_header
 from p2p.listener import readable
 
 _LOG: Final = logging.getLogger("medlock.api")
@@ -293,7 +298,7 @@ class ConnectionLimiter:
             received = _peek(accepted)
             if self.context is None:
                 party = forwarded_party(received, address, self._trusted_proxies)
-            elif (source := read_header(received).source) is not None:
+            elif (source := read_proxy_header(received).source) is not None:
                 party = _party_of(source)
             else:
                 return party  # The caller's address is encrypted; `hold_back` learns it later.
@@ -390,7 +395,7 @@ class ConnectionLimiter:
             return
         if not _peek(accepted):
             await readable(accepted)
-        size, source = read_header(_peek(accepted))
+        size, source = read_proxy_header(_peek(accepted))
         accepted.recv(size)
         if source is not None:  # A crowded system hands over connections before their first bytes.
             self._attribute(slot, _party_of(source))

@@ -1,15 +1,17 @@
 """OpenAPI 3.1, generated from the table of routes and their types."""
 
-from collections.abc import Sequence
+import base64
+from collections.abc import Iterator, Sequence
+from hashlib import sha256
+from html import escape
 from http import HTTPStatus
 from typing import Any, Final
 
-from chain.codec import Record
 from chain.document import schema
+from client.models.blocks import GoodsAlertEvent, PatientAlertEvent
 from client.wire import TOKEN_PATH
 from node.api.auth.access import Scope
 from node.api.auth.fhir_scopes import FHIR_SCOPES
-from node.api.routes.documents import GoodsAlertDocument, PatientAlertDocument
 from node.api.server.parameters import Parameter
 from node.api.server.problems import CONTENT_TYPE, SCHEMA
 from node.api.server.routing import Media, ResponseSpec, Route
@@ -39,13 +41,29 @@ _FHIR_DESCRIPTION: Final = (
     "FHIR through the gateway, for clinicians and services of the node's own organization; also "
     "for one type of resource (system/Observation.rs)"
 )
+_STYLE: Final = (
+    "body{font:16px/1.5 system-ui,sans-serif;max-width:60rem;margin:2rem auto;padding:0 1rem}"
+    "h2{margin-top:2.5rem;border-bottom:1px solid #8888}code,.p{font-family:ui-monospace,monospace}"
+    "table{border-collapse:collapse;width:100%}td,th{text-align:left;padding:.2rem .8rem .2rem 0;"
+    "vertical-align:top}.m{font-weight:600}@media(prefers-color-scheme:dark){body{background:#111;"
+    "color:#eee}a{color:#8cf}}"
+)
+_STYLE_HASH: Final = base64.b64encode(sha256(_STYLE.encode()).digest()).decode()
+PAGE_POLICY: Final = (
+    f"default-src 'none'; style-src 'sha256-{_STYLE_HASH}'; base-uri 'none'; form-action 'none'; "
+    "frame-ancestors 'none'"
+)
+"""The content security policy of the reference page, which allows only its own style sheet."""
 
 
 def describe(routes: Sequence[Route], version: str) -> dict[str, Any]:
     """The OpenAPI document of `routes`."""
     paths: dict[str, dict[str, Any]] = {}
+    schemas = {"Problem": SCHEMA, "OperationOutcome": OPERATION_OUTCOME}
+    for event in (PatientAlertEvent, GoodsAlertEvent):
+        schema(event, schemas)
     for route in routes:
-        paths.setdefault(route.path, {})[route.method.lower()] = _operation(route)
+        paths.setdefault(route.path, {})[route.method.lower()] = _operation(route, schemas)
     return {
         "openapi": "3.1.0",
         "jsonSchemaDialect": "https://json-schema.org/draft/2020-12/schema",
@@ -57,11 +75,7 @@ def describe(routes: Sequence[Route], version: str) -> dict[str, Any]:
         },
         "paths": paths,
         "components": {
-            "schemas": {
-                "Problem": SCHEMA,
-                "PatientAlert": schema(PatientAlertDocument),
-                "GoodsAlert": schema(GoodsAlertDocument),
-            },
+            "schemas": schemas,
             "securitySchemes": {
                 _SECURITY: {
                     "type": "oauth2",
@@ -79,25 +93,26 @@ def describe(routes: Sequence[Route], version: str) -> dict[str, Any]:
     }
 
 
-def _operation(route: Route) -> dict[str, Any]:
+def _operation(route: Route, schemas: dict[str, Any]) -> dict[str, Any]:
     assert route.access is not None, "the table of routes was checked"
     operation: dict[str, Any] = {
         "operationId": route.name,
         "summary": route.summary,
         "security": [{_SECURITY: [scope]} for scope in sorted(route.access.spellings())],
-        "responses": {str(each.status): _answer(each) for each in route.responses}
+        "responses": {str(each.status): _response(each, schemas) for each in route.responses}
         | {
             str(status): _problem(status, fhir=route.interface == "fhir")
             for status in _problems_of(route)
         },
     }
     also = [f"{route.method} {each}" for each in route.aliases] + ["HEAD"] * route.head
-    if also:
-        operation["description"] = f"Also as {', '.join(also)}"
+    description = f"Also available as {', '.join(also)}" if also else route.description
+    if description:
+        operation["description"] = description
     if route.parameters:
         operation["parameters"] = [_parameter(each) for each in route.parameters]
     if route.body:
-        operation["requestBody"] = {"required": True, "content": _content(route.body)}
+        operation["requestBody"] = {"required": True, "content": _content(route.body, schemas)}
     return operation
 
 
@@ -110,43 +125,73 @@ def _problems_of(route: Route) -> list[int]:
     return sorted(statuses - {each.status for each in route.responses})
 
 
-def _answer(answer: ResponseSpec) -> dict[str, Any]:
-    described: dict[str, Any] = {"description": answer.description}
-    if answer.media:
-        described["content"] = _content(answer.media)
-    return described
+def _response(response: ResponseSpec, schemas: dict[str, Any]) -> dict[str, Any]:
+    content = {"content": _content(response.media, schemas)} if response.media else {}
+    return {"description": response.description, **content}
 
 
 def _problem(status: int, *, fhir: bool) -> dict[str, Any]:
-    if fhir:
-        return {
-            "description": HTTPStatus(status).phrase,
-            "content": {FHIR_JSON: {"schema": OPERATION_OUTCOME}},
-        }
-    return {
-        "description": HTTPStatus(status).phrase,
-        "content": {CONTENT_TYPE: {"schema": {"$ref": "#/components/schemas/Problem"}}},
-    }
+    media_type, name = (FHIR_JSON, "OperationOutcome") if fhir else (CONTENT_TYPE, "Problem")
+    content = {media_type: {"schema": {"$ref": f"#/components/schemas/{name}"}}}
+    return {"description": HTTPStatus(status).phrase, "content": content}
 
 
-def _content(media: Sequence[Media]) -> dict[str, Any]:
-    return {each.media_type: {"schema": _shape(each.shape)} for each in media}
+def _content(media: Sequence[Media], schemas: dict[str, Any]) -> dict[str, Any]:
+    return {each.media_type: {"schema": _schema(each.schema or {}, schemas)} for each in media}
 
 
-def _shape(shape: Any) -> dict[str, Any]:
-    if shape is None:
-        return {}
-    if isinstance(shape, dict):
-        return shape
-    assert issubclass(shape, Record), "expected a Record or a schema"
-    return schema(shape)
+def _schema(declared: Any, schemas: dict[str, Any]) -> dict[str, Any]:
+    return declared if isinstance(declared, dict) else schema(declared, schemas)
 
 
 def _parameter(parameter: Parameter) -> dict[str, Any]:
     return {
         "name": parameter.name,
-        "in": parameter.place,
-        "required": parameter.place == "path",
+        "in": parameter.location,
+        "required": parameter.location == "path",
         "description": parameter.description,
         "schema": dict(parameter.schema),
     }
+
+
+def reference_page(document: dict[str, Any]) -> bytes:
+    """The reference page of an OpenAPI document."""
+    title = escape(document["info"]["title"])
+    rows = "".join(_operations_html(document))
+    html = (
+        f'<!doctype html><html lang="en"><meta charset="utf-8"><title>{title}</title>'
+        f'<meta name="viewport" content="width=device-width"><style>{_STYLE}</style>'
+        f"<h1>{title}</h1><p>{escape(document['info']['description'])}</p>"
+        f'<p>Machine-readable: <a href="/openapi.json">/openapi.json</a></p>{rows}</html>'
+    )
+    return html.encode()
+
+
+def _operations_html(document: dict[str, Any]) -> Iterator[str]:
+    for path, operations in document["paths"].items():
+        for method, operation in operations.items():
+            scopes = [scope for each in operation["security"] for scope in each.get("smart", ())]
+            allowed = " or ".join(scopes) if scopes else "anyone"
+            yield f'<h2><span class="m">{method.upper()}</span> <span class="p">'
+            yield f"{escape(path)}</span></h2><p>{escape(operation['summary'])}</p>"
+            yield f"<p>Who may call: {escape(allowed)}</p>"
+            yield from _parameters_html(operation.get("parameters", []))
+            yield from _responses_html(operation["responses"])
+
+
+def _parameters_html(parameters: list[dict[str, Any]]) -> Iterator[str]:
+    if parameters:
+        yield "<table><tr><th>Parameter<th>In<th>Meaning</tr>"
+        for each in parameters:
+            name, meaning = escape(each["name"]), escape(each["description"])
+            yield f"<tr><td><code>{name}</code><td>{escape(each['in'])}<td>{meaning}</tr>"
+        yield "</table>"
+
+
+def _responses_html(responses: dict[str, Any]) -> Iterator[str]:
+    yield "<table><tr><th>Response<th>Types</tr>"
+    for status, response in responses.items():
+        types = ", ".join(response.get("content", {})) or "none"
+        yield f"<tr><td>{escape(status)} {escape(response['description'])}"
+        yield f"<td><code>{escape(types)}</code></tr>"
+    yield "</table>"

@@ -1,48 +1,47 @@
-"""What routes that read have in common: queries against the state of one height, "not found", and
-pages with a cursor.
+"""Helpers for routes that read the state: snapshots, "not found" errors and pagination.
 
-Must not know any route. `node.api.auth.visibility` decides who may see what.
+These helpers do not check permissions; `node.api.auth.visibility` does.
 """
 
 from collections.abc import Callable, Sequence
 from typing import Any, TypeVar
 
+from client.models.paging import Page
 from node.api.server.calls import Call
 from node.api.server.problems import not_found
 from storage.protocols import StateSnapshot
 
 T = TypeVar("T")
 PageQuery = Callable[[StateSnapshot, int, bytes], Sequence[tuple[Any, ...]]]
-"""Returns up to the given number of rows (id, value, …), in order of their ids, after a given
-id."""
+"""A function of (state, limit, after) that returns rows of (cursor, value, ...) in cursor order."""
 
 
-async def read_state(call: Call, question: Callable[[StateSnapshot], T]) -> T:
-    """Runs a query against the state of one height, off the event loop."""
-    store = call.backend.store
+async def read_state(call: Call, query: Callable[[StateSnapshot], T]) -> T:
+    """Runs `query` in a worker thread, against a snapshot of one height."""
 
-    def answer() -> T:
-        with store.snapshot() as state:
-            return question(state)
+    def run() -> T:
+        with call.backend.store.snapshot() as state:
+            return query(state)
 
-    return await call.backend.in_thread(answer)
+    return await call.backend.in_thread(run)
 
 
-def or_404(found: T | None, what: str, field: str) -> T:
-    """`found`; raises `Problem` (404, `not_found`) if it is None."""
+def or_404(found: T | None, kind: str, field: str) -> T:
+    """Returns `found`, or raises a 404 `Problem` for this `kind` of resource if it is None."""
     if found is None:
-        raise not_found(what, field)
+        raise not_found(kind, field)
     return found
 
 
-async def page(
-    call: Call, query: PageQuery, document: Callable[..., T]
-) -> tuple[tuple[T, ...], str | None]:
-    """One page of the results of `query`, each converted by `document`, starting after the id
-    `after` and with at most `limit` rows; and the next value for `after` (an id, in hex), None on
-    the last page."""
-    limit: int = call.arguments["limit"]
-    after: bytes = call.arguments["after"]
-    found = await read_state(call, lambda state: query(state, limit + 1, after))
-    following = found[limit - 1][0].hex() if len(found) > limit else None
-    return tuple(document(*each) for each in found[:limit]), following
+def to_page(items: Sequence[T], limit: int, cursor: Callable[[T], str | int]) -> Page[T]:
+    """Builds a page from up to `limit + 1` items. The extra item shows that another page exists."""
+    return Page(tuple(items[:limit]), cursor(items[limit - 1]) if len(items) > limit else None)
+
+
+async def read_page(call: Call, query: PageQuery, item: Callable[..., T]) -> Page[T]:
+    """Returns the page of `query` that the arguments `after` and `limit` select, with each row
+    converted by `item`."""
+    limit, after = call.arguments["limit"], call.arguments["after"]
+    rows = await read_state(call, lambda state: query(state, limit + 1, after))
+    page = to_page(rows, limit, lambda row: row[0].hex())
+    return Page(tuple(item(*row) for row in page.items), page.next)

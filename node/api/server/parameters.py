@@ -1,188 +1,165 @@
-"""Path and query parameters: one spelling each, checked before a route runs.
+"""Path and query parameters, validated before a handler runs.
 
-A parameter that a route does not declare, or that comes twice, is refused.
+Each value has one canonical form. Undeclared and repeated parameters are errors.
 """
 
 import re
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Final, Literal
 
 from aiohttp import web
 
-from node.api.server.limits import QUERY_TEXT_MAX, STATE_KEY_BYTES_MAX
+from node.api.server.limits import QUERY_TEXT_MAX, RECORDS_PAGE_MAX, STATE_KEY_BYTES_MAX
 from node.api.server.problems import Problem
+
+_DECIMAL: Final = "(0|[1-9][0-9]{0,18})"
+_MEMBER: Final = "[a-z][a-z0-9-]{0,31}"
+Location = Literal["path", "query"]
 
 
 @dataclass(frozen=True, slots=True)
 class Parameter:
-    """`parse` gives the value, or raises ValueError, or `InvalidMessage` with a better reason;
-    `schema` says the same to readers."""
+    """A parameter of a route. `parse` raises ValueError for invalid text, or `InvalidMessage` if it
+    has a more specific reason. `schema` documents the same constraints."""
 
     name: str
-    place: Literal["path", "query"]
+    location: Location
     parse: Callable[[str], Any]
     schema: Mapping[str, Any]
     description: str
     default: Any = None
     has_slashes: bool = False
-    """It takes the rest of the path, which may be empty."""
+    """Whether the parameter takes the rest of the path, which may be empty."""
 
 
-def identifier(name: str, bytes_count: int, description: str) -> Parameter:
-    """An id or a hash in the path: lower-case hex of exactly `bytes_count` bytes."""
-    pattern = f"^[0-9a-f]{{{2 * bytes_count}}}$"
-    return Parameter(
-        name,
-        "path",
-        lambda text: _hex(text, bytes_count, bytes_count),
-        {"type": "string", "pattern": pattern},
-        description,
-    )
+def identifier(name: str, size: int, description: str) -> Parameter:
+    """Declares an ID or hash in the path, as lowercase hex of exactly `size` bytes."""
+    schema = {"type": "string", "pattern": f"^[0-9a-f]{{{2 * size}}}$"}
+    return Parameter(name, "path", lambda text: _hex(text, size, size), schema, description)
 
 
-def state_key(name: str) -> Parameter:
-    """A key of the state, in hex."""
-    return Parameter(
-        name,
-        "path",
-        lambda text: _hex(text, 1, STATE_KEY_BYTES_MAX),
-        {"type": "string", "pattern": f"^([0-9a-f]{{2}}){{1,{STATE_KEY_BYTES_MAX}}}$"},
-        "key of the state",
-    )
+def cursor(name: str, size: int, description: str) -> Parameter:
+    """Declares an optional ID or cursor in the query, as hex. The default is empty bytes."""
+    return replace(identifier(name, size, description), location="query", default=b"")
 
 
 def number(
-    name: str, least: int, most: int, description: str, default: int | None = None
+    name: str, minimum: int, maximum: int, description: str, default: int | None = None
 ) -> Parameter:
-    """A decimal number in the query."""
-    schema: dict[str, Any] = {"type": "integer", "minimum": least, "maximum": most}
+    """Declares a decimal integer in the query."""
+    schema: dict[str, Any] = {"type": "integer", "minimum": minimum, "maximum": maximum}
     if default is not None:
         schema["default"] = default
     return Parameter(
-        name, "query", lambda text: _number(text, least, most), schema, description, default
+        name, "query", lambda text: _number(text, minimum, maximum), schema, description, default
     )
 
 
 def choice(name: str, choices: Sequence[str], default: str, description: str) -> Parameter:
-    """One of a few words in the query."""
-
-    def parse(text: str) -> str:
-        if text not in choices:
-            raise ValueError
-        return text
-
-    return Parameter(
-        name,
-        "query",
-        parse,
-        {"type": "string", "enum": list(choices), "default": default},
-        description,
-        default,
-    )
-
-
-def cursor(name: str, bytes_count: int, description: str) -> Parameter:
-    """An id in the query, or none (empty): after which a page goes on, or who is asked about."""
-    return Parameter(
-        name,
-        "query",
-        lambda text: _hex(text, bytes_count, bytes_count),
-        {"type": "string", "pattern": f"^[0-9a-f]{{{2 * bytes_count}}}$"},
-        description,
-        b"",
-    )
-
-
-def block(name: str) -> Parameter:
-    """A height, a block's hash, or the word `latest`."""
-    return Parameter(
-        name,
-        "path",
-        _block,
-        {"type": "string", "pattern": f"^(latest|{_DECIMAL}|[0-9a-f]{{64}})$"},
-        "a height, a block hash in hex, or latest",
-    )
+    """Declares a query parameter that takes one of `choices`."""
+    schema = {"type": "string", "enum": list(choices), "default": default}
+    parse = matching("|".join(map(re.escape, choices)))
+    return Parameter(name, "query", parse, schema, description, default)
 
 
 def named(
-    name: str, parse: Callable[[str], str], description: str, place: Literal["path", "query"]
+    name: str, parse: Callable[[str], str], description: str, location: Location = "query"
 ) -> Parameter:
-    """A name of something, in any form that `parse` takes to its one spelling."""
+    """Declares a text parameter that `parse` converts to its canonical form."""
     schema = {"type": "string", "minLength": 1, "maxLength": QUERY_TEXT_MAX}
-    return Parameter(name, place, parse, schema, description, "" if place == "query" else None)
+    default = "" if location == "query" else None
+    return Parameter(name, location, parse, schema, description, default)
 
 
-def member(description: str) -> Parameter:
-    """An organization in the path, by its id."""
+def matching(pattern: str) -> Callable[[str], str]:
+    """Returns a parser that accepts text only if all of it matches `pattern`."""
 
     def parse(text: str) -> str:
-        if not _MEMBER.match(text):
+        if re.fullmatch(pattern, text) is None:
             raise ValueError
         return text
 
-    schema = {"type": "string", "pattern": "^[a-z][a-z0-9-]{0,31}$"}
-    return Parameter("member", "path", parse, schema, description)
+    return parse
 
 
-_MEMBER: Final = re.compile(r"[a-z][a-z0-9-]{0,31}\Z")
-_DECIMAL: Final = "(0|[1-9][0-9]{0,18})"
+def paginated(cursor_bytes: int) -> tuple[Parameter, Parameter]:
+    """Declares the parameters `after` and `limit` of a list."""
+    return cursor("after", cursor_bytes, NEXT), LIMIT
 
 
 def read(
     declared: Sequence[Parameter], request: web.Request, *, whole_query: bool = True
 ) -> dict[str, Any]:
-    """The arguments of `request`, by name. Without `whole_query` the rest of the query is
-    somebody else's to read."""
-    known = {each.name for each in declared if each.place == "query"}
-    for name in request.query if whole_query else ():
-        if name not in known:
-            raise _refused("query", "a parameter with no meaning here", "unknown_parameter")
+    """Parses the request's arguments. Undeclared ones are ignored unless `whole_query` is set."""
+    known = {each.name for each in declared if each.location == "query"}
+    if whole_query and not known.issuperset(request.query):
+        raise _invalid("query", "this route has no such parameter", "unknown_parameter")
     return {each.name: _read(each, request) for each in declared}
 
 
 def _read(parameter: Parameter, request: web.Request) -> Any:
-    if parameter.place == "path":
+    if parameter.location == "path":
         texts = [request.match_info[parameter.name]]
     else:
         texts = request.query.getall(parameter.name, [])
     if not texts:
         return parameter.default
-    field = f"{parameter.place}.{parameter.name}"
+    field = f"{parameter.location}.{parameter.name}"
     if len(texts) > 1 or len(texts[0]) > QUERY_TEXT_MAX:
-        raise _refused(field, "once, and short", "wrong_parameter")
+        raise _invalid(field, "the parameter is repeated or too long", "wrong_parameter")
     try:
         return parameter.parse(texts[0])
     except ValueError:
-        raise _refused(field, parameter.description, "wrong_parameter") from None
+        raise _invalid(field, f"expected: {parameter.description}", "wrong_parameter") from None
 
 
-def _refused(field: str, expected: str, code: str) -> Problem:
-    return Problem(
-        400, f"http.{code}", f"expected: {expected}", field=field, fix="see /openapi.json"
-    )
+def _invalid(field: str, detail: str, code: str) -> Problem:
+    return Problem(400, f"http.{code}", detail, field=field, fix="see /openapi.json")
 
 
-def _hex(text: str, least: int, most: int) -> bytes:
+def _hex(text: str, bytes_min: int, bytes_max: int) -> bytes:
     raw = bytes.fromhex(text)
-    if raw.hex() != text or not least <= len(raw) <= most:
+    if raw.hex() != text or not bytes_min <= len(raw) <= bytes_max:
         raise ValueError
     return raw
 
 
-def _number(text: str, least: int, most: int) -> int:
-    if not (text.isascii() and text.isdigit()) or len(text) > 19 or str(int(text)) != text:
-        raise ValueError
-    value = int(text)
-    if not least <= value <= most:
+def _number(text: str, minimum: int, maximum: int) -> int:
+    value = int(matching(_DECIMAL)(text))
+    if not minimum <= value <= maximum:
         raise ValueError
     return value
 
 
 def _block(text: str) -> int | bytes | None:
-    """A height, a hash, or None for the latest."""
     if text == "latest":
         return None
-    if len(text) == 64:
-        return _hex(text, 32, 32)
-    return _number(text, 0, 2**63 - 1)
+    return _hex(text, 32, 32) if len(text) == 64 else _number(text, 0, 2**63 - 1)
+
+
+NEXT: Final = "the `next` value of the previous page"
+LIMIT: Final = number("limit", 1, RECORDS_PAGE_MAX, "the maximum number of items on a page", 50)
+AFTER_VERSION: Final = number("after", 0, 2**32 - 1, NEXT, 0)
+PATIENT: Final = identifier("owner", 16, "a patient's ID, or an organization's owner ID")
+MEMBER: Final = Parameter(
+    "member",
+    "path",
+    matching(_MEMBER),
+    {"type": "string", "pattern": f"^{_MEMBER}$"},
+    "the organization's ID",
+)
+BLOCK: Final = Parameter(
+    "block",
+    "path",
+    _block,
+    {"type": "string", "pattern": f"^(latest|{_DECIMAL}|[0-9a-f]{{64}})$"},
+    "a height, a block hash in hex, or `latest`",
+)
+STATE_KEY: Final = Parameter(
+    "key",
+    "path",
+    lambda text: _hex(text, 1, STATE_KEY_BYTES_MAX),
+    {"type": "string", "pattern": f"^([0-9a-f]{{2}}){{1,{STATE_KEY_BYTES_MAX}}}$"},
+    "a state key in hex",
+)

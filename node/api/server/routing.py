@@ -1,32 +1,40 @@
-"""What a route of the table declares. A route that does not say who may call it cannot start."""
+"""Route declarations. A node does not start if any route lacks an access rule."""
 
+import re
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import dataclass
-from typing import Any, Final, Literal
+from dataclasses import dataclass, replace
+from functools import wraps
+from typing import Any, Final, Literal, TypeVar
 
 from aiohttp import web
 
+from client.endpoints import Endpoint
 from node.api.auth.access import Access
 from node.api.server.calls import JSON, MSGPACK, Call
 from node.api.server.parameters import Parameter
 
-Respond = Callable[[Call], Awaitable[web.StreamResponse]]
+T = TypeVar("T")
+Handler = Callable[[Call], Awaitable[T]]
+Respond = Handler[web.StreamResponse]
 METHODS: Final = ("GET", "POST", "PUT", "PATCH", "DELETE", "OPTIONS")
 Interface = Literal["fhir", "epcis"]
-"""What a gateway speaks, each with refusals of its own."""
+"""A standard API of the gateway, with its own error format."""
+OBJECT: Final[dict[str, Any]] = {"type": "object"}
+TEXT: Final[dict[str, Any]] = {"type": "string"}
+BYTES: Final[dict[str, Any]] = {"type": "string", "contentMediaType": "application/octet-stream"}
 
 
 @dataclass(frozen=True, slots=True)
 class Media:
-    """A media type with the shape in it: a `Record`, or a JSON Schema written out, or bytes."""
+    """A media type and its `schema`: a Python type, a literal JSON Schema, or None for any."""
 
     media_type: str
-    shape: Any = None
+    schema: Any = None
 
 
 @dataclass(frozen=True, slots=True)
 class ResponseSpec:
-    """A status that means success (or another plain answer), and its forms."""
+    """A response that is not an error, with the media types in which it is available."""
 
     status: int
     description: str
@@ -34,18 +42,23 @@ class ResponseSpec:
 
 
 def responds_with(
-    shape: Any, description: str = "as asked", status: int = 200
+    schema: Any, description: str = "Success", status: int = 200
 ) -> tuple[ResponseSpec, ...]:
-    """A document in both of its forms."""
-    return (ResponseSpec(status, description, (Media(JSON, shape), Media(MSGPACK, shape))),)
+    """Declares a response that is available as JSON and as MessagePack."""
+    return (ResponseSpec(status, description, (Media(JSON, schema), Media(MSGPACK, schema))),)
+
+
+def responds_as(media_type: str, schema: Any, description: str) -> tuple[ResponseSpec, ...]:
+    """Declares a 200 response in a single media type."""
+    return (ResponseSpec(200, description, (Media(media_type, schema),)),)
 
 
 @dataclass(frozen=True, slots=True)
 class Route:
-    """One line of the table. `problems` are the refusals beside those that every route has.
+    """One operation of the API. `problems` are its error statuses beyond those of every route.
 
-    Where it belongs to an `interface` of the gateway, refusals are those of that standard, the
-    query is the route's own to read, and there is such a route only at a node with a gateway.
+    A route that belongs to an `interface` exists only on nodes with a gateway, uses that standard's
+    error format, and parses its own query string.
     """
 
     method: str
@@ -61,26 +74,77 @@ class Route:
     development: bool = False
     interface: Interface | None = None
     any_query: bool = False
-    """Parameters that are not declared are ignored, not refused."""
+    """Whether undeclared query parameters are ignored instead of causing an error."""
     aliases: Sequence[str] = ()
-    """Other spellings of `path`."""
+    """Other paths under which the route is served."""
     head: bool = False
-    """HEAD is answered too: as GET, without the body."""
+    """Whether the route also serves HEAD requests."""
+    description: str = ""
 
     @property
     def pattern(self) -> str:
-        """`path` as aiohttp's router takes it."""
-        is_open = any(each.has_slashes for each in self.parameters)
-        return self.path.removesuffix("}") + ":.*}" if is_open else self.path
+        """The path in the syntax of aiohttp's router."""
+        takes_rest = any(each.has_slashes for each in self.parameters)
+        return self.path.removesuffix("}") + ":.*}" if takes_rest else self.path
+
+
+class Router(list[Route]):
+    """The routes of one module, collected by decorators.
+
+    A handler's name becomes the OpenAPI operation ID (in camel case), the first paragraph of its
+    docstring the summary, and the rest the description.
+    """
+
+    def get(
+        self, endpoint: Endpoint[T], access: Access, *parameters: Parameter, **options: Any
+    ) -> Callable[[Handler[T]], Handler[T]]:
+        """Serves one of `client.endpoints` with a handler that returns its response type."""
+
+        def register(handler: Handler[T]) -> Handler[T]:
+            @wraps(handler)
+            async def respond(call: Call) -> web.StreamResponse:
+                return call.reply(await handler(call))
+
+            responses = responds_with(endpoint.response)
+            self.route(f"GET {endpoint.path}", access, responses, *parameters, **options)(respond)
+            return handler
+
+        return register
+
+    def route(
+        self,
+        request_line: str,
+        access: Access,
+        responses: Sequence[ResponseSpec],
+        *parameters: Parameter,
+        **options: Any,
+    ) -> Callable[[Respond], Respond]:
+        """Serves "METHOD /path" with a handler that builds the HTTP response itself.
+
+        `options` are further fields of `Route`. A route with path parameters can always return 404.
+        """
+        method, path = request_line.split()
+        if "{" in path:
+            options["problems"] = (404, *options.get("problems", ()))
+
+        def register(respond: Respond) -> Respond:
+            name = re.sub("_(.)", lambda letter: letter[1].upper(), respond.__name__)
+            paragraphs = (" ".join(it.split()) for it in (respond.__doc__ or "").split("\n\n"))
+            summary = next(paragraphs).removesuffix(".")
+            route = Route(method, path, name, summary, respond, access, responses, parameters)
+            self.append(replace(route, description="\n\n".join(paragraphs), **options))
+            return respond
+
+        return register
 
 
 @dataclass(frozen=True, slots=True)
 class Extension:
-    """What a node answers beside its own API.
+    """The additions of a gateway to a node's API.
 
-    `refusals` say whatever goes wrong below a path as it is said there; `attach` puts into the
-    application what the routes answer from; `reindex` makes its indexes anew from the chain, and
-    tells how many entries they have.
+    `error_handlers` maps a path prefix to the function that formats errors below it. `attach` adds
+    the routes' shared objects to the application. `reindex` rebuilds the indexes from the chain and
+    returns their sizes.
     """
 
     routes: Sequence[Route]
@@ -89,34 +153,29 @@ class Extension:
     reindex: Callable[[], Awaitable[Mapping[str, int]]]
 
 
-class InvalidRouteError(Exception):  # noqa: N818 - what it is
-    """The table is wrong, and the node must not listen."""
+class InvalidRouteError(Exception):
+    """A route is declared incorrectly, so the node must not start."""
 
 
 def check_table(routes: Sequence[Route]) -> None:
-    """Raises `InvalidRouteError` unless every route says who may call it, and what it takes."""
+    """Raises `InvalidRouteError` unless every route is unique, is fully described and has an access
+    rule."""
     seen: set[tuple[str, str]] = set()
     names: set[str] = set()
     for route in routes:
-        here = f"{route.method} {route.path}"
+        label = f"{route.method} {route.path}"
         access = route.access
         guarded = access is not None and bool(access.scopes or access.fhir)
         if access is None or not (access.public or guarded):
-            raise InvalidRouteError(f"{here} does not say who may call it")
+            raise InvalidRouteError(f"{label} has no access rule")
         if access.public and guarded:
-            raise InvalidRouteError(f"{here} is public and asks for scopes")
+            raise InvalidRouteError(f"{label} is public but requires scopes")
         if route.method not in METHODS or not route.responses or not route.summary:
-            raise InvalidRouteError(
-                f"{here} has no method, answer or summary that can be described"
-            )
+            raise InvalidRouteError(f"{label} needs a valid method, a response and a summary")
         if (route.method, route.path) in seen or route.name in names:
-            raise InvalidRouteError(f"{here} is declared twice")
-        declared = {each.name for each in route.parameters if each.place == "path"}
-        if declared != set(_placeholders(route.path)):
-            raise InvalidRouteError(f"{here} does not declare its path's parameters")
+            raise InvalidRouteError(f"{label} is declared twice")
+        declared = {each.name for each in route.parameters if each.location == "path"}
+        if declared != set(re.findall(r"\{(\w+)\}", route.path)):
+            raise InvalidRouteError(f"{label} does not declare its path parameters")
         seen.add((route.method, route.path))
         names.add(route.name)
-
-
-def _placeholders(path: str) -> list[str]:
-    return [part[1:-1] for part in path.split("/") if part.startswith("{")]

@@ -28,7 +28,8 @@ from gateway.submitter import Submitter
 from ledger.access import patient_queries
 from ledger.actions import Action
 from ledger.schema.consent import AccessEntry, ConsentRevoke
-from node.api.server.app import Runner, make_app
+from node.api.server.app import make_app
+from node.api.server.listener import Runner
 from tests.gateway.harness import HOUR_MS, Hospitals, WallClock
 from tests.node.api.conftest import open_port
 from tests.node.api.solo import Clock, Solo

@@ -89,7 +89,7 @@ async def test_every_kind_of_principal_replaces_its_own_keys(harness: Harness, d
     staff = [new_wallet(kind, "hospital-b", os.urandom) for kind in kinds]
     builder = harness.builder(harness.b.staff["administrator"])
     for each in staff:
-        builder.enrol(card(each))
+        builder.enroll(card(each))
     await harness.finish(builder)
     for old in (liz, proxy, *staff):
         desk.keep(f"own-{old.kind}", old)

@@ -277,6 +277,6 @@ async def test_member_that_squats_on_an_id_cannot_lock_the_user_out(
     sessions = harness.a.gateway.staff_sessions
     assert sessions is not None
     builder = harness.builder(harness.b.staff["administrator"])
-    builder.enrol(replace(card(browser.wallet), id=sessions._principal("ada", "clinician")))
+    builder.enroll(replace(card(browser.wallet), id=sessions._principal("ada", "clinician")))
     await harness.finish(builder)
     await browser.sign_in()

@@ -120,7 +120,7 @@ async def register(network: Testnet) -> AsyncIterator[Register]:
     """Creates a register and runs a writer and a reader at every node."""
     clinician = new_wallet("clinician", "hospital-a", random_bytes, suite=Suite.X25519)
     builder = TransactionBuilder(network.network, network.wallet(ADMINISTRATOR), random_bytes)
-    builder.enrol(card(clinician))
+    builder.enroll(card(clinician))
     async with network.api("hospital-a", ADMINISTRATOR) as api:
         enrolled = await api.submit(builder.sign(in_half_an_hour_ms()).raw)
     assert enrolled.height is not None

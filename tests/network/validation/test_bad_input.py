@@ -146,7 +146,7 @@ def size_cases(forge: Forger) -> list[Case]:
     retraction = ACTION.encode(RecordRetract(bytes(32), 2))
     large = forge.builder()
     for _ in range(NEW_NETWORK.transaction_bytes_max // 1_000):
-        large.enrol(card(new_wallet("clinician", AT, random_bytes)))
+        large.enroll(card(new_wallet("clinician", AT, random_bytes)))
     return [
         Case(
             "too large",

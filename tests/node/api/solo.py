@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from dataclasses import dataclass, field
 from hashlib import sha256
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
 
 from prometheus_client import CollectorRegistry
 
@@ -20,6 +20,7 @@ from chain.readiness import Readiness, SignedReadiness, sign_readiness
 from chain.transport import transport_certificate
 from client.builder import BuiltTransaction, Network, TransactionBuilder
 from client.crypto.category import CategoryKey, Recipient
+from client.models.node import NodeStatus, PeerStatus
 from client.wallets.wallet import Wallet, card, new_wallet
 from consensus.evidence import VerifiedEvidence
 from ledger import queries
@@ -285,16 +286,18 @@ class Solo:
     async def in_thread(self, work: Callable[[], T]) -> T:
         return await asyncio.to_thread(work)
 
-    def status(self) -> dict[str, Any]:
+    def status(self) -> NodeStatus:
         stored = self.store.tip()
         assert stored is not None
         reasons = [each.document() for each in self.reasons()]
-        return {"node": self.me, "height": stored.header.height, "reasons": reasons}
+        return cast(
+            "NodeStatus", {"node": self.me, "height": stored.header.height, "reasons": reasons}
+        )
 
     def consensus(self) -> dict[str, Any]:
         return {"view": 0}
 
-    def peers(self) -> list[dict[str, Any]]:
+    def peers(self) -> list[PeerStatus]:
         return []
 
     def reasons(self) -> tuple[Reason, ...]:
@@ -344,9 +347,9 @@ class TransactionFactory:
         records = [builder.put(content, key) for content in contents]
         return self.finish(builder), records
 
-    def enrol(self, newcomer: Wallet) -> BuiltTransaction:
+    def enroll(self, newcomer: Wallet) -> BuiltTransaction:
         builder = self.builder(self.consortium.cast.administrator)
-        builder.enrol(card(newcomer))
+        builder.enroll(card(newcomer))
         return self.finish(builder)
 
     def newcomer(self) -> Wallet:

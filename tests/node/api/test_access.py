@@ -7,7 +7,7 @@ import pytest
 
 from client.wallets.wallet import Wallet
 from node.api.auth.access import Access, Scope
-from node.api.routes.table import ROUTES
+from node.api.server.app import ROUTES
 from node.api.server.app import make_app
 from node.api.server.routing import InvalidRouteError, Route, check_table
 from tests.node.api.conftest import Node
@@ -58,7 +58,7 @@ ALLOWED = {
     "listConsents": STAFF | {"patient"},
     "getConsent": STAFF | {"patient"},
     "listAccessRequests": STAFF | {"patient"},
-    "listReleases": STAFF | {"patient"},
+    "listKeyGrants": STAFF | {"patient"},
     "listAppointments": STAFF | {"patient"},
     "listProxies": STAFF | {"patient"},
     "listEmergencies": STAFF | {"patient"},
@@ -77,10 +77,10 @@ ALLOWED = {
     "listUnreviewed": {"auditor"},
     "countStaffAccesses": {"auditor"},
     "listCases": {"auditor"},
-    "listErasuresOpen": UNRESTRICTED | {"auditor"},
-    "listHoldsInForce": UNRESTRICTED | {"auditor"},
+    "listPendingErasures": UNRESTRICTED | {"auditor"},
+    "listActiveHolds": UNRESTRICTED | {"auditor"},
     "getGenesis": STAFF,
-    "listDisputesOpen": {"auditor"},
+    "listOpenDisputes": {"auditor"},
     "listStaffAccesses": {"auditor"},
     "getVerdict": STAFF,
     "getItem": STAFF,

@@ -10,7 +10,7 @@ from chain.codec import FORMAT_VERSION
 from chain.errors import InvalidMessage
 from chain.transaction import SIGNED, SignedTransaction, Transaction, sign_transaction
 from client.wire import SUBMISSION, Submission
-from node.api.routes.table import ROUTES
+from node.api.server.app import ROUTES
 from node.api.server.parameters import Parameter
 from tests.node.api.conftest import Node
 
@@ -226,7 +226,7 @@ async def test_bodies(
 
 async def transaction_cases(node: Node) -> list[tuple[str, bytes, tuple[bytes, ...], str]]:
     transactions = node.transactions
-    built = transactions.enrol(transactions.newcomer())
+    built = transactions.enroll(transactions.newcomer())
     other_key = SignedTransaction(built.signed.body, bytes(64))
     builder = transactions.builder(node.cast.unenrolled)
     builder.rotate_keys(
@@ -290,7 +290,7 @@ async def test_what_nobody_foresaw_is_an_incident_without_a_word_of_the_request(
     node: Node, caplog: pytest.LogCaptureFixture
 ) -> None:
     node.solo.failure = RuntimeError(MARK)
-    reply = await node.submit(node.transactions.enrol(node.transactions.newcomer()).raw)
+    reply = await node.submit(node.transactions.enroll(node.transactions.newcomer()).raw)
     assert (reply.status, reply.code) == (500, "node.unexpected")
     assert MARK not in reply.body.decode()
     (record,) = [each for each in caplog.records if each.name == "medlock.api"]

@@ -26,7 +26,7 @@ def frame(raw: bytes, attachments: tuple[bytes, ...] = ()) -> bytes:
 
 
 def built(node: Node, count: int) -> list[BuiltTransaction]:
-    return [node.transactions.enrol(node.transactions.newcomer()) for _ in range(count)]
+    return [node.transactions.enroll(node.transactions.newcomer()) for _ in range(count)]
 
 
 async def stream(node: Node, body: Any) -> Reply:

@@ -6,7 +6,7 @@ from client.builder import AccessClaim, Provision
 from client.wallets.wallet import card, new_wallet, recipient
 from ledger.ids import access_id, logged_ms, organization_owner
 from ledger.schema.consent import AccessEntry, ConsentEntry, ConsentRevoke, ReaderIntroduce
-from node.api.routes.documents import DecisionDocument
+from client.models.patients import ExplainedDecision
 from tests.node.api.conftest import Node
 from tests.node.api.test_reading import pages
 
@@ -33,15 +33,15 @@ async def enrolled_at_b(node: Node) -> bytes:
     rng = node.solo.consortium.random
     clinician = new_wallet("clinician", "hospital-b", rng, suite=Suite.X25519)
     builder = node.transactions.builder(node.cast.other_administrator)
-    builder.enrol(card(clinician))
+    builder.enroll(card(clinician))
     assert (await node.solo.committed_now(node.transactions.finish(builder))).ok
     return clinician.principal
 
 
-async def decision(node: Node, path: str) -> DecisionDocument:
+async def decision(node: Node, path: str) -> ExplainedDecision:
     reply = await node.get(path, node.cast.clinician)
     assert reply.status == 200, reply.body
-    return from_document(DecisionDocument, reply.document)
+    return from_document(ExplainedDecision, reply.document)
 
 
 async def test_a_patients_consents_page_by_page_also_those_that_have_ended(node: Node) -> None:

@@ -11,7 +11,7 @@ from chain.transaction import Approval
 from client.wallets.cosigning import PATH, Cosignature, Cosigning, Draft, Invitation, signed_bytes
 from client.wallets.wallet import Wallet, card
 from ledger.schema.recovery import PatientActivate, RecoveryOpen
-from node.api.routes.cosignings import Cosignings
+from node.api.server.calls import Cosignings
 from node.api.server.limits import COSIGNING_LIFE_MS, COSIGNINGS_MAX
 from tests.node.api.conftest import Node, Reply
 from tests.node.api.test_care_reading import committed

@@ -10,7 +10,7 @@ from ledger.actions import Action
 from ledger.schema.care import ErasureApprove, ErasureRequest, HoldPlace, HoldRelease
 from ledger.schema.consent import AccessDispute
 from ledger.schema.policies import DAY_MS
-from node.api.routes.duty_routes import DUTY_ROUTES
+from node.api.routes.privacy import ROUTES as PRIVACY_ROUTES
 from tests.node.api.conftest import Node
 from tests.node.api.test_consent_reading import with_a_record
 
@@ -85,7 +85,7 @@ async def test_a_refusal_for_an_overdue_review_names_the_emergency(node: Node) -
     rng = node.solo.consortium.random
     stranger = new_wallet("clinician", "hospital-b", rng, suite=Suite.X25519)
     builder = node.transactions.builder(node.cast.other_administrator)
-    builder.enrol(card(stranger))
+    builder.enroll(card(stranger))
     await committed(node, builder)
     await committed(node, opening(node, node.cast.patient, stranger))
     (due,) = await listed(node, f"{OWN}/reviews", "emergencies")
@@ -100,7 +100,7 @@ async def test_a_refusal_for_an_overdue_review_names_the_emergency(node: Node) -
 
 
 async def test_nobody_sees_the_duties_of_another_organization(node: Node) -> None:
-    for name in (route.path.rpartition("/")[2] for route in DUTY_ROUTES):
+    for name in (route.path.rpartition("/")[2] for route in PRIVACY_ROUTES):
         reply = await node.get(f"{OTHER}/{name}", node.cast.auditor)
         assert (reply.status, reply.code) == (403, "auth.organization")
         unknown = await node.get(f"/v1/organizations/nobody/{name}", node.cast.auditor)

@@ -71,7 +71,7 @@ async def block_of(node: Node, count: int) -> list[str]:
     """Commits a block with `count` transactions; returns their ids."""
     ids = []
     for _ in range(count):
-        built = node.transactions.enrol(node.transactions.newcomer())
+        built = node.transactions.enroll(node.transactions.newcomer())
         await node.solo.submit(built.raw, ())
         ids.append(built.id.hex())
     node.solo.commit()

@@ -13,7 +13,7 @@ from ledger.schema.consortium import (
     ProposalVote,
     Subject,
 )
-from node.api.routes.documents import CountedProposal
+from client.models.consortium import CountedProposal
 from tests.node.api.conftest import Node
 from tests.node.api.test_reading import pages
 

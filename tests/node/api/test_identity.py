@@ -209,7 +209,7 @@ async def test_a_token_ends_after_five_minutes(node: Node) -> None:
 
 async def test_a_key_that_was_rotated_away_takes_its_tokens_along(node: Node) -> None:
     newcomer = node.transactions.newcomer()
-    await node.solo.committed_now(node.transactions.enrol(newcomer))
+    await node.solo.committed_now(node.transactions.enroll(newcomer))
     await node.token(newcomer)
     assert (await node.get("/v1/members", newcomer)).status == 200
     fresh = SigningKey(b"f" * 32)
@@ -223,7 +223,7 @@ async def test_a_key_that_was_rotated_away_takes_its_tokens_along(node: Node) ->
 
 async def test_an_old_key_is_accepted_until_its_overlap_ends(node: Node) -> None:
     newcomer = node.transactions.newcomer()
-    await node.solo.committed_now(node.transactions.enrol(newcomer))
+    await node.solo.committed_now(node.transactions.enroll(newcomer))
     await node.token(newcomer)
     builder = node.transactions.builder(newcomer)
     builder.rotate_keys(newcomer.principal, SigningKey(b"g" * 32), None, 60_000)

@@ -18,7 +18,8 @@ from cryptography.x509.oid import NameOID
 from prometheus_client import CollectorRegistry
 
 from node.api.server import dispatch, listener
-from node.api.server.app import Runner, TlsFiles, make_app, serve
+from node.api.server.app import make_app
+from node.api.server.listener import Runner, TlsFiles, serve
 from node.operator.errors import OperatorError
 from tests.node.api.conftest import Node, open_port
 from tests.node.api.solo import Clock, Consortium, Solo
@@ -301,7 +302,7 @@ async def test_requests_of_one_client_are_bounded(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(dispatch, "CALLER_REQUESTS_MAX", 2)
-    first, second, third = (node.transactions.enrol(node.transactions.newcomer()) for _ in range(3))
+    first, second, third = (node.transactions.enroll(node.transactions.newcomer()) for _ in range(3))
     await node.token(node.cast.clinician)
     async with asyncio.TaskGroup() as tasks:
         waiting = [

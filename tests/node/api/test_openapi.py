@@ -5,7 +5,7 @@ import re
 from collections.abc import Iterator
 from typing import Any
 
-from node.api.routes.table import ROUTES
+from node.api.server.app import ROUTES
 from tests.node.api.conftest import Node
 
 KEYWORDS = {

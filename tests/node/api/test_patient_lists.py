@@ -14,8 +14,8 @@ from client.wallets.card_code import card_code
 from client.wallets.wallet import Wallet, card, new_wallet, recipient
 from ledger.schema.care import ErasureApprove
 from ledger.schema.consent import ProxyRevoke
-from node.api.routes import record_lists
-from node.api.routes.documents import ListedRecordDocument
+from node.api.routes import records as record_routes
+from client.models.patients import RecordPreview
 from node.api.server.limits import EVENT_STREAMS_MAX, INLINE_BYTES_MAX
 from tests.node.api.conftest import Node
 from tests.node.api.test_consent_reading import HOSPITAL_B, enrolled_at_b, granted, with_a_record
@@ -77,9 +77,9 @@ async def test_a_consent_names_its_grantee(node: Node) -> None:
 
 
 async def test_small_contents_come_with_the_list_until_they_are_erased(node: Node) -> None:
-    async def records(content: str) -> dict[bytes, ListedRecordDocument]:
+    async def records(content: str) -> dict[bytes, RecordPreview]:
         found = await listed(node, "records", f"content={content}")
-        return {bytes.fromhex(it["id"]): from_document(ListedRecordDocument, it) for it in found}
+        return {bytes.fromhex(it["id"]): from_document(RecordPreview, it) for it in found}
 
     contents = (b'{"resourceType":"Condition"}', bytes(INLINE_BYTES_MAX))
     registration, (small, large) = node.transactions.register(node.cast.patient, *contents)
@@ -108,7 +108,7 @@ async def test_small_contents_come_with_the_list_until_they_are_erased(node: Nod
 async def test_a_proxy_for_one_category_lists_that_and_no_other(
     node: Node, monkeypatch: pytest.MonkeyPatch, scanned: int
 ) -> None:
-    monkeypatch.setattr(record_lists, "RECORDS_SCAN_MAX", scanned)
+    monkeypatch.setattr(record_routes, "RECORDS_SCAN_MAX", scanned)
     owner, _ = await with_a_record(node)
     (other,) = await listed(node, "categories")
     builder = node.transactions.builder(node.cast.clinician)

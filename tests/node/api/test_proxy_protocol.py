@@ -4,7 +4,7 @@ from ipaddress import ip_address
 
 import pytest
 
-from node.api.server.proxy_protocol import read_header
+from node.api.server.addresses import read_proxy_header
 
 SIGNATURE = b"\r\n\r\n\x00\r\nQUIT\n"
 TEXT = b"PROXY TCP4 192.0.2.1 192.0.2.2 56324 443\r\n"
@@ -20,8 +20,8 @@ HEADERS = {
 
 @pytest.mark.parametrize(("header", "source"), HEADERS.items())
 def test_only_a_whole_header_is_read(header: bytes, source: str | None) -> None:
-    assert read_header(header + b"\x16\x03\r\n") == (len(header), source)
-    assert {read_header(header[:size]) for size in range(len(header))} == {(0, None)}
+    assert read_proxy_header(header + b"\x16\x03\r\n") == (len(header), source)
+    assert {read_proxy_header(header[:size]) for size in range(len(header))} == {(0, None)}
 
 
 @pytest.mark.parametrize(
@@ -34,4 +34,4 @@ def test_only_a_whole_header_is_read(header: bytes, source: str | None) -> None:
     ],
 )
 def test_anything_else_names_nobody(received: bytes) -> None:
-    assert read_header(received) == (0, None)
+    assert read_proxy_header(received) == (0, None)

@@ -14,7 +14,7 @@ from consensus.evidence import Evidence, SignedVote, VerifiedEvidence
 from consensus.messages import MESSAGE, Prepare
 from ledger.schema.identity import PRINCIPAL, OrganizationEntry, PrincipalEntry
 from ledger.schema.record import CategoryEntry, RecordEntry
-from node.api.routes.documents import EvidencePage
+from client.models.node import EvidenceList
 from tests.node.api.conftest import Node
 from tests.node.api.solo import digest_of
 
@@ -24,7 +24,7 @@ def unbase64url(text: str) -> bytes:
 
 
 async def test_a_block_by_height_by_hash_and_the_latest_is_one_block(node: Node) -> None:
-    built = node.transactions.enrol(node.transactions.newcomer())
+    built = node.transactions.enroll(node.transactions.newcomer())
     await node.solo.committed_now(built)
     reader = node.cast.administrator
     latest = (await node.get("/v1/blocks/latest", reader)).document
@@ -41,7 +41,7 @@ async def test_a_block_by_height_by_hash_and_the_latest_is_one_block(node: Node)
 
 async def test_pages_of_blocks_meet_without_gap_or_overlap(node: Node) -> None:
     for _ in range(4):
-        await node.solo.committed_now(node.transactions.enrol(node.transactions.newcomer()))
+        await node.solo.committed_now(node.transactions.enroll(node.transactions.newcomer()))
     heights: list[int] = []
     following: int | None = 0
     while following is not None:
@@ -64,7 +64,7 @@ async def test_pages_of_blocks_meet_without_gap_or_overlap(node: Node) -> None:
 
 
 async def test_the_list_of_blocks_has_signers_and_counts(node: Node) -> None:
-    await node.solo.committed_now(node.transactions.enrol(node.transactions.newcomer()))
+    await node.solo.committed_now(node.transactions.enroll(node.transactions.newcomer()))
     genesis, first = (await node.get("/v1/blocks", node.cast.clinician)).document["blocks"]
     names = ("view", "signers", "transactions", "rejected")
     assert [genesis[each] for each in names] == [None, [], 0, []]
@@ -73,7 +73,7 @@ async def test_the_list_of_blocks_has_signers_and_counts(node: Node) -> None:
 
 async def test_a_state_value_comes_with_a_proof_against_a_certified_header(node: Node) -> None:
     newcomer = node.transactions.newcomer()
-    await node.solo.committed_now(node.transactions.enrol(newcomer))
+    await node.solo.committed_now(node.transactions.enroll(newcomer))
     for principal, present in ((newcomer.principal, True), (b"nobody" + b"0" * 10, False)):
         key = PRINCIPAL.key(principal)
         path = f"/v1/state/{key.hex()}?proof=1"
@@ -179,7 +179,7 @@ async def test_the_node_about_itself(node: Node) -> None:
     operator = node.cast.administrator
     assert (await node.get("/v1/status", operator)).document["node"] == "hospital-a"
     assert (await node.get("/v1/peers", operator)).document == {"peers": []}
-    assert (await node.get("/v1/why-stalled", operator)).document == {"missing": []}
+    assert (await node.get("/v1/consensus", operator)).document == {"missing": []}
     assert (await node.get("/v1/consensus", operator)).status == 200
     metrics = (await node.get("/metrics", operator)).body.decode()
     line = 'medlock_http_requests_total{method="GET",route="/v1/status",status="200"} 1.0'
@@ -201,7 +201,7 @@ async def test_evidence_can_be_checked_with_what_the_answer_has(node: Node) -> N
         votes.append(SignedVote("hospital-b", message, signature))
     node.solo.evidence = (VerifiedEvidence(Evidence(*votes), key.public),)
     answer = await node.get("/v1/evidence", node.cast.administrator)
-    (found,) = from_document(EvidencePage, answer.document).evidence
+    (found,) = from_document(EvidenceList, answer.document).evidence
     assert (found.member, found.kind, found.height, found.view) == ("hospital-b", "prepare", 7, 1)
     assert {vote.block_hash for vote in found.votes} == {b"x" * 32, b"y" * 32}
     assert all(verify(found.key, vote.signature, vote.signed) for vote in found.votes)

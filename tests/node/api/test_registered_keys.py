@@ -192,7 +192,7 @@ async def test_the_principal_has_to_be_on_the_ledger(registry: Registry) -> None
     newcomer = registry.node.transactions.newcomer()
     registry.put(newcomer, ec_jwk())
     assert (await registry.sign_in(newcomer)).code == "auth.not_verified"
-    await registry.node.solo.committed_now(registry.node.transactions.enrol(newcomer))
+    await registry.node.solo.committed_now(registry.node.transactions.enroll(newcomer))
     assert await registry.opens(await registry.token(newcomer))
 
 

@@ -22,7 +22,7 @@ async def test_a_committed_transaction_answers_with_a_receipt_that_verifies_offl
 
 
 async def test_json_and_messagepack_submit_the_same_transaction(node: Node) -> None:
-    built = node.transactions.enrol(node.transactions.newcomer())
+    built = node.transactions.enroll(node.transactions.newcomer())
 
     def text(raw: bytes) -> str:
         return base64.urlsafe_b64encode(raw).rstrip(b"=").decode()
@@ -42,7 +42,7 @@ async def test_json_and_messagepack_submit_the_same_transaction(node: Node) -> N
 
 
 async def test_a_transaction_goes_from_unknown_to_pending_to_committed(node: Node) -> None:
-    built = node.transactions.enrol(node.transactions.newcomer())
+    built = node.transactions.enroll(node.transactions.newcomer())
     path = f"/v1/transactions/{built.id.hex()}"
     reader = node.cast.clinician
     assert (await node.get(path, reader)).document["status"] == "unknown"
@@ -56,7 +56,7 @@ async def test_a_transaction_goes_from_unknown_to_pending_to_committed(node: Nod
 
 
 async def test_not_committed_in_time_is_504_and_names_where_to_ask(node: Node) -> None:
-    built = node.transactions.enrol(node.transactions.newcomer())
+    built = node.transactions.enroll(node.transactions.newcomer())
     reply = await node.submit(built.raw, query="?wait=committed&timeout_ms=1")
     assert (reply.status, reply.code) == (504, "transaction.timeout")
     assert built.id.hex() in reply.document["fix"]
@@ -64,8 +64,8 @@ async def test_not_committed_in_time_is_504_and_names_where_to_ask(node: Node) -
 
 async def test_a_rule_of_the_ledger_is_422_with_its_sentence(node: Node) -> None:
     newcomer = node.transactions.newcomer()
-    await node.solo.committed_now(node.transactions.enrol(newcomer))
-    reply = await node.submit(node.transactions.enrol(newcomer).raw)
+    await node.solo.committed_now(node.transactions.enroll(newcomer))
+    reply = await node.submit(node.transactions.enroll(newcomer).raw)
     assert (reply.status, reply.code) == (422, "principal.exists")
     assert reply.document["field"].startswith("actions[0]")
     assert reply.document["detail"]
@@ -74,21 +74,21 @@ async def test_a_rule_of_the_ledger_is_422_with_its_sentence(node: Node) -> None
 
 async def test_a_busy_node_is_503_and_says_when_to_come_again(node: Node) -> None:
     node.solo.busy = Busy("mempool.full", "the mempool is full", 7)
-    reply = await node.submit(node.transactions.enrol(node.transactions.newcomer()).raw)
+    reply = await node.submit(node.transactions.enroll(node.transactions.newcomer()).raw)
     assert (reply.status, reply.code) == (503, "mempool.full")
     assert reply.headers["Retry-After"] == "7"
 
 
 async def test_the_same_transaction_three_times_has_one_receipt(node: Node) -> None:
     node.solo.autocommit = True
-    built = node.transactions.enrol(node.transactions.newcomer())
+    built = node.transactions.enroll(node.transactions.newcomer())
     replies = [await node.submit(built.raw, query="?wait=committed") for _ in range(3)]
     assert {reply.status for reply in replies} == {200}
     assert len({reply.document["receipt"] for reply in replies}) == 1
 
 
 async def test_a_receipt_comes_raw_where_messagepack_is_accepted(node: Node) -> None:
-    built = node.transactions.enrol(node.transactions.newcomer())
+    built = node.transactions.enroll(node.transactions.newcomer())
     await node.solo.committed_now(built)
     path = f"/v1/receipts/{built.id.hex()}"
     raw = await node.get(path, node.cast.administrator, headers={"Accept": "application/msgpack"})

@@ -18,7 +18,7 @@ from ledger.ids import organization_owner
 from ledger.schema.care import EMERGENCY
 from ledger.schema.fields import Purpose
 from ledger.schema.record import RECORD, SCOPE
-from node.api.routes.table import ROUTES
+from node.api.server.app import ROUTES
 from node.api.server.routing import Route
 from tests.node.api.conftest import Node, Reply
 from tests.node.api.test_care_reading import committed
@@ -58,7 +58,7 @@ async def enrolled(node: Node, administrator: Wallet, kind: Any = "clinician") -
     rng = node.solo.consortium.random
     wallet = new_wallet(kind, administrator.organization, rng, suite=Suite.X25519)
     builder = node.transactions.builder(administrator)
-    builder.enrol(card(wallet))
+    builder.enroll(card(wallet))
     await committed(node, builder)
     return wallet
 

@@ -8,7 +8,7 @@ import re
 import pytest
 
 from gateway.epcis.http.routes import EPCIS_ROUTES
-from node.api.routes.supply_routes import SUPPLY_ROUTES
+from node.api.routes.supply import ROUTES as SUPPLY_ROUTES
 from tests.gateway.epcis.epcis_client import (
     EpcisClient,
     Harness,

@@ -5,11 +5,13 @@ permission. Each step can be taken once, and repeated with the same content.
 """
 
 import secrets
-from typing import Any, Final
+from collections.abc import Callable
+from typing import Final
 
 from aiohttp import web
 from msgspec.structs import replace
 
+from chain.codec import Record
 from chain.document import from_document
 from chain.errors import Rejected
 from chain.genesis import GenesisPrincipal
@@ -31,20 +33,39 @@ from ledger.identity.patients import REGISTRAR_KINDS
 from ledger.schema.consent import APPOINTMENT
 from ledger.schema.recovery import RECOVERY
 from ledger.state import StateReader, decoded
-from node.api.auth.access import PUBLIC, Access, Scope, scoped
+from node.api.auth.access import PUBLIC, SUBMITTERS, Access
 from node.api.server.bodies import read_document
 from node.api.server.calls import JSON, Call
 from node.api.server.limits import COSIGNING_LIFE_MS
 from node.api.server.paging import read_state
 from node.api.server.parameters import identifier
 from node.api.server.problems import Problem
-from node.api.server.routing import Media, Respond, Route, responds_with
+from node.api.server.routing import Media, Respond, Router, responds_with
 
+ROUTES: Final = Router()
 CODE_BYTES: Final = 16
+_CODE: Final = identifier("code", CODE_BYTES, "the code of the co-signing session")
+_PATH: Final = f"{PATH}/{{code}}"
+_SESSION: Final = responds_with(Cosigning)
 
 
+def _step(step: str, access: Access, body: type[Record]) -> Callable[[Respond], Respond]:
+    options = {"body": (Media(JSON, body),), "problems": (409, 422)}
+    return ROUTES.route(f"POST {_PATH}/{step}", access, _SESSION, _CODE, **options)
+
+
+@ROUTES.route(
+    f"POST {PATH}",
+    SUBMITTERS,
+    responds_with(Cosigning, "Opened; show its link to the other person", 201),
+    body=(Media(JSON, Invitation),),
+    problems=(404, 409, 422),
+)
 async def open_cosigning(call: Call) -> web.Response:
-    """Refuses what the ledger would, before the other person makes keys for nothing."""
+    """Invites another person's device to co-sign a patient's keys or a proxy appointment.
+
+    Applies the ledger's rules up front, so that the other person does not create keys in vain.
+    """
     asked = from_document(Invitation, await read_document(call.request))
     caller = call.authenticated
 
@@ -83,8 +104,12 @@ async def open_cosigning(call: Call) -> web.Response:
     return call.reply(opened, 201)
 
 
-async def read(call: Call) -> web.Response:
-    """Where a co-signing stands. That it took effect, the ledger says, and not its sender."""
+@ROUTES.route(f"GET {_PATH}", PUBLIC, _SESSION, _CODE)
+async def get_cosigning(call: Call) -> web.Response:
+    """Returns the state of a co-signing session. Each side polls it while waiting for the other.
+
+    `effective_ms` comes from the ledger, so the sender cannot fake it.
+    """
     found = _found(call)
     if found.signature is not None:
         effective_ms = await read_state(call, lambda state: _effective_ms(state, found))
@@ -92,8 +117,12 @@ async def read(call: Call) -> web.Response:
     return call.reply(found)
 
 
-async def post_card(call: Call) -> web.Response:
-    """The first card counts, so a bystander who scanned the code cannot replace it unnoticed."""
+@_step("card", PUBLIC, GenesisPrincipal)
+async def post_cosigning_card(call: Call) -> web.Response:
+    """Sends the co-signer's public keys (step 1).
+
+    Only the first card counts, so a bystander who scanned the code cannot replace it unnoticed.
+    """
     _found(call)
     card = from_document(GenesisPrincipal, await read_document(call.request))
 
@@ -105,8 +134,9 @@ async def post_card(call: Call) -> web.Response:
     return _take(call, "card", card, enrolled=await read_state(call, check))
 
 
-async def post_draft(call: Call) -> web.Response:
-    """By the sender, once they have compared the fingerprint."""
+@_step("draft", SUBMITTERS, Draft)
+async def post_cosigning_draft(call: Call) -> web.Response:
+    """Sends the action to be signed, after the sender has compared the fingerprint (step 2)."""
     draft = from_document(Draft, await read_document(call.request))
     found = _found(call)
     if found.sender != call.authenticated.principal:
@@ -122,8 +152,9 @@ async def post_draft(call: Call) -> web.Response:
     return _take(call, "draft", draft)
 
 
-async def post_signature(call: Call) -> web.Response:
-    """By the device that posted the card."""
+@_step("signature", PUBLIC, Cosignature)
+async def post_cosigning_signature(call: Call) -> web.Response:
+    """Sends the co-signature from the device that sent the card (step 3)."""
     found = _found(call)
     signature = from_document(Cosignature, await read_document(call.request)).signature
 
@@ -143,8 +174,9 @@ async def post_signature(call: Call) -> web.Response:
     return _take(call, "signature", signature)
 
 
-async def cancel(call: Call) -> web.Response:
-    """By either side. A signature that the sender has fetched stays valid."""
+@ROUTES.route(f"POST {_PATH}/cancel", PUBLIC, _SESSION, _CODE)
+async def cancel_cosigning(call: Call) -> web.Response:
+    """Ends a co-signing session. A signature that the sender has already fetched stays valid."""
     found = _found(call)
     call.api.cosignings.remove(found.code)
     return call.reply(found)
@@ -197,62 +229,3 @@ def _unknown() -> Problem:
         field="path.code",
         fix="start again with a new code",
     )
-
-
-_SENDERS: Final = scoped(Scope.LEDGER_SUBMIT)
-_CODE: Final = (identifier("code", CODE_BYTES, "the code of the co-signing"),)
-
-
-def _step(step: str, summary: str, respond: Respond, access: Access, shape: Any) -> Route:
-    return Route(
-        "POST",
-        f"{PATH}/{{code}}/{step}",
-        f"postCosigning{step.title()}",
-        summary,
-        respond,
-        access,
-        responds_with(Cosigning),
-        _CODE,
-        body=(Media(JSON, shape),),
-        problems=(400, 404, 409, 413, 415, 422),
-    )
-
-
-COSIGNING_ROUTES: Final = (
-    Route(
-        "POST",
-        PATH,
-        "openCosigning",
-        "Invite another person's device to co-sign: a patient's first or new keys, or a proxy",
-        open_cosigning,
-        _SENDERS,
-        responds_with(Cosigning, "opened; show its link to the other person", 201),
-        body=(Media(JSON, Invitation),),
-        problems=(400, 404, 409, 413, 415, 422),
-    ),
-    Route(
-        "GET",
-        f"{PATH}/{{code}}",
-        "getCosigning",
-        "Where a co-signing stands; both sides ask until the other has taken its step",
-        read,
-        PUBLIC,
-        responds_with(Cosigning),
-        _CODE,
-        problems=(404,),
-    ),
-    _step("card", "Step 1: the co-signer's public keys", post_card, PUBLIC, GenesisPrincipal),
-    _step("draft", "Step 2: what the sender wants to have signed", post_draft, _SENDERS, Draft),
-    _step("signature", "Step 3: the co-signature", post_signature, PUBLIC, Cosignature),
-    Route(
-        "POST",
-        f"{PATH}/{{code}}/cancel",
-        "cancelCosigning",
-        "End a co-signing for both sides",
-        cancel,
-        PUBLIC,
-        responds_with(Cosigning),
-        _CODE,
-        problems=(404,),
-    ),
-)

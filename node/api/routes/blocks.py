@@ -1,0 +1,128 @@
+"""Routes for blocks, the genesis file, and state entries with their proofs."""
+
+from collections import Counter
+from typing import Final
+
+from chain.block import Header
+from chain.genesis import Genesis
+from chain.transaction import SIGNED
+from client import endpoints
+from client.models.blocks import (
+    BlockDetails,
+    BlockSummary,
+    BlockTransaction,
+    RejectionCount,
+    StateEntry,
+)
+from client.models.paging import Page
+from node.api.auth.access import COMMON_DATA, Scope, scoped
+from node.api.auth.visibility import check_key
+from node.api.server.calls import Call
+from node.api.server.limits import BLOCKS_PAGE_MAX
+from node.api.server.paging import or_404, read_state
+from node.api.server.parameters import BLOCK, STATE_KEY, choice, number
+from node.api.server.routing import Router
+from storage.protocols import Store
+
+ROUTES: Final = Router()
+
+
+@ROUTES.get(
+    endpoints.BLOCKS,
+    COMMON_DATA,
+    choice("order", ("oldest", "newest"), "oldest", "oldest or newest first"),
+    number("from", 0, 2**63 - 1, "the first height; defaults to genesis or the latest block"),
+    number("limit", 1, BLOCKS_PAGE_MAX, "the maximum number of blocks on a page", 20),
+)
+async def list_blocks(call: Call) -> Page[BlockSummary]:
+    """Lists block summaries by height. Pass `next` as `from` to get the following page."""
+    start, limit, store = call.arguments["from"], call.arguments["limit"], call.backend.store
+
+    def read() -> Page[BlockSummary]:
+        if call.arguments["order"] == "newest":
+            tip = tip_header(store).height
+            end = 1 + (tip if start is None else min(start, tip))
+            headers = store.headers(max(0, end - limit - 1), min(end, limit + 1))[::-1]
+        else:
+            headers = store.headers(start or 0, limit + 1)
+        following = headers[limit].height if len(headers) > limit else None
+        return Page(tuple(_summary(store, each) for each in headers[:limit]), following)
+
+    return await call.backend.in_thread(read)
+
+
+@ROUTES.get(endpoints.BLOCK, scoped(Scope.LEDGER_READ), BLOCK)
+async def get_block(call: Call) -> BlockDetails:
+    """Returns a block with its certificate and results."""
+    found = await call.backend.in_thread(
+        lambda: _block(call.backend.store, call.arguments["block"])
+    )
+    return or_404(found, "block", "path.block")
+
+
+@ROUTES.get(endpoints.GENESIS, COMMON_DATA)
+async def get_genesis(call: Call) -> Genesis:
+    """Returns the genesis file, against which receipts and exports are verified."""
+    return call.backend.genesis
+
+
+@ROUTES.get(
+    endpoints.STATE,
+    COMMON_DATA,
+    STATE_KEY,
+    number("proof", 0, 1, "1 to include a proof that the key is present or absent", 0),
+)
+async def get_state_entry(call: Call) -> StateEntry:
+    """Returns the current value of a state key, optionally with a proof.
+
+    Keys about a patient whom the caller may not see are denied whether or not they exist.
+    """
+    key, store = call.arguments["key"], call.backend.store
+    await check_key(call, key)
+
+    def prove() -> StateEntry:
+        header, value, proof = store.prove(key)
+        certificate, lineage = store.certificate(header.height), store.lineage_steps(header.height)
+        return StateEntry(key, value, header, proof, certificate, lineage)
+
+    if call.arguments["proof"]:
+        return await call.backend.in_thread(prove)
+    value, header = await read_state(call, lambda state: (state.get(key), state.header))
+    return StateEntry(key, or_404(value, "key", "path.key"), header, None, None, None)
+
+
+def tip_header(store: Store) -> Header:
+    """Returns the header of the latest block."""
+    tip = store.tip()
+    assert tip is not None, "a running node has a genesis block"
+    return tip.header
+
+
+def _block(store: Store, wanted: int | bytes | None) -> BlockDetails | None:
+    if wanted is None:
+        wanted = tip_header(store).height
+    height = store.height_of(wanted) if isinstance(wanted, bytes) else wanted
+    block = None if height is None else store.block(height)
+    if height is None or block is None:
+        return None
+    header, signed = block.header, map(SIGNED.decode, block.transactions)
+    transactions = tuple(
+        BlockTransaction(each.id, result, each)
+        for each, result in zip(signed, store.results(height) or (), strict=True)
+    )
+    changes = header.next_validators_hash != header.validators_hash
+    validators = store.lineage_steps(height + 1)[-1].validators if changes else None
+    return BlockDetails(header.hash, header, store.certificate(height), transactions, validators)
+
+
+def _summary(store: Store, header: Header) -> BlockSummary:
+    certificate, results = store.certificate(header.height), store.results(header.height) or ()
+    rejected = Counter(each.code for each in results if not each.ok)
+    return BlockSummary(
+        header.hash,
+        header,
+        None if certificate is None else certificate.view,
+        () if certificate is None else tuple(each.validator for each in certificate.seals),
+        len(results),
+        tuple(RejectionCount(*each) for each in rejected.most_common()),
+    )

@@ -1,0 +1,161 @@
+"""Routes for a patient's consents, their access log, and access decisions."""
+
+from typing import Final, get_args
+
+from client import endpoints
+from client.models.paging import Page
+from client.models.patients import (
+    ExplainedDecision,
+    ExplainedExemption,
+    Grantee,
+    ListedAccess,
+    ListedConsent,
+    Reader,
+)
+from ledger import queries
+from ledger.access import patient_queries
+from ledger.access.care_relationships import is_grantee
+from ledger.access.decision import EXEMPTIONS, WHY, Actor, Target, decide, exemptions, target_of
+from ledger.identity.proxies import PROXY_KINDS
+from ledger.ids import grantee_of, logged_ms, owner_of
+from ledger.schema.consent import CONSENT, AccessEntry, ConsentEntry
+from ledger.schema.fields import ALWAYS, Period, Purpose
+from ledger.schema.identity import OWNER
+from ledger.state import StateReader, decoded
+from node.api.auth.access import PATIENT_DATA
+from node.api.auth.visibility import check_owner, may_see
+from node.api.routes.records import CATEGORY_KEY, RECORD_ID
+from node.api.server.calls import Call
+from node.api.server.paging import or_404, read_page, read_state
+from node.api.server.parameters import PATIENT, choice, cursor, identifier, number, paginated
+from node.api.server.problems import not_found
+from node.api.server.routing import Router
+from storage.protocols import StateSnapshot
+
+ROUTES: Final = Router()
+_READER: Final = (
+    cursor("actor", 16, "the reader's ID; defaults to the caller"),
+    choice("purpose", get_args(Purpose), "TREAT", "the purpose of use (HL7 v3 PurposeOfUse)"),
+)
+
+
+@ROUTES.get(endpoints.CONSENTS, PATIENT_DATA, PATIENT, *paginated(48))
+async def list_consents(call: Call) -> Page[ListedConsent]:
+    """Lists a patient's consents by grantee, including those that have ended."""
+    owner = call.arguments["owner"]
+    await check_owner(call, owner, "consent")
+
+    def rows(state: StateReader, limit: int, after: bytes) -> list[tuple[bytes, ListedConsent]]:
+        return [(row[0], _consent(state, *row)) for row in CONSENT.page(state, owner, limit, after)]
+
+    return await read_page(call, rows, lambda _, item: item)
+
+
+@ROUTES.get(endpoints.CONSENT, PATIENT_DATA, identifier("id", 48, "the consent's ID"))
+async def get_consent(call: Call) -> ListedConsent:
+    """Returns a consent and, if it denies access, the exemptions that still apply."""
+    consent, caller = call.arguments["id"], call.authenticated
+
+    def read(state: StateReader) -> ListedConsent | None:
+        entry = CONSENT.get(decoded(state), consent)
+        return None if entry is None else _consent(state, consent, entry)
+
+    found = or_404(await read_state(call, read), "consent", "path.id")
+    if caller.kind in PROXY_KINDS or not is_grantee(consent, caller.principal, caller.member):
+        for category in found.entry.categories or (None,):
+            if not await may_see(call, owner_of(consent), "consent", category):
+                raise not_found("consent", "path.id")
+    return found
+
+
+@ROUTES.get(
+    endpoints.ACCESSES,
+    PATIENT_DATA,
+    PATIENT,
+    choice("order", ("oldest", "newest"), "oldest", "oldest or newest first"),
+    number("from", 0, ALWAYS.end_ms, "the start time, inclusive (UTC milliseconds)", 0),
+    number("until", 0, ALWAYS.end_ms, "the end time, exclusive (UTC milliseconds)", ALWAYS.end_ms),
+    *paginated(40),
+)
+async def list_accesses(call: Call) -> Page[ListedAccess]:
+    """Lists the logged accesses to a patient's records, by time."""
+    owner = call.arguments["owner"]
+    await check_owner(call, owner, "consent")
+    newest = call.arguments["order"] == "newest"
+    query = patient_queries.newest_accesses_of if newest else patient_queries.accesses_of
+
+    def rows(state: StateSnapshot, limit: int, after: bytes) -> list[tuple[bytes, ListedAccess]]:
+        view = decoded(state)
+        end_ms = min(call.arguments["until"], state.header.timestamp_ms + 1)
+        found = query(view, owner, limit, after, Period(call.arguments["from"], end_ms))
+        return [(row[0], listed_access(view, *row)) for row in found]
+
+    return await read_page(call, rows, lambda _, item: item)
+
+
+@ROUTES.get(endpoints.RECORD_DECISION, PATIENT_DATA, RECORD_ID, *_READER)
+async def explain_record_decision(call: Call) -> ExplainedDecision:
+    """Explains whether someone may read a record now."""
+    found = await read_state(call, lambda it: target_of(decoded(it), call.arguments["id"]))
+    if found is None or not await may_see(call, found.patient, category=found.category):
+        raise not_found("record", "path.id")
+    return await _decide(call, found)
+
+
+@ROUTES.get(endpoints.CATEGORY_DECISION, PATIENT_DATA, *CATEGORY_KEY, *_READER)
+async def explain_category_decision(call: Call) -> ExplainedDecision:
+    """Explains whether someone may read all of an author's records in a category now."""
+    owner, category, author = (call.arguments[each.name] for each in CATEGORY_KEY)
+    await check_owner(call, owner, category=category)
+    return await _decide(call, Target(owner, category, author, None, None))
+
+
+def exemptions_of(
+    state: StateReader, consent: bytes, entry: ConsentEntry
+) -> tuple[ExplainedExemption, ...]:
+    """Returns the kinds of access that remain possible if the consent denies access."""
+    found = exemptions(decoded(state), consent, entry)
+    return tuple(ExplainedExemption(each, EXEMPTIONS[each]) for each in found)
+
+
+def listed_access(state: StateReader, access: bytes, entry: AccessEntry) -> ListedAccess:
+    """Adds the reader's identity and any dispute to a logged access."""
+    principal = queries.principal(state, entry.actor)
+    assert principal is not None, "only known principals can log an access"
+    member = None if entry.organization is None else queries.organization(state, entry.organization)
+    name = _name_note(state, owner_of(access), entry.actor)
+    reader = Reader(principal.kind, None if member is None else member.name, name)
+    dispute = patient_queries.dispute(state, access)
+    return ListedAccess(access, logged_ms(access), reader, entry, dispute)
+
+
+def _consent(state: StateReader, consent: bytes, entry: ConsentEntry) -> ListedConsent:
+    grantee_id = grantee_of(consent)
+    clinician = queries.principal(state, grantee_id)
+    named = clinician or OWNER.get(decoded(state), grantee_id)
+    assert named is not None, "a grantee is a clinician or an organization"
+    member = queries.organization(state, named.organization)
+    assert member is not None, "organizations are never deleted"
+    name = _name_note(state, owner_of(consent), grantee_id)
+    grantee = Grantee(member.id, member.name, None if clinician is None else grantee_id, name)
+    return ListedConsent(consent, grantee, entry, exemptions_of(state, consent, entry))
+
+
+def _name_note(state: StateReader, patient: bytes, reader: bytes) -> bytes | None:
+    found = patient_queries.reader(state, patient, reader)
+    return None if found is None else found.note
+
+
+async def _decide(call: Call, target: Target) -> ExplainedDecision:
+    reader: bytes = call.arguments["actor"] or call.authenticated.principal
+
+    def read(state: StateSnapshot) -> ExplainedDecision:
+        view, at_ms = decoded(state), call.next_block_ms(state)
+        entry = queries.principal(view, reader)
+        member = None if entry is None or entry.kind in PROXY_KINDS else entry.organization
+        it = decide(view, Actor(reader, member), target, call.arguments["purpose"], at_ms)
+        return ExplainedDecision(
+            at_ms, it.permit, it.basis, it.cited, it.why, WHY[it.why], it.considered
+        )
+
+    return await read_state(call, read)

@@ -1,0 +1,114 @@
+"""Routes for organizations, their principals, and governance proposals."""
+
+from collections.abc import Iterator
+from typing import Any, Final
+
+from chain.card import card_fingerprint
+from client import endpoints
+from client.models.consortium import (
+    Consortium,
+    CountedProposal,
+    OrganizationList,
+    OrganizationSummary,
+    PrincipalDetails,
+    StaffMember,
+)
+from client.models.paging import Page
+from client.wallets.card_code import card_code
+from ledger import queries
+from ledger.governance import governance_queries
+from ledger.governance.succession import acting_for
+from ledger.identity.proxies import PROXY_KINDS
+from ledger.ids import organization_owner
+from ledger.schema.consortium import OrganizationAdmit
+from ledger.state import StateReader, decoded
+from node.api.auth.access import ANY_TOKEN, COMMON_DATA, Scope, scoped
+from node.api.auth.visibility import is_or_acts_for
+from node.api.server.calls import Call
+from node.api.server.paging import or_404, read_page, read_state
+from node.api.server.parameters import MEMBER, identifier, paginated
+from node.api.server.problems import not_found
+from node.api.server.routing import Router
+
+ROUTES: Final = Router()
+
+
+@ROUTES.get(endpoints.ORGANIZATIONS, ANY_TOKEN)
+async def list_organizations(call: Call) -> OrganizationList:
+    """Lists the names, roles and owner IDs of all current and former members."""
+
+    def read(state: StateReader) -> Iterator[OrganizationSummary]:
+        view = decoded(state)
+        for it in queries.organizations(state):
+            owner, acting = organization_owner(it.id), acting_for(view, it.id)
+            yield OrganizationSummary(it.id, owner, it.name, it.role, acting != it.id, acting)
+
+    return OrganizationList(await read_state(call, lambda state: tuple(read(state))))
+
+
+@ROUTES.get(endpoints.MEMBERS, ANY_TOKEN)
+async def list_members(call: Call) -> Consortium:
+    """Lists the members with their keys, and shows which are suspended and which are validators."""
+
+    def read(state: StateReader) -> Consortium:
+        suspended = governance_queries.suspended_members(state)
+        validators, former = queries.validators(state).members, queries.former_members(state)
+        return Consortium(queries.members(state), suspended, validators, former)
+
+    return await read_state(call, read)
+
+
+@ROUTES.get(endpoints.STAFF, scoped(Scope.LEDGER_READ), MEMBER, *paginated(16))
+async def list_staff(call: Call) -> Page[StaffMember]:
+    """Lists an organization's people, devices and services."""
+    member = call.arguments["member"]
+    found = await read_state(call, lambda state: queries.organization(state, member))
+    or_404(found, "organization", "path.member")
+
+    def rows(state: StateReader, limit: int, after: bytes) -> list[tuple[bytes, str, bool]]:
+        ids = queries.staff_of(state, member, limit, after)
+        found = [(each, queries.principal(state, each)) for each in ids]
+        return [(each, entry.kind, entry.leased) for each, entry in found if entry is not None]
+
+    return await read_page(call, rows, StaffMember)
+
+
+@ROUTES.get(endpoints.PRINCIPAL, ANY_TOKEN, identifier("id", 16, "the principal's ID"))
+async def get_principal(call: Call) -> PrincipalDetails:
+    """Returns a principal with its public keys.
+
+    Any caller may look up staff, because patients find them in their access log. Staff may look up
+    any patient whose pseudonym they know, because they must seal an access request or the reason
+    for a break-glass access before they have any permission.
+    """
+    principal = call.arguments["id"]
+    found = await read_state(call, lambda state: queries.principal(state, principal))
+    is_staff = call.authenticated.kind not in PROXY_KINDS
+    if found is None or not (
+        is_staff or found.kind not in PROXY_KINDS or await is_or_acts_for(call, principal)
+    ):
+        raise not_found("principal", "path.id")
+    key = found.encryption_key
+    code = card_code(principal, key) if key is not None and found.kind in PROXY_KINDS else None
+    return PrincipalDetails(principal, found, code)
+
+
+@ROUTES.get(endpoints.PROPOSALS, COMMON_DATA, *paginated(16))
+async def list_proposals(call: Call) -> Page[Any]:
+    """Lists all proposals, including decided and expired ones."""
+    return await read_page(call, governance_queries.proposals, endpoints.PROPOSALS.item)
+
+
+@ROUTES.get(endpoints.PROPOSAL, COMMON_DATA, identifier("id", 16, "the proposal's ID"))
+async def get_proposal(call: Call) -> CountedProposal:
+    """Returns a proposal with its votes and the number of votes that it needs."""
+    proposal = call.arguments["id"]
+
+    def read(state: StateReader) -> CountedProposal:
+        entry = or_404(governance_queries.proposal(state, proposal), "proposal", "path.id")
+        count = governance_queries.count_on(state, proposal, entry)
+        votes, subject = governance_queries.votes_on(state, proposal), entry.subject
+        card = card_fingerprint(subject.card) if isinstance(subject, OrganizationAdmit) else None
+        return CountedProposal(proposal, entry, votes, count.voters, count.needed, card)
+
+    return await read_state(call, read)

@@ -1,0 +1,164 @@
+"""Routes for a patient's access requests, proxies, emergencies, care plans, erasures, legal holds
+and key recovery."""
+
+from collections.abc import Callable
+from itertools import starmap
+from typing import Any, Final, TypeVar
+
+from client import endpoints
+from client.models.paging import Page
+from client.models.patients import (
+    Appointment,
+    ListedErasure,
+    MemberAttestation,
+    MergeNotice,
+    RecoveryStatus,
+)
+from ledger.access import patient_queries
+from ledger.access.patient_queries import attestations
+from ledger.authority import PRIVACY_OFFICER_KINDS, treats_patients
+from ledger.identity import key_changes, recoveries
+from ledger.identity.persons import links_of
+from ledger.ids import owner_of
+from ledger.schema.care import CARE_PLAN, EMERGENCY, ERASURE, GOAL_REPORT, HOLD, CarePlanEntry
+from ledger.schema.consent import ACCESS_REQUEST, APPOINTMENT
+from ledger.schema.fields import Power
+from ledger.schema.recovery import RECOVERY
+from ledger.schema.table import Table
+from ledger.state import StateReader, decoded
+from node.api.auth.access import PATIENT_DATA, Scope
+from node.api.auth.visibility import check_owner, may_see
+from node.api.server.calls import Call
+from node.api.server.paging import read_page, read_state, to_page
+from node.api.server.parameters import AFTER_VERSION, LIMIT, PATIENT, identifier, paginated
+from node.api.server.problems import not_found
+from node.api.server.routing import Router
+from storage.protocols import StateSnapshot
+
+T = TypeVar("T")
+ROUTES: Final = Router()
+_PLAN_ID: Final = identifier("id", 32, "the care plan's ID")
+_BY_CASE: Final = (PATIENT, *paginated(32))
+
+
+async def _patient_page(
+    call: Call, table: Table[Any, *tuple[Any, ...]], item: Callable[..., T], permission: Power
+) -> Page[T]:
+    """Returns a page of the patient's entries in `table`. A proxy needs `permission`."""
+    owner = call.arguments["owner"]
+    await check_owner(call, owner, permission)
+    return await read_page(call, lambda state, *page: table.page(state, owner, *page), item)
+
+
+@ROUTES.get(endpoints.REQUESTS, PATIENT_DATA, *_BY_CASE)
+async def list_access_requests(call: Call) -> Page[Any]:
+    """Lists the requests for access to a patient's records, with the patient's responses."""
+    return await _patient_page(call, ACCESS_REQUEST, endpoints.REQUESTS.item, "consent")
+
+
+@ROUTES.get(endpoints.EMERGENCIES, PATIENT_DATA, *_BY_CASE)
+async def list_emergencies(call: Call) -> Page[Any]:
+    """Lists the break-glass accesses to a patient's records, with their reviews."""
+    return await _patient_page(call, EMERGENCY, endpoints.EMERGENCIES.item, "consent")
+
+
+@ROUTES.get(endpoints.HOLDS, PATIENT_DATA, *_BY_CASE)
+async def list_holds(call: Call) -> Page[Any]:
+    """Lists the legal holds on a patient's records, including lifted ones."""
+    return await _patient_page(call, HOLD, endpoints.HOLDS.item, "erasure")
+
+
+@ROUTES.get(endpoints.PROXIES, PATIENT_DATA, PATIENT, *paginated(16))
+async def list_proxies(call: Call) -> Page[Any]:
+    """Lists a patient's proxies, including those whose appointment has ended."""
+    return await _patient_page(call, APPOINTMENT, endpoints.PROXIES.item, "consent")
+
+
+@ROUTES.get(
+    endpoints.APPOINTMENTS, PATIENT_DATA, identifier("id", 16, "the proxy's ID"), *paginated(16)
+)
+async def list_appointments(call: Call) -> Page[Appointment]:
+    """Lists the patients who have appointed a proxy, including ended appointments."""
+    proxy = call.arguments["id"]
+    # This list links patients to each other, so permission to see one of them is not enough.
+    if proxy != call.authenticated.principal and not call.may(Scope.LEDGER_READ):
+        raise not_found("principal", "path.id")
+    return await read_page(
+        call, lambda state, *page: patient_queries.appointments_of(state, proxy, *page), Appointment
+    )
+
+
+@ROUTES.get(endpoints.CARE_PLANS, PATIENT_DATA, *_BY_CASE)
+async def list_care_plans(call: Call) -> Page[Any]:
+    """Lists the current versions of a patient's care plans, with the patient's responses."""
+    return await _patient_page(call, CARE_PLAN, endpoints.CARE_PLANS.item, "care")
+
+
+@ROUTES.get(endpoints.PLAN_VERSIONS, PATIENT_DATA, _PLAN_ID, AFTER_VERSION, LIMIT)
+async def list_plan_versions(call: Call) -> Page[CarePlanEntry]:
+    """Lists the versions of a care plan, oldest first, with the patient's responses."""
+    plan, limit, after = (call.arguments[name] for name in ("id", "limit", "after"))
+    is_visible = await may_see(call, owner_of(plan), "care")
+    found = await read_state(
+        call, lambda state: patient_queries.care_plan_versions(state, plan, limit + 1, after)
+    )
+    if not is_visible or (not found and after == 0):
+        raise not_found("careplan", "path.id")
+    return to_page(found, limit, lambda entry: entry.version)
+
+
+@ROUTES.get(endpoints.GOAL_REPORTS, PATIENT_DATA, _PLAN_ID, *paginated(16))
+async def list_goal_reports(call: Call) -> Page[Any]:
+    """Lists the progress reports on a care plan's goals."""
+    plan, item = call.arguments["id"], endpoints.GOAL_REPORTS.item
+    found = await read_state(call, lambda state: CARE_PLAN.get(decoded(state), plan))
+    if found is None or not await may_see(call, owner_of(plan), "care"):
+        raise not_found("careplan", "path.id")
+    return await read_page(call, lambda state, *page: GOAL_REPORT.page(state, plan, *page), item)
+
+
+@ROUTES.get(endpoints.ERASURES, PATIENT_DATA, *_BY_CASE)
+async def list_erasures(call: Call) -> Page[ListedErasure]:
+    """Lists a patient's erasures, and the members that have attested to each."""
+    owner = call.arguments["owner"]
+    await check_owner(call, owner, "erasure")
+
+    def rows(state: StateReader, limit: int, after: bytes) -> list[tuple[Any, ...]]:
+        return [
+            (case, entry, tuple(starmap(MemberAttestation, attestations(state, case))))
+            for case, entry in ERASURE.page(state, owner, limit, after)
+        ]
+
+    return await read_page(call, rows, ListedErasure)
+
+
+@ROUTES.get(endpoints.RECOVERY, PATIENT_DATA, PATIENT)
+async def get_recovery(call: Call) -> RecoveryStatus:
+    """Returns a patient's latest key recovery, with the deadline for objections.
+
+    Also available to guardians regardless of their permissions, and to privacy officers who may
+    overrule an objection.
+    """
+    owner, caller = call.arguments["owner"], call.authenticated
+
+    def read(state: StateSnapshot) -> tuple[RecoveryStatus, bool]:
+        view, at_ms = decoded(state), call.next_block_ms(state)
+        entry = RECOVERY.get(view, owner)
+        is_involved = recoveries.may_object(view, owner, caller.principal, at_ms) or (
+            entry is not None
+            and entry.status == "objected"
+            and caller.kind in PRIVACY_OFFICER_KINDS
+            and treats_patients(view, caller.member)
+        )
+        merges = (
+            MergeNotice(link.organization, link.linked_ms)
+            for link in links_of(view, owner)
+            if link.kind == "replaced-by"
+        )
+        changed_ms = key_changes.changed_ms(view, owner) or None
+        return RecoveryStatus(entry, changed_ms, next(merges, None)), is_involved
+
+    found, is_involved = await read_state(call, read)
+    if not is_involved:
+        await check_owner(call, owner, "consent")
+    return found

@@ -1,0 +1,158 @@
+"""Routes for privacy officers: their open tasks across all patients, and their staff's accesses."""
+
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Any, Final, TypeVar
+
+from client import endpoints
+from client.models.paging import Page
+from client.models.patients import AccessCountPage, ListedAccess, PendingErasure
+from ledger import queries
+from ledger.access import task_queries
+from ledger.access.cases import CURSOR_BYTES, Case, cases_of
+from ledger.records.erasures import is_on_hold
+from ledger.state import StateReader, decoded
+from node.api.auth.access import Scope, scoped
+from node.api.routes.consents import listed_access
+from node.api.server.calls import Call
+from node.api.server.paging import or_404, read_page, read_state
+from node.api.server.parameters import LIMIT, MEMBER, NEXT, cursor, number, paginated
+from node.api.server.problems import Problem
+from node.api.server.routing import Router
+
+T = TypeVar("T")
+ROUTES: Final = Router()
+COUNTED_MAX: Final = 5_000
+"""The number of accesses that one page of counts covers."""
+_AUDIT: Final = scoped(Scope.LEDGER_AUDIT)
+_DATA_CONTROLLER: Final = scoped(Scope.LEDGER_AUDIT, Scope.LEDGER_READ)
+"""Includes administrators, because they also decide on erasures and legal holds."""
+_TIME_MAX: Final = 2**53 - 1
+PERIOD: Final = (
+    number("from", 0, _TIME_MAX, "the start time, inclusive (UTC milliseconds)", 0),
+    number("until", 0, _TIME_MAX, "the end time, exclusive (UTC milliseconds)"),
+)
+ACCESS_FILTERS: Final = (
+    cursor("actor", 16, "list only the accesses of this person or service"),
+    *PERIOD,
+    cursor("after", 8, NEXT),
+)
+
+
+@ROUTES.get(endpoints.REVIEWS_DUE, _AUDIT, MEMBER, *paginated(40))
+async def list_reviews_due(call: Call) -> Page[Any]:
+    """Lists the break-glass accesses that an organization must review, most urgent first."""
+    return await _task_page(call, task_queries.reviews_due, endpoints.REVIEWS_DUE.item)
+
+
+@ROUTES.get(endpoints.UNREVIEWED, _AUDIT, MEMBER, *paginated(40))
+async def list_unreviewed(call: Call) -> Page[Any]:
+    """Lists an organization's own break-glass accesses that await review, oldest first."""
+    return await _task_page(call, task_queries.unreviewed_of, endpoints.UNREVIEWED.item)
+
+
+@ROUTES.get(endpoints.OPEN_DISPUTES, _AUDIT, MEMBER, *paginated(48))
+async def list_open_disputes(call: Call) -> Page[ListedAccess]:
+    """Lists the disputed accesses that an organization must resolve, oldest dispute first."""
+
+    def rows(state: StateReader, *arguments: Any) -> list[tuple[bytes, ListedAccess]]:
+        found = task_queries.disputes_open(state, *arguments)
+        return [(each.cursor, listed_access(state, each.access, each.entry)) for each in found]
+
+    return await _task_page(call, rows, lambda item: item)
+
+
+@ROUTES.get(endpoints.STAFF_ACCESSES, _AUDIT, MEMBER, *ACCESS_FILTERS, LIMIT)
+async def list_staff_accesses(call: Call) -> Page[ListedAccess]:
+    """Lists the accesses by an organization's staff, oldest first."""
+    member = await _own_organization(call)
+    return await read_state(call, lambda state: access_page(state, member, call.arguments))
+
+
+@ROUTES.get(endpoints.ACCESS_COUNTS, _AUDIT, MEMBER, *ACCESS_FILTERS)
+async def count_staff_accesses(call: Call) -> AccessCountPage:
+    """Counts the accesses by an organization's staff, by purpose and basis."""
+    member = await _own_organization(call)
+
+    def read(state: StateReader) -> AccessCountPage:
+        found, following = _staff_accesses(state, member, COUNTED_MAX, call.arguments)
+        complete = task_queries.lists_all_accesses(state, member, call.arguments["from"])
+        return AccessCountPage(task_queries.access_counts(found), following, complete)
+
+    return await read_state(call, read)
+
+
+@ROUTES.get(endpoints.CASES, _AUDIT, MEMBER, *PERIOD, *paginated(CURSOR_BYTES))
+async def list_cases(call: Call) -> Page[Case]:
+    """Lists the break-glass accesses, disputes and erasures of an organization's staff and patients
+    that began in a period, with their current status."""
+    rows = partial(cases_of, from_ms=call.arguments["from"], until_ms=call.arguments["until"])
+    return await _task_page(call, rows, lambda case: case)
+
+
+@ROUTES.get(endpoints.PENDING_ERASURES, _DATA_CONTROLLER, MEMBER, *paginated(40))
+async def list_pending_erasures(call: Call) -> Page[PendingErasure]:
+    """Lists the unfinished erasures of an organization's patients, oldest first."""
+
+    def rows(state: StateReader, *arguments: Any) -> list[tuple[Any, ...]]:
+        view = decoded(state)
+        found = task_queries.erasures_open(view, *arguments)
+        return [(*row, is_on_hold(view, row[1], row[2])) for row in found]
+
+    return await _task_page(call, rows, PendingErasure)
+
+
+@ROUTES.get(endpoints.ACTIVE_HOLDS, _DATA_CONTROLLER, MEMBER, *paginated(40))
+async def list_active_holds(call: Call) -> Page[Any]:
+    """Lists the active legal holds on an organization's patients, oldest first."""
+    return await _task_page(call, task_queries.holds_open, endpoints.ACTIVE_HOLDS.item)
+
+
+def access_page(state: StateReader, member: str, filters: Mapping[str, Any]) -> Page[ListedAccess]:
+    """Returns the page of accesses by `member`'s staff that a request's arguments select."""
+    view = decoded(state)
+    found, following = _staff_accesses(view, member, filters["limit"], filters)
+    return Page(tuple(listed_access(view, *each) for each in found.accesses), following)
+
+
+def _staff_accesses(
+    state: StateReader, member: str, limit: int, filters: Mapping[str, Any]
+) -> tuple[task_queries.StaffAccesses, str | None]:
+    found = task_queries.staff_accesses(
+        state,
+        member,
+        limit,
+        actor=filters["actor"],
+        from_ms=filters["from"],
+        until_ms=filters["until"],
+        first=int.from_bytes(filters["after"]),
+    )
+    return found, None if found.following is None else found.following.to_bytes(8).hex()
+
+
+async def _task_page(call: Call, query: Callable[..., Any], item: Callable[..., T]) -> Page[T]:
+    """Returns a page of the organization's `query`. `item` gets each row without its cursor."""
+    member = await _own_organization(call)
+    return await read_page(
+        call, lambda state, *page: query(state, member, *page), lambda _, *row: item(*row)
+    )
+
+
+async def _own_organization(call: Call) -> str:
+    """Returns the organization in the path. Raises a 403 `Problem` unless it is the caller's own or
+    the caller works for a regulator."""
+    member: str = call.arguments["member"]
+    own = call.authenticated.member
+    requested, callers = await read_state(
+        call, lambda state: (queries.organization(state, member), queries.organization(state, own))
+    )
+    or_404(requested, "organization", "path.member")
+    if member != own and or_404(callers, "organization", "path.member").role != "regulator":
+        raise Problem(
+            403,
+            "auth.organization",
+            "privacy officers can see only their own organization's tasks and accesses",
+            field="path.member",
+            fix=f"request the list for {own}",
+        )
+    return member

@@ -1,0 +1,165 @@
+"""Routes for records and their category keys."""
+
+from typing import Any, Final
+
+from client import endpoints
+from client.crypto.content import HEADER_BYTES
+from client.models.paging import Page
+from client.models.patients import KeyGrant, ListedCategory, ListedRecord, RecordPreview
+from ledger import queries
+from ledger.access import patient_queries
+from ledger.access.patient_queries import release_cursor
+from ledger.ids import owner_of
+from ledger.records.scopes import is_erased, is_record_erased, scope_of
+from ledger.schema.record import CategoryEntry, RecordEntry
+from ledger.state import StateReader, decoded
+from node.api.auth.access import PATIENT_DATA
+from node.api.auth.visibility import check_owner, may_see
+from node.api.server.calls import Call
+from node.api.server.limits import INLINE_BYTES_MAX, RECORDS_SCAN_MAX
+from node.api.server.paging import read_page, read_state, to_page
+from node.api.server.parameters import (
+    AFTER_VERSION,
+    LIMIT,
+    PATIENT,
+    choice,
+    cursor,
+    identifier,
+    number,
+    paginated,
+)
+from node.api.server.problems import not_found
+from node.api.server.routing import Router
+from storage.attachments import AttachmentStore
+from storage.errors import AttachmentDamaged, AttachmentErased, AttachmentMissing
+
+ROUTES: Final = Router()
+RECORD_ID: Final = identifier("id", 32, "the record's ID")
+CATEGORY_KEY: Final = (
+    PATIENT,
+    identifier("category", 16, "the category's ID"),
+    identifier("author", 16, "the author's owner ID"),
+)
+_CATEGORY_FILTER: Final = cursor("category", 16, "list only this category")
+_CONTENT: Final = choice(
+    "content",
+    ("none", "header", "inline"),
+    "none",
+    "none, header (each record's sealed kind, date and title), or inline (also whole ciphertexts "
+    f"of up to {INLINE_BYTES_MAX} bytes)",
+)
+
+
+@ROUTES.get(endpoints.RECORDS, PATIENT_DATA, PATIENT, _CATEGORY_FILTER, _CONTENT, *paginated(32))
+async def list_records(call: Call) -> Page[RecordPreview]:
+    """Lists the current versions of a patient's or organization's records."""
+    owner, category, limit = (call.arguments[name] for name in ("owner", "category", "limit"))
+    await check_owner(call, owner, category=category or None)
+
+    def read(state: StateReader) -> Page[RecordPreview]:
+        view = decoded(state)
+        scope = scope_of(view, owner)
+        # A search for one category stops early instead of scanning all records of a large owner.
+        scan_max = RECORDS_SCAN_MAX if category else limit + 1
+        scanned = queries.records_of(view, owner, scan_max, call.arguments["after"])
+        found = [each for each in scanned if not category or _category_of(each[1]) == category]
+        page = to_page(found, limit, lambda row: row[0].hex())
+        items = []
+        for record, entry in page.items:
+            erased = is_erased(scope, _category_of(entry)) or is_record_erased(view, record)
+            content = "none" if erased else call.arguments["content"]
+            sealed = _sealed_content(call.backend.attachments, entry, content)
+            items.append(RecordPreview(record, entry, erased, *sealed))
+        stopped_at = scanned[-1][0].hex() if len(scanned) == scan_max else None
+        return Page(tuple(items), page.next or stopped_at)
+
+    return await read_state(call, read)
+
+
+@ROUTES.get(endpoints.RECORD, PATIENT_DATA, RECORD_ID)
+async def get_record(call: Call) -> ListedRecord:
+    """Returns the current version of a record."""
+    record = call.arguments["id"]
+    found = await read_state(call, lambda state: queries.record(state, record))
+    if found is None or not await may_see(call, owner_of(record), category=_category_of(found)):
+        raise not_found("record", "path.id")
+    return ListedRecord(record, found)
+
+
+@ROUTES.get(endpoints.RECORD_VERSIONS, PATIENT_DATA, RECORD_ID, AFTER_VERSION, LIMIT)
+async def list_versions(call: Call) -> Page[RecordEntry]:
+    """Lists the versions of a record, oldest first."""
+    record, limit, after = (call.arguments[name] for name in ("id", "limit", "after"))
+    found = await read_state(call, lambda it: queries.record_versions(it, record, limit + 1, after))
+    is_visible = await may_see(call, owner_of(record), category=_category_of(*found))
+    if not is_visible or (not found and after == 0):
+        raise not_found("record", "path.id")
+    return to_page(found, limit, lambda entry: entry.version)
+
+
+@ROUTES.get(endpoints.CATEGORIES, PATIENT_DATA, PATIENT, *paginated(32))
+async def list_categories(call: Call) -> Page[ListedCategory]:
+    """Lists the current epochs of an owner's category keys, by category and author."""
+    owner, limit, after = (call.arguments[name] for name in ("owner", "limit", "after"))
+    await check_owner(call, owner)
+    start = (after[:16], after[16:]) if after else None
+    rows = await read_state(call, lambda it: queries.categories_of(it, owner, limit + 1, start))
+    items = [ListedCategory(owner, *row) for row in rows]
+    return to_page(items, limit, lambda item: (item.category + item.author).hex())
+
+
+@ROUTES.get(
+    endpoints.CATEGORY,
+    PATIENT_DATA,
+    *CATEGORY_KEY,
+    number("epoch", 0, 2**32 - 1, "the epoch; defaults to the current one"),
+)
+async def get_category(call: Call) -> ListedCategory:
+    """Returns one epoch of a category key."""
+    owner, category, author = (call.arguments[each.name] for each in CATEGORY_KEY)
+    epoch: int | None = call.arguments["epoch"]
+
+    def read(state: StateReader) -> CategoryEntry | None:
+        if epoch is None:
+            return queries.category(state, owner, category, author)
+        earlier = patient_queries.epoch(state, owner, category, author, epoch)
+        return None if earlier is None else CategoryEntry(epoch, earlier.seals)
+
+    found = await read_state(call, read)
+    if found is None or not await may_see(call, owner, category=category):
+        raise not_found("category", "path.category")
+    return ListedCategory(owner, category, author, found)
+
+
+@ROUTES.get(endpoints.KEY_GRANTS, PATIENT_DATA, PATIENT, _CATEGORY_FILTER, *paginated(52))
+async def list_key_grants(call: Call) -> Page[KeyGrant]:
+    """Lists the readers to whom a patient's category keys were sealed."""
+    owner, category = call.arguments["owner"], call.arguments["category"]
+    await check_owner(call, owner, "consent", category or None)
+
+    def rows(state: StateReader, limit: int, after: bytes) -> list[tuple[Any, ...]]:
+        found = patient_queries.releases_of(state, owner, limit, after and owner + after, category)
+        return [(release_cursor(owner, each)[len(owner) :], each) for each in found]
+
+    return await read_page(call, rows, lambda _, grant: KeyGrant(*grant))
+
+
+def _category_of(*versions: RecordEntry) -> bytes | None:
+    """Returns a record's category, or None if none of these versions has content."""
+    return next((each.content.category for each in versions if each.content is not None), None)
+
+
+def _sealed_content(
+    store: AttachmentStore, entry: RecordEntry, content: str
+) -> tuple[bytes | None, bytes | None]:
+    """Returns (header, attachment), at most one of them. A missing copy does not fail the list."""
+    if content == "none" or entry.content is None:
+        return None, None
+    digest = entry.content.ciphertext
+    try:
+        size = store.size(digest)
+        if content == "inline" and size <= INLINE_BYTES_MAX:
+            return None, store.read(digest)
+        return store.read_range(digest, 0, min(size, HEADER_BYTES)), None
+    except (AttachmentMissing, AttachmentErased, AttachmentDamaged):
+        return None, None

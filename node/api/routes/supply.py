@@ -1,0 +1,483 @@
+"""Routes for the supply chain: items, lots, products, shipments, recalls and alerts.
+
+Every member's node stores this data, so the staff of all members may read it. The EPCIS documents
+of the events stay encrypted.
+"""
+
+import datetime as dt
+from collections.abc import Iterable, Iterator
+from functools import lru_cache, partial
+from itertools import islice
+from typing import Any, Final
+
+from chain.errors import InvalidMessage
+from chain.transaction import BODY, SIGNED
+from client import endpoints
+from client.models.paging import Page
+from client.models.supply import (
+    DerivedLot,
+    DerivedLots,
+    Dispensing,
+    Holder,
+    HoldReason,
+    ItemDetails,
+    ItemTrace,
+    LocationOwner,
+    LotHolders,
+    NextStep,
+    NumberedEvent,
+    ProductDetails,
+    RecallDetails,
+    RecallProgress,
+    RejectedAttempt,
+    SerialKeyShare,
+    Shipment,
+    SupplyAlert,
+    SupplyAlerts,
+    Verdict,
+)
+from client.scanned import Scanned, scan
+from ledger import queries
+from ledger.actions import decode_action, kind_of
+from ledger.ids import organization_owner
+from ledger.schema.goods import ITEM, SupplyCapture
+from ledger.state import StateReader, decoded
+from ledger.supply.custody import gtin_of, holds_of_class
+from ledger.supply.naming import is_class, is_lot, is_product, names_in
+from ledger.supply.outcomes import all_outcomes
+from ledger.supply.quality.roles import classes_in, maker_of_class
+from ledger.supply.queries import items, quality, reading, recalled
+from ledger.supply.queries.alerts import alerts as open_alerts
+from ledger.supply.queries.evidence import EVIDENCE, evidence_in
+from ledger.supply.queries.stocks import Stock, stocks
+from ledger.supply.queries.trace import ActionAt, trace
+from node.api.auth.access import COMMON_DATA, Scope
+from node.api.routes.blocks import tip_header
+from node.api.routes.verdict import STEPS, Examiner, not_compared, year_of
+from node.api.server.calls import Call
+from node.api.server.paging import or_404, read_page, read_state, to_page
+from node.api.server.parameters import (
+    LIMIT,
+    NEXT,
+    choice,
+    identifier,
+    matching,
+    named,
+    number,
+    paginated,
+)
+from node.api.server.problems import Problem, not_found
+from node.api.server.routing import Router
+from storage.protocols import StateSnapshot, Store
+
+ROUTES: Final = Router()
+ALERTS_LISTED_MAX: Final = 200
+OUTCOMES_LISTED_MAX: Final = 1_000
+ALERT_PAGES_MAX: Final = 16
+"""The number of pages of state entries that one response scans for alerts."""
+BLOCKS_MAX: Final = 1_000
+"""The number of blocks that one response scans for rejected attempts."""
+ATTEMPTS_MAX: Final = 200
+"""The number of attempts after which a response ends, once its last block is complete."""
+_BLOCKS_CACHED: Final = 64
+_FOREVER_MS: Final = (1 << 63) - 1
+
+
+def _name(text: str, *, of_class: bool | None = None) -> str:
+    """Returns the ledger's name for a typed or scanned identifier.
+
+    `of_class` requires a lot or product (True) or a single item (False). The wrong kind is a 400
+    error, because a 404 would wrongly suggest that the goods do not exist.
+    """
+    try:
+        name = scan(text, dt.datetime.now(dt.UTC).year).name
+    except InvalidMessage:
+        raise ValueError from None
+    if of_class not in {None, is_class(name)}:
+        raise ValueError
+    return name
+
+
+def _code(text: str) -> str:
+    """Validates a scanned code. Raises `InvalidMessage`, which can point to a scanner fault."""
+    scan(text, dt.datetime.now(dt.UTC).year, "query.code")
+    return text
+
+
+_FORMS: Final = "a path (01/…/21/…), EPC URN, Digital Link or barcode, percent-encoded"
+_ITEM: Final = named("epc", partial(_name, of_class=False), f"a single item: {_FORMS}", "path")
+_CLASS: Final = named("class", partial(_name, of_class=True), f"a lot or product: {_FORMS}", "path")
+_GTIN: Final = named("gtin", matching("[0-9]{14}"), "a GTIN of 14 digits", "path")
+_GLN: Final = named("gln", matching("[0-9]{13}"), "a GLN of 13 digits", "path")
+_ORGANIZATION: Final = named(
+    "organization", matching("[a-z0-9][a-z0-9-]{0,63}"), "an organization; defaults to the caller's"
+)
+_AFTER_STOCK: Final = named("after", matching("[0-9a-f]{16} [!-~]{1,160} [a-z+]* [A-Z0-9]*"), NEXT)
+_SHIPMENT_STATE: Final = choice("state", ("open", "overdue"), "open", "all open, or only overdue")
+AFTER_DISPENSING: Final = named("after", matching("[0-9a-f]{8} [!-~]{1,160} [0-9a-f]{16}"), NEXT)
+RECALL_ID: Final = identifier("id", 16, "the recall's ID")
+
+
+@ROUTES.get(
+    endpoints.VERDICT,
+    COMMON_DATA,
+    named("code", _code, f"required; a pack or a lot: {_FORMS}"),
+    named("lot", matching("[!-~]{1,20}"), "the lot on the label, if `code` lacks it"),
+    number(
+        "expires_ms", 0, 2**53 - 1, "the end of the label's expiry day (UTC), if `code` lacks it"
+    ),
+    problems=(503,),
+)
+async def get_verdict(call: Call) -> Verdict:
+    """Checks whether the caller's organization may dispense a pack, and advises what to do next."""
+    given = call.arguments
+    code = scan(given["code"], year_of(int(call.api.clock() * 1_000)), "query.code")
+    label = Scanned(
+        code.identifier, code.lot or given["lot"] or None, code.expires_ms or given["expires_ms"]
+    )
+    is_current = call.backend.can_commit()
+
+    def serial_key(gtin: str) -> bytes | None:
+        # Only the gateway's own staff have this scope, and they can query serial numbers anyway.
+        return call.api.serial_key(gtin) if call.may(Scope.EPCIS_QUERY) else None
+
+    def read(state: StateSnapshot) -> Verdict:
+        examiner = Examiner(state, call.authenticated.member, call.next_block_ms(state), serial_key)
+        found = examiner.examine(label)
+        step = examiner.next_step(label, found)
+        return Verdict(
+            label.name,
+            not found.findings,
+            found.findings,
+            tuple(HoldReason(*each) for each in found.reasons),
+            NextStep(step, STEPS[step]),
+            not_compared(label),
+            found.name,
+            found.lot,
+            found.expires_ms,
+            state.header.height,
+            is_current,
+        )
+
+    return await read_state(call, read)
+
+
+@ROUTES.get(endpoints.ITEM, COMMON_DATA, _ITEM)
+async def get_item(call: Call) -> ItemDetails:
+    """Returns an item's status, custodian and quality holds."""
+    name = call.arguments["epc"]
+
+    def read(state: StateSnapshot) -> ItemDetails:
+        found = or_404(reading.where_is(state, name, call.next_block_ms(state)), "item", "path.epc")
+        custody, container = found.stands, found.container
+        return ItemDetails(
+            name,
+            found.product,
+            custody.entry.lot or None,
+            None if found.lot is None else found.lot.expires_ms,
+            custody.status,
+            custody.entry.uses,
+            found.holds,
+            tuple(HoldReason(*each) for each in found.reasons),
+            None if found.shipment is not None else custody.custodian,
+            None if found.shipment is None else Shipment(*found.shipment),
+            custody.containers,
+            () if container is None else container.contents,
+            () if container is None else container.devices,
+            custody.exposure_ms,
+            tuple(NumberedEvent(*each) for each in found.events),
+            state.header.height,
+            state.header.timestamp_ms,
+        )
+
+    return await read_state(call, read)
+
+
+@ROUTES.get(
+    endpoints.TRACE,
+    COMMON_DATA,
+    named("epc", _name, f"an item or a lot: {_FORMS}", "path"),
+    number("after", 0, 2**53 - 1, "continue after the event with this number", 0),
+)
+async def trace_item(call: Call) -> ItemTrace:
+    """Traces an item or lot through handovers, packing, transformations and sensor readings."""
+    name = call.arguments["epc"]
+
+    def read(state: StateSnapshot) -> ItemTrace:
+        found = trace(state, name, actions_of(call.backend.store), call.arguments["after"])
+        if found is None and is_product(name) and items.product(state, gtin_of(name)):
+            raise Problem(
+                400,
+                "item.names_a_product",
+                "the goods of this product are traced by lot or by item",
+                field="path.epc",
+                fix="name one of its lots; /v1/lots/{class}/holders lists who has any",
+            )
+        return ItemTrace(name, or_404(found, "item", "path.epc"), state.header.height)
+
+    return await read_state(call, read)
+
+
+@ROUTES.get(endpoints.HOLDERS, COMMON_DATA, _CLASS, _AFTER_STOCK, LIMIT)
+async def list_holders(call: Call) -> LotHolders:
+    """Lists how much of a lot or product each organization has, is shipping or has used up."""
+    name, limit, after = (call.arguments[each] for each in ("class", "limit", "after"))
+
+    def read(state: StateSnapshot) -> LotHolders:
+        view, lot, now_ms = decoded(state), items.lot(state, name), call.next_block_ms(state)
+        if lot is None and (is_lot(name) or items.product(state, gtin_of(name)) is None):
+            raise not_found("lot", "path.class")
+        found = [each for each in stocks(state, name, now_ms) if each.cursor > after]
+        reasons = () if lot is None else reading.class_reasons(view, name, lot, now_ms)
+        return LotHolders(
+            name,
+            lot,
+            holds_of_class(view, name, now_ms),
+            tuple(HoldReason(*each) for each in reasons),
+            tuple(map(_holder, found[:limit])),
+            found[limit - 1].cursor if len(found) > limit else None,
+            state.header.height,
+        )
+
+    return await read_state(call, read)
+
+
+def _holder(stock: Stock) -> Holder:
+    location = (stock.place.member, stock.place.receiver, stock.place.state)
+    return Holder(*location, stock.expires_ms, stock.holds, stock.pieces, stock.amount, stock.held)
+
+
+@ROUTES.get(endpoints.OUTCOMES, COMMON_DATA, _CLASS)
+async def list_outcomes(call: Call) -> DerivedLots:
+    """Lists the lots made from a lot or product, directly or in several steps."""
+    name = call.arguments["class"]
+
+    def read(state: StateSnapshot) -> DerivedLots:
+        or_404(maker_of_class(decoded(state), name), "lot", "path.class")
+        found, cut = all_outcomes(decoded(state), name, OUTCOMES_LISTED_MAX)
+        return DerivedLots(name, _derived(state, [(each, name) for each in found]), cut)
+
+    return await read_state(call, read)
+
+
+def _derived(state: StateReader, lots: Iterable[tuple[str, str]]) -> tuple[DerivedLot, ...]:
+    """Converts (lot, source) pairs, omitting empty lots."""
+    view = decoded(state)
+    return tuple(
+        DerivedLot(lot, source, maker_of_class(view, lot))
+        for lot, source in lots
+        if (entry := items.lot(view, lot)) and (entry.pieces or entry.amount is not None)
+    )
+
+
+@ROUTES.get(endpoints.PRODUCT, COMMON_DATA, _GTIN)
+async def get_product(call: Call) -> ProductDetails:
+    """Returns a product's manufacturer, limits and recalls, and who can read its serial numbers."""
+    gtin = call.arguments["gtin"]
+
+    def read(state: StateReader) -> ProductDetails:
+        entry = or_404(items.product(state, gtin), "product", "path.gtin")
+        names = {organization_owner(each.id): each.id for each in queries.organizations(state)}
+        shares = tuple(
+            SerialKeyShare(names[owner], share.sealed, share.shared_ms)
+            for owner, share in items.product_shares(state, gtin)
+            if owner in names
+        )
+        return ProductDetails(gtin, entry, shares)
+
+    return await read_state(call, read)
+
+
+@ROUTES.get(endpoints.PARTY, COMMON_DATA, _GLN)
+async def get_party(call: Call) -> LocationOwner:
+    """Returns the organization that owns a Global Location Number."""
+    gln = call.arguments["gln"]
+    found = await read_state(call, lambda state: items.organization_at(state, gln))
+    return LocationOwner(gln, or_404(found, "party", "path.gln"))
+
+
+@ROUTES.get(endpoints.SHIPMENTS, COMMON_DATA, _SHIPMENT_STATE, *paginated(16))
+async def list_shipments(call: Call) -> Page[Shipment]:
+    """Lists the shipments that have not been received, earliest due date first."""
+    limit, after = call.arguments["limit"], call.arguments["after"]
+    last = (int.from_bytes(after[:8]), int.from_bytes(after[8:])) if after else None
+
+    def read(state: StateSnapshot) -> Page[Shipment]:
+        due_ms = call.next_block_ms(state) if call.arguments["state"] == "overdue" else _FOREVER_MS
+        found = [Shipment(*each) for each in items.overdue(state, due_ms, limit + 1, last)]
+        return to_page(found, limit, lambda it: f"{it.shipment.due_ms:016x}{it.number:016x}")
+
+    return await read_state(call, read)
+
+
+@ROUTES.get(endpoints.RECALLS, COMMON_DATA, *paginated(16))
+async def list_recalls(call: Call) -> Page[Any]:
+    """Lists all recalls by ID, including closed ones."""
+    return await read_page(call, quality.recalls, endpoints.RECALLS.item)
+
+
+@ROUTES.get(endpoints.RECALL, COMMON_DATA, RECALL_ID)
+async def get_recall(call: Call) -> RecallDetails:
+    """Returns a recall, with each organization's affected stock and acknowledgment."""
+    recall = call.arguments["id"]
+
+    def read(state: StateSnapshot) -> RecallDetails:
+        entry = or_404(quality.recall(state, recall), "recall", "path.id")
+        rows, cut = recalled.progress_of(state, recall)
+        found = islice(recalled.covered(state, recall, len(entry.scope)), OUTCOMES_LISTED_MAX)
+        derived = _derived(state, [(each.item_class, each.source or "") for _, each in found])
+        return RecallDetails(recall, entry, derived, tuple(RecallProgress(*it) for it in rows), cut)
+
+    return await read_state(call, read)
+
+
+@ROUTES.get(endpoints.DISPENSINGS, COMMON_DATA, RECALL_ID, _ORGANIZATION, AFTER_DISPENSING, LIMIT)
+async def list_dispensings(call: Call) -> Page[Dispensing]:
+    """Lists the events in which an organization gave recalled goods to patients, by lot.
+
+    A page can be empty without being the last.
+    """
+    return await dispensings_of(call, await _organization(call))
+
+
+async def dispensings_of(call: Call, member: str) -> Page[Dispensing]:
+    """Returns the page of `member`'s dispensings selected by `id`, `after` and `limit`."""
+    recall, limit, start = call.arguments["id"], call.arguments["limit"], recalled.BEGINNING
+    if after := call.arguments["after"]:
+        position, lot, event = after.split(" ")
+        start = recalled.Place(int(position, 16), lot, int(event, 16))
+
+    def read(state: StateSnapshot) -> Page[Dispensing]:
+        or_404(quality.recall(state, recall), "recall", "path.id")
+        found = recalled.dispensings(state, recall, member, limit, start)
+        items_of = partial(_dispensed_items, state, actions_of(call.backend.store))
+        rows = tuple(
+            Dispensing(it.lot, items_of(it), it.pieces, it.amount, it.number, it.event)
+            for it in found.dispensings
+        )
+        if (end := found.next) is None:
+            return Page(rows, None)
+        # Fixed-width numbers, because clients compare cursors as text and stop unless they grow.
+        return Page(rows, f"{end.position:08x} {end.lot} {end.number:016x}")
+
+    return await read_state(call, read)
+
+
+def _dispensed_items(
+    state: StateReader, action_at: ActionAt, dispensing: recalled.Dispensing
+) -> tuple[str, ...]:
+    """Returns the event's items that belong to the lot or contain some of it, or else the event's
+    container."""
+    if not dispensing.pieces:
+        return ()
+    action = action_at(dispensing.event.transaction, dispensing.event.action_index)
+    assert action is not None, "every event comes from a capture action"
+    view = decoded(state)
+    found = tuple(
+        name
+        for name in names_in(action.items)
+        if (entry := ITEM.get(view, name)) and dispensing.lot in classes_in(view, name, entry)
+    )
+    return (action.parent,) if not found and action.parent is not None else found
+
+
+@ROUTES.get(endpoints.VERIFICATIONS, COMMON_DATA, *paginated(16))
+async def list_verifications(call: Call) -> Page[Any]:
+    """Lists the verification requests to manufacturers, with their responses."""
+    return await read_page(call, reading.verifications, endpoints.VERIFICATIONS.item)
+
+
+@ROUTES.get(
+    endpoints.SUPPLY_ALERTS,
+    COMMON_DATA,
+    number("from", 0, 2**63 - 1, "the first height to search for rejected attempts", 0),
+    _ORGANIZATION,
+)
+async def list_supply_alerts(call: Call) -> SupplyAlerts:
+    """Lists an organization's open alerts, and rejected attempts to break supply-chain rules."""
+    first, member, store = call.arguments["from"], await _organization(call), call.backend.store
+
+    def read(state: StateSnapshot) -> SupplyAlerts:
+        alerts, cut = _open_alerts(state, member, call.next_block_ms(state))
+        attempts: list[RejectedAttempt] = []
+        height, end = max(first, 1), min(first + BLOCKS_MAX, state.header.height + 1)
+        while height < end and len(attempts) < ATTEMPTS_MAX:
+            attempts += _attempts_at(store, state, height)
+            height += 1
+        height = min(height, end)
+        following = height if height <= tip_header(store).height else None
+        return SupplyAlerts(member, tuple(attempts), alerts, first, following, cut)
+
+    return await read_state(call, read)
+
+
+async def _organization(call: Call) -> str:
+    """Returns the requested organization, by default the caller's. Raises 404 if it is unknown."""
+    member: str = call.arguments["organization"] or call.authenticated.member
+    entry = await read_state(call, lambda state: queries.organization(state, member))
+    return or_404(entry, "organization", "query.organization").id
+
+
+def _open_alerts(
+    state: StateSnapshot, member: str, now_ms: int
+) -> tuple[tuple[SupplyAlert, ...], bool]:
+    """Returns the current alerts for `member`, and whether the list is truncated."""
+    found: list[SupplyAlert] = []
+    after = b""
+    for _ in range(ALERT_PAGES_MAX):
+        page = open_alerts(state, member, now_ms, ALERTS_LISTED_MAX, after)
+        found += [SupplyAlert(*each) for each in page.alerts]
+        if page.next is None:
+            return tuple(found), False
+        if len(found) >= ALERTS_LISTED_MAX:
+            break
+        after = page.next
+    return tuple(found), True
+
+
+def _attempts_at(store: Store, state: StateReader, height: int) -> Iterator[RejectedAttempt]:
+    """Yields the rejected transactions of a block that count as evidence."""
+    results = store.results(height) or ()
+    if not any(each.code in EVIDENCE for each in results):
+        return
+    block, ids = store.block(height), store.transaction_ids(height)
+    assert block is not None, "results belong to a block"
+    for index, (raw, result) in enumerate(zip(block.transactions, results, strict=True)):
+        if result.code not in EVIDENCE:
+            continue
+        body = BODY.decode(SIGNED.decode(raw).body)
+        sender = queries.principal(state, body.sender)
+        assert sender is not None, "a committed transaction has a known sender"
+        captures = {
+            at: decode_action(encoded, f"actions[{at}]")
+            for at, encoded in enumerate(body.actions)
+            if kind_of(encoded) is SupplyCapture
+        }
+        position = (ids[index], height, index, block.header.timestamp_ms)
+        for it in evidence_in(captures, result):
+            rejection = (it.kind, result.code, result.field, it.things)
+            yield RejectedAttempt(*position, sender.organization, body.sender, *rejection)
+
+
+def actions_of(store: Store) -> ActionAt:
+    """Returns a function that looks up capture actions on the chain. It caches recent blocks,
+    because one response often needs many actions from the same block."""
+
+    @lru_cache(maxsize=_BLOCKS_CACHED)
+    def transactions_at(height: int) -> tuple[bytes, ...]:
+        block = store.block(height)
+        return () if block is None else tuple(block.transactions)
+
+    def action_at(transaction: bytes, index: int) -> SupplyCapture | None:
+        position = store.find_transaction(transaction)
+        if position is None:
+            return None
+        raw = transactions_at(position[0])[position[1]]
+        actions = BODY.decode(SIGNED.decode(raw).body).actions
+        try:
+            action = decode_action(actions[index], f"actions[{index}]")
+        except InvalidMessage:
+            return None
+        return action if isinstance(action, SupplyCapture) else None
+
+    return action_at

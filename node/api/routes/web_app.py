@@ -1,0 +1,78 @@
+"""The routes that serve the pages of the package `web`, and tell them which network this is."""
+
+from dataclasses import replace
+from typing import Final
+
+from aiohttp import web
+
+from client import endpoints
+from client.models.node import NetworkInfo
+from ledger import queries
+from node.api.auth.access import PUBLIC
+from node.api.server.calls import Call
+from node.api.server.paging import read_state
+from node.api.server.parameters import named
+from node.api.server.problems import Problem, not_found
+from node.api.server.routing import ResponseSpec, Router, responds_as
+from web.files import content_security_policy, files
+
+ROUTES: Final = Router()
+_FILE: Final = replace(named("file", str, "the file's path", "path"), has_slashes=True)
+
+
+@ROUTES.get(endpoints.NETWORK, PUBLIC)
+async def get_network(call: Call) -> NetworkInfo:
+    """Identifies the network and the node, which a client must know before it can sign in."""
+    api, backend = call.api, call.backend
+    member = await read_state(call, lambda state: queries.organization(state, backend.me))
+    return NetworkInfo(
+        backend.genesis.chain_id,
+        backend.genesis.hash,
+        backend.me,
+        backend.me if member is None else member.name,
+        api.token_endpoint(call.request),
+        int(api.clock() * 1_000),
+        api.development,
+    )
+
+
+@ROUTES.route("GET /app", PUBLIC, [ResponseSpec(308, "Moved to /app/")])
+async def open_web_app(_: Call) -> web.Response:
+    """Redirects to the web app. Its URLs are all relative, so a proxy may add a path prefix."""
+    return web.Response(status=308, headers={"Location": "app/"})
+
+
+@ROUTES.route(
+    "GET /app/{file}",
+    PUBLIC,
+    (*responds_as("*/*", {}, "The file"), ResponseSpec(304, "Not modified")),
+    _FILE,
+    any_query=True,  # An identity provider redirects back here with parameters for the app.
+)
+async def get_web_app_file(call: Call) -> web.Response:
+    """Returns a file of the web app. files.json lists all files with their SHA-256."""
+    served = await call.backend.in_thread(files)
+    if not served:
+        raise Problem(
+            404,
+            "app.not_installed",
+            "the libraries that the pages need are not installed",
+            fix="install them as docs/web-app.md says, then restart the node",
+        )
+    found = served.get(call.arguments["file"] or "index.html")
+    if found is None:
+        raise not_found("file", "path.file")
+    headers = {
+        "Cache-Control": "no-cache",
+        "Content-Security-Policy": content_security_policy(),
+        "Content-Type": found.media_type,
+        "Cross-Origin-Opener-Policy": "same-origin",
+        "ETag": f'W/"{found.digest}"',
+        "Vary": "Accept-Encoding",
+    }
+    if any(tag.value == found.digest for tag in call.request.if_none_match or ()):
+        return web.Response(status=304, headers=headers)
+    if "gzip" not in call.request.headers.get("Accept-Encoding", ""):
+        return web.Response(body=found.content, headers=headers)
+    compressed = await call.backend.in_thread(lambda: found.compressed)
+    return web.Response(body=compressed, headers=headers | {"Content-Encoding": "gzip"})
