@@ -13,8 +13,8 @@ from chain.transaction import SIGNED
 from cli.arguments import proof_file, trusted_block
 from cli.connection import ConnectionOptions, connection_options, resolve
 from cli.output import Bar, json_option, print_document
-from client.transport import Request, Transport
 from client.models.blocks import BlockDetails
+from client.transport import Request, Transport
 from node.operator.chain_file import CHECKED, ChainEntry, ChainWriter, verify_chain
 from node.operator.directory import read_genesis
 from node.operator.errors import UnexpectedResponse

@@ -22,7 +22,7 @@ from gateway.http.app_key import gateway_of
 from gateway.records.permissions import Requester
 from gateway.records.reading import Opened
 from ledger.access.decision import Actor, is_suspended
-from ledger.access.patient_queries import care_plans_of
+from ledger.schema.care import CARE_PLAN
 from ledger.schema.fields import Purpose, Reference
 from ledger.schema.record import NOTE
 from ledger.state import decoded
@@ -113,7 +113,7 @@ async def note(call: Call) -> web.Response:
 async def _answers_own_plan(call: Call, patient: bytes, digest: bytes) -> bool:
     """Returns whether the note is a response to a care plan of the caller's organization and the
     patient is visible to the caller."""
-    plans = await read_state(call, lambda state: care_plans_of(state, patient, CARE_PLANS_MAX))
+    plans = await read_state(call, lambda state: CARE_PLAN.page(state, patient, CARE_PLANS_MAX))
     wanted = (call.authenticated.member, digest)
     is_answer = any((plan.organization, plan.note) == wanted for _, plan in plans)
     return is_answer and await may_see(call, patient)

@@ -27,7 +27,7 @@ from ledger.identity.key_changes import changed_ms
 from ledger.identity.proxies import in_force
 from ledger.ids import access_id, owner_of
 from ledger.records.scopes import is_erased, scope_of
-from ledger.schema.consent import ACCESS, AccessLog, ReaderIntroduce
+from ledger.schema.consent import ACCESS, APPOINTMENT, AccessLog, ReaderIntroduce
 from ledger.state import DecodedState, decoded
 
 _LOG: Final = logging.getLogger("medlock.gateway")
@@ -162,7 +162,7 @@ class ReaderIntroducer:
     def _readers(self, state: DecodedState, patient: bytes) -> tuple[Recipient, ...]:
         """Returns the patient and the patient's active proxies as key recipients."""
         at_ms = self._submitter.next_block_ms()
-        proxies = patient_queries.proxies_of(state, patient, PROXIES_MAX)
+        proxies = APPOINTMENT.page(state, patient, PROXIES_MAX)
         people = [patient, *(proxy for proxy, entry in proxies if in_force(entry, at_ms))]
         found = [(each, queries.principal(state, each)) for each in people]
         return tuple(

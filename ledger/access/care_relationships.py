@@ -11,7 +11,6 @@ from typing import Final, get_args
 
 from ledger import queries
 from ledger.access.decision import Actor, Target, decide, is_suspended
-from ledger.access.patient_queries import emergencies_of
 from ledger.authority import PRIVACY_OFFICER_KINDS, judge_of, treats_patients
 from ledger.governance.succession import acting_for
 from ledger.identity.persons import same_person
@@ -126,5 +125,5 @@ def _has_to_judge(state: StateReader, member: str, patient: bytes) -> bool:
         and judge_of(view, entry.reviewer, entry.organization) is None
         and acting_for(view, entry.organization) != member
         and treats_patients(view, member)
-        for _, entry in emergencies_of(view, patient, _PAGE)
+        for _, entry in EMERGENCY.page(view, patient, _PAGE)
     )

@@ -29,19 +29,14 @@ from ledger.schema.care import (
     CARE_PLAN_VERSION,
     EMERGENCY,
     ERASURE,
-    GOAL_REPORT,
-    HOLD,
     TOMBSTONE,
     AttestationEntry,
     CarePlanEntry,
     EmergencyEntry,
     ErasureEntry,
-    GoalReportEntry,
-    HoldEntry,
 )
 from ledger.schema.consent import (
     ACCESS,
-    ACCESS_REQUEST,
     APPOINTMENT,
     CONSENT,
     DISPUTE,
@@ -54,7 +49,6 @@ from ledger.schema.consent import (
     DisputeEntry,
     LocalLogEntry,
     ReaderEntry,
-    RequestEntry,
 )
 from ledger.schema.fields import ALWAYS, Period, Purpose
 from ledger.schema.policies import policies
@@ -98,20 +92,6 @@ def exemptions_from(
 ) -> tuple[Exemption, ...]:
     """Returns the ways in which the grantee of a denial can still read."""
     return exemptions(decoded(state), consent, entry)
-
-
-def consents_of(
-    state: StateReader, patient: bytes, limit: int, after: bytes = b""
-) -> tuple[tuple[bytes, ConsentEntry], ...]:
-    """Up to `limit` of (consent id, entry) of `patient`, ended ones included, by grantee."""
-    return CONSENT.page(state, patient, limit, after)
-
-
-def requests_of(
-    state: StateReader, patient: bytes, limit: int, after: bytes = b""
-) -> tuple[tuple[bytes, RequestEntry], ...]:
-    """Up to `limit` of (request id, entry): who asked `patient` for access, and the answers."""
-    return ACCESS_REQUEST.page(state, patient, limit, after)
 
 
 def access(state: StateReader, access: bytes) -> AccessEntry | None:
@@ -190,13 +170,6 @@ def dispute(state: StateReader, access: bytes) -> DisputeEntry | None:
     return DISPUTE.get(decoded(state), access)
 
 
-def proxies_of(
-    state: StateReader, patient: bytes, limit: int, after: bytes = b""
-) -> tuple[tuple[bytes, AppointmentEntry], ...]:
-    """Up to `limit` of (proxy's id, appointment) of `patient`, ended ones included."""
-    return APPOINTMENT.page(state, patient, limit, after)
-
-
 def appointments_of(
     state: StateReader, proxy: bytes, limit: int, after: bytes = b""
 ) -> tuple[tuple[bytes, AppointmentEntry], ...]:
@@ -254,13 +227,6 @@ def in_surge(state: StateReader, entry: EmergencyEntry) -> bool:
     return entry.recent >= policies(decoded(state)).emergency_surge
 
 
-def emergencies_of(
-    state: StateReader, patient: bytes, limit: int, after: bytes = b""
-) -> tuple[tuple[bytes, EmergencyEntry], ...]:
-    """Up to `limit` of (emergency id, entry) of `patient`, by id."""
-    return EMERGENCY.page(state, patient, limit, after)
-
-
 def care_plan(state: StateReader, plan: bytes, version: int | None = None) -> CarePlanEntry | None:
     """Returns a version of a care plan, by default the current one."""
     current = CARE_PLAN.get(decoded(state), plan)
@@ -282,30 +248,9 @@ def care_plan_versions(
     return tuple(each for each in found if each is not None)
 
 
-def care_plans_of(
-    state: StateReader, patient: bytes, limit: int, after: bytes = b""
-) -> tuple[tuple[bytes, CarePlanEntry], ...]:
-    """Up to `limit` of (plan id, current version) of `patient`, by id."""
-    return CARE_PLAN.page(state, patient, limit, after)
-
-
-def goal_reports_of(
-    state: StateReader, plan: bytes, limit: int, after: bytes = b""
-) -> tuple[tuple[bytes, GoalReportEntry], ...]:
-    """Up to `limit` of (report id, entry) on a care plan, by id."""
-    return GOAL_REPORT.page(state, plan, limit, after)
-
-
 def erasure(state: StateReader, erasure: bytes) -> ErasureEntry | None:
     """Returns an erasure, or None."""
     return ERASURE.get(decoded(state), erasure)
-
-
-def erasures_of(
-    state: StateReader, patient: bytes, limit: int, after: bytes = b""
-) -> tuple[tuple[bytes, ErasureEntry], ...]:
-    """Up to `limit` of (erasure id, entry) of `patient`, by id."""
-    return ERASURE.page(state, patient, limit, after)
 
 
 def attestations(
@@ -345,13 +290,6 @@ def erased_hashes(
 def is_erased(state: StateReader, digest: bytes) -> bool:
     """Returns True if the attachment with this hash was erased."""
     return TOMBSTONE.get(decoded(state), digest) is not None
-
-
-def holds_of(
-    state: StateReader, patient: bytes, limit: int, after: bytes = b""
-) -> tuple[tuple[bytes, HoldEntry], ...]:
-    """Up to `limit` of (hold id, entry) on `patient`, released ones included, by id."""
-    return HOLD.page(state, patient, limit, after)
 
 
 def local_log(state: StateReader, member: str) -> LocalLogEntry:

@@ -100,7 +100,7 @@ def test_holders_shipments_and_recalls_come_page_by_page(cli: tuple[SupplyComman
         assert len(recalls) == 3
         assert recalls == sorted(recalls)
         page = await api.get_json("/v1/shipments", {"state": "overdue"})
-        assert page == {"shipments": [], "next": None}
+        assert page == {"items": [], "next": None}
 
     ask(cli, "regulator", look)
 

@@ -34,6 +34,7 @@ from ledger.access import patient_queries
 from ledger.execute import BlockContext, execute
 from ledger.genesis import genesis_writes
 from ledger.prepare import check_signed_within, prepare
+from ledger.schema.consent import CONSENT
 from ledger.schema.record import CategoryEntry
 from tests.ledger.harness import DictState
 
@@ -238,7 +239,7 @@ class Node:
                 names = ("category", "author", "entry")
                 return listing([{"owner": text} | named(names, each) for each in found])
             case "GET", ["patients", text, "consents"]:
-                found = patient_queries.consents_of(self.ledger, bytes.fromhex(text), 200)
+                found = CONSENT.page(self.ledger, bytes.fromhex(text), 200)
                 return listing(
                     [to_document(ListedConsent(key, GRANTEE, it, ())) for key, it in found]
                 )

@@ -18,8 +18,8 @@ from client.wallets.wallet import Wallet, card, new_wallet, recipient
 from ledger import queries
 from ledger.access import patient_queries
 from ledger.ids import access_id, organization_owner
-from ledger.schema.care import CarePlanPropose, EmergencyOpen, ErasureRequest
-from ledger.schema.consent import ConsentRevoke
+from ledger.schema.care import ERASURE, CarePlanPropose, EmergencyOpen, ErasureRequest
+from ledger.schema.consent import APPOINTMENT, ConsentRevoke
 from ledger.schema.identity import PRINCIPAL, PrincipalEntry, ValidKey
 from tests.client.harness import VALID_UNTIL_MS, Consortium, Ledger
 
@@ -177,7 +177,7 @@ def test_a_new_proxy_cosigns_and_grants(harness: Harness) -> None:
     acting = harness.builder(proxy)
     acting.grant_consent(harness.patient.principal, HOSPITAL_B, Provision())
     harness.commit(acting)
-    ((found, entry),) = patient_queries.proxies_of(harness.ledger, harness.patient.principal, 9)
+    ((found, entry),) = APPOINTMENT.page(harness.ledger, harness.patient.principal, 9)
     assert (found, entry.powers) == (proxy.principal, ("consent", "read"))
 
 
@@ -242,7 +242,7 @@ def test_an_erasure_is_asked_for(harness: Harness) -> None:
     asking = harness.builder(harness.patient)
     asking.add(ErasureRequest(asking.new_case(harness.patient.principal), None, None))
     harness.commit(asking)
-    ((_, entry),) = patient_queries.erasures_of(harness.ledger, harness.patient.principal, 9)
+    ((_, entry),) = ERASURE.page(harness.ledger, harness.patient.principal, 9)
     assert entry.status == "requested"
 
 

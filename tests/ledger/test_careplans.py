@@ -4,7 +4,7 @@ import pytest
 
 from chain.block import OK, Result
 from ledger.access import patient_queries as queries
-from ledger.schema.care import CarePlanRespond, CarePlanRevise, GoalReport
+from ledger.schema.care import CARE_PLAN, GOAL_REPORT, CarePlanRespond, CarePlanRevise, GoalReport
 from ledger.schema.fields import Answer
 from tests.ledger.consent_harness import ANNA, appointment, case_of, plan
 from tests.ledger.harness import Harness, digest, key, person
@@ -39,7 +39,7 @@ def test_a_plan_is_proposed_asked_about_revised_and_accepted(harness: Harness) -
     assert current is not None
     assert (current.version, current.answer, current.proposed_by) == (2, None, person("nurse-a"))
     assert harness.submit("anna", answer(2)) == OK
-    ((found, entry),) = queries.care_plans_of(harness.state, ANNA, limit=9)
+    ((found, entry),) = CARE_PLAN.page(harness.state, ANNA, limit=9)
     assert (found, entry.answer, entry.answered_by) == (KNEE, "accept", ANNA)
     first = queries.care_plan(harness.state, KNEE, 1)
     assert first is not None
@@ -92,13 +92,13 @@ def test_goals_are_reported_on_once_the_patient_has_accepted(harness: Harness) -
     assert harness.submit("anna", report("2")) == Result("goal.exists", "actions[0].report")
     for stranger in ("doctor-b", "gateway-a"):
         assert harness.submit(stranger, report("3")).code == "patient.not_sender"
-    reports = queries.goal_reports_of(harness.state, KNEE, limit=9)
+    reports = GOAL_REPORT.page(harness.state, KNEE, limit=9)
     assert {(each, entry.reported_by) for each, entry in reports} == {
         (person("1"), ANNA),
         (person("2"), person("nurse-a")),
     }
     last = reports[0][0]
-    assert queries.goal_reports_of(harness.state, KNEE, limit=9, after=last) == reports[1:]
+    assert GOAL_REPORT.page(harness.state, KNEE, limit=9, after=last) == reports[1:]
 
 
 def test_a_plan_that_never_was_has_no_answer(harness: Harness) -> None:

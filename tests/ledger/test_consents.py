@@ -8,7 +8,7 @@ import pytest
 from chain.block import OK, Result
 from ledger.access import patient_queries as queries
 from ledger.ids import new_consent_id
-from ledger.schema.consent import AccessDecide
+from ledger.schema.consent import ACCESS_REQUEST, CONSENT, AccessDecide
 from ledger.schema.fields import Effect, Period, StandingKey
 from ledger.schema.policies import Policies
 from ledger.schema.record import SCOPED_CATEGORIES_MAX, RecordAmend, RecordPut, RecordRetract
@@ -65,13 +65,13 @@ def test_a_reader_of_another_hospital_asks_is_permitted_reads_and_is_revoked(
     )
 
     assert harness.submit("doctor-b", request("please")) == OK
-    ((asked, entry),) = queries.requests_of(harness.state, ANNA, limit=9)
+    ((asked, entry),) = ACCESS_REQUEST.page(harness.state, ANNA, limit=9)
     assert (entry.organization, entry.effect) == ("hospital-b", None)
 
     permission = grant(FOR_B, purposes=("TREAT",), categories=[GENERAL])
     answer = AccessDecide(asked, "permit", FOR_B)
     assert harness.submit("anna", permission, answer) == OK
-    ((_, entry),) = queries.requests_of(harness.state, ANNA, limit=9)
+    ((_, entry),) = ACCESS_REQUEST.page(harness.state, ANNA, limit=9)
     assert (entry.effect, entry.consent) == ("permit", FOR_B)
 
     answer_now = decision(harness, "doctor-b", RECORD)
@@ -341,7 +341,7 @@ def test_consents_in_force_for_one_grantee_are_bounded_and_ended_ones_make_room(
     harness.pass_time(5_000)
     assert harness.submit("anna", grant(three)) == OK
     assert harness.submit("anna", revoke(one), grant(consent_of("anna", "hospital-b", "4"))) == OK
-    listed = queries.consents_of(harness.state, ANNA, limit=9)
+    listed = CONSENT.page(harness.state, ANNA, limit=9)
     assert len(listed) == 5
     assert sum(entry.in_force(harness.timestamp_ms) for _, entry in listed) == 3
 
@@ -351,8 +351,8 @@ def test_consents_come_in_pages_each_patients_own(harness: Harness) -> None:
     for patient in ("anna", "ben"):
         for number in range(3):
             harness.submit(patient, grant(consent_of(patient, "hospital-b", str(number))))
-    first = queries.consents_of(harness.state, ANNA, limit=2)
-    rest = queries.consents_of(harness.state, ANNA, limit=9, after=first[-1][0])
+    first = CONSENT.page(harness.state, ANNA, limit=2)
+    rest = CONSENT.page(harness.state, ANNA, limit=9, after=first[-1][0])
     assert [consent for consent, _ in (*first, *rest)] == sorted(
         consent_of("anna", "hospital-b", str(number)) for number in range(3)
     )

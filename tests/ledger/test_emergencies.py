@@ -5,7 +5,7 @@ import pytest
 
 from chain.block import OK, Result
 from ledger.access import patient_queries as queries
-from ledger.schema.care import EmergencyClose, EmergencyReview
+from ledger.schema.care import EMERGENCY, EmergencyClose, EmergencyReview
 from ledger.schema.identity import PrincipalEnrol
 from ledger.schema.policies import DAY_MS, HOUR_MS, Policies
 from tests.ledger.consent_harness import (
@@ -63,7 +63,7 @@ def test_broken_glass_opens_the_emergency_summary_and_nothing_else(harness: Harn
     claim = access("read", IN_SUMMARY, purpose="ETREAT", basis="emergency", cited=CRASH)
     assert harness.submit("doctor-b", claim) == OK
     assert harness.submit("gateway-a", release(logged(harness, claim), SUMMARY)) == OK
-    ((case, entry),) = queries.emergencies_of(harness.state, ANNA, limit=9)
+    ((case, entry),) = EMERGENCY.page(harness.state, ANNA, limit=9)
     assert (case, entry.organization, entry.opened_by) == (CRASH, "hospital-b", person("doctor-b"))
     assert entry.categories == (SUMMARY,)
     assert queries.emergency(harness.state, CRASH) == entry

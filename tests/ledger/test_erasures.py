@@ -10,6 +10,8 @@ from ledger.access import patient_queries as queries
 from ledger.records.erasures import STEP_HASHES_MAX
 from ledger.records.scopes import is_record_erased
 from ledger.schema.care import (
+    ERASURE,
+    HOLD,
     CarePlanRespond,
     ErasureApprove,
     ErasureAttest,
@@ -106,7 +108,7 @@ def test_a_patient_is_refused_under_a_hold_then_erased_and_every_member_attests(
     )
     assert queries.erased_hashes(harness.state, CASE, limit=99) == ()
     assert harness.submit("admin-a", APPROVAL) == OK
-    ((_, entry),) = queries.erasures_of(harness.state, ANNA, limit=9)
+    ((_, entry),) = ERASURE.page(harness.state, ANNA, limit=9)
     assert (entry.status, entry.approved_by) == ("erased", "hospital-a")
     hashes = queries.erased_hashes(harness.state, CASE, limit=99)
     # The hold's sealed reason is among them.
@@ -362,7 +364,7 @@ def test_holds_stop_what_they_cover(harness: Harness) -> None:
     for name in ("hold", "second"):
         assert harness.submit("admin-r", HoldRelease(case_of("anna", name))) == OK
     assert harness.submit("admin-a", APPROVAL) == OK
-    listed = dict(queries.holds_of(harness.state, ANNA, limit=9))
+    listed = dict(HOLD.page(harness.state, ANNA, limit=9))
     assert [entry.released_by for entry in listed.values()] == [person("admin-r")] * 2
 
 

@@ -4,9 +4,8 @@ docs/ledger.md)."""
 import pytest
 
 from chain.block import OK, Result
-from ledger.access import patient_queries as queries
 from ledger.queries import principal
-from ledger.schema.consent import ProxyRevoke
+from ledger.schema.consent import APPOINTMENT, ProxyRevoke
 from ledger.schema.identity import KeyRotate
 from tests.ledger.consent_harness import (
     ANNA,
@@ -53,9 +52,9 @@ def test_a_new_proxy_grants_reads_and_is_dismissed(harness: Harness) -> None:
     assert harness.submit("carol", access("b", RECORD, actor="carol", basis="proxy")).code == (
         "access.basis_not_in_force"
     )
-    ((proxy, gone),) = queries.proxies_of(harness.state, ANNA, limit=9)
+    ((proxy, gone),) = APPOINTMENT.page(harness.state, ANNA, limit=9)
     assert (proxy, gone.revoked_ms) == (person("carol"), harness.timestamp_ms - 2_000)
-    assert queries.proxies_of(harness.state, ANNA, limit=9, after=proxy) == ()
+    assert APPOINTMENT.page(harness.state, ANNA, limit=9, after=proxy) == ()
     # What he granted while he could stays: it is the patient's to revoke.
     assert decision(harness, "doctor-b", RECORD).permit
 

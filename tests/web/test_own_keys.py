@@ -209,7 +209,7 @@ def test_a_patient_objects_to_an_impostor_and_confirms_their_own_new_phone(
     shows(own, compared)
     press(own, "Switch to the new phone now")
     shows(own, "How do I sign in?")
-    not_resealed_yet = {"releases": [], "next": None}
+    not_resealed_yet = {"items": [], "next": None}
     phone.route("**/releases?*", lambda route: route.fulfill(json=not_resealed_yet), times=2)
     enter(phone)
     shows(phone, "Hospital A connected a new phone", "nobody has added any in your name")

@@ -92,7 +92,7 @@ def test_what_the_own_hospital_did_is_judged_elsewhere(
 
     def overdue(route: Any) -> None:
         document = route.fetch().json()
-        for each in document["emergencies"]:
+        for each in document["items"]:
             each["emergency"] |= {"review_by_ms": due, "reviewer": "hospital-b"}
         route.fulfill(json=document)
 

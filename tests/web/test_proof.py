@@ -163,7 +163,7 @@ def test_files_of_the_running_network(
     choose(page, export.replace(b"access.request", b"access.dispute"), "changed or damaged")
 
     other = {"hash": "0" * 64, "header": {"height": made["height"]}}
-    page.route("**/v1/blocks?*", lambda route: route.fulfill(json={"blocks": [other]}))
+    page.route("**/v1/blocks?*", lambda route: route.fulfill(json={"items": [other]}))
     choose(page, receipt, "contradicts what this server has recorded")
 
 

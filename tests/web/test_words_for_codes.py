@@ -6,12 +6,12 @@ from typing import get_args
 import pytest
 
 from chain.types import Role
+from client.models.supply import FindingCode, ScannerFault, StepCode
 from ledger.schema.consortium import Subject
 from ledger.schema.supply_fields import QuarantineReason, RecallClass, SuspectReason
 from ledger.supply.queries.alerts import SupplyAlertKind
 from ledger.supply.queries.evidence import EVIDENCE
 from node.api.routes.verdict import STEPS
-from client.models.supply import FindingCode, ScannerFault, StepCode
 from node.blocks.stall import SENTENCES
 from node.condition import CODES, Facts, Refused, Unaccepted, reasons
 from node.software import WARNING_CODES

@@ -23,6 +23,7 @@ from ledger import queries
 from ledger.access import patient_queries
 from ledger.identity.persons import links_of
 from ledger.ids import owner_of
+from ledger.schema.care import CARE_PLAN
 from ledger.state import StateReader, decoded
 from storage.errors import AttachmentDamaged, AttachmentErased, AttachmentMissing
 
@@ -90,7 +91,7 @@ def to_response_resource(gateway: Gateway, opened: Opened) -> Resource:
     if resource["resourceType"] != "CarePlan":
         return resource
     with gateway.submitter.backend.store.snapshot() as state:
-        plans = patient_queries.care_plans_of(state, owner_of(opened.record), CARE_PLANS_MAX)
+        plans = CARE_PLAN.page(state, owner_of(opened.record), CARE_PLANS_MAX)
         named = document_reference(gateway, opened) if plans else None
         for plan, current in plans:
             for version in range(current.version, 0, -1):

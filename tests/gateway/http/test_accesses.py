@@ -40,7 +40,7 @@ async def test_flags_unusual_accesses(harness: Harness, monkeypatch: pytest.Monk
         located = made.document["entry"][0]["response"]["location"]
         assert (await harness.a.get(f"/{located}", who=reader)).status == 200
     reply = await harness.a.get(harness.a.runner.url + PATH, who="auditor")
-    assert [(each["name"], each["flags"]) for each in reply.document["accesses"]] == [
+    assert [(each["name"], each["flags"]) for each in reply.document["items"]] == [
         ("Dr Bo Lind" if reader == "clinician" else None, flags) for _, _, reader, flags in rows
     ]
     assert b"anna" not in reply.body.lower()
@@ -62,17 +62,17 @@ async def test_lists_activations_and_recoveries_with_their_signer(
     async def listed(query: str, at: Hospital = harness.a) -> Any:
         return (await at.get(f"{at.runner.url}{GIVEN_KEYS}?{query}", who="auditor")).document
 
-    found = (await listed(""))["given_keys"]
+    found = (await listed(""))["items"]
     at_ms = found[0]["given"]["given_ms"]
     common = {"patient": keys.id.hex(), "actor": signer.hex(), "given_ms": at_ms}
     assert found == [
         {"given": {**common, "is_recovery": each}, "name": "Front desk"} for each in (False, True)
     ]
-    assert (await listed(f"after={(await listed('limit=1'))['next']}"))["given_keys"] == found[1:]
-    assert (await listed(f"from={at_ms}&until={at_ms + 1}"))["given_keys"] == found
+    assert (await listed(f"after={(await listed('limit=1'))['next']}"))["items"] == found[1:]
+    assert (await listed(f"from={at_ms}&until={at_ms + 1}"))["items"] == found
     for query in (f"from={at_ms + 1}", f"until={at_ms}"):
-        assert (await listed(query))["given_keys"] == []
-    assert (await listed("", harness.b))["given_keys"] == []
+        assert (await listed(query))["items"] == []
+    assert (await listed("", harness.b))["items"] == []
 
 
 @pytest.mark.parametrize("path", [PATH, GIVEN_KEYS])

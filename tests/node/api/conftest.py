@@ -20,9 +20,9 @@ from client.wallets.wallet import Wallet
 from client.wire import ASSERTION_TYPE, SUBMISSION, TOKEN_PATH, Submission
 from node.api.auth.registered_keys import RegisteredKeys
 from node.api.server.app import make_app
-from node.api.server.listener import Runner, TlsFiles, serve
 from node.api.server.calls import CHAIN_BYTES
 from node.api.server.limits import CONNECTIONS_MAX
+from node.api.server.listener import Runner, TlsFiles, serve
 from tests.node.api.solo import Clock, Consortium, Solo, TransactionFactory
 
 

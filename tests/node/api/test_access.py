@@ -7,8 +7,7 @@ import pytest
 
 from client.wallets.wallet import Wallet
 from node.api.auth.access import Access, Scope
-from node.api.server.app import ROUTES
-from node.api.server.app import make_app
+from node.api.server.app import ROUTES, make_app
 from node.api.server.routing import InvalidRouteError, Route, check_table
 from tests.node.api.conftest import Node
 from tests.node.api.solo import Clock, Consortium, Solo
@@ -107,7 +106,6 @@ ALLOWED = {
     "listEvidence": OPERATORS,
     "getConsensus": OPERATORS,
     "getPeers": OPERATORS,
-    "whyStalled": OPERATORS,
     "reindexGateway": OPERATORS,
     "getMetrics": OPERATORS,
     "cutLinks": OPERATORS,
@@ -253,7 +251,7 @@ def test_a_route_that_does_not_say_who_may_call_it_refuses_to_start(
         "GET", "/v1/new", "new", "Something new", ROUTES[0].respond, Access(), ROUTES[0].responses
     )
     for route in (forgotten, empty):
-        with pytest.raises(InvalidRouteError, match="who may call it"):
+        with pytest.raises(InvalidRouteError, match="has no access rule"):
             make_app(solo, development=False, clock=clock, routes=[*ROUTES, route])
     solo.close()
 
@@ -264,7 +262,7 @@ def test_a_route_declared_twice_or_contradicting_itself_refuses_to_start() -> No
         check_table([*ROUTES, ROUTES[0]])
     both = Access(frozenset({Scope.LEDGER_READ}), public=True)
     route = Route("GET", "/x", "x", "x", ROUTES[0].respond, both, ROUTES[0].responses)
-    with pytest.raises(InvalidRouteError, match="public and asks"):
+    with pytest.raises(InvalidRouteError, match="public but requires scopes"):
         check_table([route])
 
 

@@ -69,7 +69,7 @@ async def test_requests_page_by_page_with_the_patients_answer(node: Node) -> Non
         builder = node.transactions.builder(node.cast.clinician)
         asked.append(builder.request_access(node.cast.patient.principal, ("TREAT",)))
         await committed(node, builder)
-    found = await pages(node, f"/v1/patients/{owner}/requests", "requests")
+    found = await pages(node, f"/v1/patients/{owner}/requests")
     assert [each["id"] for each in found] == sorted(each.hex() for each in asked)
     entry = from_document(RequestEntry, found[0]["request"])
     assert (entry.organization, entry.purposes, entry.effect) == ("hospital-a", ("TREAT",), None)
@@ -84,7 +84,7 @@ async def test_emergencies_page_by_page(node: Node) -> None:
     )
     opened = builder.open_emergency(patient.principal, note)
     await committed(node, builder)
-    (found,) = await pages(node, f"/v1/patients/{owner}/emergencies", "emergencies")
+    (found,) = await pages(node, f"/v1/patients/{owner}/emergencies")
     assert found["id"] == opened.hex()
     entry = from_document(EmergencyEntry, found["emergency"])
     assert (entry.opened_by, entry.note) == (node.cast.clinician.principal, note)
@@ -108,13 +108,13 @@ async def test_care_plans_with_their_versions_and_goal_reports(node: Node) -> No
     builder.add(GoalReport(plan, b"r" * 16, b"g" * 32))
     await committed(node, builder)
 
-    (listed,) = await pages(node, f"/v1/patients/{owner}/careplans", "plans")
+    (listed,) = await pages(node, f"/v1/patients/{owner}/careplans")
     current = from_document(CarePlanEntry, listed["plan"])
     assert (listed["id"], current.version, current.answer) == (plan.hex(), 3, "accept")
-    versions = await pages(node, f"/v1/careplans/{plan.hex()}/versions", "versions")
+    versions = await pages(node, f"/v1/careplans/{plan.hex()}/versions")
     assert [each["version"] for each in versions] == [1, 2, 3]
     assert versions[-1] == listed["plan"]
-    (report,) = await pages(node, f"/v1/careplans/{plan.hex()}/goals", "reports")
+    (report,) = await pages(node, f"/v1/careplans/{plan.hex()}/goals")
     assert (report["id"], report["report"]["plan_version"]) == ((b"r" * 16).hex(), 3)
 
     other, _ = node.transactions.register(node.cast.other_patient)
@@ -134,7 +134,7 @@ async def test_erasures_name_every_member_that_owes_an_attestation(node: Node) -
     builder = node.transactions.builder(node.cast.administrator)
     builder.add(ErasureApprove(asked))
     await committed(node, builder)
-    (found,) = await pages(node, f"/v1/patients/{owner}/erasures", "erasures")
+    (found,) = await pages(node, f"/v1/patients/{owner}/erasures")
     entry = from_document(ErasureEntry, found["erasure"])
     assert (found["id"], entry.record, entry.status) == (asked.hex(), record, "erased")
     # Of the three members one has a node.
@@ -150,7 +150,7 @@ async def test_holds_those_that_were_released_too(node: Node) -> None:
     builder = node.transactions.builder(node.cast.administrator)
     builder.add(HoldRelease(first))
     await committed(node, builder)
-    found = await pages(node, f"/v1/patients/{owner}/holds", "holds")
+    found = await pages(node, f"/v1/patients/{owner}/holds")
     entries = {bytes.fromhex(each["id"]): from_document(HoldEntry, each["hold"]) for each in found}
     assert entries.keys() == {first, second}
     assert entries[first].released_ms is not None
@@ -167,7 +167,7 @@ async def test_releases_page_by_page(node: Node) -> None:
     builder = patients(node)
     builder.grant_consent(patient, HOSPITAL_B, Provision(), tuple(keys), reader)
     await committed(node, builder)
-    found = await pages(node, f"/v1/patients/{owner}/releases", "releases")
+    found = await pages(node, f"/v1/patients/{owner}/releases")
     assert [each["category"] for each in found] == sorted(key.name.category.hex() for key in keys)
     assert {(each["author"], each["epoch"], each["reader"]) for each in found} == {
         (author.hex(), 0, HOSPITAL_B.hex())
@@ -188,14 +188,14 @@ async def test_an_access_is_listed_with_what_the_patient_doubts_about_it(node: N
     logged = builder.log_access(claim)
     await committed(node, builder)
     path = f"/v1/patients/{owner}/accesses"
-    (before,) = await pages(node, path, "accesses")
+    (before,) = await pages(node, path)
     assert before["dispute"] is None
     tip = node.solo.store.tip()
     assert tip is not None
     builder = patients(node)
     builder.add(AccessDispute(access_id(logged, tip.header.timestamp_ms), None))
     await committed(node, builder)
-    (after,) = await pages(node, path, "accesses")
+    (after,) = await pages(node, path)
     doubt = from_document(DisputeEntry, after["dispute"])
     assert (doubt.disputed_by, doubt.outcome) == (node.cast.patient.principal, None)
 
@@ -239,7 +239,7 @@ async def test_a_proxy_sees_what_his_powers_are_about(node: Node) -> None:
     owner, record = await with_a_record(node)
     proxy = node.cast.proxy
     await appointed(node, ProxyScope(("read",)), proxy)
-    found = await pages(node, f"/v1/patients/{owner}/proxies", "proxies")
+    found = await pages(node, f"/v1/patients/{owner}/proxies")
     assert [each["id"] for each in found] == [proxy.principal.hex()]
     assert from_document(AppointmentEntry, found[0]["appointment"]).powers == ("read",)
     assert await seen_by(node, proxy, owner) == set(LISTINGS)

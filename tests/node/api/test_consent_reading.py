@@ -3,10 +3,10 @@
 from chain.document import from_document
 from chain.keys import Suite
 from client.builder import AccessClaim, Provision
+from client.models.patients import ExplainedDecision
 from client.wallets.wallet import card, new_wallet, recipient
 from ledger.ids import access_id, logged_ms, organization_owner
 from ledger.schema.consent import AccessEntry, ConsentEntry, ConsentRevoke, ReaderIntroduce
-from client.models.patients import ExplainedDecision
 from tests.node.api.conftest import Node
 from tests.node.api.test_reading import pages
 
@@ -50,12 +50,12 @@ async def test_a_patients_consents_page_by_page_also_those_that_have_ended(node:
     builder = node.transactions.builder(node.cast.patient)
     builder.add(ConsentRevoke(consents[0]))
     assert (await node.solo.committed_now(node.transactions.finish(builder))).ok
-    found = await pages(node, f"/v1/patients/{owner}/consents", "consents")
+    found = await pages(node, f"/v1/patients/{owner}/consents")
     assert [each["id"] for each in found] == sorted(each.hex() for each in consents)
     entries = [from_document(ConsentEntry, each["consent"]) for each in found]
     assert sum(entry.revoked_ms is None for entry in entries) == 2
     own = (await node.get(f"/v1/patients/{owner}/consents", node.cast.patient)).document
-    assert own["consents"] == found
+    assert own["items"] == found
 
 
 async def test_a_denial_says_what_it_does_not_stop_to_its_patient_and_to_no_other(
@@ -101,7 +101,7 @@ async def test_accesses_page_by_page_in_the_order_of_time(node: Node) -> None:
         tip = node.solo.store.tip()
         assert tip is not None
         ids.append(access_id(access, tip.header.timestamp_ms).hex())
-    found = await pages(node, f"/v1/patients/{owner}/accesses", "accesses")
+    found = await pages(node, f"/v1/patients/{owner}/accesses")
     assert [each["id"] for each in found] == ids
     entry = from_document(AccessEntry, found[0]["access"])
     assert (entry.actor, entry.basis) == (node.cast.clinician.principal, "author")
@@ -126,7 +126,7 @@ async def test_a_patient_learns_who_looked(node: Node) -> None:
     assert (await node.solo.committed_now(node.transactions.finish(builder))).ok
 
     path = f"/v1/patients/{owner}/accesses"
-    theirs, own = (await node.get(path, node.cast.patient)).document["accesses"]
+    theirs, own = (await node.get(path, node.cast.patient)).document["items"]
     assert theirs["reader"] == {
         "kind": "clinician",
         "organization": "Hospital-A",

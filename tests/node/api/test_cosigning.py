@@ -102,6 +102,6 @@ async def test_whoever_opens_too_many_loses_only_their_own(opened: Cosigning) ->
     table.add("modest", opened, 0)
     for number in range(2 * COSIGNINGS_MAX):
         table.add("greedy", replace(opened, code=number.to_bytes(16)), 0)
-    assert (table.find(opened.code, 0), table.usage().held) == (opened, COSIGNINGS_MAX)
+    assert (table.find(opened.code, 0), table.usage().used) == (opened, COSIGNINGS_MAX)
     table.add("later", opened, opened.expires_ms)
-    assert table.usage().held == 1
+    assert table.usage().used == 1

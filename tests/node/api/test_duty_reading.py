@@ -23,13 +23,13 @@ async def committed(node: Node, builder: TransactionBuilder) -> None:
     assert result.ok, result
 
 
-async def listed(node: Node, path: str, name: str, query: str = "") -> list[Any]:
+async def listed(node: Node, path: str, query: str = "") -> list[Any]:
     """Every entry, from pages of one."""
     found: list[Any] = []
     after = ""
     while True:
         page = (await node.get(f"{path}?limit=1{query}{after}", node.cast.auditor)).document
-        found += page[name]
+        found += page["items"]
         if page["next"] is None:
             return found
         after = f"&after={page['next']}"
@@ -52,16 +52,16 @@ async def test_an_auditor_lists_what_the_own_staff_has_read_by_person_and_time(n
         builder.log_access(AccessClaim(patient, reader, "TREAT", "author", records=(record,)))
         await committed(node, builder)
         times.append(node.clock.now_ms)
-    found = await listed(node, f"{OWN}/accesses", "accesses")
+    found = await listed(node, f"{OWN}/accesses")
     assert [each["access"]["actor"] for each in found] == [reader.hex()] * 3
     path = f"{OWN}/accesses"
-    assert await listed(node, path, "accesses", f"&actor={reader.hex()}") == found
-    assert await listed(node, path, "accesses", f"&actor={'0' * 32}") == []
-    assert await listed(node, path, "accesses", f"&from={times[1]}") == found[1:]
-    assert await listed(node, path, "accesses", f"&until={times[1]}") == found[:1]
+    assert await listed(node, path, f"&actor={reader.hex()}") == found
+    assert await listed(node, path, f"&actor={'0' * 32}") == []
+    assert await listed(node, path, f"&from={times[1]}") == found[1:]
+    assert await listed(node, path, f"&until={times[1]}") == found[:1]
     counted = await node.get(f"{OWN}/access-counts?from={times[1]}", node.cast.auditor)
     assert counted.document == {
-        "counts": [{"purpose": "TREAT", "basis": "author", "deferred": False, "count": 2}],
+        "items": [{"purpose": "TREAT", "basis": "author", "deferred": False, "count": 2}],
         "complete": True,
         "next": None,
     }
@@ -69,15 +69,15 @@ async def test_an_auditor_lists_what_the_own_staff_has_read_by_person_and_time(n
     builder = node.transactions.builder(node.cast.patient)
     builder.add(AccessDispute(bytes.fromhex(found[0]["id"]), None))
     await committed(node, builder)
-    assert await listed(node, f"{OWN}/disputes", "accesses") == [], "somebody else has to judge"
+    assert await listed(node, f"{OWN}/disputes") == [], "somebody else has to judge"
 
 
 async def test_emergencies_are_listed_for_who_opened_them(node: Node) -> None:
     await with_a_record(node)
     await committed(node, opening(node, node.cast.patient))
-    (opened,) = await listed(node, f"{OWN}/emergencies", "emergencies")
+    (opened,) = await listed(node, f"{OWN}/emergencies")
     assert opened["emergency"]["reviewer"] is None
-    assert await listed(node, f"{OWN}/reviews", "emergencies") == []
+    assert await listed(node, f"{OWN}/reviews") == []
 
 
 async def test_a_refusal_for_an_overdue_review_names_the_emergency(node: Node) -> None:
@@ -88,7 +88,7 @@ async def test_a_refusal_for_an_overdue_review_names_the_emergency(node: Node) -
     builder.enroll(card(stranger))
     await committed(node, builder)
     await committed(node, opening(node, node.cast.patient, stranger))
-    (due,) = await listed(node, f"{OWN}/reviews", "emergencies")
+    (due,) = await listed(node, f"{OWN}/reviews")
 
     node.clock.now_s += 8 * DAY_MS / 1_000
     node.tokens.clear()
@@ -115,16 +115,16 @@ async def test_erasures_and_holds_are_listed_until_they_end(node: Node) -> None:
         builder = node.transactions.builder(sender)
         builder.add(action)
         await committed(node, builder)
-        found = await listed(node, f"{OWN}/erasures", "erasures")
+        found = await listed(node, f"{OWN}/erasures")
         return [(bytes.fromhex(each["id"]), each["held"]) for each in found]
 
     patient, officer = node.cast.patient, node.cast.auditor
     assert await after(patient, ErasureRequest(first, None, record)) == [(first, False)]
     await after(patient, ErasureRequest(second, None, None))
     assert await after(officer, HoldPlace(hold, None, None)) == [(first, True), (second, True)]
-    assert [each["id"] for each in await listed(node, f"{OWN}/holds", "holds")] == [hold.hex()]
+    assert [each["id"] for each in await listed(node, f"{OWN}/holds")] == [hold.hex()]
     await after(officer, HoldRelease(hold))
-    assert await listed(node, f"{OWN}/holds", "holds") == []
+    assert await listed(node, f"{OWN}/holds") == []
     assert await after(officer, ErasureApprove(first)) == [(second, False)]
-    cases = await listed(node, f"{OWN}/cases", "cases")
+    cases = await listed(node, f"{OWN}/cases")
     assert [each["outcome"] for each in cases] == ["erased", "requested"]

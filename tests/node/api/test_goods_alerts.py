@@ -203,13 +203,13 @@ def test_every_kind_of_evidence_is_a_code_of_the_ledger() -> None:
 
 async def test_the_description_has_both_shapes_of_alerts(node: Node) -> None:
     described = (await node.get("/openapi.json")).document["components"]["schemas"]
-    assert set(described["PatientAlert"]["properties"]) == {
+    assert set(described["PatientAlertEvent"]["properties"]) == {
         "kind",
         "patient",
         "subject",
         "transaction",
     }
-    assert {"code", "things", "organization"} <= set(described["GoodsAlert"]["properties"])
+    assert {"code", "things", "organization"} <= set(described["GoodsAlertEvent"]["properties"])
 
 
 async def test_goods_are_for_organizations_and_not_for_patients(node: Node) -> None:

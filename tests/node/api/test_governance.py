@@ -5,6 +5,7 @@ import msgspec
 from chain.document import from_document
 from chain.readiness import Readiness, sign_readiness
 from client.builder import TransactionBuilder
+from client.models.consortium import CountedProposal
 from client.wallets.wallet import Wallet
 from ledger.schema.consortium import (
     OrganizationReinstate,
@@ -13,7 +14,6 @@ from ledger.schema.consortium import (
     ProposalVote,
     Subject,
 )
-from client.models.consortium import CountedProposal
 from tests.node.api.conftest import Node
 from tests.node.api.test_reading import pages
 
@@ -46,7 +46,7 @@ async def counted(node: Node, proposal: bytes) -> CountedProposal:
 
 async def test_proposals_page_by_page(node: Node) -> None:
     ids = [await opened(node) for _ in range(3)]
-    found = await pages(node, "/v1/proposals", "proposals")
+    found = await pages(node, "/v1/proposals")
     assert [each["id"] for each in found] == sorted(each.hex() for each in ids)
     entry = from_document(ProposalEntry, found[0]["proposal"])
     assert (entry.subject, entry.organization, entry.status) == (OUT, "hospital-a", "open")
@@ -69,7 +69,7 @@ async def test_a_proposal_with_its_votes_until_it_is_enacted(node: Node) -> None
         [("hospital-a", "for"), ("hospital-b", "for")],
         [("hospital-b", "for"), ("hospital-a", "for")],
     )
-    assert after.proposal.status == "enacted"
+    assert after.entry.status == "enacted"
     members = (await node.get("/v1/members", node.cast.device)).document
     assert members["suspended"] == ["wholesaler"]
     await opened(node, OrganizationReinstate("wholesaler"))

@@ -13,7 +13,7 @@ KEYWORDS = {
     "default", "description", "enum", "items", "maxItems", "maxLength", "maximum", "minItems",
     "minLength", "minimum", "pattern", "properties", "required", "title", "type",
 }  # fmt: skip
-TYPES = {"object", "array", "string", "integer", "boolean", "null"}
+TYPES = {"object", "array", "string", "integer", "number", "boolean", "null"}
 
 
 def schemas_in(document: Any) -> Iterator[dict[str, Any]]:
@@ -65,6 +65,7 @@ async def test_the_description_is_openapi_3_1(node: Node) -> None:
 async def test_schemas_are_json_schema_and_references_lead_somewhere(node: Node) -> None:
     document = (await node.get("/openapi.json")).document
     found = list(schemas_in(document["paths"]))
+    found += [it for each in document["components"]["schemas"].values() for it in nested(each)]
     assert len(found) > 100
     for schema in found:
         assert set(schema) <= KEYWORDS, schema

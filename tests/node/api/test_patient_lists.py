@@ -10,12 +10,12 @@ import pytest
 from chain.document import from_document
 from client.builder import AccessClaim, Provision, ProxyScope, TransactionBuilder
 from client.crypto.content import HEADER_BYTES
+from client.models.patients import RecordPreview
 from client.wallets.card_code import card_code
 from client.wallets.wallet import Wallet, card, new_wallet, recipient
 from ledger.schema.care import ErasureApprove
 from ledger.schema.consent import ProxyRevoke
 from node.api.routes import records as record_routes
-from client.models.patients import RecordPreview
 from node.api.server.limits import EVENT_STREAMS_MAX, INLINE_BYTES_MAX
 from tests.node.api.conftest import Node
 from tests.node.api.test_consent_reading import HOSPITAL_B, enrolled_at_b, granted, with_a_record
@@ -32,7 +32,7 @@ async def listed(node: Node, name: str, query: str = "", wallet: Wallet | None =
     found, after = [], ""
     while True:
         document = (await node.get(path + after, wallet or node.cast.patient)).document
-        found += document[name]
+        found += document["items"]
         if document["next"] is None:
             return found
         after = f"&after={document['next']}"
@@ -85,7 +85,7 @@ async def test_small_contents_come_with_the_list_until_they_are_erased(node: Nod
     registration, (small, large) = node.transactions.register(node.cast.patient, *contents)
     assert (await node.solo.committed_now(registration)).ok
     inline, headers, plain = [await records(each) for each in ("inline", "header", "none")]
-    whole, named = inline[small].attachment, inline[small].record.content
+    whole, named = inline[small].attachment, inline[small].entry.content
     assert whole is not None
     assert named is not None
     assert sha256(whole).digest() == named.ciphertext
@@ -128,7 +128,7 @@ async def test_a_proxy_finds_whom_they_act_for_and_others_do_not(node: Node) -> 
     owner, _ = await with_a_record(node)
     proxy = await appointed(node, ProxyScope(("care",)))
     path = f"/v1/principals/{proxy.principal.hex()}/appointments"
-    (found,) = (await node.get(path, proxy)).document["appointments"]
+    (found,) = (await node.get(path, proxy)).document["items"]
     assert (found["patient"], found["appointment"]["powers"]) == (owner, ["care"])
     assert (await node.get(f"/v1/principals/{owner}", proxy)).status == 200
     for other in (node.cast.patient, node.cast.clinician):

@@ -10,11 +10,11 @@ from chain.certificate import Certificate, check_certificate
 from chain.document import from_document
 from chain.keys import Domain, SigningKey, verify
 from chain.state_proof import StateProof, verify_state_proof
+from client.models.node import EvidenceList
 from consensus.evidence import Evidence, SignedVote, VerifiedEvidence
 from consensus.messages import MESSAGE, Prepare
 from ledger.schema.identity import PRINCIPAL, OrganizationEntry, PrincipalEntry
 from ledger.schema.record import CategoryEntry, RecordEntry
-from client.models.node import EvidenceList
 from tests.node.api.conftest import Node
 from tests.node.api.solo import digest_of
 
@@ -47,7 +47,7 @@ async def test_pages_of_blocks_meet_without_gap_or_overlap(node: Node) -> None:
     while following is not None:
         path = f"/v1/blocks?from={following}&limit=2"
         page = (await node.get(path, node.cast.administrator)).document
-        heights += [each["header"]["height"] for each in page["blocks"]]
+        heights += [each["header"]["height"] for each in page["items"]]
         following = page["next"]
     assert heights == [0, 1, 2, 3, 4]
     for start, expected, following in (
@@ -59,13 +59,13 @@ async def test_pages_of_blocks_meet_without_gap_or_overlap(node: Node) -> None:
     ):
         path = f"/v1/blocks?order=newest&limit=2{start}"
         page = (await node.get(path, node.cast.administrator)).document
-        assert [each["header"]["height"] for each in page["blocks"]] == expected
+        assert [each["header"]["height"] for each in page["items"]] == expected
         assert page["next"] == following
 
 
 async def test_the_list_of_blocks_has_signers_and_counts(node: Node) -> None:
     await node.solo.committed_now(node.transactions.enroll(node.transactions.newcomer()))
-    genesis, first = (await node.get("/v1/blocks", node.cast.clinician)).document["blocks"]
+    genesis, first = (await node.get("/v1/blocks", node.cast.clinician)).document["items"]
     names = ("view", "signers", "transactions", "rejected")
     assert [genesis[each] for each in names] == [None, [], 0, []]
     assert [first[each] for each in names] == [0, [node.solo.me], 1, []]
@@ -102,13 +102,13 @@ async def test_messagepack_is_the_same_document(node: Node) -> None:
     assert msgspec.msgpack.decode(packed.body) == as_json.document
 
 
-async def pages(node: Node, path: str, name: str) -> list[Any]:
+async def pages(node: Node, path: str) -> list[Any]:
     items: list[Any] = []
     query = "?limit=1"
     while True:
         page = (await node.get(path + query, node.cast.clinician)).document
-        assert len(page[name]) <= 1
-        items += page[name]
+        assert len(page["items"]) <= 1
+        items += page["items"]
         if page["next"] is None:
             return items
         query = f"?limit=1&after={page['next']}"
@@ -118,7 +118,7 @@ async def test_records_of_a_patient_page_by_page(node: Node) -> None:
     registration, records = node.transactions.register(node.cast.patient, b"1", b"2", b"3")
     assert (await node.solo.committed_now(registration)).ok
     owner = node.cast.patient.principal.hex()
-    found = await pages(node, f"/v1/patients/{owner}/records", "records")
+    found = await pages(node, f"/v1/patients/{owner}/records")
     assert [each["id"] for each in found] == sorted(each.hex() for each in records)
     entry = from_document(RecordEntry, found[0]["record"])
     assert (entry.version, entry.organization) == (1, "hospital-a")
@@ -128,7 +128,7 @@ async def test_records_of_a_patient_page_by_page(node: Node) -> None:
 
 async def test_an_owner_without_records_has_an_empty_page(node: Node) -> None:
     reply = await node.get(f"/v1/patients/{'0' * 32}/records", node.cast.administrator)
-    assert reply.document == {"records": [], "next": None}
+    assert reply.document == {"items": [], "next": None}
 
 
 async def test_versions_of_a_record_oldest_first(node: Node) -> None:
@@ -141,7 +141,7 @@ async def test_versions_of_a_record_oldest_first(node: Node) -> None:
         builder = node.transactions.builder(node.cast.clinician)
         builder.amend(record, version, b"more", key)
         assert (await node.solo.committed_now(node.transactions.finish(builder))).ok
-    found = await pages(node, f"/v1/records/{record.hex()}/versions", "versions")
+    found = await pages(node, f"/v1/records/{record.hex()}/versions")
     assert [from_document(RecordEntry, each).version for each in found] == [1, 2, 3]
 
 
@@ -149,7 +149,7 @@ async def test_category_keys_of_an_owner(node: Node) -> None:
     registration, _ = node.transactions.register(node.cast.patient, b"1")
     await node.solo.committed_now(registration)
     owner = node.cast.patient.principal.hex()
-    (found,) = await pages(node, f"/v1/patients/{owner}/categories", "categories")
+    (found,) = await pages(node, f"/v1/patients/{owner}/categories")
     path = f"/v1/patients/{owner}/categories/{found['category']}/{found['author']}"
     one = (await node.get(path, node.cast.patient)).document
     assert one == found
@@ -179,8 +179,7 @@ async def test_the_node_about_itself(node: Node) -> None:
     operator = node.cast.administrator
     assert (await node.get("/v1/status", operator)).document["node"] == "hospital-a"
     assert (await node.get("/v1/peers", operator)).document == {"peers": []}
-    assert (await node.get("/v1/consensus", operator)).document == {"missing": []}
-    assert (await node.get("/v1/consensus", operator)).status == 200
+    assert (await node.get("/v1/consensus", operator)).document == {"view": 0}
     metrics = (await node.get("/metrics", operator)).body.decode()
     line = 'medlock_http_requests_total{method="GET",route="/v1/status",status="200"} 1.0'
     assert line in metrics

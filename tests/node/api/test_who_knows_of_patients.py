@@ -31,7 +31,7 @@ ABOUT_OTHER_THINGS = {
     "network",
     *("transactions", "receipts", "blocks", "state", "attachments", "members", "proposals"),
     *("principals", "events", "status", "time", "readiness", "evidence", "consensus", "peers"),
-    *("why-stalled", "gateway", "dev", "organizations", "items", "products", "parties"),
+    *("gateway", "dev", "organizations", "items", "products", "parties"),
     *("shipments", "recalls", "lots", "verifications", "alerts", "supply"),
 }
 """`state`, `events` and `receipts` have tests of their own below; `organizations` is for privacy

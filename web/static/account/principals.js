@@ -51,7 +51,7 @@ export function Principals({ session, page, kinds }) {
 /** @param {Session} session @param {string[]} kinds @returns {Promise<Principal[]>} */
 async function othersOf(session, kinds) {
   const [staff, known, keys] = await Promise.all([
-    session.list(`/v1/organizations/${session.wallet.organization}/staff`, "staff"),
+    session.list(`/v1/organizations/${session.wallet.organization}/staff`),
     fromGateway(session, "staff-names"),
     fromGateway(session, "keys"),
   ]);

@@ -90,7 +90,7 @@ function Emergency({ session, patient }) {
 async function loadEmergency(session, patient) {
   const [{ principal }, all] = await Promise.all([
     session.get(`/v1/principals/${patient}`),
-    session.list(`/v1/patients/${patient}/emergencies`, "emergencies").catch(ifRefused([])),
+    session.list(`/v1/patients/${patient}/emergencies`).catch(ifRefused([])),
   ]);
   const open = all.find(
     ({ emergency: { organization, closed_by, ends_ms } }) =>

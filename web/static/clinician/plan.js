@@ -41,7 +41,7 @@ function CarePlans({ session, patient }) {
 async function loadPlans(session, patient) {
   const [person, listed, { resources }] = await Promise.all([
     identify(session, patient),
-    session.list(`/v1/patients/${patient}/careplans`, "plans"),
+    session.list(`/v1/patients/${patient}/careplans`),
     search(session, "CarePlan", [
       ["patient", patient],
       ["_count", "500"],

@@ -71,7 +71,7 @@ function Repair({ session, patient }) {
 async function loadRecord(session, patient) {
   const [{ resources }, records, { duplicates }] = await Promise.all([
     everything(session, patient),
-    session.list(`/v1/patients/${patient}/records?limit=200`, "records"),
+    session.list(`/v1/patients/${patient}/records?limit=200`),
     session.get(`/v1/gateway/patients/duplicates?patient=${patient}`),
   ]);
   const ours = new Set(

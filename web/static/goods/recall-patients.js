@@ -62,7 +62,7 @@ async function matchesOf(session, id, text) {
   if (!names.length) throw new Problem("recall.no_names");
   const found = new Map();
   for (let start = 0; start < names.length; start += CANDIDATES_MAX) {
-    const matches = await session.list(`/v1/recalls/${id}/patients`, "matches", {
+    const matches = await session.list(`/v1/recalls/${id}/patients`, {
       method: "POST",
       headers: { "Content-Type": "application/json" },
       body: JSON.stringify({ patients: names.slice(start, start + CANDIDATES_MAX) }),

@@ -105,7 +105,7 @@ function Stock({ session, lots }) {
     const rows = [];
     for (const lot of lots) {
       const holders = await session
-        .list(`/v1/lots/${encodeURIComponent(lot)}/holders`, "holders")
+        .list(`/v1/lots/${encodeURIComponent(lot)}/holders`, {}, "holders")
         .catch((error) => {
           if (![400, 404].includes(error.status)) throw error;
           // The ledger accepts names that no label could have; these must not hide the other lots.

@@ -43,7 +43,7 @@ function AllRecalls({ session }) {
 
 /** The newest first, each with what it means for the own organization. @param {Session} session */
 async function recallsFor(session) {
-  const recalls = await session.list("/v1/recalls?limit=200", "recalls");
+  const recalls = await session.list("/v1/recalls?limit=200");
   for (const each of recalls) {
     each.state = each.recall.closed_ms === null ? await stateOf(session, each.id) : "closed";
   }

@@ -58,11 +58,7 @@ export async function openCategoryKey(session, name, options) {
   try {
     return await unsealed(entry.seals);
   } catch (error) {
-    const releases = await session.list(
-      `${base}/releases?category=${category}`,
-      "releases",
-      options,
-    );
+    const releases = await session.list(`${base}/releases?category=${category}`, options);
     const ours = releases.find(
       (each) =>
         each.author === author && each.epoch === epoch && keys.some(([id]) => id === each.reader),
@@ -92,9 +88,7 @@ export class RecordReader {
   async list(categories) {
     const path = `/v1/patients/${this.patient}/records?content=inline&limit=200`;
     const paths = categories.length ? categories.map((id) => `${path}&category=${id}`) : [path];
-    return (
-      await Promise.all(paths.map((each) => this.session.list(each, "records", this.options)))
-    ).flat();
+    return (await Promise.all(paths.map((each) => this.session.list(each, this.options)))).flat();
   }
 
   /** See `openHeader`. @param {Listed} listed */

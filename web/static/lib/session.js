@@ -114,18 +114,18 @@ export class Session {
   }
 
   /**
-   * The entries under `name` of all pages of a list.
-   * @param {string} path @param {string} name @param {Options} [options] @returns {Promise<any[]>}
+   * Returns the items of all pages of a list, which each page has in `field`.
+   * @param {string} path @param {Options} [options] @returns {Promise<any[]>}
    */
-  async list(path, name, options) {
+  async list(path, options, field = "items") {
     let page = await this.get(path, options);
-    const entries = [...page[name]];
+    const entries = [...page[field]];
     while (page.next) {
       page = await this.get(
         `${path}${path.includes("?") ? "&" : "?"}after=${encodeURIComponent(page.next)}`,
         options,
       );
-      entries.push(...page[name]);
+      entries.push(...page[field]);
     }
     return entries;
   }
@@ -154,7 +154,7 @@ export class Session {
     // Asked anew: the key may have been replaced since the sign-in, because it was stolen.
     const member = this.member(id);
     if (member) {
-      const members = await this.list("/v1/members", "members");
+      const members = (await this.get("/v1/members")).members;
       return {
         id: member.owner,
         key: members.find((each) => each.id === member.id).encryption_key,

@@ -11,7 +11,7 @@ export default function Blocks({ session, query: { from } }) {
     session.get(`/v1/blocks?${new URLSearchParams({ order: "newest", ...(from && { from }) })}`),
   );
   return html`<${Page} title=${t("network.blocks.title")} load=${load} answer=${answerOf}>
-    ${(/** @type {{blocks: any[], next: number | null}} */ { blocks, next }) =>
+    ${(/** @type {{items: any[], next: number | null}} */ { items: blocks, next }) =>
       html` <ol class="list">
           ${blocks.map((block) => html`<${Block} session=${session} block=${block} />`)}
         </ol>
@@ -22,8 +22,8 @@ export default function Blocks({ session, query: { from } }) {
   <//>`;
 }
 
-/** @param {{blocks: any[]}} page */
-function answerOf({ blocks }) {
+/** @param {{items: any[]}} page */
+function answerOf({ items: blocks }) {
   return t("network.blocks.answer", {
     count: blocks.reduce((sum, each) => sum + each.transactions, 0),
     rejected: blocks.flatMap((each) => each.rejected).reduce((sum, each) => sum + each.count, 0),

@@ -29,7 +29,7 @@ export default function Now({ session }) {
     load=${load}
     answer=${() => answerOf(session, load.data)}
   >
-    <${Parts} session=${session} condition=${load.data} blocks=${latest.data?.blocks ?? []} />
+    <${Parts} session=${session} condition=${load.data} blocks=${latest.data?.items ?? []} />
   <//>`;
 }
 
@@ -37,7 +37,7 @@ export default function Now({ session }) {
 async function conditionOf(session) {
   const signal = AbortSignal.timeout(PATIENCE_MS);
   const [stall, peers] = await Promise.all(
-    ["/v1/why-stalled", "/v1/peers"].map((path) => session.get(path, { signal })),
+    ["/v1/consensus", "/v1/peers"].map((path) => session.get(path, { signal })),
   );
   return { ...stall, ...peers };
 }

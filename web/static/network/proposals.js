@@ -12,7 +12,7 @@ export async function proposalsFor(session) {
   const own = session.wallet.organization;
   const [consortium, proposals] = await Promise.all([
     session.get("/v1/members"),
-    session.list("/v1/proposals?limit=200", "proposals"),
+    session.list("/v1/proposals?limit=200"),
   ]);
   for (const each of proposals) {
     const { status, expires_ms, subject } = each.proposal;

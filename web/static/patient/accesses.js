@@ -67,7 +67,7 @@ async function logOf(patient) {
   let pages = pagesWanted.get(patient.id) ?? 1;
   do {
     const page = await patient.accesses(PAGE_SIZE, after);
-    accesses.push(...page.accesses.filter(({ access }) => access.actor !== patient.id));
+    accesses.push(...page.items.filter(({ access }) => access.actor !== patient.id));
     after = page.next ?? "";
   } while (after && (--pages > 0 || !accesses.length));
   return { accesses, hasMore: Boolean(after) };

@@ -35,7 +35,7 @@ async function load(patient) {
     seesConsents ? patient.list("requests") : [],
     seesConsents ? emergenciesOf(patient) : [],
     seesConsents ? patient.accesses(1) : null,
-    patient.sees("care") ? patient.list("careplans", "plans") : [],
+    patient.sees("care") ? patient.list("careplans") : [],
     aboutKeys(patient),
   ]);
   const nowMs = patient.session.nowMs();
@@ -47,7 +47,7 @@ async function load(patient) {
       ({ emergency }) => nowMs < (emergency.reviewed_ms ?? nowMs) + SETTLED_MS,
     ),
     plans: plans.filter(({ plan }) => !plan.answer),
-    latest: log?.accesses[0],
+    latest: log?.items[0],
     ...keys,
   };
 }

@@ -45,12 +45,12 @@ export class Patient {
     return !this.categories.length && (this.may(power) || this.may("read"));
   }
 
-  /** One of the patient's lists, whole. @param {string} route @param {string} name Of its entries. */
-  list(route, name = route) {
-    return this.session.list(`/v1/patients/${this.id}/${route}?limit=200`, name);
+  /** One of the patient's lists, whole. @param {string} route */
+  list(route) {
+    return this.session.list(`/v1/patients/${this.id}/${route}?limit=200`);
   }
 
-  /** A page of the access log, newest first. @param {number} limit @returns {Promise<{accesses: any[], next: string | null}>} */
+  /** A page of the access log, newest first. @param {number} limit @returns {Promise<{items: any[], next: string | null}>} */
   accesses(limit, after = "") {
     return this.session.get(
       `/v1/patients/${this.id}/accesses?order=newest&limit=${limit}${after && `&after=${after}`}`,
@@ -114,7 +114,7 @@ export async function patientsOf(session) {
   const { principal, kind } = session.wallet;
   const own = kind === "patient" ? [new Patient(session, principal)] : [];
   try {
-    const found = await session.list(`/v1/principals/${principal}/appointments`, "appointments");
+    const found = await session.list(`/v1/principals/${principal}/appointments`);
     const nowMs = session.nowMs();
     return own.concat(
       found

@@ -155,7 +155,7 @@ function Consent({ each, permissions, parts, view: { patient, done } }) {
 /** Blocks an organization, or a person who has looked lately. @param {{view: View, permissions: any[], close: () => void}} props */
 function BlockForm({ view: { patient, done }, permissions, close }) {
   const people = useLoad(async () => {
-    const found = (await patient.accesses(200)).accesses.filter(
+    const found = (await patient.accesses(200)).items.filter(
       ({ reader }) => reader.kind === "clinician",
     );
     const names = await patient.names(found.map(({ reader }) => reader.name));

@@ -25,7 +25,7 @@ export default patientPage({
 
 /** The plans, the newest first, each with the entry that it refers to. @param {Patient} patient */
 async function load(patient) {
-  const plans = await patient.list("careplans", "plans");
+  const plans = await patient.list("careplans");
   const entries = plans.length ? await entriesOf(patient) : [];
   return plans
     .sort((a, b) => b.plan.proposed_ms - a.plan.proposed_ms)

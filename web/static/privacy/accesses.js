@@ -93,7 +93,7 @@ async function loadAccesses(session, { from, until, actor }, startMs) {
     until: String(Date.parse(`${until}T24:00`)),
     limit: "200",
   });
-  const givenKeys = (await session.list(`/v1/gateway/given-keys?${query}`, "given_keys"))
+  const givenKeys = (await session.list(`/v1/gateway/given-keys?${query}`))
     .filter(({ given }) => !actor || given.actor === actor)
     .reverse();
   if (actor) query.set("actor", actor);
@@ -101,7 +101,7 @@ async function loadAccesses(session, { from, until, actor }, startMs) {
   let page;
   do {
     page = await session.get(`/v1/gateway/accesses?${query}`);
-    listed.push(...page.accesses);
+    listed.push(...page.items);
     query.set("after", page.next);
   } while (page.next && listed.length < LOADED_MAX);
   return {

@@ -72,7 +72,7 @@ async function examine(session, file, ownGenesis, onProgress) {
  */
 async function nodeHas(session, { height, hash }) {
   const page = await session.get(`/v1/blocks?from=${height}&limit=1`).catch(() => null);
-  const known = page?.blocks[0];
+  const known = page?.items[0];
   if (known?.header.height !== height) return false;
   if (known.hash !== hex(hash)) throw new Problem("proof.other_history");
   return true;

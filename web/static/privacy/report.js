@@ -79,15 +79,12 @@ async function loadReport(session, member, { period }) {
   const counting = `/v1/organizations/${member}/access-counts?${period}`;
   let page = await session.get(counting);
   const isComplete = page.complete;
-  const counts = [...page.counts];
+  const counts = [...page.items];
   while (page.next) {
     page = await session.get(`${counting}&after=${page.next}`);
-    counts.push(...page.counts);
+    counts.push(...page.items);
   }
-  const cases = await session.list(
-    `/v1/organizations/${member}/cases?${period}&limit=200`,
-    "cases",
-  );
+  const cases = await session.list(`/v1/organizations/${member}/cases?${period}&limit=200`);
   const { height } = await session.get("/v1/time");
   return { counts, isComplete, cases, height, madeMs: session.nowMs() };
 }

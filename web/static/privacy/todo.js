@@ -60,10 +60,10 @@ export default function ToDo({ session }) {
 
 /** Administrators decide about erasures and holds, and judge nobody. @param {Session} session */
 async function loadDuties(session) {
-  /** @param {string[]} members @param {string} list @param {string} name */
-  async function all(members, list, name = list) {
+  /** @param {string[]} members @param {string} list */
+  async function all(members, list) {
     const lists = members.map((each) =>
-      session.list(`/v1/organizations/${each}/${list}?limit=200`, name),
+      session.list(`/v1/organizations/${each}/${list}?limit=200`),
     );
     // A case of a former member is on the list of everybody who may stand in for it.
     const found = (await Promise.all(lists)).flat();
@@ -71,8 +71,8 @@ async function loadDuties(session) {
   }
   const judges = session.wallet.kind === "auditor" ? [String(session.wallet.organization)] : [];
   const [reviews, disputes, erasures, holds] = await Promise.all([
-    all(judges, "reviews", "emergencies"),
-    all(judges, "disputes", "accesses"),
+    all(judges, "reviews"),
+    all(judges, "disputes"),
     all(supervised(session), "erasures"),
     all(supervised(session), "holds"),
   ]);
@@ -219,7 +219,7 @@ function Erasure(props) {
     let entry;
     do {
       await session.submit([{ type: "erasure.approve", erasure: id }]);
-      const all = await session.list(`/v1/patients/${patient}/erasures`, "erasures");
+      const all = await session.list(`/v1/patients/${patient}/erasures`);
       entry = all.find((each) => each.id === id).erasure;
     } while (entry.ended_ms === null);
     if (entry.status === "refused") throw new Problem("erasure.retention_unmet");

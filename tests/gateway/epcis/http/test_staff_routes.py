@@ -110,13 +110,13 @@ async def test_only_those_who_may_search_patients_find_them(
     await recall(market)
     caplog.set_level(logging.DEBUG)
 
-    (match,) = (await ask(market.b, path, body=body)).document["matches"]
+    (match,) = (await ask(market.b, path, body=body)).document["items"]
     assert match["patient"] == PATIENT
     assert f"{market.harness.b.staff['clinician'].principal.hex()} searched" in caplog.text
     assert "CANARY" not in caplog.text
-    (match,) = (await ask(market.b, path, body={"patients": ["bed 1"]})).document["matches"]
+    (match,) = (await ask(market.b, path, body={"patients": ["bed 1"]})).document["items"]
     assert (match["patient"], match["readable"]) == (None, True)
-    assert (await ask(market.a, path, body=body)).document["matches"] == []
+    assert (await ask(market.a, path, body=body)).document["items"] == []
     for who in ("visitor", "administrator", "auditor"):
         assert (await ask(market.b, path, who, body=body)).status == 403
     assert (await ask(market.b, path, body=body, scope="system/epcis.query")).status == 403

@@ -4,7 +4,7 @@ from base64 import b64decode
 from typing import Any
 
 from chain.receipt import RECEIPT
-from ledger.access import patient_queries
+from ledger.schema.consent import ACCESS_REQUEST
 from tests.gateway.http.harness import Harness
 
 
@@ -56,7 +56,7 @@ async def test_posted_consent_becomes_an_access_request(harness: Harness) -> Non
     reply = await harness.b.post("/Consent", proposed(pseudonym))
     assert reply.status == 201, reply.body
     assert reply.document["status"] == "proposed"
-    (asked,) = patient_queries.requests_of(harness.solo.store.state, pseudonym, 10)
+    (asked,) = ACCESS_REQUEST.page(harness.solo.store.state, pseudonym, 10)
     assert asked[1].organization == "hospital-b"
     assert (await harness.b.get(f"/Consent/{reply.document['id']}")).status == 200
     assert (await harness.b.get("/Consent?status=proposed", who="service")).document["total"] == 1
