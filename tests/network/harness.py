@@ -193,7 +193,9 @@ class Testnet:
         builder = TransactionBuilder(
             self.network, self.wallet("hospital-a-administrator"), random_bytes
         )
-        builder.enroll(card(new_wallet("clinician", "hospital-a", random_bytes, suite=Suite.X25519)))
+        builder.enroll(
+            card(new_wallet("clinician", "hospital-a", random_bytes, suite=Suite.X25519))
+        )
         return builder.sign(in_half_an_hour_ms())
 
     async def commit(self, node: str, deadline_s: float = TIMEOUT_S) -> int:

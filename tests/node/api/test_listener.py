@@ -302,7 +302,9 @@ async def test_requests_of_one_client_are_bounded(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(dispatch, "CALLER_REQUESTS_MAX", 2)
-    first, second, third = (node.transactions.enroll(node.transactions.newcomer()) for _ in range(3))
+    first, second, third = (
+        node.transactions.enroll(node.transactions.newcomer()) for _ in range(3)
+    )
     await node.token(node.cast.clinician)
     async with asyncio.TaskGroup() as tasks:
         waiting = [
