@@ -48,13 +48,13 @@ from ledger.schema.fields import (
     Deferred,
     Effect,
     Period,
-    Power,
+    Permission,
     Purpose,
     Side,
     StandingKey,
 )
 from ledger.schema.goods import EventContent, ProductRegister, ProductShare
-from ledger.schema.identity import KeyRotate, PatientRegister, PrincipalEnrol
+from ledger.schema.identity import KeyRotate, PatientRegister, PrincipalEnroll
 from ledger.schema.record import (
     CategoryOpen,
     CategoryRotate,
@@ -117,7 +117,7 @@ class Provision:
 class ProxyScope:
     """What a proxy may do, in which categories (none named: all), and for how long."""
 
-    powers: tuple[Power, ...]
+    powers: tuple[Permission, ...]
     categories: tuple[bytes, ...] = ()
     valid_from_ms: int | None = None
     valid_until_ms: int | None = None
@@ -477,7 +477,7 @@ class TransactionBuilder:
                 "principal.kind", "kind", "patients are registered, proxies appointed"
             )
         kind, keys = principal.kind, (principal.signing_key, principal.encryption_key)
-        self._actions.append(PrincipalEnrol(principal.id, kind, *keys))
+        self._actions.append(PrincipalEnroll(principal.id, kind, *keys))
 
     def rotate_keys(
         self,

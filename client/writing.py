@@ -143,7 +143,7 @@ async def _standing_readers(api: Client, name: CategoryName) -> list[bytes]:
     in_force = {
         each.id
         async for each in api.items(endpoints.CONSENTS, name.owner)
-        if each.entry.effect == "permit" and each.entry.in_force(at_ms)
+        if each.entry.effect == "permit" and each.entry.is_active(at_ms)
     }
     return [
         each.reader

@@ -31,10 +31,10 @@ reviewer cannot be the clinician who opened the emergency or read the record."""
 OUTSIDERS: Final = bytes(OWNER_BYTES)
 """The placeholder owner id in indexes for cases that the patient's own hospital cannot review."""
 
-STEWARD_KINDS: Final[tuple[PrincipalKind, ...]] = ("administrator", "auditor")
+DATA_CONTROLLER_KINDS: Final[tuple[PrincipalKind, ...]] = ("administrator", "auditor")
 """The kinds that decide on erasures and legal holds for an organization."""
 
-SUSPENDED_MAY: Final = (ErasureAttest, HandoverOffer)
+ALLOWED_WHILE_SUSPENDED: Final = (ErasureAttest, HandoverOffer)
 """The actions that a suspended organization can still send. It owes both to its patients and gains
 nothing from either."""
 
@@ -58,20 +58,20 @@ def is_regulator(request: Request) -> bool:
     return organization_of(request.state, request.organization).role == "regulator"
 
 
-def judge_of(state: EntryReader, home: str | None, accused: str | None) -> str | None:
+def reviewer_of(state: EntryReader, home: str | None, accused: str | None) -> str | None:
     """Returns the member that must review an emergency or access by `accused`: the patient's
     hospital `home` or its successor. Returns None if that member is the accused or does not exist.
     """
-    judge = None if home is None else acting_for(state, home)
-    return None if accused is not None and acting_for(state, accused) == judge else judge
+    reviewer = None if home is None else acting_for(state, home)
+    return None if accused is not None and acting_for(state, accused) == reviewer else reviewer
 
 
-def judge_owner(judge: str | None) -> bytes:
+def reviewer_owner(reviewer: str | None) -> bytes:
     """Returns the owner id under which a result of `reviewer_of` is indexed."""
-    return OUTSIDERS if judge is None else organization_owner(judge)
+    return OUTSIDERS if reviewer is None else organization_owner(reviewer)
 
 
-def may_judge(request: Request, judge: str | None, accused: str | None) -> bool:
+def may_review(request: Request, reviewer: str | None, accused: str | None) -> bool:
     """Returns True if the sender is a privacy officer who may review an act of `accused`.
 
     No one reviews their own organization or its predecessors. Otherwise, a regulator always may. If
@@ -82,22 +82,22 @@ def may_judge(request: Request, judge: str | None, accused: str | None) -> bool:
         return False
     if accused is not None and request.organization == acting_for(request.state, accused):
         return False
-    judge = judge_of(request.state, judge, accused)
-    if judge is not None and request.organization == judge:
+    reviewer = reviewer_of(request.state, reviewer, accused)
+    if reviewer is not None and request.organization == reviewer:
         return True
-    outside = judge is None and treats_patients(request.state, request.organization)
+    outside = reviewer is None and treats_patients(request.state, request.organization)
     return outside or is_regulator(request)
 
 
-def is_steward(request: Request, home: str) -> bool:
+def is_data_controller(request: Request, home: str) -> bool:
     """Returns True if the sender decides for the patient's hospital `home` or for a regulator. If
     that hospital left without a successor, any treating organization qualifies."""
-    if request.principal.kind not in STEWARD_KINDS or request.organization is None:
+    if request.principal.kind not in DATA_CONTROLLER_KINDS or request.organization is None:
         return False
-    steward = acting_for(request.state, home)
-    if steward is None and treats_patients(request.state, request.organization):
+    controller = acting_for(request.state, home)
+    if controller is None and treats_patients(request.state, request.organization):
         return True
-    return request.organization == steward or is_regulator(request)
+    return request.organization == controller or is_regulator(request)
 
 
 def sender_suspended(request: Request) -> bool:
@@ -116,7 +116,7 @@ def check_may_sign(
     """Rejects a transaction signed or co-signed for a suspended organization or a former member."""
     if _acts_for_suspended(request.state, request.principal):
         check_not_former(request.state, request.principal.organization, "sender")
-        if not all(isinstance(action, SUSPENDED_MAY) for action in actions):
+        if not all(isinstance(action, ALLOWED_WHILE_SUSPENDED) for action in actions):
             raise Rejected("organization.suspended", "sender")
     for index, approval in enumerate(approvals):
         entry = PRINCIPAL.get(request.state, approval.principal)

@@ -31,8 +31,8 @@ def genesis_writes(genesis: Genesis) -> dict[bytes, bytes]:
     for index, member in enumerate(genesis.members):
         try:
             check_joining(state, member, f"members[{index}]")
-        except Rejected as refusal:
-            raise InvalidMessage("genesis.reserved_principal", refusal.field) from None
+        except Rejected as rejection:
+            raise InvalidMessage("genesis.reserved_principal", rejection.field) from None
         add_member(state, member)
     state.keep()
     return {

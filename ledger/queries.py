@@ -1,6 +1,5 @@
 """Queries about parameters, members, principals, categories and records."""
 
-from itertools import islice
 from typing import Final
 
 from chain.genesis import Parameters
@@ -21,6 +20,7 @@ from ledger.schema.identity import (
 )
 from ledger.schema.record import CATEGORY, RECORD, RECORD_VERSION, CategoryEntry, RecordEntry
 from ledger.schema.succession import ADMISSION, FORMER_MEMBER, FormerMemberEntry
+from ledger.schema.table import number_bytes
 from ledger.state import EntryReader, StateReader, decoded
 
 _ID_BYTES: Final = 16
@@ -65,7 +65,7 @@ def validators(state: StateReader) -> ValidatorSet:
 
 def organizations(state: StateReader) -> tuple[OrganizationEntry, ...]:
     """Returns all current and former members, sorted by id."""
-    return tuple(ORGANIZATION.decode(raw) for _, raw in state.scan(ORGANIZATION.prefix))
+    return tuple(entry for _, entry in ORGANIZATION.scan(state))
 
 
 def members(state: StateReader) -> tuple[OrganizationEntry, ...]:
@@ -87,7 +87,7 @@ def members_since(state: StateReader, at_ms: int) -> tuple[OrganizationEntry, ..
 
 def former_members(state: StateReader) -> tuple[FormerMemberEntry, ...]:
     """Returns the entries of all former members, sorted by id."""
-    found = (FORMER_MEMBER.decode(raw) for _, raw in state.scan(FORMER_MEMBER.prefix))
+    found = (entry for _, entry in FORMER_MEMBER.scan(state))
     return tuple(sorted(found, key=lambda each: each.organization))
 
 
@@ -117,9 +117,7 @@ def principal(state: StateReader, principal: bytes) -> PrincipalEntry | None:
 
 def staff_of(state: StateReader, member: str, limit: int, after: bytes = b"") -> list[bytes]:
     """Returns up to `limit` ids of the staff of `member`, sorted, after `after`."""
-    prefix = STAFF.prefix_for(organization_owner(member))
-    found = state.scan(prefix, prefix + after if after else b"")
-    return [key[len(prefix) :] for key, _ in islice(found, limit)]
+    return [each for each, _ in STAFF.page(state, organization_owner(member), limit, after)]
 
 
 def sender_keys(state: StateReader, sender: bytes, at_ms: int) -> tuple[bytes, ...]:
@@ -142,16 +140,8 @@ def categories_of(
     state: StateReader, owner: bytes, limit: int, after: tuple[bytes, bytes] | None = None
 ) -> tuple[tuple[bytes, bytes, CategoryEntry], ...]:
     """Returns up to `limit` (category, author, entry) tuples of `owner`, sorted, after `after`."""
-    prefix = CATEGORY.prefix_for(owner)
-    start = b"" if after is None else CATEGORY.key(owner, *after)
-    return tuple(
-        (
-            key[len(prefix) : len(prefix) + _ID_BYTES],
-            key[len(prefix) + _ID_BYTES :],
-            CATEGORY.decode(raw),
-        )
-        for key, raw in islice(state.scan(prefix, start), limit)
-    )
+    page = CATEGORY.page(state, owner, limit, b"".join(after or ()))
+    return tuple((key[:_ID_BYTES], key[_ID_BYTES:], entry) for key, entry in page)
 
 
 def record(state: StateReader, record: bytes) -> RecordEntry | None:
@@ -173,9 +163,8 @@ def record_versions(
     state: StateReader, record: bytes, limit: int, after: int = 0
 ) -> tuple[RecordEntry, ...]:
     """Returns up to `limit` versions of a record after version `after`, oldest first."""
-    start = b"" if after == 0 else RECORD_VERSION.key(record, after)
-    earlier = islice(state.scan(RECORD_VERSION.prefix_for(record), start), limit)
-    versions = [RECORD.decode(raw) for _, raw in earlier]
+    earlier = RECORD_VERSION.page(state, record, limit, number_bytes(after) if after else b"")
+    versions = [entry for _, entry in earlier]
     current = RECORD.get(decoded(state), record)
     if current is not None and len(versions) < limit and current.version > after:
         versions.append(current)
@@ -186,8 +175,4 @@ def records_of(
     state: StateReader, owner: bytes, limit: int, after: bytes = b""
 ) -> tuple[tuple[bytes, RecordEntry], ...]:
     """Up to `limit` of (record id, current version) of `owner`, by id, above record `after`."""
-    start = RECORD.key(after) if after else b""
-    return tuple(
-        (key[len(RECORD.prefix) :], RECORD.decode(raw))
-        for key, raw in islice(state.scan(RECORD.prefix_for(owner), start), limit)
-    )
+    return RECORD.page(state, owner, limit, after)

@@ -27,7 +27,7 @@ from ledger.schema.identity import (
     LeaseDelegate,
     OrganizationRekey,
     PatientRegister,
-    PrincipalEnrol,
+    PrincipalEnroll,
 )
 from ledger.schema.quality import RecallAcknowledge, RecallOpen
 from ledger.schema.record import RecordAmend, RecordPut
@@ -46,7 +46,7 @@ def check_action(action: Action, field: str) -> None:  # noqa: C901, PLR0912 - o
         case RecordPut() | RecordAmend():
             pass  # By far the most frequent actions, so they are matched first.
         case (
-            PrincipalEnrol() | PatientRegister() | KeyRotate() | PatientActivate() | RecoveryOpen()
+            PrincipalEnroll() | PatientRegister() | KeyRotate() | PatientActivate() | RecoveryOpen()
         ):
             _check_keys(action, field)
         case ProxyAppoint():
@@ -90,7 +90,7 @@ def check_action(action: Action, field: str) -> None:  # noqa: C901, PLR0912 - o
 
 
 def _check_keys(
-    action: PrincipalEnrol
+    action: PrincipalEnroll
     | PatientRegister
     | KeyRotate
     | ProxyKeys

@@ -11,7 +11,7 @@ from chain.transaction import SIGNED, AttachmentRef, Transaction, sign_transacti
 from chain.transport import transport_certificate
 from ledger.actions import ACTION, Action
 from ledger.ids import organization_owner
-from ledger.schema.identity import PrincipalEnrol
+from ledger.schema.identity import PrincipalEnroll
 from ledger.schema.record import CategoryOpen
 from simulator.runtime.clocks import EPOCH_MS
 from simulator.runtime.machine import Keyring
@@ -120,9 +120,9 @@ def _principal(name: str) -> bytes:
     return name.encode().ljust(16, b".")
 
 
-def enroll_action(seed: bytes) -> PrincipalEnrol:
+def enroll_action(seed: bytes) -> PrincipalEnroll:
     public = SigningKey(seed.ljust(32, b"p")).public
-    return PrincipalEnrol(seed, "clinician", public, _ENCRYPTION)
+    return PrincipalEnroll(seed, "clinician", public, _ENCRYPTION)
 
 
 @lru_cache(maxsize=64)

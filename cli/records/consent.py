@@ -336,7 +336,7 @@ def _until(valid_until_ms: int | None) -> str:
 def _status(entry: ConsentEntry, at_ms: int) -> str:
     if entry.revoked_ms is not None or (entry.valid_until_ms or at_ms + 1) <= at_ms:
         return "ended"
-    return "in force" if entry.in_force(at_ms) else "not yet"
+    return "in force" if entry.is_active(at_ms) else "not yet"
 
 
 def _grantee(consent_id: bytes, names: dict[bytes, str]) -> str:

@@ -24,7 +24,7 @@ from client.models.paging import Listed
 from client.wallets.cosigning import Invitation
 from client.wallets.wallet import Wallet
 from ledger.schema.consent import AppointmentEntry, ProxyRevoke
-from ledger.schema.fields import Power
+from ledger.schema.fields import Permission
 
 proxy = click.Group("proxy")
 
@@ -35,7 +35,7 @@ proxy = click.Group("proxy")
     "powers",
     multiple=True,
     required=True,
-    type=click.Choice(get_args(Power)),
+    type=click.Choice(get_args(Permission)),
     help="A power of the proxy; may be repeated.",
 )
 @category_option
@@ -59,7 +59,7 @@ def appoint(
 
     async def act(session: Session) -> dict[str, Any]:
         scope = ProxyScope(
-            cast("tuple[Power, ...]", powers),
+            cast("tuple[Permission, ...]", powers),
             await named_categories(session, session.wallet.principal, categories),
             valid_until_ms=until_ms,
             guardian=guardian,

@@ -19,7 +19,7 @@ from gateway.submitter import Submitter
 from ledger import queries
 from ledger.access import patient_queries
 from ledger.actions import Action
-from ledger.governance import governance_queries
+from ledger.governance import queries as governance_queries
 from ledger.governance.succession import former_member
 from ledger.ids import organization_owner
 from ledger.schema.consortium import OrganizationRelease

@@ -10,13 +10,13 @@ from typing import Final, NamedTuple, get_args
 from chain.errors import Rejected
 from client.crypto.category import CategoryName
 from ledger import queries
-from ledger.access.accesses import rests_on
+from ledger.access.accesses import basis_permits
 from ledger.access.decision import (
     Actor,
     Target,
+    applicable_consents,
     author_of,
     deciding,
-    fitting_consents,
     is_suspended,
     permits,
     target_of,
@@ -77,7 +77,7 @@ def needed_epochs(
         needed = _epochs_of_records(state, access, content, actor, at_ms)
     else:
         target = Target(patient, content.category, content.author, None, None)
-        if not rests_on(state, actor, target, access, at_ms):
+        if not basis_permits(state, actor, target, access, at_ms):
             return ()
         needed = {current.epoch}
         if missing != [current.epoch]:
@@ -96,7 +96,7 @@ def _epochs_of_records(
             content.author,
         ):
             continue
-        if rests_on(state, actor, target, access, at_ms):
+        if basis_permits(state, actor, target, access, at_ms):
             found |= {
                 version.content.epoch
                 for version in _versions(state, record)
@@ -242,7 +242,7 @@ def _still_rests(state: DecodedState, name: CategoryName, one: ReleasedKey, at_m
             for each in found
             if each is not None and (each.category, each.author) == (name.category, name.author)
         ]
-    return any(rests_on(state, actor, target, access, at_ms) for target in targets)
+    return any(basis_permits(state, actor, target, access, at_ms) for target in targets)
 
 
 def _stands(
@@ -252,7 +252,7 @@ def _stands(
     category for at least one purpose."""
     member = queries.organization_of_owner(state, reader)
     entry = _consent(state, consent)
-    if member is None or not entry.in_force(at_ms):
+    if member is None or not entry.is_active(at_ms):
         return False
     grantee = grantee_of(consent)
     actor = Actor(bytes(OWNER_BYTES) if grantee == reader else grantee, member)
@@ -260,7 +260,7 @@ def _stands(
         return False
     target = Target(name.owner, name.category, name.author, None, None)
     for purpose in entry.purposes or get_args(Purpose):
-        fitting = fitting_consents(state, actor, target, purpose, at_ms)
+        fitting = applicable_consents(state, actor, target, purpose, at_ms)
         if permits(fitting) and consent in [each.consent for each in deciding(fitting)]:
             return True
     return False

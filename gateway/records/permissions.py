@@ -11,7 +11,7 @@ from chain.types import PrincipalKind
 from gateway.errors import Denied, Erased, ReadError, Retracted, TooLarge, Unknown
 from ledger import queries
 from ledger.access import patient_queries
-from ledger.access.decision import Actor, Decision, Target, author_of, refused, target_of
+from ledger.access.decision import Actor, Decision, Target, author_of, blocking_reason, target_of
 from ledger.ids import organization_owner
 from ledger.records.scopes import is_record_erased
 from ledger.schema.consent import ACTIVE_CONSENTS, CONSENT
@@ -253,7 +253,7 @@ class Permissions:
 
     def _refusal(self, target: Target) -> Decision | None:
         """Returns a denial if the requester may not even read organizations' own records."""
-        why = refused(self._state, self._actor, target)
+        why = blocking_reason(self._state, self._actor, target)
         return None if why is None else Decision(False, None, None, why, ())
 
     def _is_own(self, owner: bytes) -> bool:

@@ -91,7 +91,7 @@ class PermittedPeriods:
         ends = {
             min(end, END_MS)
             for each in consents
-            if each.data_period is not None and each.in_force(at_ms)
+            if each.data_period is not None and each.is_active(at_ms)
             for end in (each.data_period.start_ms, each.data_period.end_ms)
         }
         self._ends = sorted({0, END_MS, *ends})

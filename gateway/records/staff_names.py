@@ -24,7 +24,7 @@ from ledger import queries
 from ledger.access import patient_queries
 from ledger.actions import Action
 from ledger.identity.key_changes import changed_ms
-from ledger.identity.proxies import in_force
+from ledger.identity.proxies import is_active
 from ledger.ids import access_id, owner_of
 from ledger.records.scopes import is_erased, scope_of
 from ledger.schema.consent import ACCESS, APPOINTMENT, AccessLog, ReaderIntroduce
@@ -163,7 +163,7 @@ class ReaderIntroducer:
         """Returns the patient and the patient's active proxies as key recipients."""
         at_ms = self._submitter.next_block_ms()
         proxies = APPOINTMENT.page(state, patient, PROXIES_MAX)
-        people = [patient, *(proxy for proxy, entry in proxies if in_force(entry, at_ms))]
+        people = [patient, *(proxy for proxy, entry in proxies if is_active(entry, at_ms))]
         found = [(each, queries.principal(state, each)) for each in people]
         return tuple(
             Recipient(each, entry.encryption_key) for each, entry in found if entry is not None

@@ -33,7 +33,7 @@ from gateway.records.permitted_periods import (
 from gateway.submitter import Submitter
 from ledger import queries
 from ledger.access import patient_queries
-from ledger.access.decision import Actor, refused_reader
+from ledger.access.decision import Actor, reader_blocking_reason
 from ledger.actions import Action
 from ledger.identity.persons import same_person
 from ledger.ids import owner_of
@@ -266,7 +266,9 @@ class Visibility:
                     "gateway.behind", "the gateway is still applying earlier consent changes"
                 )
         with self._state() as state:
-            refusal = refused_reader(state, Actor(requester.principal, self._submitter.member))
+            refusal = reader_blocking_reason(
+                state, Actor(requester.principal, self._submitter.member)
+            )
         purpose = _BITS[requester.purpose] if refusal is None else 0
         reader = self._number(requester.principal)
         asked = (reader, purpose, reader)

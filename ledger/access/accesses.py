@@ -13,16 +13,16 @@ from ledger.access.decision import (
     READER_KINDS,
     Actor,
     Target,
+    applicable_consents,
     author_right,
+    blocking_reason,
     deciding,
-    fitting_consents,
     is_proxy,
     open_emergency,
     permits,
-    refused,
     target_of,
 )
-from ledger.authority import judge_of, judge_owner, may_judge, sender_suspended
+from ledger.authority import may_review, reviewer_of, reviewer_owner, sender_suspended
 from ledger.identity.proxies import PROXY_KINDS, check_end, check_registered, require_patient
 from ledger.ids import access_id, grantee_of, organization_owner, owner_of
 from ledger.notes import keep_note
@@ -36,6 +36,7 @@ from ledger.schema.consent import (
     DISPUTE,
     DISPUTE_OPEN,
     LOCAL_LOG,
+    READER,
     STAFF_ACCESS,
     STAFF_ACCESSES,
     AccessDecide,
@@ -49,6 +50,8 @@ from ledger.schema.consent import (
     DisputedEntry,
     DisputeEntry,
     LocalLogEntry,
+    ReaderEntry,
+    ReaderIntroduce,
     RequestEntry,
     StaffAccessEntry,
     StaffAccessesEntry,
@@ -63,7 +66,7 @@ DEFERRABLE: Final[tuple[BasisKind, ...]] = ("author", "emergency")
 summaries whose keys it has in escrow."""
 
 
-def ask(request: Request, action: AccessRequest) -> None:
+def request_access(request: Request, action: AccessRequest) -> None:
     """Records a request for a patient's consent."""
     if request.organization is None or request.principal.kind not in READER_KINDS:
         raise Rejected("access.not_reader", "request")
@@ -105,18 +108,12 @@ def decide_request(request: Request, action: AccessDecide) -> None:
         raise Rejected("access.consent_not_fitting", "consent")
     if action.consent is not None:
         _check_answer(request, action.consent, patient, entry)
-    decided = RequestEntry(
-        entry.organization,
-        entry.requested_by,
-        entry.purposes,
-        entry.categories,
-        entry.valid_until_ms,
-        entry.note,
-        entry.requested_ms,
-        action.effect,
-        action.consent,
-        request.sender,
-        request.block.timestamp_ms,
+    decided = replace(
+        entry,
+        effect=action.effect,
+        consent=action.consent,
+        decided_by=request.sender,
+        decided_ms=request.block.timestamp_ms,
     )
     ACCESS_REQUEST.put(request.state, action.request, entry=decided)
 
@@ -136,7 +133,7 @@ def _check_answer(request: Request, consent: bytes, patient: bytes, entry: Reque
 
 
 def _permits_now(request: Request, entry: ConsentEntry) -> bool:
-    return entry.effect == "permit" and entry.in_force(request.block.timestamp_ms)
+    return entry.effect == "permit" and entry.is_active(request.block.timestamp_ms)
 
 
 class Claim(Protocol):
@@ -171,7 +168,7 @@ def log(request: Request, action: AccessLog) -> None:
     else:
         for target in targets:
             _check_reader(request, actor, target)
-            if not rests_on(request.state, actor, target, action, now_ms):
+            if not basis_permits(request.state, actor, target, action, now_ms):
                 raise Rejected("access.basis_not_in_force", "basis")
     key = ACCESS.key(access_id(action.access, now_ms))
     if request.state.read(key, ACCESS) is not None:
@@ -236,7 +233,7 @@ def _targets(request: Request, action: AccessLog, patient: bytes) -> list[Target
 
 
 def _check_reader(request: Request, actor: Actor, target: Target) -> None:
-    match refused(request.state, actor, target):
+    match blocking_reason(request.state, actor, target):
         case None:
             return
         case "scope.erased":
@@ -247,14 +244,14 @@ def _check_reader(request: Request, actor: Actor, target: Target) -> None:
             raise Rejected("access.not_reader", "actor")
 
 
-def rests_on(  # noqa: PLR0911 - one visible match
+def basis_permits(  # noqa: PLR0911 - one visible match
     state: EntryReader, actor: Actor, target: Target, claim: Claim, at_ms: int
 ) -> bool:
     """Returns True if the basis in `claim` lets `actor` read `target` at block time `at_ms`.
 
     Other bases are ignored, even if they would permit the access.
     """
-    if refused(state, actor, target) is not None:
+    if blocking_reason(state, actor, target) is not None:
         return False
     match claim.basis:
         case "patient":
@@ -266,10 +263,10 @@ def rests_on(  # noqa: PLR0911 - one visible match
         case "author":
             if organization_owner(actor.organization) != target.author:
                 return False
-            fitting = fitting_consents(state, actor, target, claim.purpose, at_ms)
+            fitting = applicable_consents(state, actor, target, claim.purpose, at_ms)
             return author_right(state, actor, fitting, claim.purpose) is not None
         case "consent":
-            fitting = fitting_consents(state, actor, target, claim.purpose, at_ms)
+            fitting = applicable_consents(state, actor, target, claim.purpose, at_ms)
             named = [each.consent for each in deciding(fitting)]
             return permits(fitting) and claim.cited in named
         case _:
@@ -293,13 +290,17 @@ def _check_deferred(
         raise Rejected("access.not_deferrable", "deferred")
     at_ms = min(deferred.accessed_ms, request.block.timestamp_ms)
     for target in targets:
-        if refused(request.state, actor, target) not in {None, "reader.suspended", "scope.erased"}:
+        if blocking_reason(request.state, actor, target) not in {
+            None,
+            "reader.suspended",
+            "scope.erased",
+        }:
             raise Rejected("access.not_reader", "actor")
         if action.basis == "author":
-            rested = organization_owner(actor.organization) == target.author
+            permitted = organization_owner(actor.organization) == target.author
         else:
-            rested = _was_open(request.state, actor, target, action, at_ms)
-        if not rested:
+            permitted = _was_open(request.state, actor, target, action, at_ms)
+        if not permitted:
             raise Rejected("access.basis_not_in_force", "basis")
 
 
@@ -341,7 +342,7 @@ def dispute(request: Request, action: AccessDispute) -> None:
         raise Rejected("access.disputed_already", "access")
     now_ms = request.block.timestamp_ms
     home = check_registered(request.state, patient, "access").organization
-    resolver = judge_of(request.state, home, access.organization)
+    resolver = reviewer_of(request.state, home, access.organization)
     entry = DisputeEntry(request.sender, now_ms, action.note, resolver, None, None, None, None)
     DISPUTE.put(request.state, action.access, entry=entry)
     request.state.write(_open_key(action.access, entry), DISPUTE_OPEN, DisputedEntry(action.access))
@@ -350,7 +351,7 @@ def dispute(request: Request, action: AccessDispute) -> None:
 
 
 def _open_key(access: bytes, entry: DisputeEntry) -> bytes:
-    return DISPUTE_OPEN.key(judge_owner(entry.resolver), entry.disputed_ms, access)
+    return DISPUTE_OPEN.key(reviewer_owner(entry.resolver), entry.disputed_ms, access)
 
 
 def resolve(request: Request, action: AccessResolve) -> None:
@@ -360,7 +361,7 @@ def resolve(request: Request, action: AccessResolve) -> None:
     entry = DISPUTE.get(request.state, action.access)
     if access is None or entry is None:
         raise Rejected("access.not_disputed", "access")
-    if not may_judge(request, entry.resolver, access.organization):
+    if not may_review(request, entry.resolver, access.organization):
         raise Rejected("access.not_resolver", "access")
     if entry.outcome is not None:
         raise Rejected("access.resolved_already", "access")
@@ -373,4 +374,18 @@ def resolve(request: Request, action: AccessResolve) -> None:
     )
     DISPUTE.put(request.state, action.access, entry=resolved)
     request.state.write(_open_key(action.access, entry), DISPUTE_OPEN, None)
+    keep_note(request, patient, action.note)
+
+
+def introduce(request: Request, action: ReaderIntroduce) -> None:
+    """Stores the sealed name of the reader of a logged access, replacing an earlier name."""
+    access = ACCESS.get(request.state, action.access)
+    if access is None:
+        raise Rejected("access.unknown", "access")
+    if access.organization is None or access.organization != request.organization:
+        raise Rejected("reader.not_colleague", "access")
+    patient = owner_of(action.access)
+    check_open(request.state, patient, (), "access")
+    entry = ReaderEntry(access.organization, action.note, request.block.timestamp_ms)
+    READER.put(request.state, patient, access.actor, entry=entry)
     keep_note(request, patient, action.note)

@@ -11,7 +11,7 @@ from typing import Final, get_args
 
 from ledger import queries
 from ledger.access.decision import Actor, Target, decide, is_suspended
-from ledger.authority import PRIVACY_OFFICER_KINDS, judge_of, treats_patients
+from ledger.authority import PRIVACY_OFFICER_KINDS, reviewer_of, treats_patients
 from ledger.governance.succession import acting_for
 from ledger.identity.persons import same_person
 from ledger.ids import emergency_summary, grantee_of, organization_owner
@@ -38,17 +38,17 @@ def may_know_of(state: StateReader, reader: bytes, patient: bytes, at_ms: int) -
     home = acting_for(view, person.organization)
     if staff.kind in PRIVACY_OFFICER_KINDS:
         # Any treating organization handles the erasures and disputes of patients with no hospital.
-        stands_in = home is None and treats_patients(view, staff.organization)
+        substitutes = home is None and treats_patients(view, staff.organization)
         return not is_suspended(view, actor) and (
             staff.organization == home
-            or stands_in
-            or _has_to_judge(view, staff.organization, patient)
+            or substitutes
+            or _must_review(view, staff.organization, patient)
         )
-    moments = tuple(_moments(view, actor, patient))
+    record_times = tuple(_record_times(view, actor, patient))
     return any(
-        decide(view, actor, Target(patient, *group, None, moment), purpose, at_ms).permit
+        decide(view, actor, Target(patient, *group, None, recorded_ms), purpose, at_ms).permit
         for group in _groups(view, actor, patient, home or person.organization)
-        for purpose, moment in product(_PURPOSES, moments)
+        for purpose, recorded_ms in product(_PURPOSES, record_times)
     )
 
 
@@ -72,9 +72,9 @@ def _groups(
     after: tuple[bytes, bytes] | None = None
     while page := queries.categories_of(state, patient, _PAGE, after):
         for category, author, _ in page:
-            alike = category if category in named else None, author == own
-            if alike not in seen:
-                seen.add(alike)
+            group = category if category in named else None, author == own
+            if group not in seen:
+                seen.add(group)
                 yield category, author
         after = page[-1][:2]
 
@@ -91,7 +91,7 @@ def _named_categories(state: DecodedState, actor: Actor, patient: bytes) -> set[
     return named if emergency is None else named.union(emergency.categories)
 
 
-def _moments(state: EntryReader, actor: Actor, patient: bytes) -> Iterator[int | None]:
+def _record_times(state: EntryReader, actor: Actor, patient: bytes) -> Iterator[int | None]:
     """Yields the record times to test: None for a whole category, and one per consent data
     period."""
     yield None
@@ -115,14 +115,14 @@ def _own(actor: Actor) -> bytes:
     return organization_owner(actor.organization)
 
 
-def _has_to_judge(state: StateReader, member: str, patient: bytes) -> bool:
+def _must_review(state: StateReader, member: str, patient: bytes) -> bool:
     """Returns True if `member` is a regulator or may review one of the patient's emergencies."""
     view = decoded(state)
     organization = queries.organization(view, member)
     is_regulator = organization is not None and organization.role == "regulator"
     return is_regulator or any(
         entry.outcome is None
-        and judge_of(view, entry.reviewer, entry.organization) is None
+        and reviewer_of(view, entry.reviewer, entry.organization) is None
         and acting_for(view, entry.organization) != member
         and treats_patients(view, member)
         for _, entry in EMERGENCY.page(view, patient, _PAGE)

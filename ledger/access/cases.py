@@ -63,11 +63,8 @@ def cases_of(
     """Returns up to `limit` (cursor, case) pairs about the staff or patients of `member`, oldest
     first. Only cases opened from `from_ms` to before `until_ms` are included."""
     view = decoded(state)
-    prefix = CASE_HISTORY.prefix + organization_owner(member)
-    found: Iterator[tuple[bytes, Case]] = (
-        (key[len(prefix) :], _case(view, CASE_HISTORY.decode(raw)))
-        for key, raw in view.scan(prefix, prefix + max(after, time_bytes(from_ms)))
-    )
+    listed = CASE_HISTORY.scan(view, organization_owner(member), max(after, time_bytes(from_ms)))
+    found: Iterator[tuple[bytes, Case]] = ((cursor, _case(view, each)) for cursor, each in listed)
     if until_ms is not None:
         found = takewhile(lambda each: each[1].opened_ms < until_ms, found)
     return tuple(islice(found, limit))

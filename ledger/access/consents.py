@@ -1,6 +1,8 @@
 """Rules for granting and revoking consents, which is never retroactive (invariants 2 and 3 of
 docs/ledger.md)."""
 
+from msgspec.structs import replace
+
 from chain.errors import Rejected
 from ledger.identity.persons import same_person
 from ledger.identity.proxies import check_end, check_registered, check_start, require_patient
@@ -82,7 +84,7 @@ def _list(request: Request, consent: bytes) -> None:
         for each in (listed.consents if listed is not None else ())
         if not _has_ended(request, each)
     ]
-    if len(kept) >= policies(request.state).consents_in_force_max:
+    if len(kept) >= policies(request.state).active_consents_max:
         raise Rejected("consent.too_many", "consent")
     request.state.write(key, ACTIVE_CONSENTS, ConsentsEntry(tuple(sorted([*kept, consent]))))
 
@@ -106,11 +108,11 @@ def _release(
     current = CATEGORY.get(request.state, patient, key.category, key.author)
     if current is None or key.epoch > current.epoch:
         raise Rejected("key.unknown_epoch", f"{field}.epoch")
-    place = RELEASE.key(patient, key.category, key.author, key.epoch, organization)
-    if request.state.read(place, RELEASE) is not None:
+    state_key = RELEASE.key(patient, key.category, key.author, key.epoch, organization)
+    if request.state.read(state_key, RELEASE) is not None:
         raise Rejected("key.released_already", field)
     released = Release(key.sealed, None, action.consent, request.block.timestamp_ms)
-    request.state.write(place, RELEASE, released)
+    request.state.write(state_key, RELEASE, released)
 
 
 def revoke(request: Request, action: ConsentRevoke) -> None:
@@ -122,18 +124,7 @@ def revoke(request: Request, action: ConsentRevoke) -> None:
     require_patient(request, patient, "consent", entry.categories, "consent")
     if entry.revoked_ms is not None:
         raise Rejected("consent.revoked_already", "consent")
-    revoked = ConsentEntry(
-        entry.effect,
-        entry.purposes,
-        entry.categories,
-        entry.data_period,
-        entry.valid_from_ms,
-        entry.valid_until_ms,
-        entry.granted_by,
-        entry.granted_ms,
-        request.sender,
-        request.block.timestamp_ms,
-    )
+    revoked = replace(entry, revoked_by=request.sender, revoked_ms=request.block.timestamp_ms)
     CONSENT.put(request.state, action.consent, entry=revoked)
     _unlist(request, action.consent)
     if entry.effect == "permit":

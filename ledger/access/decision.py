@@ -16,7 +16,7 @@ from chain.codec import Record, Value
 from chain.types import PrincipalKind
 from ledger.authority import treats_patients
 from ledger.identity.persons import same_person
-from ledger.identity.proxies import PROXY_KINDS, covers, in_force
+from ledger.identity.proxies import PROXY_KINDS, covers, is_active
 from ledger.ids import emergency_summary, grantee_of, organization_owner, owner_of
 from ledger.records.scopes import is_erased, is_record_erased, scope_of
 from ledger.schema.care import EMERGENCY, EMERGENCY_LATEST
@@ -55,16 +55,22 @@ WHY: Final[Mapping[Why, str]] = MappingProxyType(
             "The reader's organization wrote this data and has a duty to treat, which "
             "overrides the patient's denial for the organization."
         ),
-        "consent.contradicted": "Access denied: equally specific consents conflict, and the denial takes precedence.",
+        "consent.contradicted": (
+            "Access denied: equally specific consents conflict, and the denial takes precedence."
+        ),
         "consent.denies": "Access denied by the most specific active consent.",
         "consent.permits": "Access permitted by the most specific active consent.",
         "emergency": "The reader's organization has an active emergency for this patient.",
         "nothing_permits": "Access denied: no active consent covers this record.",
         "patient": "The reader is the patient.",
         "proxy": "The reader is the patient's proxy, and the appointment covers this access.",
-        "reader.not_permitted_kind": "Access denied: only clinicians and services can read on behalf of an organization.",
+        "reader.not_permitted_kind": (
+            "Access denied: only clinicians and services can read for an organization."
+        ),
         "reader.suspended": "Access denied: the reader or the reader's organization is suspended.",
-        "reader.unknown": "Access denied: the reader is unknown or belongs to another organization.",
+        "reader.unknown": (
+            "Access denied: the reader is unknown or belongs to another organization."
+        ),
         "scope.erased": "Access denied: the content has been erased or is being erased.",
     }
 )
@@ -163,11 +169,11 @@ def decide(
     state: EntryReader, actor: Actor, target: Target, purpose: Purpose, at_ms: int
 ) -> Decision:
     """Decides whether `actor` may read `target` for `purpose` at block time `at_ms`."""
-    refusal = refused(state, actor, target)
-    if refusal is not None:
-        return Decision(False, None, None, refusal, ())
+    reason = blocking_reason(state, actor, target)
+    if reason is not None:
+        return Decision(False, None, None, reason, ())
     if actor.organization is None:
-        return _decide_own_account(state, actor, target, at_ms)
+        return _decide_for_person(state, actor, target, at_ms)
     return decide_for_staff(state, actor, target, purpose, at_ms)
 
 
@@ -176,7 +182,7 @@ def decide_for_staff(
 ) -> Decision:
     """Decides for a staff member. The caller has already checked `blocking_reason`."""
     assert actor.organization is not None, "staff reads for an organization"
-    considered = fitting_consents(state, actor, target, purpose, at_ms)
+    considered = applicable_consents(state, actor, target, purpose, at_ms)
     if organization_owner(actor.organization) == target.author:
         why = author_right(state, actor, considered, purpose)
         if why is not None:
@@ -190,11 +196,11 @@ def decide_for_staff(
     return Decision(False, None, None, _why_denied(considered), considered)
 
 
-def refused(state: EntryReader, actor: Actor, target: Target) -> Why | None:
+def blocking_reason(state: EntryReader, actor: Actor, target: Target) -> Why | None:
     """Returns the reason that rules out this reader or target on any basis, or None."""
-    refusal = refused_reader(state, actor)
-    if refusal is not None:
-        return refusal
+    reason = reader_blocking_reason(state, actor)
+    if reason is not None:
+        return reason
     if is_erased(scope_of(state, target.patient), target.category):
         return "scope.erased"
     if target.record is not None and is_record_erased(state, target.record):
@@ -202,7 +208,7 @@ def refused(state: EntryReader, actor: Actor, target: Target) -> Why | None:
     return None
 
 
-def refused_reader(state: EntryReader, actor: Actor) -> Why | None:
+def reader_blocking_reason(state: EntryReader, actor: Actor) -> Why | None:
     """Returns the reason why this reader may not read anything, or None."""
     entry = PRINCIPAL.get(state, actor.principal)
     if entry is None or (entry.kind in PROXY_KINDS) != (actor.organization is None):
@@ -228,11 +234,11 @@ def is_proxy(state: EntryReader, actor: Actor, target: Target, at_ms: int) -> bo
     """Returns True if the reader has an active proxy appointment that covers the target."""
     entry = APPOINTMENT.get(state, target.patient, actor.principal)
     return (
-        entry is not None and in_force(entry, at_ms) and covers(entry, "read", (target.category,))
+        entry is not None and is_active(entry, at_ms) and covers(entry, "read", (target.category,))
     )
 
 
-def _decide_own_account(state: EntryReader, actor: Actor, target: Target, at_ms: int) -> Decision:
+def _decide_for_person(state: EntryReader, actor: Actor, target: Target, at_ms: int) -> Decision:
     if actor.principal == target.patient:
         return Decision(True, "patient", None, "patient", ())
     if is_proxy(state, actor, target, at_ms):
@@ -240,7 +246,7 @@ def _decide_own_account(state: EntryReader, actor: Actor, target: Target, at_ms:
     return Decision(False, None, None, "nothing_permits", ())
 
 
-def fitting_consents(
+def applicable_consents(
     state: EntryReader, actor: Actor, target: Target, purpose: Purpose, at_ms: int
 ) -> tuple[Considered, ...]:
     """Returns the active consents that apply, most specific first, then denials first, then by id.
@@ -256,7 +262,7 @@ def fitting_consents(
             entry = CONSENT.get(state, consent)
             assert entry is not None, "listed consents are in the state"
             applies = patient == target.patient or entry.effect == "deny"
-            if applies and entry.in_force(at_ms) and _fits(entry, target, purpose):
+            if applies and entry.is_active(at_ms) and _fits(entry, target, purpose):
                 found.append(Considered(consent, entry.effect, _specificity(entry, clinician)))
     # The second sort is stable, so denials stay ahead of equally specific permissions. `permits`
     # and `deciding` depend on that.
@@ -301,8 +307,12 @@ def author_right(
     assert actor.organization is not None, "only organizations have staff"
     if not considered or permits(considered):
         return "author"
-    in_person = considered[0].specificity.clinician
-    if in_person or purpose not in TREATMENT or not has_duty_to_treat(state, actor.organization):
+    names_clinician = considered[0].specificity.clinician
+    if (
+        names_clinician
+        or purpose not in TREATMENT
+        or not has_duty_to_treat(state, actor.organization)
+    ):
         return None
     return "author.duty_to_treat"
 

@@ -8,9 +8,9 @@ from msgspec.structs import replace
 from chain.errors import Rejected
 from ledger.access.cases import list_case
 from ledger.authority import (
-    judge_of,
-    judge_owner,
-    may_judge,
+    may_review,
+    reviewer_of,
+    reviewer_owner,
     sender_suspended,
     treats_patients,
 )
@@ -66,7 +66,7 @@ def open_emergency(request: Request, action: EmergencyOpen) -> None:
     _check_none_open(request, patient, now_ms)
     entry = EmergencyEntry(
         request.organization,
-        judge_of(request.state, home, request.organization),
+        reviewer_of(request.state, home, request.organization),
         _recent(request, rules, now_ms) + 1,
         request.sender,
         now_ms,
@@ -93,7 +93,7 @@ def _index_unreviewed(
 ) -> None:
     """Lists an emergency under its reviewer and under its opener. None removes it from both."""
     state, opener = request.state, organization_owner(entry.organization)
-    reviewer = judge_owner(entry.reviewer)
+    reviewer = reviewer_owner(entry.reviewer)
     EMERGENCY_REVIEW.put(state, reviewer, entry.review_by_ms, emergency, entry=case)
     EMERGENCY_UNREVIEWED.put(state, opener, entry.opened_ms, emergency, entry=case)
 
@@ -146,7 +146,7 @@ def close(request: Request, action: EmergencyClose) -> None:
 def review(request: Request, action: EmergencyReview) -> None:
     """Records the review of an emergency that has ended."""
     entry = _read(request, action.emergency)
-    if not may_judge(request, entry.reviewer, entry.organization):
+    if not may_review(request, entry.reviewer, entry.organization):
         raise Rejected("emergency.not_reviewer", "emergency")
     now_ms = request.block.timestamp_ms
     if now_ms < entry.ends_ms:

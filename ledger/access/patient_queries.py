@@ -9,6 +9,8 @@ from collections.abc import Iterator
 from itertools import islice, takewhile
 from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
 from ledger.access.decision import (
     Actor,
     Decision,
@@ -19,8 +21,7 @@ from ledger.access.decision import (
     target_of,
 )
 from ledger.access.local_log import EMPTY
-from ledger.identity.moved_accesses import moved_accesses
-from ledger.ids import OWNER_BYTES, TIME_BYTES, logged_ms, organization_owner
+from ledger.ids import OWNER_BYTES, TIME_BYTES, logged_ms, organization_owner, owner_of
 from ledger.queries import members, members_since, organizations
 from ledger.records.erasure_scope import START, walk_scope
 from ledger.schema.care import (
@@ -43,6 +44,7 @@ from ledger.schema.consent import (
     LOCAL_LOG,
     PROXY_FOR,
     READER,
+    AccessedContent,
     AccessEntry,
     AppointmentEntry,
     ConsentEntry,
@@ -51,10 +53,19 @@ from ledger.schema.consent import (
     ReaderEntry,
 )
 from ledger.schema.fields import ALWAYS, Period, Purpose
+from ledger.schema.person import MOVED
 from ledger.schema.policies import policies
-from ledger.schema.record import CATEGORY, EPOCH, RELEASE, EpochEntry, ReleaseEntry
+from ledger.schema.record import (
+    CATEGORY,
+    EPOCH,
+    RECORD,
+    RECORD_VERSION,
+    RELEASE,
+    EpochEntry,
+    ReleaseEntry,
+)
 from ledger.schema.table import time_bytes
-from ledger.state import ScannedState, StateReader, decoded
+from ledger.state import DecodedState, ScannedState, StateReader, decoded
 
 _EPOCH_BYTES: Final = 4
 _FIRST_WINDOW_MS: Final = 3_600_000
@@ -154,7 +165,7 @@ def _with_moved(
 ) -> list[tuple[bytes, AccessEntry]]:
     """Merges `own` with the accesses to moved records between two positions, oldest first. An
     access to a record that was moved away and back appears once, as it was logged."""
-    moved = moved_accesses(decoded(state), patient)
+    moved = _moved_accesses(decoded(state), patient)
     found = {access: entry for access, entry in moved if low < _position(access) < high}
     found |= {access: ACCESS.decode(raw) for access, raw in own}
     return sorted(found.items(), key=lambda each: _position(each[0]))
@@ -269,7 +280,11 @@ def attestations(
         (each.id, ATTESTATION.get(view, erasure, organization_owner(each.id)))
         for each in organizations(state)
     )
-    return tuple((name, said) for name, said in found if said is not None or name in owing)
+    return tuple(
+        (name, attestation)
+        for name, attestation in found
+        if attestation is not None or name in owing
+    )
 
 
 def erased_hashes(
@@ -295,3 +310,58 @@ def is_erased(state: StateReader, digest: bytes) -> bool:
 def local_log(state: StateReader, member: str) -> LocalLogEntry:
     """Returns the committed head of an organization's local log of deferred accesses."""
     return LOCAL_LOG.get(decoded(state), organization_owner(member)) or EMPTY
+
+
+class _Moved(NamedTuple):
+    """A record's current location, and an earlier one that it had from `since_ms` on."""
+
+    record: bytes
+    now: Target
+    before: Target
+    since_ms: int
+
+
+def _moved_accesses(state: DecodedState, patient: bytes) -> Iterator[tuple[bytes, AccessEntry]]:
+    """Yields accesses to the patient's records from when they were filed under another patient.
+
+    The access log is never rewritten, so they are still listed under that patient. The entries
+    returned use the records' current ids.
+    """
+    moved = dict(_moved_to(state, patient))
+    for owner in sorted({owner_of(old) for old in moved}):
+        for access, entry in ACCESS.scan(state, owner):
+            seen = [each for old, each in moved.items() if _covers(access, entry, old, each)]
+            if seen:
+                contents = dict.fromkeys(
+                    AccessedContent(each.now.category, each.now.author) for each in seen
+                )
+                records = tuple(sorted(each.record for each in seen))
+                yield access, replace(entry, contents=tuple(contents), records=records)
+
+
+def _moved_to(state: DecodedState, patient: bytes) -> Iterator[tuple[bytes, _Moved]]:
+    """Yields (former id, move) for each move of a record that now belongs to the patient."""
+    for record, _ in MOVED.scan(state, patient):
+        now = target_of(state, record)
+        entry = MOVED.get(state, record)
+        while entry is not None:
+            before = target_of(state, entry.record)
+            first = RECORD_VERSION.get(state, entry.record, 1)
+            first = first or RECORD.get(state, entry.record)
+            assert now is not None, "the moved record is in the state"
+            assert before is not None, "the original record is in the state"
+            assert first is not None, "the original's first version is in the state"
+            yield entry.record, _Moved(record, now, before, first.timestamp_ms)
+            entry = MOVED.get(state, entry.record)
+
+
+def _covers(access: bytes, entry: AccessEntry, old: bytes, moved: _Moved) -> bool:
+    """Returns True if the access covered the record `old`, individually or through its category."""
+    if entry.records:
+        return old in entry.records
+    content = AccessedContent(moved.before.category, moved.before.author)
+    return (
+        owner_of(access) == owner_of(old)
+        and content in entry.contents
+        and moved.since_ms <= logged_ms(access)
+    )

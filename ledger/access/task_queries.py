@@ -1,16 +1,16 @@
 """Queries across patients: the open tasks of privacy officers, and accesses by staff."""
 
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from heapq import merge
 from itertools import islice, takewhile
-from typing import Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar
 
-from chain.codec import Codec, Record
+from chain.codec import Record
 from chain.types import Unsigned
-from ledger.authority import OUTSIDERS, judge_of, organization_of, treats_patients
+from ledger.authority import OUTSIDERS, organization_of, reviewer_of, treats_patients
 from ledger.governance.succession import acting_for
-from ledger.ids import OWNER_BYTES, TIME_BYTES, logged_ms, organization_owner
+from ledger.ids import TIME_BYTES, logged_ms, organization_owner
 from ledger.queries import former_members, predecessors
 from ledger.schema.care import (
     EMERGENCY,
@@ -34,7 +34,7 @@ from ledger.schema.consent import (
 )
 from ledger.schema.fields import BasisKind, Purpose
 from ledger.schema.recovery import GIVEN_KEYS, GivenKeysEntry
-from ledger.schema.table import time_bytes
+from ledger.schema.table import Table, time_bytes
 from ledger.state import DecodedState, StateReader, decoded
 
 T = TypeVar("T")
@@ -43,7 +43,7 @@ EXAMINED_MAX: Final = 10_000
 """The maximum number of accesses examined for one page."""
 
 
-class CaseOfEmergency(NamedTuple):
+class ListedEmergency(NamedTuple):
     """A listed emergency, with the cursor that continues after it."""
 
     cursor: bytes
@@ -51,7 +51,7 @@ class CaseOfEmergency(NamedTuple):
     entry: EmergencyEntry
 
 
-class CaseOfDispute(NamedTuple):
+class ListedDispute(NamedTuple):
     """A listed dispute, with the cursor that continues after it."""
 
     cursor: bytes
@@ -78,42 +78,41 @@ class AccessCount(Record, frozen=True):
 
 def reviews_due(
     state: StateReader, member: str, limit: int, after: bytes = b""
-) -> tuple[CaseOfEmergency, ...]:
+) -> tuple[ListedEmergency, ...]:
     """Returns up to `limit` emergencies that `member` must review, earliest deadline first.
     Emergencies that are still open are included."""
     view = decoded(state)
-    cursors = _cursors(view, EMERGENCY_REVIEW.prefix, _judges(view, member), after)
+    cursors = _cursors(view, EMERGENCY_REVIEW, _reviewers(view, member), after)
     found = (_emergency(view, cursor) for cursor in cursors)
     due = (
         each
         for each in found
-        if _judges_it(view, member, each.entry.reviewer, each.entry.organization)
+        if _reviews_case(view, member, each.entry.reviewer, each.entry.organization)
     )
     return tuple(islice(due, limit))
 
 
 def unreviewed_of(
     state: StateReader, member: str, limit: int, after: bytes = b""
-) -> tuple[CaseOfEmergency, ...]:
+) -> tuple[ListedEmergency, ...]:
     """Returns up to `limit` unreviewed emergencies that `member` opened, oldest first."""
     view = decoded(state)
-    prefix = EMERGENCY_UNREVIEWED.prefix + organization_owner(member)
-    found = view.scan(prefix, prefix + after if after else b"")
-    return tuple(_emergency(view, key[len(prefix) :]) for key, _ in islice(found, limit))
+    page = EMERGENCY_UNREVIEWED.page(view, organization_owner(member), limit, after)
+    return tuple(_emergency(view, cursor) for cursor, _ in page)
 
 
 def disputes_open(
     state: StateReader, member: str, limit: int, after: bytes = b""
-) -> tuple[CaseOfDispute, ...]:
+) -> tuple[ListedDispute, ...]:
     """Returns up to `limit` disputes that `member` must resolve, oldest first."""
     view = decoded(state)
 
-    def is_due(case: CaseOfDispute) -> bool:
+    def is_due(case: ListedDispute) -> bool:
         dispute = DISPUTE.get(view, case.access)
         assert dispute is not None, "the index names disputes that exist"
-        return _judges_it(view, member, dispute.resolver, case.entry.organization)
+        return _reviews_case(view, member, dispute.resolver, case.entry.organization)
 
-    cursors = _cursors(view, DISPUTE_OPEN.prefix, _judges(view, member), after)
+    cursors = _cursors(view, DISPUTE_OPEN, _reviewers(view, member), after)
     return tuple(islice(filter(is_due, (_dispute(view, cursor) for cursor in cursors)), limit))
 
 
@@ -123,8 +122,8 @@ def erasures_open(
     """Returns up to `limit` unfinished erasures for `member` as (cursor, id, entry), oldest
     first."""
     view = decoded(state)
-    cursors = _cursors(view, ERASURE_OPEN.prefix, _homes(view, member), after)
-    return tuple(islice(_indexed(view, cursors, ERASURE.key, ERASURE), limit))
+    cursors = _cursors(view, ERASURE_OPEN, _homes(view, member), after)
+    return tuple(islice(_indexed(view, cursors, ERASURE), limit))
 
 
 def holds_open(
@@ -133,8 +132,8 @@ def holds_open(
     """Returns up to `limit` active legal holds for `member` as (cursor, id, entry), oldest
     first."""
     view = decoded(state)
-    cursors = _cursors(view, HOLD_OPEN.prefix, _homes(view, member), after)
-    return tuple(islice(_indexed(view, cursors, HOLD.key, HOLD), limit))
+    cursors = _cursors(view, HOLD_OPEN, _homes(view, member), after)
+    return tuple(islice(_indexed(view, cursors, HOLD), limit))
 
 
 def given_keys(
@@ -142,26 +141,22 @@ def given_keys(
 ) -> tuple[tuple[bytes, GivenKeysEntry], ...]:
     """Returns up to `limit` (cursor, entry) pairs for the activations and recoveries that the staff
     of `member` signed from `from_ms` to before `until_ms`, oldest first."""
-    prefix = GIVEN_KEYS.prefix + organization_owner(member)
-    scanned = state.scan(prefix, prefix + max(after, time_bytes(from_ms)))
-    found = ((key[len(prefix) :], GIVEN_KEYS.decode(raw)) for key, raw in islice(scanned, limit))
+    start = max(after, time_bytes(from_ms))
+    found = GIVEN_KEYS.page(state, organization_owner(member), limit, start)
     return tuple(takewhile(lambda each: until_ms is None or each[1].given_ms < until_ms, found))
 
 
 def _indexed(
-    state: DecodedState,
-    cursors: Iterator[bytes],
-    key_of: Callable[[bytes], bytes],
-    codec: Codec[T],
+    state: DecodedState, cursors: Iterator[bytes], table: Table[T, bytes]
 ) -> Iterator[tuple[bytes, bytes, T]]:
     """Yields (cursor, id, entry) for each cursor of an index by time and id."""
     for cursor in cursors:
-        entry = state.read(key_of(cursor[TIME_BYTES:]), codec)
+        entry = table.get(state, cursor[TIME_BYTES:])
         assert entry is not None, "the index names entries that exist"
         yield cursor, cursor[TIME_BYTES:], entry
 
 
-def _stands_in(state: DecodedState, member: str) -> bool:
+def _can_substitute(state: DecodedState, member: str) -> bool:
     """Returns True if `member` can replace a patient's hospital that is accused or has left."""
     return treats_patients(state, member) or organization_of(state, member).role == "regulator"
 
@@ -169,45 +164,47 @@ def _stands_in(state: DecodedState, member: str) -> bool:
 def _homes(state: DecodedState, member: str) -> list[bytes]:
     """Returns the owner ids of the hospitals whose patients `member` is responsible for."""
     homes = [member, *predecessors(state, member)]
-    if _stands_in(state, member):
+    if _can_substitute(state, member):
         homes += predecessors(state, None)
     return [organization_owner(each) for each in dict.fromkeys(homes)]
 
 
-def _judges(state: DecodedState, member: str) -> list[bytes]:
+def _reviewers(state: DecodedState, member: str) -> list[bytes]:
     """Returns the owner ids under which cases for `member` to review may be indexed."""
-    if not _stands_in(state, member):
+    if not _can_substitute(state, member):
         return [organization_owner(member)]
-    judges = dict.fromkeys((member, *(each.organization for each in former_members(state))))
-    return [OUTSIDERS, *map(organization_owner, judges)]
+    reviewers = dict.fromkeys((member, *(each.organization for each in former_members(state))))
+    return [OUTSIDERS, *map(organization_owner, reviewers)]
 
 
-def _judges_it(state: DecodedState, member: str, judge: str | None, accused: str | None) -> bool:
+def _reviews_case(
+    state: DecodedState, member: str, reviewer: str | None, accused: str | None
+) -> bool:
     """Returns True if `member` must review a case that is indexed under one of its `_reviewers`."""
     is_accused = accused is not None and acting_for(state, accused) == member
-    return not is_accused and judge_of(state, judge, accused) in {member, None}
+    return not is_accused and reviewer_of(state, reviewer, accused) in {member, None}
 
 
 def _cursors(
-    state: DecodedState, kind: bytes, owners: list[bytes], after: bytes
+    state: DecodedState, index: Table[Any, bytes, int, bytes], owners: list[bytes], after: bytes
 ) -> Iterator[bytes]:
     """Yields the (time + id) cursors that an index has under any of `owners`, in time order."""
-    ranges = (state.scan(kind + owner, kind + owner + after if after else b"") for owner in owners)
-    yield from merge(*((key[len(kind) + OWNER_BYTES :] for key, _ in each) for each in ranges))
+    ranges = (index.scan(state, owner, after) for owner in owners)
+    yield from merge(*((cursor for cursor, _ in each) for each in ranges))
 
 
-def _emergency(state: DecodedState, cursor: bytes) -> CaseOfEmergency:
+def _emergency(state: DecodedState, cursor: bytes) -> ListedEmergency:
     emergency = cursor[TIME_BYTES:]
     entry = EMERGENCY.get(state, emergency)
     assert entry is not None, "the index names emergencies that exist"
-    return CaseOfEmergency(cursor, emergency, entry)
+    return ListedEmergency(cursor, emergency, entry)
 
 
-def _dispute(state: DecodedState, cursor: bytes) -> CaseOfDispute:
+def _dispute(state: DecodedState, cursor: bytes) -> ListedDispute:
     access = cursor[TIME_BYTES:]
     entry = ACCESS.get(state, access)
     assert entry is not None, "the index names accesses that exist"
-    return CaseOfDispute(cursor, access, entry)
+    return ListedDispute(cursor, access, entry)
 
 
 def staff_accesses(
@@ -253,7 +250,7 @@ def access_counts(page: StaffAccesses) -> tuple[AccessCount, ...]:
     counted = Counter(
         (entry.purpose, entry.basis, entry.deferred is not None) for _, entry in page.accesses
     )
-    return tuple(AccessCount(*alike, count) for alike, count in sorted(counted.items()))
+    return tuple(AccessCount(*group, count) for group, count in sorted(counted.items()))
 
 
 def lists_all_accesses(state: StateReader, member: str, from_ms: int) -> bool:

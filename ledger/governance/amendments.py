@@ -37,8 +37,8 @@ def check_change(request: Request, subject: ParametersChange, field: str) -> Non
         raise Rejected("proposal.no_change", field)
     try:
         check_parameters(proposed)
-    except InvalidMessage as refusal:
-        name = refusal.field.removeprefix("parameters.")
+    except InvalidMessage as rejection:
+        name = rejection.field.removeprefix("parameters.")
         raise Rejected("parameters.out_of_range", f"{field}.values.{name}") from None
 
 

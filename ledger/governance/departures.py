@@ -36,9 +36,9 @@ def check_departure(state: Overlay, subject: OrganizationRelease, field: str) ->
     """Rejects the removal of a validator, of a member with goods, or with an unsuitable
     successor."""
     member, here = subject.organization, f"{field}.organization"
-    seats = VALIDATOR_SET.get(state)
-    assert seats is not None, "genesis writes validators"
-    if any(each.member == member for each in seats.validators):
+    current = VALIDATOR_SET.get(state)
+    assert current is not None, "genesis writes validators"
+    if any(each.member == member for each in current.validators):
         raise Rejected("organization.has_seat", here)
     if STOCKED.get(state, member) is not None:
         raise Rejected("organization.has_goods", here)
@@ -123,8 +123,8 @@ def _signs_for(request: Request, member: str | None) -> bool:
 
 def give_inherited(request: Request, action: KeyInherited) -> None:
     """Lets a successor grant or reseal a former member's key."""
-    heir = acting_for(request.state, action.author)
-    if heir is None or heir == action.author or heir != request.organization:
+    successor = acting_for(request.state, action.author)
+    if successor is None or successor == action.author or successor != request.organization:
         raise Rejected("successor.other", "author")
     author = organization_owner(action.author)
     try:
@@ -132,5 +132,5 @@ def give_inherited(request: Request, action: KeyInherited) -> None:
             categories.release(request, action.action, author)
         else:
             recoveries.reseal(request, action.action, author)
-    except Rejected as refusal:
-        raise Rejected(refusal.code, f"action.{refusal.field}") from None
+    except Rejected as rejection:
+        raise Rejected(rejection.code, f"action.{rejection.field}") from None

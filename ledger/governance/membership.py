@@ -48,22 +48,24 @@ def announce(request: Request, action: NodeAnnounce) -> None:
     if request.principal.kind != "administrator":
         raise Rejected("node.not_administrator", "node")
     assert request.organization is not None, "administrators act for their organization"
-    member, node, said = request.organization, action.node, action.readiness.readiness
-    if said.member != member:
+    member, node, statement = request.organization, action.node, action.readiness.readiness
+    if statement.member != member:
         raise Rejected("readiness.other_member", "readiness.readiness.member")
-    if said.consensus_key != node.consensus_key:
+    if statement.consensus_key != node.consensus_key:
         raise Rejected("readiness.other_key", "readiness.readiness.consensus_key")
-    if not _is_recent(said, request.block):
+    if not _is_recent(statement, request.block):
         raise Rejected("readiness.stale", "readiness.readiness.at_ms")
     validators = _validators(request.state)
     rotates = validators.key(member) not in {None, node.consensus_key}
-    if rotates and not _is_caught_up(said, request.block):
+    if rotates and not _is_caught_up(statement, request.block):
         raise Rejected("readiness.stale", "readiness.readiness.height")
-    check_nobody_elses(request.state, member, node, "node")
+    check_node_unique(request.state, member, node, "node")
     entry = replace(organization_of(request.state, member), node=node)
     ORGANIZATION.put(request.state, member, entry=entry)
     if rotates:
-        _seat(request, _without(validators, member), Validator(member, node.consensus_key))
+        _set_validators(
+            request, _without(validators, member), Validator(member, node.consensus_key)
+        )
 
 
 def check_admissible(request: Request, member: str, field: str) -> None:
@@ -94,20 +96,23 @@ def count_ready(request: Request, subject: Subject, shown: Sequence[SignedReadin
     Stale statements do not count, nor do nodes that lack the approved or proposed rules version,
     since they would halt. Unneeded statements are rejected to keep them off the chain.
     """
-    asked, version = _asked(request.state, subject), _version_needed(request.state, subject)
+    required, version = (
+        _required_statements(request.state, subject),
+        _version_needed(request.state, subject),
+    )
     ready: dict[str, bool] = {}
     for index, signed in enumerate(shown):
-        said, field = signed.readiness, f"readiness[{index}].readiness"
-        if said.member not in asked:
+        statement, field = signed.readiness, f"readiness[{index}].readiness"
+        if statement.member not in required:
             raise Rejected("readiness.other_member", f"{field}.member")
-        if said.consensus_key != asked[said.member]:
+        if statement.consensus_key != required[statement.member]:
             raise Rejected("readiness.other_key", f"{field}.consensus_key")
-        if said.member in ready:
+        if statement.member in ready:
             raise Rejected("readiness.repeated", f"{field}.member")
-        ready[said.member] = (
-            _is_recent(said, request.block)
-            and _is_caught_up(said, request.block)
-            and said.rules_version >= version
+        ready[statement.member] = (
+            _is_recent(statement, request.block)
+            and _is_caught_up(statement, request.block)
+            and statement.rules_version >= version
         )
     return sum(ready.values())
 
@@ -118,8 +123,8 @@ def admit(request: Request, subject: ValidatorAdmit, ready: int) -> None:
     assert node is not None, "check_admissible"
     if not ready:
         raise Rejected("validator.not_ready", "readiness")
-    seats = _validators(request.state).validators
-    _seat(request, seats, Validator(subject.organization, node.consensus_key))
+    current = _validators(request.state).validators
+    _set_validators(request, current, Validator(subject.organization, node.consensus_key))
 
 
 def remove(request: Request, subject: ValidatorRemove, ready: int) -> None:
@@ -127,7 +132,7 @@ def remove(request: Request, subject: ValidatorRemove, ready: int) -> None:
     remaining = _without(_validators(request.state), subject.organization)
     if not subject.forced and ready < quorum(len(remaining)):
         raise Rejected("validator.not_ready", "readiness")
-    _seat(request, remaining)
+    _set_validators(request, remaining)
 
 
 def check_upgraded(request: Request, subject: RulesActivate, ready: int) -> None:
@@ -144,7 +149,7 @@ def _version_needed(state: EntryReader, subject: Subject) -> int:
     return parameters_in(state).rules_version if pending is None else pending.version
 
 
-def _asked(state: EntryReader, subject: Subject) -> Mapping[str, bytes]:
+def _required_statements(state: EntryReader, subject: Subject) -> Mapping[str, bytes]:
     """Returns the members whose readiness statements `subject` needs, with their consensus keys."""
     match subject:
         case ValidatorAdmit():
@@ -160,15 +165,15 @@ def _asked(state: EntryReader, subject: Subject) -> Mapping[str, bytes]:
             return {}
 
 
-def _is_recent(said: Readiness, block: BlockContext) -> bool:
-    return abs(block.timestamp_ms - said.at_ms) <= READY_MS_MAX
+def _is_recent(statement: Readiness, block: BlockContext) -> bool:
+    return abs(block.timestamp_ms - statement.at_ms) <= READY_MS_MAX
 
 
-def _is_caught_up(said: Readiness, block: BlockContext) -> bool:
-    return block.height - READY_HEIGHTS_MAX <= said.height <= block.height
+def _is_caught_up(statement: Readiness, block: BlockContext) -> bool:
+    return block.height - READY_HEIGHTS_MAX <= statement.height <= block.height
 
 
-def check_nobody_elses(state: EntryScanner, member: str, node: NodeEntry, field: str) -> None:
+def check_node_unique(state: EntryScanner, member: str, node: NodeEntry, field: str) -> None:
     """Rejects a key or certificate that another member's node uses. This covers the validator set
     too, since validators vote with their nodes' keys."""
     for _, other in state.scan(ORGANIZATION.prefix, ORGANIZATION):
@@ -191,6 +196,6 @@ def _without(validators: ValidatorSet, member: str) -> tuple[Validator, ...]:
     return tuple(each for each in validators if each.member != member)
 
 
-def _seat(request: Request, seats: Sequence[Validator], *more: Validator) -> None:
-    validators = ValidatorSet((*seats, *more)).validators
+def _set_validators(request: Request, current: Sequence[Validator], *more: Validator) -> None:
+    validators = ValidatorSet((*current, *more)).validators
     VALIDATOR_SET.put(request.state, entry=Validators(validators))

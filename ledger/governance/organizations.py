@@ -2,7 +2,7 @@
 
 from chain.errors import Rejected
 from chain.genesis import MEMBERS_MAX, Member
-from ledger.governance.membership import check_nobody_elses
+from ledger.governance.membership import check_node_unique
 from ledger.identity.principals import STAFF_KINDS, check_new
 from ledger.ids import organization_owner
 from ledger.schema.identity import (
@@ -38,7 +38,7 @@ def check_admissible(state: Overlay, member: Member, field: str) -> None:
     """Runs `check_joining`, plus the cross-member checks that `check_genesis` does for founders."""
     check_joining(state, member, field)
     if member.node is not None:
-        check_nobody_elses(state, member.id, member.node, f"{field}.node")
+        check_node_unique(state, member.id, member.node, f"{field}.node")
     if sum(1 for _ in state.scan(OWNER.prefix, OWNER)) >= MEMBERS_MAX:
         raise Rejected("organization.too_many", field)
 

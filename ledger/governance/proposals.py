@@ -7,7 +7,8 @@ been suspended no longer counts.
 
 from typing import Any, assert_never
 
-from chain.codec import Codec
+from msgspec.structs import replace
+
 from chain.errors import Rejected
 from ledger.authority import is_organization_suspended
 from ledger.governance import amendments, departures, membership, organizations
@@ -36,12 +37,13 @@ from ledger.schema.consortium import (
 from ledger.schema.identity import ORGANIZATION, OWNER, SUSPENSION, SuspensionEntry
 from ledger.schema.policies import VotingRules, voting_rules
 from ledger.schema.succession import ADMISSION, FORMER_MEMBER, AdmissionEntry
+from ledger.schema.table import Table
 from ledger.state import EntryScanner
 
 
 def open_proposal(request: Request, action: ProposalOpen) -> None:
     """Opens a proposal if it would change something and enough members are eligible to vote."""
-    member = _administrated(request)
+    member = _require_administrator(request)
     if PROPOSAL.get(request.state, action.proposal) is not None:
         raise Rejected("proposal.exists", "proposal")
     _check_subject(request, action.subject, "subject")
@@ -63,7 +65,7 @@ def open_proposal(request: Request, action: ProposalOpen) -> None:
 def vote(request: Request, action: ProposalVote) -> None:
     """Records a vote, and applies the proposal if it reaches the threshold. A deciding vote that
     lacks required readiness statements is rejected and can be cast again."""
-    member = _administrated(request)
+    member = _require_administrator(request)
     entry = PROPOSAL.get(request.state, action.proposal)
     if entry is None:
         raise Rejected("proposal.unknown", "proposal")
@@ -85,16 +87,8 @@ def vote(request: Request, action: ProposalVote) -> None:
     if status == "open":
         return
     if status == "enacted":
-        _enact(request, action.proposal, entry.subject, ready)
-    decided = ProposalEntry(
-        entry.subject,
-        entry.organization,
-        entry.opened_by,
-        entry.opened_ms,
-        entry.expires_ms,
-        status,
-        now_ms,
-    )
+        _apply(request, action.proposal, entry.subject, ready)
+    decided = replace(entry, status=status, decided_ms=now_ms)
     PROPOSAL.put(request.state, action.proposal, entry=decided)
 
 
@@ -103,7 +97,7 @@ def count_votes(
 ) -> Count:
     """Counts the votes on a proposal, excluding suspended members and the member concerned."""
     members = _members(state)
-    barred = set(_last_parts(state, SUSPENSION.prefix, SUSPENSION))
+    barred = set(_ids(state, SUSPENSION))
     if (member := _abstainer(subject, len(members))) is not None:
         barred.add(organization_owner(member))
     cast = state.scan(VOTE.prefix_for(proposal), VOTE)
@@ -113,8 +107,8 @@ def count_votes(
 
 def _members(state: EntryScanner) -> list[bytes]:
     """Returns the owner ids of the current members."""
-    former = set(_last_parts(state, FORMER_MEMBER.prefix, FORMER_MEMBER))
-    known = _last_parts(state, OWNER.prefix, OWNER)
+    former = set(_ids(state, FORMER_MEMBER))
+    known = _ids(state, OWNER)
     return [each for each in known if each not in former]
 
 
@@ -141,11 +135,11 @@ def _check_successor_agrees(request: Request, proposal: bytes, subject: Subject)
         raise Rejected("successor.not_agreed", "proposal")
 
 
-def _last_parts(state: EntryScanner, prefix: bytes, codec: Codec[Any]) -> list[bytes]:
-    return [key[len(prefix) :] for key, _ in state.scan(prefix, codec)]
+def _ids(state: EntryScanner, table: Table[Any, bytes]) -> list[bytes]:
+    return [key[len(table.prefix) :] for key, _ in state.scan(table.prefix, table)]
 
 
-def _administrated(request: Request) -> str:
+def _require_administrator(request: Request) -> str:
     """Returns the sender's organization. Raises `Rejected` unless the sender is an
     administrator."""
     if request.principal.kind != "administrator":
@@ -191,7 +185,7 @@ def _check_changes(changes: bool, field: str) -> None:  # noqa: FBT001 - the who
         raise Rejected("proposal.no_change", field)
 
 
-def _enact(request: Request, proposal: bytes, subject: Subject, ready: int) -> None:
+def _apply(request: Request, proposal: bytes, subject: Subject, ready: int) -> None:
     match subject:
         case OrganizationAdmit():
             organizations.add_member(request.state, subject.card)

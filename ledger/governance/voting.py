@@ -16,13 +16,13 @@ class Count(NamedTuple):
 
     voters: int
     needed: int
-    in_favour: int
+    in_favor: int
     against: int
 
     @property
     def status(self) -> ProposalStatus:
         """The proposal's status. It is declined once too few voters remain to reach `needed`."""
-        if self.in_favour >= self.needed:
+        if self.in_favor >= self.needed:
             return "enacted"
         return "declined" if self.voters - self.against < self.needed else "open"
 

@@ -50,15 +50,15 @@ def changed_ms(state: EntryReader, person: bytes) -> int:
     return 0 if change is None else change.changed_ms
 
 
-def is_released(state: EntryReader, place: bytes, reader: bytes) -> bool:
+def is_released(state: EntryReader, state_key: bytes, reader: bytes) -> bool:
     """Returns True if a key grant exists under `state_key` for the reader's current key."""
-    release = state.read(place, RELEASE)
+    release = state.read(state_key, RELEASE)
     return release is not None and release.released_ms > changed_ms(state, reader)
 
 
-def write_release(request: Request, patient: bytes, place: bytes, entry: ReleaseEntry) -> None:
+def write_release(request: Request, patient: bytes, state_key: bytes, entry: ReleaseEntry) -> None:
     """Writes a key grant. A replaced grant is kept as a note, so that an erasure still finds it."""
-    replaced = request.state.read(place, RELEASE)
+    replaced = request.state.read(state_key, RELEASE)
     if replaced is not None:
         keep_note(request, patient, replaced.sealed)
-    request.state.write(place, RELEASE, entry)
+    request.state.write(state_key, RELEASE, entry)

@@ -10,7 +10,7 @@ from typing import Final
 
 from chain.errors import Rejected
 from ledger.authority import organization_of
-from ledger.identity.principals import add_staff, check_lasting
+from ledger.identity.principals import add_staff, check_not_leased
 from ledger.request import Request
 from ledger.schema.identity import (
     DELEGATION,
@@ -30,7 +30,7 @@ def delegate(request: Request, action: LeaseDelegate) -> None:
     """Sets the kinds of staff that a service may lease keys to."""
     if request.principal.kind != "administrator":
         raise Rejected("principal.not_administrator", "service")
-    check_lasting(request, "service")
+    check_not_leased(request, "service")
     service = PRINCIPAL.get(request.state, action.service)
     if service is None or (service.kind, service.organization) != ("service", request.organization):
         raise Rejected("lease.not_own_service", "service")

@@ -13,7 +13,7 @@ from ledger.schema.identity import (
     SIGNING_KEYS_MAX,
     STAFF,
     KeyRotate,
-    PrincipalEnrol,
+    PrincipalEnroll,
     PrincipalEntry,
     StaffEntry,
     ValidKey,
@@ -24,12 +24,12 @@ STAFF_KINDS: Final = ("administrator", "clinician", "device", "service", "audito
 """The kinds of principal that act for their organization."""
 
 
-def enrol(request: Request, action: PrincipalEnrol) -> None:
+def enroll(request: Request, action: PrincipalEnroll) -> None:
     """Adds a principal to the administrator's organization."""
     if request.principal.kind != "administrator":
         raise Rejected("principal.not_administrator", "principal")
     if action.kind == "administrator":
-        check_lasting(request, "kind")
+        check_not_leased(request, "kind")
     entry = PrincipalEntry(
         request.principal.organization,
         action.kind,
@@ -47,7 +47,7 @@ def add_staff(state: Overlay, principal: bytes, entry: PrincipalEntry) -> None:
     state.write(listed, STAFF, StaffEntry(entry.kind))
 
 
-def check_lasting(request: Request, field: str) -> None:
+def check_not_leased(request: Request, field: str) -> None:
     """Rejects a sender with a leased key, who could otherwise extend their privileges beyond the
     lease or lock out the administrators who can end it."""
     if request.principal.leased:
@@ -78,7 +78,7 @@ def rotate(request: Request, action: KeyRotate) -> None:
     if action.signing_key is not None:
         if action.principal == request.sender:
             request.require_proof(action.principal, action.signing_key, "signing_key")
-        signing_keys = _succeeded(
+        signing_keys = _rotated_keys(
             signing_keys, action.signing_key, request.block.timestamp_ms, action.overlap_ms
         )
     encryption_key = action.encryption_key or entry.encryption_key
@@ -112,10 +112,10 @@ def _check_administrator_of(request: Request, principal: bytes, entry: Principal
     # With the key of a leasing service, a leased administrator could renew their lease forever.
     leases = DELEGATION.get(request.state, principal) is not None
     if entry.kind == "administrator" or leases:
-        check_lasting(request, "principal")
+        check_not_leased(request, "principal")
 
 
-def _succeeded(
+def _rotated_keys(
     keys: tuple[ValidKey, ...], new: bytes, now_ms: int, overlap_ms: int
 ) -> tuple[ValidKey, ...]:
     """Returns the unexpired `keys`, capped at the end of the overlap, followed by `new`."""

@@ -3,6 +3,8 @@ docs/ledger.md)."""
 
 from typing import Final
 
+from msgspec.structs import replace
+
 from chain.errors import Rejected
 from chain.types import PrincipalKind
 from ledger.identity.principals import check_new
@@ -16,7 +18,7 @@ from ledger.schema.consent import (
     ProxyKeys,
     ProxyRevoke,
 )
-from ledger.schema.fields import Categories, Power
+from ledger.schema.fields import Categories, Permission
 from ledger.schema.identity import PRINCIPAL, PrincipalEntry, ValidKey
 from ledger.state import EntryReader
 
@@ -33,7 +35,7 @@ def appoint(request: Request, action: ProxyAppoint) -> None:
     now_ms = request.block.timestamp_ms
     start_ms = check_start(request, action.valid_from_ms, "valid_from_ms")
     check_end(start_ms, action.valid_until_ms, "valid_until_ms")
-    _check_consenting(request, action.proxy, action.keys)
+    _require_cosignature(request, action.proxy, action.keys)
     entry = AppointmentEntry(
         action.powers,
         action.categories,
@@ -63,7 +65,7 @@ def check_end(start_ms: int, valid_until_ms: int | None, field: str) -> None:
         raise Rejected("validity.ended", field)
 
 
-def _check_consenting(request: Request, proxy: bytes, keys: ProxyKeys | None) -> None:
+def _require_cosignature(request: Request, proxy: bytes, keys: ProxyKeys | None) -> None:
     """Requires the proxy's co-signature, and adds the principal if the proxy is new."""
     if keys is None:
         entry = PRINCIPAL.get(request.state, proxy)
@@ -86,20 +88,16 @@ def revoke(request: Request, action: ProxyRevoke) -> None:
     entry = APPOINTMENT.get(request.state, action.patient, action.proxy)
     if entry is None or entry.revoked_ms is not None:
         raise Rejected("proxy.not_appointed", "proxy")
-    ended = AppointmentEntry(
-        entry.powers,
-        entry.categories,
-        entry.valid_from_ms,
-        entry.valid_until_ms,
-        entry.guardian,
-        entry.appointed_ms,
-        request.block.timestamp_ms,
-    )
+    ended = replace(entry, revoked_ms=request.block.timestamp_ms)
     APPOINTMENT.put(request.state, action.patient, action.proxy, entry=ended)
 
 
 def require_patient(
-    request: Request, patient: bytes, power: Power, categories: Categories | None, field: str
+    request: Request,
+    patient: bytes,
+    permission: Permission,
+    categories: Categories | None,
+    field: str,
 ) -> None:
     """Requires the sender to be `patient`, or a proxy with `permission` for `categories`.
 
@@ -112,21 +110,21 @@ def require_patient(
     entry = APPOINTMENT.get(request.state, patient, request.sender)
     if entry is None:
         raise Rejected("patient.not_sender", field)
-    if not in_force(entry, request.block.timestamp_ms):
+    if not is_active(entry, request.block.timestamp_ms):
         raise Rejected("proxy.not_appointed", field)
-    if not covers(entry, power, categories):
+    if not covers(entry, permission, categories):
         raise Rejected("proxy.beyond_scope", field)
 
 
-def in_force(entry: AppointmentEntry, at_ms: int) -> bool:
+def is_active(entry: AppointmentEntry, at_ms: int) -> bool:
     """Returns True if the appointment is active at block time `at_ms`."""
     ended = entry.valid_until_ms is not None and entry.valid_until_ms <= at_ms
     return entry.revoked_ms is None and entry.valid_from_ms <= at_ms and not ended
 
 
-def covers(entry: AppointmentEntry, power: Power, categories: Categories | None) -> bool:
+def covers(entry: AppointmentEntry, permission: Permission, categories: Categories | None) -> bool:
     """Returns True if the appointment grants `permission` for all of `categories`."""
-    if power not in entry.powers:
+    if permission not in entry.powers:
         return False
     if categories is None or not entry.categories:
         return True

@@ -10,11 +10,11 @@ from typing import Final
 from msgspec.structs import replace
 
 from chain.errors import Rejected
-from ledger.authority import may_judge
+from ledger.authority import may_review
 from ledger.governance.succession import acting_for
 from ledger.identity import key_changes
 from ledger.identity.patients import REGISTRAR_KINDS
-from ledger.identity.proxies import check_registered, in_force
+from ledger.identity.proxies import check_registered, is_active
 from ledger.ids import organization_owner
 from ledger.queries import predecessors
 from ledger.records.categories import RELEASER_KINDS
@@ -116,7 +116,7 @@ def cancel(request: Request, action: RecoveryCancel) -> None:
 def may_object(state: EntryReader, patient: bytes, person: bytes, at_ms: int) -> bool:
     """Returns True if `person` is the patient or one of their guardians."""
     entry = APPOINTMENT.get(state, patient, person)
-    return person == patient or (entry is not None and entry.guardian and in_force(entry, at_ms))
+    return person == patient or (entry is not None and entry.guardian and is_active(entry, at_ms))
 
 
 def overrule(request: Request, action: RecoveryOverrule) -> None:
@@ -125,7 +125,7 @@ def overrule(request: Request, action: RecoveryOverrule) -> None:
     entry = RECOVERY.get(request.state, action.patient)
     if entry is None or entry.status != "objected":
         raise Rejected("recovery.not_objected", "patient")
-    if not may_judge(request, None, entry.organization):
+    if not may_review(request, None, entry.organization):
         raise Rejected("recovery.not_judge", "patient")
     _check_same(entry, action.signing_key)
     assert entry.ended_ms is not None, "an objection has a timestamp"
@@ -167,21 +167,18 @@ def reseal(request: Request, action: KeyReseal, predecessor: bytes | None = None
         raise Rejected("key.unknown_epoch", "epoch")
     if not 0 < action.changed_ms == key_changes.changed_ms(request.state, patient):
         raise Rejected("key.not_present", "changed_ms")
-    place = RELEASE.key(patient, action.category, author, action.epoch, patient)
-    if key_changes.is_released(request.state, place, patient):
+    state_key = RELEASE.key(patient, action.category, author, action.epoch, patient)
+    if key_changes.is_released(request.state, state_key, patient):
         raise Rejected("key.released_already", "epoch")
     entry = ReleaseEntry(action.sealed, None, None, request.block.timestamp_ms)
-    key_changes.write_release(request, patient, place, entry)
+    key_changes.write_release(request, patient, state_key, entry)
 
 
 def due(state: StateReader, member: str, at_ms: int, limit: int) -> tuple[WaitingEntry, ...]:
     """Returns up to `limit` recoveries of a hospital and its predecessors that are due at
     `at_ms`."""
     ranges = (
-        (
-            RECOVERY_WAITING.decode(raw)
-            for _, raw in state.scan(RECOVERY_WAITING.prefix_for(organization_owner(each)))
-        )
+        (entry for _, entry in RECOVERY_WAITING.scan(state, organization_owner(each)))
         for each in (member, *predecessors(state, member))
     )
     waiting = islice(merge(*ranges, key=lambda each: each.due_ms), limit)

@@ -6,6 +6,8 @@ and therefore which category contains care plans.
 
 from typing import Final
 
+from msgspec.structs import replace
+
 from chain.errors import Rejected
 from ledger.identity.proxies import check_registered, require_patient
 from ledger.ids import owner_of
@@ -80,16 +82,12 @@ def respond(request: Request, action: CarePlanRespond) -> None:
     require_patient(request, patient, "care", None, "plan")
     if action.version != entry.version:
         raise Rejected("careplan.version_out_of_order", "version")
-    answered = CarePlanEntry(
-        entry.version,
-        entry.organization,
-        entry.proposed_by,
-        entry.proposed_ms,
-        entry.document,
-        action.answer,
-        request.sender,
-        request.block.timestamp_ms,
-        action.note,
+    answered = replace(
+        entry,
+        answer=action.answer,
+        answered_by=request.sender,
+        answered_ms=request.block.timestamp_ms,
+        note=action.note,
     )
     CARE_PLAN.put(request.state, action.plan, entry=answered)
     keep_note(request, patient, action.note)

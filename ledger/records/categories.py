@@ -5,7 +5,7 @@ from typing import Final
 
 from chain.errors import Rejected
 from chain.types import PrincipalKind
-from ledger.access.accesses import rests_on
+from ledger.access.accesses import basis_permits
 from ledger.access.decision import Actor, Target, target_of
 from ledger.identity import key_changes
 from ledger.identity.patients import FIRST_EPOCH, check_owner
@@ -65,15 +65,15 @@ def rotate(request: Request, action: CategoryRotate) -> None:
         _keep_first(request, action, current)
     request.state.write(key, CATEGORY, CategoryEntry(action.epoch, action.seals))
     entry = EpochEntry(request.block.timestamp_ms, action.seals)
-    place = EPOCH.key(action.owner, action.category, request.author, action.epoch)
-    request.state.write(place, EPOCH, entry)
+    state_key = EPOCH.key(action.owner, action.category, request.author, action.epoch)
+    request.state.write(state_key, EPOCH, entry)
 
 
 def _keep_first(request: Request, action: CategoryRotate, current: CategoryEntry) -> None:
     """Writes the entry for epoch 0 if it is missing, so that its seals survive the rotation."""
-    place = EPOCH.key(action.owner, action.category, request.author, FIRST_EPOCH)
-    if request.state.read(place, EPOCH) is None:
-        request.state.write(place, EPOCH, EpochEntry(0, current.seals))
+    state_key = EPOCH.key(action.owner, action.category, request.author, FIRST_EPOCH)
+    if request.state.read(state_key, EPOCH) is None:
+        request.state.write(state_key, EPOCH, EpochEntry(0, current.seals))
 
 
 def release(request: Request, action: KeyRelease, predecessor: bytes | None = None) -> None:
@@ -92,21 +92,23 @@ def release(request: Request, action: KeyRelease, predecessor: bytes | None = No
     current = CATEGORY.get(request.state, patient, action.category, author)
     if current is None or action.epoch > current.epoch:
         raise Rejected("key.unknown_epoch", "epoch")
-    if not _still_rests(request, action, author, access):
+    if not _basis_still_permits(request, action, author, access):
         raise Rejected("access.basis_not_in_force", "access")
     reader = access.actor
     if access.organization is not None:
         reader = organization_owner(access.organization)
-    place = RELEASE.key(patient, action.category, author, action.epoch, reader)
-    if key_changes.is_released(request.state, place, reader):
+    state_key = RELEASE.key(patient, action.category, author, action.epoch, reader)
+    if key_changes.is_released(request.state, state_key, reader):
         raise Rejected("key.released_already", "access")
     entry = ReleaseEntry(action.sealed, action.access, None, request.block.timestamp_ms)
-    key_changes.write_release(request, patient, place, entry)
+    key_changes.write_release(request, patient, state_key, entry)
     if access.basis == "proxy":
         key_changes.record_holder(request, reader, patient)
 
 
-def _still_rests(request: Request, action: KeyRelease, author: bytes, access: AccessEntry) -> bool:
+def _basis_still_permits(
+    request: Request, action: KeyRelease, author: bytes, access: AccessEntry
+) -> bool:
     """Returns True if the cited basis still lets the reader see something under this key."""
     targets = [Target(owner_of(action.access), action.category, author, None, None)]
     if access.records:
@@ -117,7 +119,7 @@ def _still_rests(request: Request, action: KeyRelease, author: bytes, access: Ac
             if each is not None and (each.category, each.author) == (action.category, author)
         ]
     return any(
-        rests_on(
+        basis_permits(
             request.state,
             Actor(access.actor, access.organization),
             target,

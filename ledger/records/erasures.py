@@ -6,10 +6,12 @@ its scope and writes a tombstone for every hash in it. Each member then attests 
 
 from typing import Final
 
+from msgspec.structs import replace
+
 from chain.errors import Rejected
 from ledger.access.cases import list_case
 from ledger.access.decision import target_of
-from ledger.authority import is_steward, organization_of
+from ledger.authority import is_data_controller, organization_of
 from ledger.identity.proxies import check_registered, require_patient
 from ledger.ids import organization_owner, owner_of
 from ledger.records.erasure_scope import START, Found, walk_scope
@@ -45,7 +47,7 @@ STEP_ENTRIES_MAX: Final = 256
 ATTESTER_KINDS: Final = ("administrator", "service")
 
 
-def ask(request: Request, action: ErasureRequest) -> None:
+def request_erasure(request: Request, action: ErasureRequest) -> None:
     """Records an erasure request, unless a legal hold covers the data."""
     patient = owner_of(action.erasure)
     category = action.category
@@ -92,14 +94,14 @@ def approve(request: Request, action: ErasureApprove) -> None:
     if entry is None:
         raise Rejected("erasure.unknown", "erasure")
     home = check_registered(request.state, owner_of(action.erasure), "erasure").organization
-    if not is_steward(request, home) or request.organization is None:
+    if not is_data_controller(request, home) or request.organization is None:
         raise Rejected("erasure.not_approver", "erasure")
     if entry.status == "requested":
         entry = _begin(request, action.erasure, entry)
     if entry.status == "examining":
         entry = _examine(request, action.erasure, entry)
     elif entry.status == "burying":
-        entry = _bury(request, action.erasure, entry)
+        entry = _write_tombstones(request, action.erasure, entry)
     else:
         raise Rejected("erasure.not_pending", "erasure")
     ERASURE.put(request.state, action.erasure, entry=entry)
@@ -161,7 +163,7 @@ def _refuse(request: Request, erasure: bytes, entry: ErasureEntry) -> ErasureEnt
     return _moved(request, entry, "refused", START)
 
 
-def _bury(request: Request, erasure: bytes, entry: ErasureEntry) -> ErasureEntry:
+def _write_tombstones(request: Request, erasure: bytes, entry: ErasureEntry) -> ErasureEntry:
     """Writes tombstones, up to the limits of one step."""
     walk, hashes = entry.walk, entry.hashes
     for seen, found in enumerate(walk_scope(request.state, erasure, entry, walk), start=1):
@@ -178,16 +180,9 @@ def _moved(
     request: Request, entry: ErasureEntry, status: ErasureStatus, walk: Walk, hashes: int = 0
 ) -> ErasureEntry:
     ended = request.block.timestamp_ms if status in {"erased", "refused"} else None
-    return ErasureEntry(
-        entry.category,
-        entry.record,
-        entry.requested_by,
-        entry.requested_ms,
-        status,
-        entry.approved_by or request.organization,
-        walk,
-        hashes,
-        ended,
+    approver = entry.approved_by or request.organization
+    return replace(
+        entry, status=status, approved_by=approver, walk=walk, hashes=hashes, ended_ms=ended
     )
 
 

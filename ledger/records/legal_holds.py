@@ -1,7 +1,9 @@
 """Rules for legal holds, which prevent erasures."""
 
+from msgspec.structs import replace
+
 from chain.errors import Rejected
-from ledger.authority import is_steward
+from ledger.authority import is_data_controller
 from ledger.governance.succession import acting_for
 from ledger.identity.proxies import check_registered
 from ledger.ids import organization_owner, owner_of
@@ -10,9 +12,9 @@ from ledger.records.scopes import check_open
 from ledger.request import Request
 from ledger.schema.care import (
     ACTIVE_HOLDS,
+    ACTIVE_HOLDS_MAX,
     HOLD,
     HOLD_OPEN,
-    HOLDS_IN_FORCE_MAX,
     CaseEntry,
     HeldScope,
     HoldEntry,
@@ -27,14 +29,14 @@ def place(request: Request, action: HoldPlace) -> None:
     """Protects a category, or all of a patient's data, from erasure."""
     patient = owner_of(action.hold)
     home = check_registered(request.state, patient, "hold").organization
-    if not is_steward(request, home) or request.organization is None:
+    if not is_data_controller(request, home) or request.organization is None:
         raise Rejected("hold.not_permitted", "hold")
     categories = () if action.category is None else (action.category,)
     check_open(request.state, patient, categories, "category")
     if HOLD.get(request.state, action.hold) is not None:
         raise Rejected("hold.exists", "hold")
     listed = holds_on(request.state, patient)
-    if len(listed) >= HOLDS_IN_FORCE_MAX:
+    if len(listed) >= ACTIVE_HOLDS_MAX:
         raise Rejected("hold.too_many", "hold")
     now_ms = request.block.timestamp_ms
     entry = HoldEntry(
@@ -57,20 +59,12 @@ def release(request: Request, action: HoldRelease) -> None:
     if acting_for(request.state, placer) is None:
         # The organization left without a successor, so the patient's data controller decides.
         placer = check_registered(request.state, owner_of(action.hold), "hold").organization
-    if not is_steward(request, placer):
+    if not is_data_controller(request, placer):
         raise Rejected("hold.not_permitted", "hold")
     if entry.released_ms is not None:
         raise Rejected("hold.released_already", "hold")
     now_ms = request.block.timestamp_ms
-    released = HoldEntry(
-        entry.category,
-        entry.organization,
-        entry.placed_by,
-        entry.placed_ms,
-        entry.note,
-        request.sender,
-        now_ms,
-    )
+    released = replace(entry, released_by=request.sender, released_ms=now_ms)
     HOLD.put(request.state, action.hold, entry=released)
     patient = owner_of(action.hold)
     held = tuple(each for each in holds_on(request.state, patient) if each.hold != action.hold)

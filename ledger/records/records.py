@@ -38,13 +38,13 @@ def amend(request: Request, action: RecordAmend) -> None:
     _check_writer(request)
     current = _current(request, action)
     content = _content(request, action)
-    _succeed(request, action.record, current, content)
+    _add_version(request, action.record, current, content)
 
 
 def retract(request: Request, action: RecordRetract) -> None:
     """Adds a final version that marks the record as entered in error."""
     _check_writer(request)
-    _succeed(request, action.record, _current(request, action), None)
+    _add_version(request, action.record, _current(request, action), None)
 
 
 def _check_writer(request: Request) -> None:
@@ -105,7 +105,7 @@ def _check_epoch(request: Request, owner: bytes, action: RecordPut | RecordAmend
     check_fresh(request.state, owner, action.category, author, action.epoch, now_ms)
 
 
-def _succeed(
+def _add_version(
     request: Request, record: bytes, current: RecordEntry, content: RecordContent | None
 ) -> None:
     """Archives `current` and replaces it with the next version."""

@@ -161,7 +161,7 @@ CareAction: TypeAlias = (
 )
 
 
-HOLDS_IN_FORCE_MAX: Final = 64
+ACTIVE_HOLDS_MAX: Final = 64
 """The maximum number of active legal holds on one patient."""
 
 
@@ -293,7 +293,7 @@ class HeldScope(Record, frozen=True):
 class HoldsEntry(Record, frozen=True):
     """The active legal holds on a patient."""
 
-    holds: Annotated[tuple[HeldScope, ...], Meta(max_length=HOLDS_IN_FORCE_MAX)]
+    holds: Annotated[tuple[HeldScope, ...], Meta(max_length=ACTIVE_HOLDS_MAX)]
 
 
 EMERGENCY: Final = Table("emergency/", EmergencyEntry, binary("emergency"))

@@ -29,7 +29,7 @@ from ledger.schema.fields import (
     Effect,
     Outcome,
     Period,
-    Power,
+    Permission,
     Purpose,
     Purposes,
     StandingKey,
@@ -60,7 +60,7 @@ class ProxyAppoint(Record, frozen=True, tag="proxy.appoint"):
 
     proxy: PrincipalId
     keys: ProxyKeys | None
-    powers: Annotated[tuple[Power, ...], Meta(min_length=1, max_length=4)]
+    powers: Annotated[tuple[Permission, ...], Meta(min_length=1, max_length=4)]
     categories: Categories
     valid_from_ms: Milliseconds | None
     valid_until_ms: Milliseconds | None
@@ -200,14 +200,14 @@ ConsentAction: TypeAlias = (
 )
 
 
-CONSENTS_IN_FORCE_MAX: Final = 256
+ACTIVE_CONSENTS_MAX: Final = 256
 """The upper limit of the policy `active_consents_max`."""
 
 
 class AppointmentEntry(Record, frozen=True):
     """A proxy appointment, active from `valid_from_ms` until it expires or is revoked."""
 
-    powers: tuple[Power, ...]
+    powers: tuple[Permission, ...]
     categories: Categories
     valid_from_ms: Milliseconds
     valid_until_ms: Milliseconds | None
@@ -236,7 +236,7 @@ class ConsentEntry(Record, frozen=True):
     revoked_by: PrincipalId | None
     revoked_ms: Milliseconds | None
 
-    def in_force(self, at_ms: int) -> bool:
+    def is_active(self, at_ms: int) -> bool:
         """Returns True if the consent applies at block time `at_ms`."""
         ended = self.valid_until_ms is not None and self.valid_until_ms <= at_ms
         return self.revoked_ms is None and self.valid_from_ms <= at_ms and not ended
@@ -248,7 +248,7 @@ class ConsentsEntry(Record, frozen=True):
     Access decisions read this list. A proof that the entry is absent proves that there are none.
     """
 
-    consents: Annotated[tuple[ConsentId, ...], Meta(max_length=CONSENTS_IN_FORCE_MAX)]
+    consents: Annotated[tuple[ConsentId, ...], Meta(max_length=ACTIVE_CONSENTS_MAX)]
 
 
 class RequestEntry(Record, frozen=True):

@@ -51,7 +51,7 @@ health, and the patient's own request."""
 
 Effect = Literal["permit", "deny"]
 BasisKind = Literal["author", "patient", "proxy", "consent", "emergency"]
-Power = Literal["care", "consent", "erasure", "read"]
+Permission = Literal["care", "consent", "erasure", "read"]
 """A proxy's permission: to respond to care plans, to manage consents and disputes, to request
 erasures, or to read records."""
 

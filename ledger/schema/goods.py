@@ -143,15 +143,17 @@ class SupplyCapture(Record, frozen=True, tag="supply.capture"):
 GoodsAction: TypeAlias = PartyRegister | ProductRegister | ProductShare | SupplyCapture
 
 
-EVENTS_AT_HAND_MAX: Final = 16
+RECENT_EVENTS_MAX: Final = 16
 """The number of recent events kept in an item or lot entry, and the size of a history page."""
 HELD_BY_CUSTODIAN: Final = 1
 HELD_EXCURSION: Final = 2
 HELD_SUSPECT: Final = 4
-HELD_BY_MAKER: Final = 8
+HELD_BY_MANUFACTURER: Final = 8
 HELD_BY_REGULATOR: Final = 16
 HELD_BY_EVENT: Final = 32
-HELD_QUARANTINED: Final = HELD_BY_CUSTODIAN | HELD_BY_MAKER | HELD_BY_REGULATOR | HELD_BY_EVENT
+HELD_QUARANTINED: Final = (
+    HELD_BY_CUSTODIAN | HELD_BY_MANUFACTURER | HELD_BY_REGULATOR | HELD_BY_EVENT
+)
 """The quality hold bits in `holds`. Three quarantine bits record the role that placed the
 quarantine; the fourth is set by an adverse event from the custodian. Items that are unpacked from a
 held container inherit its bits. Expiry and recalls are looked up on lots and products instead."""
@@ -215,7 +217,7 @@ class Packed(Record, frozen=True):
     packing."""
 
     container: Item
-    filling: Unsigned
+    generation: Unsigned
     exposure_ms: Unsigned
 
 
@@ -269,7 +271,7 @@ class ContainerEntry(Record, frozen=True):
     - `outside`: the latest periods in which devices measured an out-of-range temperature
     """
 
-    filling: Unsigned
+    generation: Unsigned
     children: Unsigned
     levels: Unsigned
     held: Unsigned
@@ -380,7 +382,7 @@ class NumberEntry(Record, frozen=True):
 class PageEntry(Record, frozen=True):
     """One page of a history, oldest event first."""
 
-    events: Annotated[tuple[EventNumber, ...], Meta(max_length=EVENTS_AT_HAND_MAX)]
+    events: Annotated[tuple[EventNumber, ...], Meta(max_length=RECENT_EVENTS_MAX)]
 
 
 class AttachedEntry(Record, frozen=True):

@@ -34,7 +34,7 @@ LeasedKinds = Annotated[tuple[LeasedKind, ...], Meta(max_length=3)]
 """A sorted list of distinct kinds."""
 
 
-class PrincipalEnrol(Record, frozen=True, tag="principal.enrol"):
+class PrincipalEnroll(Record, frozen=True, tag="principal.enrol"):
     """Enrolls a person, a device or a service in the sender's organization.
 
     Sender: an administrator.
@@ -115,7 +115,7 @@ class PatientRegister(Record, frozen=True, tag="patient.register"):
 
 
 IdentityAction: TypeAlias = (
-    PrincipalEnrol | KeyRotate | OrganizationRekey | LeaseDelegate | KeyLease | PatientRegister
+    PrincipalEnroll | KeyRotate | OrganizationRekey | LeaseDelegate | KeyLease | PatientRegister
 )
 
 

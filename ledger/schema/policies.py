@@ -11,7 +11,7 @@ from msgspec import Meta
 from chain.codec import Record
 from chain.genesis import Positive
 from chain.types import Role, Unsigned
-from ledger.schema.consent import CONSENTS_IN_FORCE_MAX
+from ledger.schema.consent import ACTIVE_CONSENTS_MAX
 from ledger.schema.table import (
     SINGLETON,
     Table,
@@ -46,7 +46,7 @@ class Policies(Record, frozen=True):
     emergency_surge_ms: Positive = HOUR_MS
     retention_ms: Unsigned = 0
     staff_accesses_max: Positive = 1_000_000
-    consents_in_force_max: Annotated[int, Meta(ge=1, le=CONSENTS_IN_FORCE_MAX)] = 64
+    active_consents_max: Annotated[int, Meta(ge=1, le=ACTIVE_CONSENTS_MAX)] = 64
 
 
 class VotingRules(Record, frozen=True):

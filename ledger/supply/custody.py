@@ -86,9 +86,9 @@ def container_of(state: EntryReader, item: str) -> ContainerEntry:
 def loosened(state: EntryReader, entry: ItemEntry, packed: Packed) -> ItemEntry:
     """Returns `entry` as unpacked if its container has been emptied since it was packed. It then
     takes the container's custodian, quality holds and exposure."""
-    if container_of(state, packed.container).filling == packed.filling:
+    if container_of(state, packed.container).generation == packed.generation:
         return entry
-    emptied = EMPTIED.get(state, packed.container, packed.filling)
+    emptied = EMPTIED.get(state, packed.container, packed.generation)
     assert emptied is not None, "emptying a container writes the entry"
     return replace(
         entry,
@@ -165,10 +165,10 @@ def class_holds(state: EntryReader, item_class: str) -> ClassHolds:
     expires_ms = None if lot is None else lot.expires_ms
     recalls = (() if lot is None else lot.recalls) + (() if product is None else product.recalls)
     bits = (0 if lot is None else lot.holds) | (0 if product is None else product.holds)
-    return ClassHolds(expires_ms, in_force(state, recalls), bits)
+    return ClassHolds(expires_ms, active_recalls(state, recalls), bits)
 
 
-def in_force(state: EntryReader, recalls: tuple[Recalled, ...]) -> tuple[Recalled, ...]:
+def active_recalls(state: EntryReader, recalls: tuple[Recalled, ...]) -> tuple[Recalled, ...]:
     """Filters out lifted recalls. Lifting a recall does not update its lots, which may be many."""
     return tuple([each for each in recalls if not _is_lifted(state, each.recall)])
 

@@ -5,25 +5,25 @@ A page is written once, when it is full, so adding an event has a constant cost.
 
 from typing import Final
 
-from ledger.schema.goods import EVENTS_AT_HAND_MAX, HISTORY_PAGE, EventNumber, History, PageEntry
+from ledger.schema.goods import HISTORY_PAGE, RECENT_EVENTS_MAX, EventNumber, History, PageEntry
 from ledger.state import EntryReader, Overlay
 
 NO_HISTORY: Final = History((), 0)
 
 
-def touched(state: Overlay, thing: str, history: History, number: EventNumber) -> History:
+def touched(state: Overlay, subject: str, history: History, number: EventNumber) -> History:
     """Returns the history of `subject` with event `number` added, unless it is already there."""
     events = history.events
     if events and events[-1] == number:
         return history
-    if len(events) < EVENTS_AT_HAND_MAX:
+    if len(events) < RECENT_EVENTS_MAX:
         return History((*events, number), history.pages)
-    HISTORY_PAGE.put(state, thing, history.pages, entry=PageEntry(events))
+    HISTORY_PAGE.put(state, subject, history.pages, entry=PageEntry(events))
     return History((number,), history.pages + 1)
 
 
 def latest(
-    state: EntryReader, thing: str, history: History, limit: int, before: int | None = None
+    state: EntryReader, subject: str, history: History, limit: int, before: int | None = None
 ) -> tuple[EventNumber, ...]:
     """Returns up to `limit` event numbers of `subject` below `before`, newest first."""
     found: list[EventNumber] = []
@@ -34,31 +34,31 @@ def latest(
         if page == 0:
             break
         page -= 1
-        events = _page(state, thing, page)
+        events = _page(state, subject, page)
     return tuple(found)
 
 
 def earliest(
-    state: EntryReader, thing: str, history: History, limit: int, after: int = 0
+    state: EntryReader, subject: str, history: History, limit: int, after: int = 0
 ) -> tuple[EventNumber, ...]:
     """Returns up to `limit` event numbers of `subject` above `after`, oldest first."""
     low, high = 0, history.pages
     while low < high:  # Find the first page that ends above `after`.
         middle = (low + high) // 2
-        if _page(state, thing, middle)[-1] > after:
+        if _page(state, subject, middle)[-1] > after:
             high = middle
         else:
             low = middle + 1
     found: list[EventNumber] = []
     for page in range(low, history.pages + 1):
-        events = history.events if page == history.pages else _page(state, thing, page)
+        events = history.events if page == history.pages else _page(state, subject, page)
         found.extend(each for each in events if each > after)
         if len(found) >= limit:
             break
     return tuple(found[:limit])
 
 
-def _page(state: EntryReader, thing: str, page: int) -> tuple[EventNumber, ...]:
-    entry = HISTORY_PAGE.get(state, thing, page)
+def _page(state: EntryReader, subject: str, page: int) -> tuple[EventNumber, ...]:
+    entry = HISTORY_PAGE.get(state, subject, page)
     assert entry is not None, "pages are full and never removed"
     return entry.events

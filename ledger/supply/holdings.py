@@ -23,10 +23,10 @@ _STATUSES: Final[dict[str, Status]] = {status: status for status in get_args(Sta
 NOWHERE: Final = None
 """The source of commissioned goods, and their target if commissioning is reversed."""
 
-Place = str | None
+Location = str | None
 
 
-def under_way(sender: str, receiver: str) -> str:
+def in_transit(sender: str, receiver: str) -> str:
     """Returns the location of goods in transit."""
     return f"{sender}>{receiver}"
 
@@ -36,43 +36,43 @@ def ended(member: str, status: Status) -> str:
     return f"{member}!{status}"
 
 
-def parts_of(place: str) -> tuple[str, str | None, Status]:
+def parts_of(location: str) -> tuple[str, str | None, Status]:
     """Parses a location into its member, its receiver (if in transit) and its status."""
-    member, _, receiver = place.partition(">")
+    member, _, receiver = location.partition(">")
     if receiver:
         return member, receiver, "active"
-    member, _, status = place.partition("!")
+    member, _, status = location.partition("!")
     return member, None, _STATUSES.get(status, "active")
 
 
-def hold_amount(state: Overlay, item_class: str, place: str, *, held: bool) -> bool:
+def hold_amount(state: Overlay, item_class: str, location: str, *, held: bool) -> bool:
     """Sets or lifts a quality hold on a lot's loose amount at `location`. Returns True on
     change."""
-    entry = HOLDING.get(state, item_class, place)
+    entry = HOLDING.get(state, item_class, location)
     if entry is None or entry.amount is None:
         return False
     packed = 0 if entry.packed is None else millionths(entry.packed)
     loose = amount_of(millionths(entry.amount) - packed, entry.amount.unit) if held else None
     if entry.held == loose:
         return False
-    HOLDING.put(state, item_class, place, entry=replace(entry, held=loose))
+    HOLDING.put(state, item_class, location, entry=replace(entry, held=loose))
     return True
 
 
 class Moves:
     """Accumulates the quantities that an event moves, so each lot and location is written once."""
 
-    __slots__ = ("_changes", "_judged", "_targets", "_units")
+    __slots__ = ("_changes", "_hold_changes", "_targets", "_units")
 
     def __init__(self) -> None:
         self._changes: dict[tuple[str, str], list[int]] = {}
         self._units: dict[str, str] = {}
         self._targets: dict[tuple[str, str], str] = {}
         """The destination of the loose amounts that leave each (lot, location)."""
-        self._judged: dict[tuple[str, str], int] = {}
+        self._hold_changes: dict[tuple[str, str], int] = {}
         """The change in the held amount for each (lot, location)."""
 
-    def carry(self, tally: Tally, source: Place, target: Place) -> None:
+    def carry(self, tally: Tally, source: Location, target: Location) -> None:
         """Moves serialized pieces, and amounts that are in containers."""
         self._units.update(tally.units)
         for item_class, pieces in tally.pieces.items():
@@ -82,7 +82,7 @@ class Moves:
             self._change(item_class, source, 0, -count, -count)
             self._change(item_class, target, 0, count, count)
 
-    def pour(self, tally: Tally, source: Place, target: Place) -> None:
+    def move_loose(self, tally: Tally, source: Location, target: Location) -> None:
         """Moves loose amounts. The tally must have no pieces."""
         self._units.update(tally.units)
         for item_class, count in tally.amounts.items():
@@ -91,23 +91,25 @@ class Moves:
             if source is not None and target is not None:
                 self._targets[item_class, source] = target
 
-    def judge(self, tally: Tally, place: str, sign: int = 1) -> None:
+    def hold(self, tally: Tally, location: str, sign: int = 1) -> None:
         """Puts available loose amounts at `location` on hold, or lifts the hold if `sign` is -1."""
         self._units.update(tally.units)
         for item_class, count in tally.amounts.items():
-            self._change(item_class, place, 0, 0, 0)
-            self._judged[item_class, place] = sign * count
+            self._change(item_class, location, 0, 0, 0)
+            self._hold_changes[item_class, location] = sign * count
 
-    def pack(self, tally: Tally, place: str, sign: int = 1) -> None:
+    def pack(self, tally: Tally, location: str, sign: int = 1) -> None:
         """Packs loose amounts at `location`, or unpacks them if `sign` is -1."""
         self._units.update(tally.units)
         for item_class, count in tally.amounts.items():
-            self._change(item_class, place, 0, 0, sign * count)
+            self._change(item_class, location, 0, 0, sign * count)
 
-    def _change(self, item_class: str, place: Place, pieces: int, count: int, packed: int) -> None:
-        if place is NOWHERE:
+    def _change(
+        self, item_class: str, location: Location, pieces: int, count: int, packed: int
+    ) -> None:
+        if location is NOWHERE:
             return
-        change = self._changes.setdefault((item_class, place), [0, 0, 0])
+        change = self._changes.setdefault((item_class, location), [0, 0, 0])
         change[0] += pieces
         change[1] += count
         change[2] += packed
@@ -122,7 +124,7 @@ class Moves:
         left: dict[tuple[str, str], _Sums] = {}
         # Iterate in the event's order, so that every node reports the same short lot.
         for at, (pieces, count, packed) in self._changes.items():
-            if not (pieces or count or packed or at in self._judged):
+            if not (pieces or count or packed or at in self._hold_changes):
                 continue
             sums = left[at] = _sums(HOLDING.get(state, *at))
             loose = sums.count - sums.packed
@@ -143,7 +145,7 @@ class Moves:
             assert sums.pieces >= 0, "pieces move one by one"
             assert sums.packed >= 0, "packed amounts move with their container"
         for at, sums in left.items():
-            held = max(sums.held + arrived.get(at, 0) + self._judged.get(at, 0), 0)
+            held = max(sums.held + arrived.get(at, 0) + self._hold_changes.get(at, 0), 0)
             held = min(held, sums.count - sums.packed)
             unit = sums.unit or self._units.get(at[0], "")
             after = HoldingEntry(
@@ -158,11 +160,11 @@ class Moves:
                 _count_lot(state, at[1], 1 if is_stocked else -1)
 
 
-def _count_lot(state: Overlay, place: str, change: int) -> None:
+def _count_lot(state: Overlay, location: str, change: int) -> None:
     """Updates the number of lots that a member has in stock. Holdings are keyed by lot, so this is
     the only way to tell in bounded time whether a member has any goods."""
-    member, _, _ = parts_of(place)
-    if member == place:
+    member, _, _ = parts_of(location)
+    if member == location:
         before = STOCKED.get(state, member)
         lots = (0 if before is None else before.number) + change
         STOCKED.put(state, member, entry=NumberEntry(lots) if lots else None)

@@ -1,25 +1,47 @@
-"""Rules for registering products and sharing the keys for their hidden serial numbers."""
+"""Rules for registering locations and products, and sharing keys for hidden serial numbers."""
+
+from typing import Final
 
 from chain.errors import Rejected
+from chain.types import PrincipalKind
 from ledger.authority import organization_of
 from ledger.governance.succession import check_not_former
 from ledger.ids import organization_owner
 from ledger.request import Request
 from ledger.schema.goods import (
+    PARTY,
     PRODUCT,
     PRODUCT_SHARE,
+    PartyEntry,
+    PartyRegister,
     ProductEntry,
     ProductRegister,
     ProductShare,
     ShareEntry,
 )
 from ledger.schema.identity import ORGANIZATION
-from ledger.supply.parties import registrar
+
+REGISTRAR_KINDS: Final[tuple[PrincipalKind, ...]] = ("administrator", "service")
+
+
+def register_party(request: Request, action: PartyRegister) -> None:
+    """Registers a Global Location Number, which cannot move to another organization."""
+    organization = _registrar(request, "gln")
+    if PARTY.get(request.state, action.gln) is not None:
+        raise Rejected("party.exists", "gln")
+    PARTY.put(request.state, action.gln, entry=PartyEntry(organization))
+
+
+def _registrar(request: Request, field: str) -> str:
+    """Returns the sender's organization, requiring that the sender may register GLNs and GTINs."""
+    if request.organization is None or request.principal.kind not in REGISTRAR_KINDS:
+        raise Rejected("party.not_registrar", field)
+    return request.organization
 
 
 def register_product(request: Request, action: ProductRegister) -> None:
     """Registers a GTIN, which cannot move to another manufacturer."""
-    organization = registrar(request, "gtin")
+    organization = _registrar(request, "gtin")
     if organization_of(request.state, organization).role != "manufacturer":
         raise Rejected("product.not_manufacturer", "gtin")
     if PRODUCT.get(request.state, action.gtin) is not None:
@@ -40,7 +62,7 @@ def register_product(request: Request, action: ProductRegister) -> None:
 
 def share_product(request: Request, action: ProductShare) -> None:
     """Shares the key for hidden serial numbers with an organization, replacing an earlier share."""
-    organization = registrar(request, "gtin")
+    organization = _registrar(request, "gtin")
     product = PRODUCT.get(request.state, action.gtin)
     if product is None:
         raise Rejected("supply.unknown_product", "gtin")
@@ -51,5 +73,7 @@ def share_product(request: Request, action: ProductShare) -> None:
     if ORGANIZATION.get(request.state, action.organization) is None:
         raise Rejected("product.unknown_organization", "organization")
     check_not_former(request.state, action.organization, "organization")
-    place = PRODUCT_SHARE.key(action.gtin, organization_owner(action.organization))
-    request.state.write(place, PRODUCT_SHARE, ShareEntry(action.sealed, request.block.timestamp_ms))
+    state_key = PRODUCT_SHARE.key(action.gtin, organization_owner(action.organization))
+    request.state.write(
+        state_key, PRODUCT_SHARE, ShareEntry(action.sealed, request.block.timestamp_ms)
+    )

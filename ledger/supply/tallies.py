@@ -24,7 +24,7 @@ class Tally:
         """Adds `pieces` of a lot, which may be negative."""
         self.pieces[item_class] = self.pieces.get(item_class, 0) + pieces
 
-    def pour(self, item_class: str, amount: Amount, sign: int = 1) -> None:
+    def add_amount(self, item_class: str, amount: Amount, sign: int = 1) -> None:
         """Adds an amount of a lot, or subtracts it if `sign` is -1."""
         self.amounts[item_class] = self.amounts.get(item_class, 0) + sign * millionths(amount)
         self.units[item_class] = amount.unit
@@ -35,7 +35,7 @@ class Tally:
             if content.pieces:
                 self.count(content.item_class, sign * content.pieces)
             if content.amount is not None:
-                self.pour(content.item_class, content.amount, sign)
+                self.add_amount(content.item_class, content.amount, sign)
 
     def __bool__(self) -> bool:
         return bool(self.pieces or self.amounts)

@@ -17,7 +17,7 @@ from chain.keys import verify
 from chain.transaction import INLINE_ATTACHMENT_BYTES_MAX, AttachmentRef, signing_payload
 from ledger.execute import admissible, check
 from ledger.ids import organization_owner
-from ledger.prepare import Prepared, check_signed_within, prepare
+from ledger.prepare import Prepared, check_embedded_signatures, prepare
 from ledger.queries import principal
 from ledger.request import BlockContext
 from ledger.state import DecodedState, decoded
@@ -192,7 +192,7 @@ class Admission:
         message = signing_payload(prepared.signed, self._genesis.hash)
         for key in keys:
             if verify(key, prepared.signature, message):
-                check_signed_within(prepared, self._genesis.hash)
+                check_embedded_signatures(prepared, self._genesis.hash)
                 return key
         raise InvalidMessage(
             "transaction.wrong_signature",

@@ -21,7 +21,7 @@ from chain.keys import verify
 from chain.transaction import signing_payload
 from chain.types import ChainId, Hash
 from ledger.execute import admissible
-from ledger.prepare import Prepared, check_signed_within, prepare
+from ledger.prepare import Prepared, check_embedded_signatures, prepare
 from ledger.queries import latest_activation
 from ledger.queries import parameters as parameters_of
 from ledger.queries import validators as validators_of
@@ -188,7 +188,7 @@ def _check_signed(
     keys = admissible(decoded(store.state), context, prepared)
     if not any(verify(key, prepared.signature, covered) for key in keys):
         raise InvalidMessage("transaction.wrong_signature", field)
-    check_signed_within(prepared, genesis.hash)
+    check_embedded_signatures(prepared, genesis.hash)
     if store.find_transaction(prepared.id) is not None:
         raise InvalidMessage("transaction.repeated", field)
 

@@ -63,7 +63,7 @@ def decision_ms() -> float:
 
 
 def _entries() -> dict[bytes, bytes]:
-    active = Policies().consents_in_force_max
+    active = Policies().active_consents_max
     reader = PrincipalEntry(
         _HOSPITAL,
         "clinician",

@@ -107,7 +107,7 @@ def test_a_trace_leads_from_the_line_to_the_patient_with_receipts_and_documents(
         *("commissioning", "packing", "packing", "shipping", "receiving"),
         *("unpacking", "unpacking", "dispensing"),
     ]
-    assert {each["thing"] for each in leg["steps"]} == {packs[0], case, pallet}
+    assert {each["subject"] for each in leg["steps"]} == {packs[0], case, pallet}
     assert not told["trace"]["cut"]
     assert all(each["document"]["differs"] == [] for each in leg["steps"])
     assert leg["steps"][-1]["document"]["read_point"] == f"414/{names.gln('hospital-a')}"

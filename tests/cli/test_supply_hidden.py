@@ -68,7 +68,7 @@ def test_a_pack_is_followed_by_its_serial_number_which_the_chain_never_has(
         assert found["lot"] == f"01/{HIDDEN}/10/{LOT}"
     told = cli.ok("supply", "trace", pack, "--documents", "--as", "wholesaler")
     (leg,) = told["trace"]["legs"]
-    assert (leg["thing"], {each["thing"] for each in leg["steps"]}) == (pack, {pack})
+    assert (leg["subject"], {each["subject"] for each in leg["steps"]}) == (pack, {pack})
     documents = [each["document"] for each in leg["steps"]]
     assert [each["differs"] for each in documents[1:]] == [[], []]
     assert all(each["unjudged"] == [] for each in documents[1:])

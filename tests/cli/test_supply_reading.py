@@ -58,7 +58,7 @@ def test_one_pack_is_found_by_every_name_that_it_has(cli: tuple[SupplyCommands, 
             found = await api.get_json(f"/v1/items/{quote(name, safe='')}")
             assert found["id"] == pack
             traced = await api.get_json(f"/v1/items/{quote(name, safe='')}/trace")
-            assert traced["trace"]["legs"][0]["thing"] == pack
+            assert traced["trace"]["legs"][0]["subject"] == pack
 
     ask(cli, "regulator", look)
 

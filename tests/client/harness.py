@@ -33,7 +33,7 @@ from ledger import queries
 from ledger.access import patient_queries
 from ledger.execute import BlockContext, execute
 from ledger.genesis import genesis_writes
-from ledger.prepare import check_signed_within, prepare
+from ledger.prepare import check_embedded_signatures, prepare
 from ledger.schema.consent import CONSENT
 from ledger.schema.record import CategoryEntry
 from tests.ledger.harness import DictState
@@ -98,7 +98,7 @@ class Ledger(DictState):
         if prepared.id in self.committed:
             return self.committed[prepared.id][1]
         transaction = prepared.transaction
-        check_signed_within(prepared, self.genesis.hash)
+        check_embedded_signatures(prepared, self.genesis.hash)
         covered = signing_payload(prepared.signed, self.genesis.hash)
         keys = queries.sender_keys(self, transaction.sender, self.now_ms)
         assert any(verify(key, prepared.signature, covered) for key in keys)

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
 from ledger import queries
-from ledger.schema.identity import KeyRotate, PrincipalEnrol, StaffKind
+from ledger.schema.identity import KeyRotate, PrincipalEnroll, StaffKind
 from tests.ledger.harness import (
     BLOCK_MS,
     ENCRYPTION,
@@ -69,7 +69,7 @@ class Principals(RuleBasedStateMachine):
     def enroll(self, sender: str, name: str, kind: StaffKind) -> None:
         if (acting := self.model.get(sender)) is None:
             return
-        action = PrincipalEnrol(person(name), kind, key(name).public, ENCRYPTION)
+        action = PrincipalEnroll(person(name), kind, key(name).public, ENCRYPTION)
         allowed = acting.kind == "administrator" and name not in self.model
         assert self.harness.submit(sender, action).ok == allowed
         if allowed:

@@ -25,7 +25,7 @@ from tests.ledger.harness import GENERAL, START_MS, DictState, Harness, person
 CONSENTS_ALL = 10_000
 ROUNDS = 300
 AT_MS = START_MS + 1_000_000
-IN_FORCE = Policies().consents_in_force_max
+IN_FORCE = Policies().active_consents_max
 
 
 class LevelState(DictState):

@@ -21,7 +21,15 @@ from ledger.schema.consent import (
     ProxyAppoint,
     ProxyKeys,
 )
-from ledger.schema.fields import BasisKind, Deferred, Effect, Period, Power, Purpose, StandingKey
+from ledger.schema.fields import (
+    BasisKind,
+    Deferred,
+    Effect,
+    Period,
+    Permission,
+    Purpose,
+    StandingKey,
+)
 from ledger.schema.record import CategoryRotate, KeyRelease
 from ledger.state import DecodedState
 from tests.ledger.harness import ENCRYPTION, GENERAL, Harness, digest, key, person
@@ -73,7 +81,7 @@ def revoke(consent: bytes) -> ConsentRevoke:
 
 def appointment(
     proxy: str,
-    *powers: Power,
+    *powers: Permission,
     categories: Sequence[bytes] = (),
     new: bool = False,
     until_ms: int | None = None,

@@ -13,7 +13,7 @@ from ledger import queries
 from ledger.execute import execute
 from ledger.prepare import prepare, prepare_again
 from ledger.schema.consortium import ParametersChange, ParameterValue, ProposalOpen
-from ledger.schema.identity import PrincipalEnrol
+from ledger.schema.identity import PrincipalEnroll
 from ledger.state import decoded
 from tests.ledger.governance_harness import (
     activation,
@@ -45,7 +45,7 @@ THREE = ("admin-a", "admin-b", "admin-w")
 VALIDATORS = ("hospital-a", "hospital-b", "wholesaler")
 LOWEST = {name: each.lowest for name, each in PARAMETER_RANGES.items()}
 NOTICE = NoticePost(digest("notice"))
-DEVICE = PrincipalEnrol(person("sensor"), "device", key("sensor").public, ENCRYPTION)
+DEVICE = PrincipalEnroll(person("sensor"), "device", key("sensor").public, ENCRYPTION)
 
 
 class TestParameters:

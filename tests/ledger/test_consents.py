@@ -332,7 +332,7 @@ def test_a_consent_is_granted_once_and_revoked_once(harness: Harness) -> None:
 def test_consents_in_force_for_one_grantee_are_bounded_and_ended_ones_make_room(
     harness: Harness,
 ) -> None:
-    harness.obey(Policies(consents_in_force_max=2))
+    harness.obey(Policies(active_consents_max=2))
     until_ms = harness.next_block.timestamp_ms + 5_000
     one, two, three = (consent_of("anna", "hospital-b", name) for name in ("1", "2", "3"))
     assert harness.submit("anna", grant(one), grant(two, until_ms=until_ms)) == OK
@@ -343,7 +343,7 @@ def test_consents_in_force_for_one_grantee_are_bounded_and_ended_ones_make_room(
     assert harness.submit("anna", revoke(one), grant(consent_of("anna", "hospital-b", "4"))) == OK
     listed = CONSENT.page(harness.state, ANNA, limit=9)
     assert len(listed) == 5
-    assert sum(entry.in_force(harness.timestamp_ms) for _, entry in listed) == 3
+    assert sum(entry.is_active(harness.timestamp_ms) for _, entry in listed) == 3
 
 
 def test_consents_come_in_pages_each_patients_own(harness: Harness) -> None:

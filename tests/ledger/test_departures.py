@@ -9,7 +9,7 @@ from chain.keys import EncryptionKey
 from ledger import queries
 from ledger.access import patient_queries, task_queries
 from ledger.access.care_relationships import may_know_of
-from ledger.governance import governance_queries
+from ledger.governance import queries as governance_queries
 from ledger.identity import recoveries
 from ledger.ids import organization_owner
 from ledger.schema.care import (
@@ -22,7 +22,7 @@ from ledger.schema.care import (
 from ledger.schema.consent import AccessDispute, AccessResolve
 from ledger.schema.consortium import OrganizationRelease, ProposalOpen
 from ledger.schema.goods import ProductShare
-from ledger.schema.identity import OrganizationRekey, PrincipalEnrol
+from ledger.schema.identity import OrganizationRekey, PrincipalEnroll
 from ledger.schema.person import PatientMerge
 from ledger.schema.record import CategoryRotate, RecordPut
 from ledger.schema.recovery import RecoveryComplete, RecoveryOpen
@@ -298,7 +298,7 @@ def cared_for() -> Harness:
     harness.register("anna")
     assert harness.submit("doctor-a", put(X_RAY)) == OK
     agree(harness, joining("join", card_of("clinic-c")), "clinic-c")
-    officer = PrincipalEnrol(person("auditor-c"), "auditor", key("auditor-c").public, ENCRYPTION)
+    officer = PrincipalEnroll(person("auditor-c"), "auditor", key("auditor-c").public, ENCRYPTION)
     assert harness.submit("clinic-c admin", officer) == OK
     return harness
 

@@ -6,7 +6,7 @@ import pytest
 from chain.block import OK, Result
 from ledger.access import patient_queries as queries
 from ledger.schema.care import EMERGENCY, EmergencyClose, EmergencyReview
-from ledger.schema.identity import PrincipalEnrol
+from ledger.schema.identity import PrincipalEnroll
 from ledger.schema.policies import DAY_MS, HOUR_MS, Policies
 from tests.ledger.consent_harness import (
     ANNA,
@@ -148,7 +148,7 @@ def test_only_organizations_that_treat_patients_open_emergencies(
     harness: Harness, role: str
 ) -> None:
     admin = f"admin-{role[0]}"
-    enrolment = PrincipalEnrol(person("curious"), "clinician", key("curious").public, ENCRYPTION)
+    enrolment = PrincipalEnroll(person("curious"), "clinician", key("curious").public, ENCRYPTION)
     approvals = [("curious", key("curious"))]
     assert harness.submit(admin, enrolment, approvals=approvals) == OK
     refusal = Result("emergency.not_treating", "actions[0].emergency")
@@ -236,7 +236,7 @@ def test_somebody_from_outside_reviews_after_the_end_and_once(harness: Harness) 
 
 @pytest.mark.parametrize("opener", ["doctor-a", "doctor-b"])
 def test_who_neither_treats_nor_regulates_reviews_nothing(harness: Harness, opener: str) -> None:
-    enrolment = PrincipalEnrol(person("auditor-w"), "auditor", key("auditor-w").public, ENCRYPTION)
+    enrolment = PrincipalEnroll(person("auditor-w"), "auditor", key("auditor-w").public, ENCRYPTION)
     harness.submit("admin-w", enrolment, approvals=[("auditor-w", key("auditor-w"))])
     harness.submit(opener, emergency("crash"))
     harness.pass_time(4 * HOUR_MS)

@@ -43,7 +43,7 @@ from ledger.schema.identity import (
     LeaseDelegate,
     OrganizationRekey,
     PatientRegister,
-    PrincipalEnrol,
+    PrincipalEnroll,
 )
 from ledger.schema.person import PatientMerge, PatientSeparate, RecordMove
 from ledger.schema.quality import QualityAction
@@ -114,7 +114,7 @@ def a_year_of_care(harness: Harness) -> list[list[Prepared]]:
     An access has its id from the time of its block, so `harness` is one that commits nothing.
     """
     amend = RecordAmend(RECORD, 2, GENERAL, 0, digest("new"), digest("k"))
-    enrol = PrincipalEnrol(person("doctor-new"), "clinician", key("x").public, ENCRYPTION)
+    enrol = PrincipalEnroll(person("doctor-new"), "clinician", key("x").public, ENCRYPTION)
     rotate = KeyRotate(person("nurse-a"), key("new").public, None, 5_000)
     return [
         [

@@ -10,13 +10,13 @@ from chain.errors import InvalidMessage, Rejected
 from ledger.access.patient_queries import attestations
 from ledger.actions import ACTION, Action, decode_action
 from ledger.execute import check
-from ledger.governance import governance_queries
+from ledger.governance import queries as governance_queries
 from ledger.governance.voting import VOTES_MIN, count
 from ledger.ids import organization_owner
 from ledger.schema.care import ErasureApprove, ErasureAttest
 from ledger.schema.consortium import OrganizationSuspend, ProposalEntry
 from ledger.schema.fields import Side
-from ledger.schema.identity import SUSPENSION, KeyRotate, PrincipalEnrol, SuspensionEntry
+from ledger.schema.identity import SUSPENSION, KeyRotate, PrincipalEnroll, SuspensionEntry
 from ledger.schema.policies import DAY_MS, VOTING_RULES, VotingRules
 from ledger.schema.record import CategoryOpen, RecordAmend, RecordRetract
 from tests.ledger.consent_harness import (
@@ -137,7 +137,7 @@ def test_a_vote_that_is_rejected_has_no_effect(harness: Harness) -> None:
 
 
 def test_one_vote_a_member_and_it_is_final(harness: Harness) -> None:
-    again = PrincipalEnrol(person("other"), "administrator", key("other").public, ENCRYPTION)
+    again = PrincipalEnroll(person("other"), "administrator", key("other").public, ENCRYPTION)
     assert harness.submit("admin-a", again) == OK
     assert harness.submit("admin-r", suspension("out", "hospital-b")) == OK
     assert harness.submit("admin-a", vote("out")) == OK
@@ -146,7 +146,7 @@ def test_one_vote_a_member_and_it_is_final(harness: Harness) -> None:
             "proposal.voted_already", "actions[0].proposal"
         )
     counted = governance_queries.count_on(harness.state, person("out"), standing(harness, "out"))
-    assert (counted.in_favour, counted.against) == (1, 0)
+    assert (counted.in_favor, counted.against) == (1, 0)
 
 
 def test_one_against_is_enough_where_all_have_to_agree(harness: Harness) -> None:
@@ -229,7 +229,7 @@ def test_a_suspended_members_vote_counts_no_more(harness: Harness) -> None:
     entry = standing(harness, "first")
     assert entry.status == "open"
     counted = governance_queries.count_on(harness.state, person("first"), entry)
-    assert (counted.voters, counted.needed, counted.in_favour) == (2, 2, 1)
+    assert (counted.voters, counted.needed, counted.in_favor) == (2, 2, 1)
     assert harness.submit("admin-r", vote("first")) == OK
     assert governance_queries.suspended_members(harness.state) == ("hospital-b", "wholesaler")
 
@@ -268,7 +268,7 @@ def test_more_than_two_thirds_of_the_others(voters: int, needed: int) -> None:
         [*members, b"concerned"], {b"concerned"}, votes | {b"concerned": "for"}, VotingRules()
     )
     assert (counted.voters, counted.needed) == (voters, needed)
-    assert counted.in_favour == min(voters, needed - 1)
+    assert counted.in_favor == min(voters, needed - 1)
     assert counted.status == ("open" if voters >= needed else "declined")
     if voters >= needed:
         votes[members[needed - 1]] = "for"
@@ -310,7 +310,7 @@ def signed_by_b() -> Iterator[tuple[str, Action]]:
     yield "doctor-b", request("please")
     yield "doctor-b", emergency("crash")
     yield "doctor-b", plan("knee")
-    yield "admin-b", PrincipalEnrol(person("new"), "clinician", key("new").public, ENCRYPTION)
+    yield "admin-b", PrincipalEnroll(person("new"), "clinician", key("new").public, ENCRYPTION)
     yield "nurse-b", KeyRotate(person("nurse-b"), None, ENCRYPTION, 0)
     yield "admin-b", ErasureApprove(case_of("anna", "erasure"))
     yield "admin-b", suspension("revenge", "hospital-a")

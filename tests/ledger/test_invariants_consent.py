@@ -10,7 +10,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 
 from ledger.access import patient_queries
 from ledger.schema.consent import ProxyRevoke
-from ledger.schema.fields import Effect, Period, Power, Purpose
+from ledger.schema.fields import Effect, Period, Permission, Purpose
 from ledger.schema.record import RecordPut
 from tests.ledger.consent_harness import (
     IMAGING,
@@ -46,7 +46,7 @@ READERS = {
 GRANTEES = ("doctor-b", "hospital-b", "doctor-a", "hospital-a")
 PURPOSES: tuple[Purpose, ...] = ("HRESCH", "TREAT")
 SENDERS = ("anna", "ben", "carol", "doctor-a", "doctor-b", "admin-a")
-POWERS: tuple[Power, ...] = ("consent", "read")
+POWERS: tuple[Permission, ...] = ("consent", "read")
 SCOPES = st.sampled_from(((), (GENERAL,), (IMAGING,), tuple(sorted(CATEGORIES))))
 STEPS = st.integers(-3, 6)
 
@@ -87,12 +87,12 @@ class Consent:
 
 @dataclass
 class Appointment:
-    powers: tuple[Power, ...]
+    powers: tuple[Permission, ...]
     categories: tuple[bytes, ...]
     until_ms: int | None
     ended: bool = False
 
-    def covers(self, power: Power, categories: tuple[bytes, ...], now: int) -> bool:
+    def covers(self, power: Permission, categories: tuple[bytes, ...], now: int) -> bool:
         in_time = not self.ended and (self.until_ms is None or now < self.until_ms)
         whole = not self.categories or (
             bool(categories) and set(categories) <= set(self.categories)
@@ -146,7 +146,7 @@ class Consents(RuleBasedStateMachine):
         self.count += 1
         return str(self.count)
 
-    def speaks(self, sender: str, power: Power, categories: tuple[bytes, ...]) -> bool:
+    def speaks(self, sender: str, power: Permission, categories: tuple[bytes, ...]) -> bool:
         if sender == "anna":
             return True
         known = self.model.appointments.get(sender)
@@ -258,7 +258,7 @@ class Consents(RuleBasedStateMachine):
         self,
         sender: str,
         proxy: str,
-        powers: tuple[Power, ...],
+        powers: tuple[Permission, ...],
         categories: tuple[bytes, ...],
         length: int | None,
         cosigns: bool,

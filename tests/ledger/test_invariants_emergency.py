@@ -88,7 +88,7 @@ class Emergencies(RuleBasedStateMachine):
             sender in HOSPITALS
             and not overdue
             and room
-            and not self.in_force(hospital, patient)
+            and not self.is_active(hospital, patient)
             and wide
         )
         categories = () if wide else (GENERAL,)
@@ -138,7 +138,7 @@ class Emergencies(RuleBasedStateMachine):
             basis="emergency",
             cited=case.id,
         )
-        allowed = case in self.in_force(HOSPITALS[sender], case.patient)
+        allowed = case in self.is_active(HOSPITALS[sender], case.patient)
         assert self.harness.submit(sender, claim).ok == allowed
 
     @rule(blocks=st.sampled_from((1, 2, 4, 8, 12)))
@@ -151,7 +151,7 @@ class Emergencies(RuleBasedStateMachine):
             for patient in PATIENTS:
                 summary = everything(patient, emergency_summary(person(patient)), WHOLESALER)
                 found = decision(self.harness, reader, summary, "ETREAT")
-                expected = self.in_force(hospital, patient)
+                expected = self.is_active(hospital, patient)
                 assert [found.cited] == ([each.id for each in expected] or [None])
                 other = everything(patient, GENERAL, WHOLESALER)
                 assert not decision(self.harness, reader, other, "ETREAT").permit

@@ -7,7 +7,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
-from ledger.governance import governance_queries
+from ledger.governance import queries as governance_queries
 from ledger.schema.consortium import OrganizationReinstate, OrganizationSuspend, ProposalOpen
 from ledger.schema.fields import Side
 from ledger.schema.policies import VotingRules

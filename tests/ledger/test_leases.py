@@ -12,7 +12,7 @@ from ledger.schema.identity import (
     KeyRotate,
     LeaseDelegate,
     LeasedKind,
-    PrincipalEnrol,
+    PrincipalEnroll,
 )
 from tests.ledger.harness import BLOCK_MS, ENCRYPTION, Harness, key, person
 
@@ -84,7 +84,7 @@ def test_a_leased_administrator_cannot_stay_in_power(harness: Harness) -> None:
     assert harness.submit("gateway-a", lease("ada", "administrator")) == OK
     kept = key("kept").public
     for action in (
-        PrincipalEnrol(person("ada again"), "administrator", kept, ENCRYPTION),
+        PrincipalEnroll(person("ada again"), "administrator", kept, ENCRYPTION),
         KeyRotate(person("admin-a"), kept, None, 0),
         DELEGATION,
     ):

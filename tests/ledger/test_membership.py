@@ -10,9 +10,9 @@ from chain.genesis import NodeEntry
 from chain.readiness import SignedReadiness
 from chain.validators import VALIDATORS_MAX, Validator, ValidatorSet, quorum
 from ledger import queries
-from ledger.governance import governance_queries
+from ledger.governance import queries as governance_queries
 from ledger.governance.membership import READY_HEIGHTS_MAX, READY_MS_MAX
-from ledger.prepare import check_signed_within, prepare
+from ledger.prepare import check_embedded_signatures, prepare
 from ledger.schema.consortium import NodeAnnounce
 from ledger.schema.identity import ORGANIZATION, VALIDATOR_SET
 from tests.ledger.governance_harness import (
@@ -438,12 +438,12 @@ def test_readiness_that_nobody_signed_stands_in_no_block(harness: Harness) -> No
     ):
         prepared = prepare(encoded(harness.transaction("admin-r", *actions)), harness.parameters)
         with pytest.raises(InvalidMessage) as refused:
-            check_signed_within(prepared, hash_)
+            check_embedded_signatures(prepared, hash_)
         assert (refused.value.code, refused.value.field) == ("readiness.wrong_signature", field)
     true = NodeAnnounce(node_of("regulator"), said)
-    check_signed_within(harness.prepared("admin-r", true, vote("in", "for", said)), hash_)
+    check_embedded_signatures(harness.prepared("admin-r", true, vote("in", "for", said)), hash_)
     with pytest.raises(InvalidMessage):
-        check_signed_within(harness.prepared("admin-r", true), bytes(32))
+        check_embedded_signatures(harness.prepared("admin-r", true), bytes(32))
 
 
 def test_a_vote_weighs_what_it_takes_to_check(harness: Harness) -> None:

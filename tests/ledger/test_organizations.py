@@ -13,9 +13,9 @@ from ledger import queries
 from ledger.genesis import genesis_writes
 from ledger.governance import organizations
 from ledger.ids import organization_owner
-from ledger.prepare import check_signed_within
+from ledger.prepare import check_embedded_signatures
 from ledger.schema.consortium import PROPOSAL, VOTE
-from ledger.schema.identity import VALIDATOR_SET, PrincipalEnrol
+from ledger.schema.identity import VALIDATOR_SET, PrincipalEnroll
 from ledger.schema.succession import ADMISSION
 from tests.ledger.edge_cases.values import fields_of, odd_values, replaced, spots_of
 from tests.ledger.governance_harness import (
@@ -46,8 +46,8 @@ THREE = ("admin-a", "admin-b", "admin-w")
 CARD = "actions[0].subject.card"
 
 
-def enrolment(name: str, identifier: bytes | None = None) -> PrincipalEnrol:
-    return PrincipalEnrol(identifier or person(name), "clinician", key(name).public, ENCRYPTION)
+def enrolment(name: str, identifier: bytes | None = None) -> PrincipalEnroll:
+    return PrincipalEnroll(identifier or person(name), "clinician", key(name).public, ENCRYPTION)
 
 
 def resigned(**changes: object) -> Card:
@@ -59,7 +59,7 @@ def opened(harness: Harness, card: Card) -> Result:
     """What a node says to a proposal to admit `card`, with all its checks."""
     try:
         prepared = harness.prepared("admin-a", joining(f"at {harness.height}", card))
-        check_signed_within(prepared, genesis().hash)
+        check_embedded_signatures(prepared, genesis().hash)
     except InvalidMessage as refusal:
         return Result(refusal.code, refusal.field)
     return harness.commit(prepared).results[0]

@@ -9,7 +9,7 @@ from chain.keys import EncryptionKey, SigningKey
 from ledger import queries
 from ledger.execute import admissible
 from ledger.ids import organization_owner
-from ledger.schema.identity import KeyRotate, PrincipalEnrol, StaffKind
+from ledger.schema.identity import KeyRotate, PrincipalEnroll, StaffKind
 from tests.ledger.harness import (
     BLOCK_MS,
     ENCRYPTION,
@@ -28,8 +28,8 @@ NEW = key("new key")
 OTHER_ENCRYPTION = EncryptionKey(2, b"p" * 1_216)
 
 
-def enrolment(name: str, kind: StaffKind = "clinician") -> PrincipalEnrol:
-    return PrincipalEnrol(person(name), kind, key(name).public, ENCRYPTION)
+def enrolment(name: str, kind: StaffKind = "clinician") -> PrincipalEnroll:
+    return PrincipalEnroll(person(name), kind, key(name).public, ENCRYPTION)
 
 
 def rotation(
@@ -73,7 +73,7 @@ def test_an_id_belongs_to_one_principal(harness: Harness) -> None:
 
 def test_nobody_takes_the_id_under_which_an_organization_owns_records(harness: Harness) -> None:
     reserved = organization_owner("hospital-b")
-    thief = PrincipalEnrol(reserved, "clinician", key("thief").public, ENCRYPTION)
+    thief = PrincipalEnroll(reserved, "clinician", key("thief").public, ENCRYPTION)
     assert harness.submit("admin-a", thief) == Result(
         "principal.id_reserved", "actions[0].principal"
     )

@@ -23,7 +23,7 @@ from ledger import queries
 from ledger.actions import kind_of
 from ledger.codes import REJECTIONS
 from ledger.execute import Execution
-from ledger.governance.governance_queries import proposal as proposal_of
+from ledger.governance.queries import proposal as proposal_of
 from ledger.prepare import Prepared, prepare
 from ledger.schema.consortium import ProposalVote
 from ledger.versions import RULE_SETS

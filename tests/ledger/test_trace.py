@@ -8,10 +8,10 @@ from chain.codec import Codec
 from ledger.schema.goods import (
     CONTAINER,
     EVENT,
-    EVENTS_AT_HAND_MAX,
     HISTORY_PAGE,
     ITEM,
     LOT,
+    RECENT_EVENTS_MAX,
     ContainerEntry,
     EventContent,
     EventEntry,
@@ -135,11 +135,11 @@ class Tale:
     def _touch(self, thing: str, number: int) -> None:
         numbers = self.histories.setdefault(thing, [])
         numbers.append(number)
-        pages, at_hand = divmod(len(numbers), EVENTS_AT_HAND_MAX)
+        pages, at_hand = divmod(len(numbers), RECENT_EVENTS_MAX)
         if not at_hand:
-            pages, at_hand = pages - 1, EVENTS_AT_HAND_MAX
+            pages, at_hand = pages - 1, RECENT_EVENTS_MAX
         for page in range(pages):
-            events = numbers[page * EVENTS_AT_HAND_MAX : (page + 1) * EVENTS_AT_HAND_MAX]
+            events = numbers[page * RECENT_EVENTS_MAX : (page + 1) * RECENT_EVENTS_MAX]
             self._put(HISTORY_PAGE.key(thing, page), HISTORY_PAGE, PageEntry(tuple(events)))
         history = History(tuple(numbers[-at_hand:]), pages)
         if "/10/" in thing:
@@ -156,7 +156,7 @@ def numbers(found: Trace) -> list[int]:
 
 def tree(found: Trace) -> dict[str, tuple[str, str]]:
     """Of each leg but the first: which way, on what it hangs."""
-    return {each.thing: (each.way, found.legs[each.of].thing) for each in found.legs[1:]}
+    return {each.subject: (each.way, found.legs[each.of].subject) for each in found.legs[1:]}
 
 
 def test_nothing_is_told_of_what_nobody_knows() -> None:
@@ -173,7 +173,7 @@ def test_a_pack_moves_with_the_pallet_that_its_case_is_on() -> None:
     tale.tell("shipping", "other pallet")
     found = tale.trace("pack")
     assert numbers(found) == [made, boxed, stacked, *moved]
-    steps = [(each.level, each.thing) for each in found.legs[0].steps]
+    steps = [(each.level, each.subject) for each in found.legs[0].steps]
     assert steps == [(0, "pack"), (0, "pack"), (1, "case"), (2, "pallet"), (2, "pallet")]
 
 
@@ -196,7 +196,7 @@ def test_what_came_out_when_all_came_out_is_not_followed_any_more() -> None:
     tale.tell("inspecting", "case")
     found = tale.trace("pack")
     assert numbers(found) == [boxed, emptied]
-    assert tale.trace("pack").legs[0].steps[-1].thing == "case"
+    assert tale.trace("pack").legs[0].steps[-1].subject == "case"
     again = tale.pack("box", "pack")
     moved = tale.tell("shipping", "box")
     assert numbers(tale.trace("pack")) == [boxed, emptied, again, moved]
@@ -264,7 +264,7 @@ def test_a_transformation_leads_back_to_what_went_in_and_on_to_what_came_out() -
         "bottle-1": ("outcome", "syrup"),
         "bottle-2": ("outcome", "syrup"),
     }
-    (bottle,) = (each for each in tale.trace("syrup").legs if each.thing == "bottle-1")
+    (bottle,) = (each for each in tale.trace("syrup").legs if each.subject == "bottle-1")
     assert [each.number for each in bottle.steps] == [3, 4]
 
 
@@ -280,7 +280,7 @@ def test_a_chain_of_transformations_is_cut_where_it_goes_too_far() -> None:
     for number in range(20):
         tale.transform((f"thing-{number}",), (f"thing-{number + 1}",))
     found = tale.trace("thing-0")
-    assert [each.thing for each in found.legs] == [f"thing-{number}" for number in range(9)]
+    assert [each.subject for each in found.legs] == [f"thing-{number}" for number in range(9)]
     assert found.cut
     assert [each.cut for each in found.legs] == [False] * 8 + [True]
 

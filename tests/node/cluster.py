@@ -14,7 +14,7 @@ from chain.transaction import SIGNED, AttachmentRef, Transaction, sign_transacti
 from chain.transport import transport_certificate
 from ledger.actions import ACTION, Action
 from ledger.ids import organization_owner
-from ledger.schema.identity import PrincipalEnrol
+from ledger.schema.identity import PrincipalEnroll
 from ledger.schema.record import CategoryOpen
 from node.assembly import assemble, begin_chain
 from node.blocks.mempool import Mempool, MempoolLimits
@@ -290,8 +290,8 @@ class Cluster:
         )
 
     @staticmethod
-    def enrolment(seed: bytes) -> PrincipalEnrol:
-        return PrincipalEnrol(
+    def enrolment(seed: bytes) -> PrincipalEnroll:
+        return PrincipalEnroll(
             seed, "clinician", SigningKey(seed.ljust(32, b"p")).public, ENCRYPTION
         )
 

@@ -17,7 +17,7 @@ from ledger.schema.consortium import (
     RulesActivate,
     Subject,
 )
-from ledger.schema.identity import PrincipalEnrol
+from ledger.schema.identity import PrincipalEnroll
 from node.active_parameters import ActiveParameters
 from node.backend import Busy
 from node.node_backend import NodeBackend
@@ -35,7 +35,7 @@ from tests.support.next_version import NEW, OLD, NoticePost
 
 HOUR_MS = 3_600_000
 FAR_AHEAD = SoftwareVersion("0.3.0", 3, 2, 3)
-DEVICE = PrincipalEnrol(person("sensor"), "device", key("sensor").public, ENCRYPTION)
+DEVICE = PrincipalEnroll(person("sensor"), "device", key("sensor").public, ENCRYPTION)
 
 
 class Voted(LoneValidator):

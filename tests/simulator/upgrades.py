@@ -14,7 +14,7 @@ from typing import Final
 
 from chain.keys import EncryptionKey, SigningKey, Suite
 from ledger.actions import Action
-from ledger.schema.identity import PrincipalEnrol
+from ledger.schema.identity import PrincipalEnroll
 from simulator.campaign import prepare_worker
 from simulator.checks.coverage_goals import SEEDS_FOR_GOALS
 from simulator.faults.swarm import FaultProfile
@@ -32,7 +32,7 @@ def _notice(fresh: bytes) -> Action:
 
 def _weak_device(fresh: bytes) -> Action:
     weak = EncryptionKey(Suite.X25519.value, b"e" * 32)
-    return PrincipalEnrol(fresh, "device", SigningKey(fresh * 2).public, weak)
+    return PrincipalEnroll(fresh, "device", SigningKey(fresh * 2).public, weak)
 
 
 RELEASES: Final = Releases(OLD, NEW, _notice, _weak_device)

@@ -20,7 +20,7 @@ from ledger import actions
 from ledger.actions import Action
 from ledger.request import Request
 from ledger.rules import RULES, Lane, Rule
-from ledger.schema.identity import PrincipalEnrol
+from ledger.schema.identity import PrincipalEnroll
 from ledger.schema.table import Table, binary
 from ledger.versions import RULE_SETS, RuleSet
 from ledger.wellformed import check_action
@@ -67,7 +67,7 @@ def _post(request: Request, action: NoticePost) -> None:
 def _check(action: Action, field: str) -> None:
     check_action(action, field)
     match action:
-        case PrincipalEnrol(kind="device") if action.encryption_key.suite == Suite.X25519.value:
+        case PrincipalEnroll(kind="device") if action.encryption_key.suite == Suite.X25519.value:
             raise InvalidMessage(STRICTER, f"{field}.encryption_key.suite")
 
 

@@ -14,7 +14,7 @@ from ledger.schema.identity import PRINCIPAL
 from ledger.schema.supply_fields import DEVICES_MAX
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.packing import pack, parent_of, take_out, unpack
-from ledger.supply.quality.cold_chain import check_silence
+from ledger.supply.quality.cold_chain import check_reporting_gap
 
 
 def attach(context: EventContext) -> None:
@@ -79,7 +79,7 @@ def take_off(context: EventContext, parent: str, devices: tuple[PrincipalId, ...
 
 def _release(context: EventContext, parent: str) -> None:
     """Lets an organization detach its own devices, regardless of who has custody of the item."""
-    check_silence(context.state, parent, context.now_ms)
+    check_reporting_gap(context.state, parent, context.now_ms)
     context.write(parent, context.known(parent))
 
 

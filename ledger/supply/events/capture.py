@@ -36,7 +36,7 @@ from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.facts import facts_of
 from ledger.supply.events.steps import rule_of
 from ledger.supply.quality.cold_chain import measure
-from ledger.supply.quality.verdicts import judge
+from ledger.supply.quality.verdicts import apply_verdict
 
 CAPTURER_KINDS: Final[tuple[PrincipalKind, ...]] = (
     "administrator",
@@ -44,9 +44,9 @@ CAPTURER_KINDS: Final[tuple[PrincipalKind, ...]] = (
     "device",
     "service",
 )
-_BRINGING: Final = ("commission", "pack", "attach")
+_ADDING: Final = ("commission", "pack", "attach")
 """Effects that are applied before the event's readings, because they add the item or the device."""
-_TAKING_OUT: Final = ("unpack", "detach")
+_REMOVING: Final = ("unpack", "detach")
 """Effects that are applied after the container's holds change, because the contents inherit
 them."""
 
@@ -66,14 +66,14 @@ def capture(request: Request, action: SupplyCapture) -> None:
     if action.event_time_ms > context.now_ms + context.policies.future_ms:
         raise Rejected("supply.future_event", "event_time_ms")
     try:
-        taken_back = _take(context)
+        reversed_event = _take(context)
     except Rejected:
-        if action.binding and _stands_elsewhere(context):
+        if action.binding and _is_captured_elsewhere(context):
             # Partners forward the files that they receive. That is harmless, and must not be
             # recorded as evidence of fraud (`ledger.supply.queries.evidence`).
             raise Rejected("supply.captured_by_another", "event") from None
         raise
-    _record(context, taken_back)
+    _record(context, reversed_event)
 
 
 def _check_content(request: Request, action: SupplyCapture) -> None:
@@ -87,8 +87,8 @@ def _check_content(request: Request, action: SupplyCapture) -> None:
     author, now_ms = request.author, request.block.timestamp_ms
     try:
         check_fresh(request.state, author, content.category, author, content.epoch, now_ms)
-    except Rejected as refusal:
-        raise Rejected(refusal.code, f"content.{refusal.field}") from None
+    except Rejected as rejection:
+        raise Rejected(rejection.code, f"content.{rejection.field}") from None
 
 
 def _check_new(context: EventContext) -> None:
@@ -98,7 +98,7 @@ def _check_new(context: EventContext) -> None:
         raise Rejected("supply.event_exists", field)
 
 
-def _stands_elsewhere(context: EventContext) -> bool:
+def _is_captured_elsewhere(context: EventContext) -> bool:
     """Returns True if another organization has captured the same binding event."""
     state, facts = context.state, facts_of(context.action)
     for _, found in state.scan(EVENT_NUMBER.prefix_for(_own_key(context.action)), EVENT_NUMBER):
@@ -126,18 +126,18 @@ def _take(context: EventContext) -> int | None:
         return number
     if context.action.binding:
         effect = context.rule.effect
-        if effect not in _BRINGING:
+        if effect not in _ADDING:
             measure(context)
-        if effect in _TAKING_OUT:
-            judge(context)
+        if effect in _REMOVING:
+            apply_verdict(context)
         _perform(context)
         context.settle()
-        if effect in _BRINGING:
+        if effect in _ADDING:
             measure(context)
-        if effect not in _TAKING_OUT:
-            judge(context)
+        if effect not in _REMOVING:
+            apply_verdict(context)
     else:
-        finishing.state_dispensing(context)
+        finishing.index_non_binding(context)
     return None
 
 

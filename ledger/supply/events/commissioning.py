@@ -53,11 +53,11 @@ def make(
 ) -> list[str]:
     """Commissions `groups` and `quantities`, and returns their lots. Rejections use the fields
     given."""
-    maker = _Maker(context)
-    context.each(groups, items_field, maker.make)
+    commissioner = _Commissioner(context)
+    context.each(groups, items_field, commissioner.make)
     for index, quantity in enumerate(quantities):
-        maker.pour(quantity, f"{quantities_field}[{index}]")
-    return maker.close()
+        commissioner.make_amount(quantity, f"{quantities_field}[{index}]")
+    return commissioner.close()
 
 
 def class_of(gtin: str, lot: LotFacts | None) -> str:
@@ -73,10 +73,10 @@ def label(context: EventContext, item: str) -> ItemEntry:
         return new
     if known.status not in {"decommissioned", "undone"}:
         raise Rejected("supply.already_commissioned")
-    return _anew(new, known, known.history)
+    return _recommissioned(new, known, known.history)
 
 
-def _anew(new: ItemEntry, known: ItemEntry, history: History) -> ItemEntry:
+def _recommissioned(new: ItemEntry, known: ItemEntry, history: History) -> ItemEntry:
     """Returns `new` for an item that existed before. It keeps its holds, so that relabeling cannot
     lift a quarantine, and its exposure, which that of its former contents is relative to."""
     return replace(
@@ -88,7 +88,7 @@ def _anew(new: ItemEntry, known: ItemEntry, history: History) -> ItemEntry:
     )
 
 
-def unmake(
+def uncommission(
     context: EventContext,
     groups: ItemGroups,
     quantities: ClassQuantities,
@@ -110,14 +110,14 @@ def unmake(
     context.each(groups, items_field, take_back)
     for index, quantity in enumerate(quantities):
         holding = HOLDING.get(context.state, quantity.item_class, context.organization)
-        loose.pour(quantity.item_class, quantity.amount)
+        loose.add_amount(quantity.item_class, quantity.amount)
         if _loose_in(holding) < loose.amounts[quantity.item_class]:
             raise Rejected("supply.not_enough", f"{quantities_field}[{index}].amount")
     lots = list(dict.fromkeys([*pieces.pieces, *loose.amounts]))
     for item_class in lots:
         _shrink(context, item_class, pieces, loose)
     context.moves.carry(pieces, context.organization, NOWHERE)
-    context.moves.pour(loose, context.organization, NOWHERE)
+    context.moves.move_loose(loose, context.organization, NOWHERE)
     return lots
 
 
@@ -146,7 +146,7 @@ def _shrink(context: EventContext, item_class: str, pieces: Tally, loose: Tally)
     LOT.put(context.state, item_class, entry=shrunk)
 
 
-class _Maker:
+class _Commissioner:
     """Commissions the items of an event, looking up each product and lot only once."""
 
     def __init__(self, context: EventContext) -> None:
@@ -171,7 +171,7 @@ class _Maker:
             if known.status != "undone":
                 raise Rejected("supply.already_commissioned")
             history = touched(context.state, item, known.history, context.number)
-            context.state.write(key, ITEM, _anew(pack, known, history))
+            context.state.write(key, ITEM, _recommissioned(pack, known, history))
         else:
             context.state.write(key, ITEM, pack)
         self._pieces.count(pack.lot)
@@ -193,13 +193,13 @@ class _Maker:
             self._pieces.count(item_class)
         context.write(item, entry)
 
-    def pour(self, quantity: ClassQuantity, field: str) -> None:
+    def make_amount(self, quantity: ClassQuantity, field: str) -> None:
         """Commissions an amount of a lot."""
         item_class, amount = quantity.item_class, quantity.amount
         lot = self._open(item_class, f"{field}.item_class")
         if lot.unit not in {None, amount.unit}:
             raise Rejected("supply.unit_differs", f"{field}.amount.unit")
-        self._loose.pour(item_class, amount)
+        self._loose.add_amount(item_class, amount)
         total = self._loose.amounts[item_class]
         if lot.amount is not None:
             total += millionths(lot.amount)
@@ -221,7 +221,7 @@ class _Maker:
             LOT.put(context.state, item_class, entry=grown)
         context.check_lots(len(self._lots))
         context.moves.carry(self._pieces, NOWHERE, context.organization)
-        context.moves.pour(self._loose, NOWHERE, context.organization)
+        context.moves.move_loose(self._loose, NOWHERE, context.organization)
         return list(self._lots)
 
     def _first(self, gtin: str) -> ItemEntry:

@@ -93,17 +93,17 @@ class EventContext:
             try:
                 for at, name in enumerate(group.names):  # noqa: B007 - where it stopped
                     touch(stem + name)
-            except Rejected as refusal:
-                place = refusal.field or f"{field}[{index}].names[{at}]"
-                raise Rejected(refusal.code, place) from None
+            except Rejected as rejection:
+                path = rejection.field or f"{field}[{index}].names[{at}]"
+                raise Rejected(rejection.code, path) from None
 
     def at(self, field: str, touch: Callable[[str], None], item: str) -> None:
         """Calls `touch` for `item`. A rejection gets the path `field`."""
         touch = self._guarded(touch)
         try:
             touch(item)
-        except Rejected as refusal:
-            raise Rejected(refusal.code, refusal.field or field) from None
+        except Rejected as rejection:
+            raise Rejected(rejection.code, rejection.field or field) from None
 
     def _guarded(self, touch: Callable[[str], None]) -> Callable[[str], None]:
         guard = self.guard
@@ -153,7 +153,7 @@ class EventContext:
                 raise Rejected("supply.unit_differs", f"{field}.amount.unit")
             if check_held:
                 self.check_class(item_class, f"{field}.item_class")
-            tally.pour(item_class, quantity.amount)
+            tally.add_amount(item_class, quantity.amount)
             history = self.history(item_class, lot.history)
             LOT.put(self.state, item_class, entry=replace(lot, history=history))
         parent = self.action.parent
@@ -196,9 +196,9 @@ class EventContext:
         if entry.shipment is not None:
             raise Rejected("supply.in_transit")
 
-    def history(self, thing: str, history: History) -> History:
+    def history(self, subject: str, history: History) -> History:
         """Returns the history of `subject` with this event added."""
-        return touched(self.state, thing, history, self.number)
+        return touched(self.state, subject, history, self.number)
 
     def write(self, item: str, entry: ItemEntry) -> None:
         """Writes an item, adding this event to its history."""

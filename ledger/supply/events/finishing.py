@@ -20,7 +20,7 @@ from ledger.supply.amounts import LOT_MILLIONTHS_MAX
 from ledger.supply.custody import custody_of, item_of
 from ledger.supply.dispensings import add_dispensing, remove_dispensing
 from ledger.supply.events.event_context import EventContext, is_empty
-from ledger.supply.events.observing import see_amounts
+from ledger.supply.events.observing import observe_amounts
 from ledger.supply.holdings import ended
 from ledger.supply.naming import names_in
 from ledger.supply.tallies import Tally
@@ -54,11 +54,11 @@ def use(context: EventContext) -> None:
 
     context.each_subject(take)
     context.check_lots(len(used.classes()))
-    used.add(see_amounts(context, check_held=True).contents())
+    used.add(observe_amounts(context, check_held=True).contents())
     add_dispensing(context, used)
 
 
-def take_back_use(context: EventContext, number: int) -> None:
+def reverse_use(context: EventContext, number: int) -> None:
     """Reverses a partial dispensing, regardless of what has happened to the rest since."""
     context.guard = None
     used = Tally()
@@ -76,7 +76,7 @@ def take_back_use(context: EventContext, number: int) -> None:
     remove_dispensing(context, number, used)
 
 
-def state_dispensing(context: EventContext) -> None:
+def index_non_binding(context: EventContext) -> None:
     """Indexes a non-binding dispensing under the lots that the ledger knows. Nothing is moved."""
     if context.rule.who == "dispenser" and context.action.tag is not None:
         given = _stated(context)
@@ -84,7 +84,7 @@ def state_dispensing(context: EventContext) -> None:
         add_dispensing(context, given)
 
 
-def take_back_statement(context: EventContext, number: int) -> None:
+def reverse_non_binding(context: EventContext, number: int) -> None:
     """Reverses a non-binding event."""
     if context.rule.who == "dispenser" and context.action.tag is not None:
         remove_dispensing(context, number, _stated(context))
@@ -98,7 +98,7 @@ def _stated(context: EventContext) -> Tally:
         if entry is not None:
             context.tally(item, entry, given)
     for quantity in context.action.quantities:
-        given.pour(quantity.item_class, quantity.amount)
+        given.add_amount(quantity.item_class, quantity.amount)
     # No other check bounds the amounts of a non-binding event.
     if any(count > LOT_MILLIONTHS_MAX for count in given.amounts.values()):
         raise Rejected("supply.amount_too_large", "quantities")
@@ -148,12 +148,12 @@ def finish_all(context: EventContext, status: Status, before: tuple[Status, ...]
         context.write(item, replace(entry, status=status))
 
     context.each_subject(end)
-    end_place = ended(context.organization, status)
+    end_location = ended(context.organization, status)
     for each, tally in tallies.items():
-        context.moves.carry(tally, place_of(context.organization, each), end_place)
+        context.moves.carry(tally, location_of(context.organization, each), end_location)
     context.check_lots(sum(len(tally.classes()) for tally in tallies.values()))
     loose = context.amounts(check_held=not context.rule.held)
-    context.moves.pour(loose, context.organization, end_place)
+    context.moves.move_loose(loose, context.organization, end_location)
     if len(found) < 2:
         context.before = next(iter(found), "active")
     return _sum(*tallies.values(), loose)
@@ -168,11 +168,11 @@ def _has_to_wait(
         return False
     found = custody_of(context.state, item)
     assert found is not None, "the caller has read it"
-    is_there = found.status == "active" or found.outermost in finished
-    return is_there and found.custodian == context.organization
+    is_present = found.status == "active" or found.outermost in finished
+    return is_present and found.custodian == context.organization
 
 
-def take_back_finish(context: EventContext, number: int, before: Status) -> None:
+def reverse_finish(context: EventContext, number: int, before: Status) -> None:
     """Reverses the final event `number`, restoring the status `before`."""
     restored = restore_all(context, context.rule.status, before)
     if context.rule.who == "dispenser":
@@ -191,10 +191,10 @@ def restore_all(context: EventContext, status: Status, before: Status) -> Tally:
         context.write(item, replace(entry, status=before))
 
     context.each_subject(restore)
-    end_place = ended(context.organization, status)
-    context.moves.carry(tally, end_place, place_of(context.organization, before))
+    end_location = ended(context.organization, status)
+    context.moves.carry(tally, end_location, location_of(context.organization, before))
     loose = context.amounts(check_held=False)
-    context.moves.pour(loose, end_place, context.organization)
+    context.moves.move_loose(loose, end_location, context.organization)
     return _sum(tally, loose)
 
 
@@ -205,6 +205,6 @@ def _sum(*tallies: Tally) -> Tally:
     return found
 
 
-def place_of(member: str, status: Status) -> str:
+def location_of(member: str, status: Status) -> str:
     """Returns the location under which a member's items with this status are counted."""
     return member if status == "active" else ended(member, status)

@@ -15,16 +15,16 @@ from ledger.supply.amounts import millionths
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.tallies import Tally
 
-WITNESS_ROLES: Final[tuple[Role, ...]] = ("carrier", "regulator")
+OBSERVER_ROLES: Final[tuple[Role, ...]] = ("carrier", "regulator")
 
 
 def observe(context: EventContext) -> None:
     """Records an observation of everything that an event names."""
-    context.each_subject(Witness(context).see)
-    see_amounts(context)
+    context.each_subject(Observer(context).see)
+    observe_amounts(context)
 
 
-def see_amounts(context: EventContext, *, check_held: bool = False) -> Tally:
+def observe_amounts(context: EventContext, *, check_held: bool = False) -> Tally:
     """Requires the organization to have the event's amounts, and returns them."""
     amounts = context.amounts(check_held=check_held)
     for index, quantity in enumerate(context.action.quantities):
@@ -40,7 +40,7 @@ def see_amounts(context: EventContext, *, check_held: bool = False) -> Tally:
     return amounts
 
 
-class Witness:
+class Observer:
     """Checks whether the organization may observe items, reading each container only once."""
 
     def __init__(self, context: EventContext) -> None:
@@ -48,7 +48,7 @@ class Witness:
         self._outermost: dict[str, ItemEntry] = {}
         self._party = context.rule.who == "party"
         role = organization_of(context.state, context.organization).role
-        self._anywhere = self._party and role in WITNESS_ROLES
+        self._anywhere = self._party and role in OBSERVER_ROLES
         self._measured = _measured(context)
 
     def see(self, item: str) -> None:

@@ -24,17 +24,17 @@ from ledger.schema.supply_fields import MIXED_LOTS_MAX, NESTED_LEVELS_MAX
 from ledger.supply.custody import exposure_inside, gtin_of
 from ledger.supply.events.commissioning import label
 from ledger.supply.events.event_context import EventContext, is_empty
-from ledger.supply.quality.cold_chain import check_silence, worst_of
+from ledger.supply.quality.cold_chain import check_reporting_gap, worst_of
 from ledger.supply.quality.holds import check_bits, place_excursion
 from ledger.supply.tallies import Tally
 
 
 def pack(context: EventContext) -> None:
     """Packs items and loose amounts into the parent, commissioning it if it is unknown."""
-    filling = Filling(context)
-    context.each(context.action.items, "items", filling.add)
-    filling.pour(context.amounts(check_held=False))
-    filling.close()
+    packer = Packer(context)
+    context.each(context.action.items, "items", packer.add)
+    packer.add_amounts(context.amounts(check_held=False))
+    packer.close()
 
 
 def unpack(context: EventContext) -> None:
@@ -42,15 +42,15 @@ def unpack(context: EventContext) -> None:
     if context.action.items or context.action.quantities:
         take_out(context)
     else:
-        Emptying(context).empty()
+        Unpacker(context).empty()
 
 
 def take_out(context: EventContext) -> None:
     """Unpacks the named goods from the parent."""
-    emptying = Emptying(context)
-    context.each(context.action.items, "items", emptying.take)
-    emptying.pour(context.amounts(check_held=False))
-    emptying.close()
+    unpacker = Unpacker(context)
+    context.each(context.action.items, "items", unpacker.take)
+    unpacker.take_amounts(context.amounts(check_held=False))
+    unpacker.close()
 
 
 def parent_of(context: EventContext) -> str:
@@ -59,7 +59,7 @@ def parent_of(context: EventContext) -> str:
     return context.action.parent
 
 
-class Filling:
+class Packer:
     """Adds goods to a container, and writes the container once at the end."""
 
     def __init__(self, context: EventContext) -> None:
@@ -76,7 +76,7 @@ class Filling:
         else:
             self._entry = context.in_hand(parent)
         self._container = context.container(parent)
-        self._packed = Packed(parent, self._container.filling, self._entry.exposure_ms)
+        self._packed = Packed(parent, self._container.generation, self._entry.exposure_ms)
         self._tally = Tally(self._container.contents)
         self._children = self._container.children
         self._levels = self._container.levels
@@ -113,7 +113,7 @@ class Filling:
         self._children += 1
         context.write(item, replace(entry, packed=self._packed))
 
-    def pour(self, loose: Tally) -> None:
+    def add_amounts(self, loose: Tally) -> None:
         """Packs amounts."""
         self._context.moves.pack(loose, self._context.organization)
         contents = loose.contents()
@@ -141,7 +141,7 @@ class Filling:
         context.write(self._parent, replace(self._entry, contains=True))
 
 
-class Emptying:
+class Unpacker:
     """Removes some or all goods from a container, and writes the container once at the end."""
 
     def __init__(self, context: EventContext) -> None:
@@ -152,7 +152,7 @@ class Emptying:
     def _open(self, parent: str) -> None:
         context = self._context
         if context.in_hand(parent).contains:
-            check_silence(context.state, parent, context.now_ms)
+            check_reporting_gap(context.state, parent, context.now_ms)
         self._entry: ItemEntry = context.in_hand(parent)
         self._container: ContainerEntry = context.container(parent)
         self._taken = Tally()
@@ -188,7 +188,7 @@ class Emptying:
             if excursion is not None:
                 place_excursion(context.state, item, excursion)
 
-    def pour(self, loose: Tally) -> None:
+    def take_amounts(self, loose: Tally) -> None:
         """Unpacks amounts. They can inherit only event holds, so any other hold blocks this."""
         context = self._context
         inside = Tally(self._container.loose)
@@ -234,11 +234,11 @@ class Emptying:
             container.cleared_ms,
             context.number,
         )
-        EMPTIED.put(context.state, self._parent, container.filling, entry=emptied)
+        EMPTIED.put(context.state, self._parent, container.generation, entry=emptied)
         self._write(
             replace(
                 container,
-                filling=container.filling + 1,
+                generation=container.generation + 1,
                 children=0,
                 levels=0,
                 held=0,
@@ -255,7 +255,7 @@ class Emptying:
         context = self._context
         context.moves.pack(loose, context.organization, -1)
         if self._entry.holds & HELD_BY_EVENT:
-            context.moves.judge(loose, context.organization)
+            context.moves.hold(loose, context.organization)
 
     def _write(self, container: ContainerEntry) -> None:
         """Writes the container. Emptying it ends its excursion, which concerned the contents."""

@@ -12,9 +12,9 @@ from chain.errors import Rejected
 from ledger.schema.goods import SHIPMENT_LOOSE, LooseEntry, ShipmentEntry
 from ledger.supply.amounts import amount_of, millionths
 from ledger.supply.events.event_context import EventContext
-from ledger.supply.events.observing import Witness, see_amounts
+from ledger.supply.events.observing import Observer, observe_amounts
 from ledger.supply.events.shipping import read_shipment, write_shipment
-from ledger.supply.holdings import under_way
+from ledger.supply.holdings import in_transit
 from ledger.supply.tallies import Tally
 
 RECEIPTS_MAX: Final = 16
@@ -27,7 +27,7 @@ def receive(context: EventContext) -> None:
     """Receives items and amounts. The rest of the shipment stays in transit."""
     arrivals = Arrivals(context, returning=False)
     context.each_subject(arrivals.take)
-    arrivals.pour(context.organization)
+    arrivals.take_amounts(context.organization)
     arrivals.close()
 
 
@@ -35,7 +35,7 @@ def accept(context: EventContext) -> None:
     """Receives goods in transit, or observes goods already in custody, but not both in one
     event."""
     under = [False, False]
-    arrivals, witness = Arrivals(context, returning=False), Witness(context)
+    arrivals, observer = Arrivals(context, returning=False), Observer(context)
 
     def take(item: str) -> None:
         entry = context.find(item)
@@ -46,13 +46,13 @@ def accept(context: EventContext) -> None:
         if moving:
             arrivals.take(item)
         else:
-            witness.see(item)
+            observer.see(item)
 
     context.each_subject(take)
     if under[True] or not under[False]:
-        arrivals.pour(context.organization)
+        arrivals.take_amounts(context.organization)
     else:
-        see_amounts(context)
+        observe_amounts(context)
     arrivals.close()
 
 
@@ -63,7 +63,7 @@ def void(context: EventContext) -> None:
     if context.action.quantities:
         if context.action.receiver is None:
             raise Rejected("supply.no_receiver", "receiver")
-        arrivals.pour(context.action.receiver)
+        arrivals.take_amounts(context.action.receiver)
     arrivals.close()
 
 
@@ -104,15 +104,15 @@ class Arrivals:
         arrival.items += 1
         context.write(item, replace(entry, custodian=context.organization, shipment=None))
 
-    def pour(self, receiver: str) -> None:
+    def take_amounts(self, receiver: str) -> None:
         """Receives or returns the event's amounts, which were in transit to `receiver`."""
         wanted = self._context.amounts(check_held=False)
         for index, quantity in enumerate(self._context.action.quantities):
             count = wanted.amounts.get(quantity.item_class, 0)
-            if count and self._pour(receiver, quantity.item_class, count) < count:
+            if count and self._draw(receiver, quantity.item_class, count) < count:
                 raise Rejected("supply.not_in_transit", f"quantities[{index}].amount")
 
-    def _pour(self, receiver: str, item_class: str, wanted: int) -> int:
+    def _draw(self, receiver: str, item_class: str, wanted: int) -> int:
         """Draws up to `wanted` millionths from the oldest shipments, and returns the total
         drawn."""
         state, found, looked = self._context.state, 0, 0
@@ -128,7 +128,7 @@ class Arrivals:
                 amount_of(there - part, entry.amount.unit),
             )
             assert taken is not None, "`part` is positive"
-            arrival.loose.pour(item_class, taken)
+            arrival.loose.add_amount(item_class, taken)
             state.write(key, SHIPMENT_LOOSE, None if left is None else LooseEntry(left))
             found += part
             looked += 1
@@ -150,9 +150,9 @@ class Arrivals:
         for number in numbers:
             arrival = self._arrivals[number]
             shipment = arrival.shipment
-            way = under_way(shipment.sender, shipment.receiver)
+            way = in_transit(shipment.sender, shipment.receiver)
             context.moves.carry(arrival.carried, way, context.organization)
-            context.moves.pour(arrival.loose, way, context.organization)
+            context.moves.move_loose(arrival.loose, way, context.organization)
             lots += len(arrival.carried.classes()) + len(arrival.loose.classes())
             self._write(number, arrival)
         context.check_lots(lots)
@@ -183,28 +183,28 @@ def return_all(context: EventContext, number: int, receipt: int) -> None:
     shipment, carried, count = read_shipment(context.state, number), Tally(), 0
     sender, receiver = shipment.sender, shipment.receiver
 
-    def send_on(item: str) -> None:
+    def send_back(item: str) -> None:
         nonlocal count
         entry = context.in_hand(item)
         context.tally(item, entry, carried)
         count += 1
         context.write(item, replace(entry, custodian=sender, shipment=number))
 
-    context.each_subject(send_on)
+    context.each_subject(send_back)
     loose = context.amounts(check_held=False)
-    way = under_way(sender, receiver)
+    way = in_transit(sender, receiver)
     context.moves.carry(carried, context.organization, way)
-    context.moves.pour(loose, context.organization, way)
+    context.moves.move_loose(loose, context.organization, way)
     for content in loose.contents():
         assert content.amount is not None, "`loose` has amounts only"
-        place = SHIPMENT_LOOSE.key(receiver, content.item_class, number)
-        there, still = context.state.read(place, SHIPMENT_LOOSE), Tally()
-        still.pour(content.item_class, content.amount)
+        state_key = SHIPMENT_LOOSE.key(receiver, content.item_class, number)
+        there, still = context.state.read(state_key, SHIPMENT_LOOSE), Tally()
+        still.add_amount(content.item_class, content.amount)
         if there is not None:
-            still.pour(content.item_class, there.amount)
+            still.add_amount(content.item_class, there.amount)
         amount = amount_of(still.amounts[content.item_class], content.amount.unit)
         assert amount is not None, "the sum is positive"
-        context.state.write(place, SHIPMENT_LOOSE, LooseEntry(amount))
+        context.state.write(state_key, SHIPMENT_LOOSE, LooseEntry(amount))
     is_open = Tally(shipment.open)
     is_open.add(carried.contents())
     is_open.add(loose.contents())

@@ -23,7 +23,7 @@ from ledger.state import Overlay
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.finishing import finish_all
 from ledger.supply.events.steps import EXPORTED
-from ledger.supply.holdings import under_way
+from ledger.supply.holdings import in_transit
 from ledger.supply.tallies import Tally
 
 
@@ -52,9 +52,9 @@ def ship(context: EventContext) -> None:
 
     context.each_subject(send)
     loose = context.amounts(check_held=not may_be_held)
-    way = under_way(context.organization, receiver)
+    way = in_transit(context.organization, receiver)
     context.moves.carry(carried, context.organization, way)
-    context.moves.pour(loose, context.organization, way)
+    context.moves.move_loose(loose, context.organization, way)
     _open(context, receiver, count, carried, loose)
 
 
@@ -62,8 +62,8 @@ def _open(context: EventContext, receiver: str, count: int, carried: Tally, loos
     number, state = context.number, context.state
     for quantity in loose.contents():
         assert quantity.amount is not None, "`loose` has amounts only"
-        place = SHIPMENT_LOOSE.key(receiver, quantity.item_class, number)
-        state.write(place, SHIPMENT_LOOSE, LooseEntry(quantity.amount))
+        state_key = SHIPMENT_LOOSE.key(receiver, quantity.item_class, number)
+        state.write(state_key, SHIPMENT_LOOSE, LooseEntry(quantity.amount))
     carried.add(loose.contents())
     contents = carried.contents()
     context.check_lots(len(contents))
@@ -113,9 +113,9 @@ def take_back(context: EventContext, number: int) -> None:
 
     context.each_subject(return_one)
     loose = context.amounts(check_held=False)
-    way = under_way(shipment.sender, shipment.receiver)
+    way = in_transit(shipment.sender, shipment.receiver)
     context.moves.carry(carried, way, context.organization)
-    context.moves.pour(loose, way, context.organization)
+    context.moves.move_loose(loose, way, context.organization)
     for item_class in loose.amounts:
         SHIPMENT_LOOSE.put(context.state, shipment.receiver, item_class, number, entry=None)
     write_shipment(context.state, number, replace(shipment, open=(), items=0, void=True))

@@ -25,7 +25,7 @@ Effect = Literal[
     "detach",
     "observe",
 ]
-Who = Literal["maker", "custodian", "dispenser", "receiver", "sender", "party"]
+Who = Literal["manufacturer", "custodian", "dispenser", "receiver", "sender", "party"]
 """The party that may capture an event. `dispenser` is a custodian that is a hospital, clinic or
 pharmacy. `party` is the custodian, either side of the shipment, a carrier or a regulator."""
 
@@ -65,7 +65,7 @@ PARTIALLY_DISPENSED: Final = "partially_dispensed"
 _OBSERVED: Final = Rule("observe", "custodian", held=True)
 
 TABLE: Final[tuple[Row, ...]] = (
-    Row(("object",), ("ADD",), (), Rule("commission", "maker", held=True)),
+    Row(("object",), ("ADD",), (), Rule("commission", "manufacturer", held=True)),
     Row(("aggregation",), ("ADD",), (), Rule("pack", "custodian", held=True)),
     Row(("aggregation",), ("DELETE",), (), Rule("unpack", "custodian", held=True)),
     Row(("association",), ("ADD",), (), Rule("attach", "custodian", held=True)),
@@ -146,13 +146,13 @@ RETURNED: Final = "returned"
 
 def rule_of(event: SupplyCapture | EventEntry) -> Rule:
     """Returns the rule that matches an event's type, action, step and dispositions."""
-    said = (event.disposition, *event.conditions)
+    terms = (event.disposition, *event.conditions)
     for row in TABLE:
         if (
             event.kind in row.kinds
             and (event.action in row.actions if row.actions else event.action is None)
             and (not row.steps or event.step in row.steps)
-            and (not row.dispositions or any(each in row.dispositions for each in said))
+            and (not row.dispositions or any(each in row.dispositions for each in terms))
         ):
             return row.rule
     return _OBSERVED

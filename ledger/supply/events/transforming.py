@@ -7,7 +7,7 @@ checked, because the units of different products are not comparable.
 
 from ledger.schema.goods import LOT, LotEntry
 from ledger.supply.custody import lot_of
-from ledger.supply.events.commissioning import make, unmake
+from ledger.supply.events.commissioning import make, uncommission
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.finishing import finish_all, restore_all
 from ledger.supply.histories import NO_HISTORY
@@ -23,10 +23,12 @@ def transform(context: EventContext) -> None:
     _link(context, used, made, 1)
 
 
-def take_back_transformation(context: EventContext) -> None:
+def reverse_transformation(context: EventContext) -> None:
     """Reverses a transformation: removes its outputs and restores its inputs."""
     action = context.action
-    made = unmake(context, action.outputs, action.output_quantities, "outputs", "output_quantities")
+    made = uncommission(
+        context, action.outputs, action.output_quantities, "outputs", "output_quantities"
+    )
     context.settle()
     used = restore_all(context, "consumed", "active").classes()
     _link(context, used, made, -1)

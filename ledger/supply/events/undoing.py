@@ -10,24 +10,24 @@ from typing import Final
 from msgspec.structs import replace
 
 from chain.errors import Rejected
-from ledger.schema.goods import EVENT, EVENT_NUMBER, EVENTS_AT_HAND_MAX, EventEntry
+from ledger.schema.goods import EVENT, EVENT_NUMBER, RECENT_EVENTS_MAX, EventEntry
 from ledger.supply.events.attaching import attach, take_off
-from ledger.supply.events.commissioning import unmake
+from ledger.supply.events.commissioning import uncommission
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.facts import facts_of
 from ledger.supply.events.finishing import (
     restore_all,
-    take_back_finish,
-    take_back_statement,
-    take_back_use,
+    reverse_finish,
+    reverse_non_binding,
+    reverse_use,
 )
 from ledger.supply.events.packing import pack, parent_of, take_out
 from ledger.supply.events.receiving import return_all
 from ledger.supply.events.shipping import take_back
-from ledger.supply.events.transforming import take_back_transformation
+from ledger.supply.events.transforming import reverse_transformation
 from ledger.supply.histories import latest
 
-EVENTS_LOOKED_AT_MAX: Final = EVENTS_AT_HAND_MAX
+EVENTS_SEARCHED_MAX: Final = RECENT_EVENTS_MAX
 """The number of an item's recent events that are searched for the one to reverse."""
 
 
@@ -50,7 +50,7 @@ def undo(context: EventContext) -> int | None:
         context.guard = _Guard(context, number.number).check
         _reverse(context, number.number, entry)
     else:
-        take_back_statement(context, number.number)
+        reverse_non_binding(context, number.number)
     return number.number
 
 
@@ -71,24 +71,24 @@ class _Guard:
     def __init__(self, context: EventContext, number: int) -> None:
         self._context = context
         self._number = number
-        self._taken_back: dict[int, bool] = {}
+        self._reversed: dict[int, bool] = {}
 
     def check(self, item: str) -> None:
         """Requires all later events of an item to be reversed events or their declarations."""
         history = self._context.known(item).history
-        for number in latest(self._context.state, item, history, EVENTS_LOOKED_AT_MAX):
+        for number in latest(self._context.state, item, history, EVENTS_SEARCHED_MAX):
             if number == self._number:
                 return
-            if not self._is_taken_back(number):
+            if not self._is_reversed(number):
                 break
         raise Rejected("supply.not_undoable")
 
-    def _is_taken_back(self, number: int) -> bool:
-        found = self._taken_back.get(number)
+    def _is_reversed(self, number: int) -> bool:
+        found = self._reversed.get(number)
         if found is None:
             entry = EVENT.get(self._context.state, number)
             assert entry is not None, "histories name events"
-            found = self._taken_back[number] = entry.error is not None
+            found = self._reversed[number] = entry.error is not None
         return found
 
 
@@ -97,7 +97,7 @@ def _reverse(context: EventContext, number: int, entry: EventEntry) -> None:  # 
     named = bool(action.items or action.quantities)
     match context.rule.effect:
         case "commission":
-            unmake(context, action.items, action.quantities, "items", "quantities")
+            uncommission(context, action.items, action.quantities, "items", "quantities")
         case "pack":
             take_out(context)
         case "unpack" if named:
@@ -109,11 +109,11 @@ def _reverse(context: EventContext, number: int, entry: EventEntry) -> None:  # 
         case "receive" | "accept" if entry.shipment is not None:
             return_all(context, entry.shipment, number)
         case "finish" if entry.before is not None:
-            take_back_finish(context, number, entry.before)
+            reverse_finish(context, number, entry.before)
         case "use":
-            take_back_use(context, number)
+            reverse_use(context, number)
         case "transform":
-            take_back_transformation(context)
+            reverse_transformation(context)
         case "attach":
             take_out(context)
             take_off(context, parent_of(context), action.devices)

@@ -124,11 +124,11 @@ def _check_group(group: ItemGroup, field: str) -> None:
 
 def _check_stemless(group: ItemGroup, stems: set[str], field: str) -> None:
     for index, name in enumerate(group.names):
-        place = f"{field}.names[{index}]"
-        _check_item(name, place)
+        path = f"{field}.names[{index}]"
+        _check_item(name, path)
         stem, slash, _ = name.rpartition("/")
         if slash and stem in stems:
-            raise InvalidMessage("capture.unclear_item", place, "must be listed under its stem")
+            raise InvalidMessage("capture.unclear_item", path, "must be listed under its stem")
 
 
 def _check_item(item: str, field: str) -> None:
@@ -141,8 +141,8 @@ def _check_quantities(quantities: ClassQuantities, field: str) -> None:
     if classes != sorted(set(classes)):
         raise InvalidMessage("action.not_in_order", field, "classes are unsorted or repeated")
     for index, quantity in enumerate(quantities):
-        place = f"{field}[{index}]"
+        path = f"{field}[{index}]"
         item_class = quantity.item_class
         if item_class.startswith(_TRADE_ITEM) and _CLASS.match(item_class) is None:
-            raise InvalidMessage("capture.unclear_item", f"{place}.item_class", "01/GTIN/10/lot")
-        _check_amount(quantity.amount, f"{place}.amount")
+            raise InvalidMessage("capture.unclear_item", f"{path}.item_class", "01/GTIN/10/lot")
+        _check_amount(quantity.amount, f"{path}.amount")

@@ -6,7 +6,7 @@ packs commissioned later.
 
 from typing import Final
 
-import msgspec
+from msgspec.structs import replace
 
 from chain.errors import Rejected
 from ledger.request import Request
@@ -14,13 +14,13 @@ from ledger.schema.goods import LOT, PRODUCT, LotEntry, Recalled
 from ledger.schema.quality import RECALL
 from ledger.schema.supply_fields import SupplyId
 from ledger.state import EntryReader, Overlay
-from ledger.supply.custody import in_force, lot_of, product_of
+from ledger.supply.custody import active_recalls, lot_of, product_of
 from ledger.supply.histories import NO_HISTORY
 from ledger.supply.naming import gtin_of, is_product
 
 RECALLS_MAX: Final = 64
 """The maximum number of active recalls on one lot or product."""
-RECALLS_OF_ONE_MAX: Final = 8
+RECALLS_PER_MEMBER_MAX: Final = 8
 """The limit per organization. Without it, an ingredient's manufacturer could use up all slots and
 keep others from recalling the finished product."""
 
@@ -43,11 +43,11 @@ def recall_class(request: Request, item_class: str, recall: SupplyId, field: str
         product = request.state.read(key, PRODUCT)
         assert product is not None, "the caller has looked up the manufacturer"
         recalls = with_recall(request.state, product.recalls, recalled, opener, field)
-        request.state.write(key, PRODUCT, msgspec.structs.replace(product, recalls=recalls))
+        request.state.write(key, PRODUCT, replace(product, recalls=recalls))
     else:
         lot = lot_or_new(request, item_class)
         recalls = with_recall(request.state, lot.recalls, recalled, opener, field)
-        recalled_lot = msgspec.structs.replace(lot, recalls=recalls)
+        recalled_lot = replace(lot, recalls=recalls)
         LOT.put(request.state, item_class, entry=recalled_lot)
 
 
@@ -65,10 +65,10 @@ def change_holds(request: Request, item_class: str, *, bit: int, held: bool) -> 
         product = request.state.read(key, PRODUCT)
         assert product is not None, "the caller has looked up the manufacturer"
         holds = _with_bit(product.holds, bit, held=held)
-        request.state.write(key, PRODUCT, msgspec.structs.replace(product, holds=holds))
+        request.state.write(key, PRODUCT, replace(product, holds=holds))
     else:
         lot = lot_or_new(request, item_class)
-        changed = msgspec.structs.replace(lot, holds=_with_bit(lot.holds, bit, held=held))
+        changed = replace(lot, holds=_with_bit(lot.holds, bit, held=held))
         LOT.put(request.state, item_class, entry=changed)
 
 
@@ -76,10 +76,10 @@ def with_recall(
     state: Overlay, recalls: tuple[Recalled, ...], recalled: Recalled, opener: str, field: str
 ) -> tuple[Recalled, ...]:
     """Returns `recalls` without lifted ones, plus a new recall by the organization `opener`."""
-    kept = in_force(state, recalls)
+    kept = active_recalls(state, recalls)
     entries = [RECALL.get(state, each.recall) for each in kept]
     own = sum([each is not None and each.organization == opener for each in entries])
-    if own >= RECALLS_OF_ONE_MAX or len(kept) >= RECALLS_MAX:
+    if own >= RECALLS_PER_MEMBER_MAX or len(kept) >= RECALLS_MAX:
         raise Rejected("recall.too_many", field)
     return (*kept, recalled)
 

@@ -48,14 +48,14 @@ def measure(context: EventContext) -> None:
             raise Rejected("supply.future_event", f"{field}.to_ms")
         device = reading.device
         attached = None if device is None else ATTACHED_DEVICE.get(context.state, device)
-        is_there = attached is not None and attached.container in around
-        if attached is not None and is_there and _is_signed(context, reading):
+        is_present = attached is not None and attached.container in around
+        if attached is not None and is_present and _is_signed(context, reading):
             if reading.to_ms > attached.since_ms:
                 from_ms = max(reading.from_ms, attached.since_ms)
                 take(context.state, attached.container, replace(reading, from_ms=from_ms))
         elif _is_outside(context, reading):
             context.verdict = "hold"
-        elif is_there:
+        elif is_present:
             raise Rejected("supply.foreign_device", f"{field}.device")
         elif device is not None:
             raise Rejected("supply.device_not_attached", f"{field}.device")
@@ -72,11 +72,11 @@ def _is_signed(context: EventContext, reading: Reading) -> bool:
 
 def _is_outside(context: EventContext, reading: Reading) -> bool:
     """Returns True if a reading is out of range for any of the event's items."""
-    looked_at: dict[str, None] = {}
+    examined: dict[str, None] = {}
     for item in context.named():
         entry = context.known(item)
-        if entry.contains or entry.lot not in looked_at:
-            looked_at[entry.lot] = None
+        if entry.contains or entry.lot not in examined:
+            examined[entry.lot] = None
             inside = context.container(item) if entry.contains else None
             limits = limits_of(context.state, entry, inside)
             if limits is not None and _exceeds(reading, limits):
@@ -195,7 +195,7 @@ def _hold_if_exceeded(
         place_excursion(state, item, excursion)
 
 
-def check_silence(state: Overlay, item: str, now_ms: int) -> None:
+def check_reporting_gap(state: Overlay, item: str, now_ms: int) -> None:
     """Puts an item on quality hold if its devices were silent too long. Runs before unpacking."""
     entry, container = item_of(state, item), CONTAINER.get(state, item)
     if entry is None or container is None or not container.devices:
@@ -238,11 +238,11 @@ def _raise_worst(state: Overlay, entry: ItemEntry, container: ContainerEntry) ->
     if worst_ms is None:
         return
     while entry.packed is not None:
-        place = entry.packed.container
-        around, outer = container_of(state, place), item_of(state, place)
+        parent = entry.packed.container
+        around, outer = container_of(state, parent), item_of(state, parent)
         assert outer is not None, "containers are commissioned"
         more_ms = worst_ms - entry.packed.exposure_ms
         if more_ms <= around.worst_ms:
             return
-        CONTAINER.put(state, place, entry=replace(around, worst_ms=more_ms))
+        CONTAINER.put(state, parent, entry=replace(around, worst_ms=more_ms))
         entry, worst_ms = outer, outer.exposure_ms + more_ms

@@ -124,23 +124,23 @@ _OPPOSITE: Final[Mapping[Verdict | None, Verdict | None]] = MappingProxyType(
 
 def verdict_of(event: SupplyCapture | EventEntry) -> Verdict | None:
     """Returns an event's verdict on its goods. One adverse term outweighs all others."""
-    found = dict(_words(event)).values()
+    found = dict(_terms(event)).values()
     return "hold" if "hold" in found else "release" if "release" in found else None
 
 
-def word_against(event: EventEntry) -> str | None:
+def adverse_term(event: EventEntry) -> str | None:
     """Returns the first term of an event that marks its goods as unusable, or None."""
-    return next((word for word, verdict in _words(event) if verdict == "hold"), None)
+    return next((term for term, verdict in _terms(event) if verdict == "hold"), None)
 
 
-def _words(event: SupplyCapture | EventEntry) -> Iterator[tuple[str, Verdict | None]]:
+def _terms(event: SupplyCapture | EventEntry) -> Iterator[tuple[str, Verdict | None]]:
     if event.disposition is not None:
         yield event.disposition, DISPOSITIONS.get(event.disposition)
-    for word in event.conditions:
-        if word.startswith(ENDS):
-            yield word, _OPPOSITE[DISPOSITIONS.get(word.removeprefix(ENDS))]
+    for term in event.conditions:
+        if term.startswith(ENDS):
+            yield term, _OPPOSITE[DISPOSITIONS.get(term.removeprefix(ENDS))]
         else:
-            yield word, ALERTS.get(word) or DISPOSITIONS.get(word)
+            yield term, ALERTS.get(term) or DISPOSITIONS.get(term)
     yield event.step, STEPS.get(event.step)
     if event.kind == "object" and event.action == "DELETE":
         # EPCIS 2.0, 7.4.2: such an event decommissions its objects, whatever its step.

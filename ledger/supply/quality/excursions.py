@@ -13,7 +13,7 @@ from ledger.schema.quality import EXCURSION, ExcursionDispose, ExcursionEntry
 from ledger.supply.custody import Custody, item_of
 from ledger.supply.events.event_context import is_empty
 from ledger.supply.quality.holds import lift_hold
-from ledger.supply.quality.roles import QUALITY_KINDS, active, maker_of_item, signs_for
+from ledger.supply.quality.roles import QUALITY_KINDS, active, manufacturer_of_item, signs_for
 
 
 def dispose(request: Request, action: ExcursionDispose) -> None:
@@ -24,14 +24,14 @@ def dispose(request: Request, action: ExcursionDispose) -> None:
     """
     found = active(request.state, action.item, "item")
     organization = signs_for(request, QUALITY_KINDS)
-    maker = maker_of_item(request.state, action.item, found.entry)
-    if organization is None or organization != maker:
+    manufacturer = manufacturer_of_item(request.state, action.item, found.entry)
+    if organization is None or organization != manufacturer:
         raise Rejected("excursion.not_permitted", "item")
     if not found.entry.holds & HELD_EXCURSION:
         raise Rejected("excursion.unknown", "item")
     known = EXCURSION.get(request.state, action.item)
     if known is None or known.disposal == "release":
-        known = _brought(request, found)
+        known = _inherited(request, found)
     if known.disposal is not None:
         raise Rejected("excursion.decided_already", "item")
     decided = replace(
@@ -43,10 +43,10 @@ def dispose(request: Request, action: ExcursionDispose) -> None:
     EXCURSION.put(request.state, action.item, entry=decided)
     if action.disposal == "release":
         lift_hold(request.state, action.item, HELD_EXCURSION)
-        _forget(request, action.item)
+        _reset_exposure(request, action.item)
 
 
-def _forget(request: Request, item: str) -> None:
+def _reset_exposure(request: Request, item: str) -> None:
     """Resets the exposure of an item and its contents. A non-empty container keeps its own value,
     because the contents' is relative to it; `cleared_ms` marks their new baseline."""
     entry = item_of(request.state, item)
@@ -59,7 +59,7 @@ def _forget(request: Request, item: str) -> None:
     CONTAINER.put(request.state, item, entry=cleared)
 
 
-def _brought(request: Request, found: Custody) -> ExcursionEntry:
+def _inherited(request: Request, found: Custody) -> ExcursionEntry:
     """Builds the excursion entry for an item that inherited the hold from a container."""
     return ExcursionEntry(
         found.custodian,

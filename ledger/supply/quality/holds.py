@@ -65,11 +65,11 @@ def _set(state: Overlay, item: Item, holds: int) -> None:
     state.write(ITEM.key(item), ITEM, replace(entry, holds=holds))
     change = int(holds != 0) - int(entry.holds != 0)
     while change and entry.packed is not None:
-        place = entry.packed.container
-        container = container_of(state, place)
+        parent = entry.packed.container
+        container = container_of(state, parent)
         counted = replace(container, held=container.held + change)
-        CONTAINER.put(state, place, entry=counted)
-        outer = item_of(state, place)
+        CONTAINER.put(state, parent, entry=counted)
+        outer = item_of(state, parent)
         assert outer is not None, "containers are commissioned"
         entry = outer
 

@@ -16,7 +16,7 @@ from ledger.request import Request
 from ledger.schema.goods import (
     HELD_BY_CUSTODIAN,
     HELD_BY_EVENT,
-    HELD_BY_MAKER,
+    HELD_BY_MANUFACTURER,
     HELD_BY_REGULATOR,
 )
 from ledger.schema.quality import QUARANTINE, QuarantineEntry, QuarantinePlace, QuarantineRelease
@@ -31,15 +31,15 @@ from ledger.supply.quality.roles import (
     SITE_KINDS,
     active,
     decides_for,
-    maker_of_class,
-    maker_of_item,
+    manufacturer_of_class,
+    manufacturer_of_item,
     signs_for,
 )
 
 BITS: Final[Mapping[Right, int]] = MappingProxyType(
     {
         "custodian": HELD_BY_CUSTODIAN,
-        "manufacturer": HELD_BY_MAKER,
+        "manufacturer": HELD_BY_MANUFACTURER,
         "regulator": HELD_BY_REGULATOR,
     }
 )
@@ -85,7 +85,7 @@ def release(request: Request, action: QuarantineRelease) -> None:
         request.state.write(key, QUARANTINE, None)
         lifted = (entry.right,)
     elif not amount_released:
-        lifted = _brought(request, action.subject, organization)
+        lifted = _inherited(request, action.subject, organization)
         if not (lifted or by_event):
             raise Rejected("quarantine.unknown", "subject")
     placed = _placed(request, action.subject)
@@ -96,7 +96,7 @@ def release(request: Request, action: QuarantineRelease) -> None:
         lift_hold(request.state, action.subject, HELD_BY_EVENT)
 
 
-def _brought(request: Request, subject: str, organization: str) -> tuple[Right, ...]:
+def _inherited(request: Request, subject: str, organization: str) -> tuple[Right, ...]:
     """Returns the roles of an item's inherited holds that the sender may lift. Regulators lift
     all."""
     entry = None if is_class(subject) else item_of(request.state, subject)
@@ -131,11 +131,11 @@ def _lift(request: Request, subject: str, bit: int) -> None:
 
 def _rights(request: Request, subject: str, organization: str) -> tuple[Right, ...]:
     """Returns the roles in which an organization may quarantine `subject`, strongest first."""
-    maker, custodian = _parties(request, subject)
+    manufacturer, custodian = _parties(request, subject)
     rights: list[Right] = []
     if is_regulator(request):
         rights.append("regulator")
-    if organization == maker:
+    if organization == manufacturer:
         rights.append("manufacturer")
     if organization == custodian:
         rights.append("custodian")
@@ -145,9 +145,9 @@ def _rights(request: Request, subject: str, organization: str) -> tuple[Right, .
 def _parties(request: Request, subject: str) -> tuple[str | None, str | None]:
     """Returns the manufacturer and the custodian of `subject`."""
     if is_class(subject):
-        maker = maker_of_class(request.state, subject)
-        if maker is None:
+        manufacturer = manufacturer_of_class(request.state, subject)
+        if manufacturer is None:
             raise Rejected("supply.unknown_product", "subject")
-        return maker, None
+        return manufacturer, None
     found = active(request.state, subject, "subject")
-    return maker_of_item(request.state, subject, found.entry), found.custodian
+    return manufacturer_of_item(request.state, subject, found.entry), found.custodian

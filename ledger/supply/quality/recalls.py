@@ -35,7 +35,7 @@ from ledger.supply.quality.roles import (
     QUALITY_KINDS,
     SITE_KINDS,
     decides_for,
-    maker_of_class,
+    manufacturer_of_class,
     signs_for,
 )
 
@@ -70,10 +70,10 @@ def _open(request: Request, action: RecallOpen, organization: str) -> RecallEntr
     regulator = is_regulator(request)
     for index, item_class in enumerate(action.scope):
         field = f"scope[{index}]"
-        maker = maker_of_class(request.state, item_class)
-        if maker is None or not is_class(item_class):
+        manufacturer = manufacturer_of_class(request.state, item_class)
+        if manufacturer is None or not is_class(item_class):
             raise Rejected("supply.unknown_product", field)
-        if maker != organization and not regulator:
+        if manufacturer != organization and not regulator:
             raise Rejected("recall.not_permitted", field)
         recall_class(request, item_class, action.recall, field)
         covered = CoveredEntry(item_class, None)

@@ -65,7 +65,7 @@ def check_serial(state: EntryReader, item: str, field: str) -> None:
         raise Rejected("supply.no_serial", field)
 
 
-def maker_of_class(state: EntryReader, item_class: str) -> str | None:
+def manufacturer_of_class(state: EntryReader, item_class: str) -> str | None:
     """Returns the manufacturer of a lot or product, or its successor, or None if unregistered."""
     gtin = gtin_of(item_class)
     product = None if gtin is None else PRODUCT.get(state, gtin)
@@ -74,10 +74,14 @@ def maker_of_class(state: EntryReader, item_class: str) -> str | None:
     return acting_for(state, product.manufacturer) or product.manufacturer
 
 
-def maker_of_all(state: EntryReader, classes: Iterable[str]) -> str | None:
+def manufacturer_of_all(state: EntryReader, classes: Iterable[str]) -> str | None:
     """Returns the common manufacturer of `classes`, or None if there is not exactly one."""
-    makers = [maker_of_class(state, each) for each in classes]
-    return makers[0] if makers and makers.count(makers[0]) == len(makers) else None
+    manufacturers = [manufacturer_of_class(state, each) for each in classes]
+    return (
+        manufacturers[0]
+        if manufacturers and manufacturers.count(manufacturers[0]) == len(manufacturers)
+        else None
+    )
 
 
 def classes_in(state: EntryReader, item: str, entry: ItemEntry) -> tuple[str, ...]:
@@ -88,11 +92,11 @@ def classes_in(state: EntryReader, item: str, entry: ItemEntry) -> tuple[str, ..
     return (*own, *(each.item_class for each in inside))
 
 
-def maker_of_item(state: EntryReader, item: str, entry: ItemEntry | None) -> str | None:
+def manufacturer_of_item(state: EntryReader, item: str, entry: ItemEntry | None) -> str | None:
     """Returns the manufacturer of an item and its contents, or None if there is not exactly one.
 
     For an item that is not on the ledger (no `entry`), the GTIN in its name is used.
     """
     if entry is None:
-        return maker_of_class(state, item)
-    return maker_of_all(state, classes_in(state, item, entry))
+        return manufacturer_of_class(state, item)
+    return manufacturer_of_all(state, classes_in(state, item, entry))

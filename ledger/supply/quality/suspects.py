@@ -33,8 +33,8 @@ from ledger.supply.quality.holds import lift_hold, place_hold
 from ledger.supply.quality.roles import (
     SITE_KINDS,
     check_serial,
-    maker_of_class,
-    maker_of_item,
+    manufacturer_of_class,
+    manufacturer_of_item,
     signs_for,
 )
 
@@ -52,8 +52,8 @@ def report(request: Request, action: SuspectReport) -> None:
     check_serial(request.state, action.item, "item")
     entry = _keep(request, action.report, organization, action.item, action.reason, action.note)
     if is_class(action.item):
-        maker = maker_of_class(request.state, action.item)
-        if maker is not None and (organization == maker or is_regulator(request)):
+        manufacturer = manufacturer_of_class(request.state, action.item)
+        if manufacturer is not None and (organization == manufacturer or is_regulator(request)):
             _hold(request, entry)
         else:
             hold_amount(request.state, action.item, organization, held=True)
@@ -61,8 +61,8 @@ def report(request: Request, action: SuspectReport) -> None:
     found = custody_of(request.state, action.item)
     if found is None or found.status != "active":
         return
-    maker = maker_of_item(request.state, action.item, found.entry)
-    if organization in {found.custodian, maker} or is_regulator(request):
+    manufacturer = manufacturer_of_item(request.state, action.item, found.entry)
+    if organization in {found.custodian, manufacturer} or is_regulator(request):
         _hold(request, entry)
 
 
@@ -75,12 +75,12 @@ def _hold(request: Request, report: SuspectEntry) -> None:
     SUSPECT_HOLD.put(request.state, report.item, entry=report)
 
 
-def doubt(
-    request: Request, verification: bytes, maker: str, item: str, reason: SuspectReason
+def mark_suspect(
+    request: Request, verification: bytes, manufacturer: str, item: str, reason: SuspectReason
 ) -> None:
     """Records a manufacturer's adverse verdict as a suspect report, and puts the item on hold."""
     report = sha256(_VERDICT + verification).digest()[:_ID_BYTES]
-    entry = _keep(request, report, maker, item, reason, None)
+    entry = _keep(request, report, manufacturer, item, reason, None)
     found = custody_of(request.state, item)
     if is_class(item) or (found is not None and found.status == "active"):
         _hold(request, entry)

@@ -10,17 +10,17 @@ from ledger.schema.goods import HELD_BY_EVENT
 from ledger.schema.supply_fields import EVENT_CONTAINERS_MAX
 from ledger.supply.custody import custody_of
 from ledger.supply.events.event_context import EventContext
-from ledger.supply.holdings import under_way
+from ledger.supply.holdings import in_transit
 from ledger.supply.naming import names_in
 from ledger.supply.quality.holds import lift_hold, place_hold
 from ledger.supply.tallies import Tally
 
 
-def judge(context: EventContext) -> None:
+def apply_verdict(context: EventContext) -> None:
     """Applies an event's verdict to those of its goods that are in the organization's custody."""
     if context.verdict is None:
         return
-    _judge_amounts(context)
+    _apply_to_amounts(context)
     transforms = context.rule.effect == "transform"
     around: dict[str, None] = {}
     for item in names_in(context.action.outputs) if transforms else context.named():
@@ -39,18 +39,18 @@ def judge(context: EventContext) -> None:
             place_hold(context.state, item, HELD_BY_EVENT)
 
 
-def _judge_amounts(context: EventContext) -> None:
+def _apply_to_amounts(context: EventContext) -> None:
     """Applies the verdict to loose amounts, at the location where the event leaves them."""
-    action, effect, place = context.action, context.rule.effect, context.organization
+    action, effect, location = context.action, context.rule.effect, context.organization
     if action.parent is not None or effect in {"finish", "use"}:
         # The amounts are either used up, or in a container whose verdict they inherit.
         return
     if effect == "ship":
         if action.receiver is None:
             return
-        place = under_way(place, action.receiver)
-    told = Tally()
+        location = in_transit(location, action.receiver)
+    amounts = Tally()
     for each in action.output_quantities if effect == "transform" else action.quantities:
-        told.pour(each.item_class, each.amount)
-    context.moves.judge(told, place, 1 if context.verdict == "hold" else -1)
+        amounts.add_amount(each.item_class, each.amount)
+    context.moves.hold(amounts, location, 1 if context.verdict == "hold" else -1)
     context.settle()

@@ -23,13 +23,13 @@ from ledger.supply.quality.roles import (
     QUALITY_KINDS,
     SITE_KINDS,
     check_serial,
-    maker_of_item,
+    manufacturer_of_item,
     signs_for,
 )
-from ledger.supply.quality.suspects import clear, doubt, is_held_as_suspect
+from ledger.supply.quality.suspects import clear, is_held_as_suspect, mark_suspect
 
 
-def ask(request: Request, action: VerificationRequest) -> None:
+def request_verification(request: Request, action: VerificationRequest) -> None:
     """Records a verification request for the item's manufacturer."""
     organization = signs_for(request, SITE_KINDS)
     if organization is None:
@@ -37,15 +37,15 @@ def ask(request: Request, action: VerificationRequest) -> None:
     if VERIFICATION.get(request.state, action.verification) is not None:
         raise Rejected("verification.exists", "verification")
     check_serial(request.state, action.item, "item")
-    entry = item_of(request.state, action.item)
-    maker = maker_of_item(request.state, action.item, entry)
-    if maker is None:
+    item = item_of(request.state, action.item)
+    manufacturer = manufacturer_of_item(request.state, action.item, item)
+    if manufacturer is None:
         raise Rejected("verification.no_manufacturer", "item")
-    check_not_former(request.state, maker, "item")
+    check_not_former(request.state, manufacturer, "item")
     now_ms = request.block.timestamp_ms
-    asked = VerificationEntry(
+    entry = VerificationEntry(
         organization,
-        maker,
+        manufacturer,
         action.item,
         action.lot,
         now_ms,
@@ -53,51 +53,57 @@ def ask(request: Request, action: VerificationRequest) -> None:
         responded_ms=None,
         note=None,
     )
-    VERIFICATION.put(request.state, action.verification, entry=asked)
-    waiting = VERIFICATION_OPEN.key(organization_owner(maker), now_ms, action.verification)
+    VERIFICATION.put(request.state, action.verification, entry=entry)
+    waiting = VERIFICATION_OPEN.key(organization_owner(manufacturer), now_ms, action.verification)
     request.state.write(waiting, VERIFICATION_OPEN, NumberEntry(0))
 
 
 def respond(request: Request, action: VerificationRespond) -> None:
     """Records the manufacturer's response. Software may respond, but cannot clear a suspect
     item."""
-    asked = VERIFICATION.get(request.state, action.verification)
-    if asked is None:
+    entry = VERIFICATION.get(request.state, action.verification)
+    if entry is None:
         raise Rejected("verification.unknown", "verification")
-    maker = signs_for(request, SITE_KINDS)
-    if maker is None or maker != acting_for(request.state, asked.manufacturer):
+    manufacturer = signs_for(request, SITE_KINDS)
+    if manufacturer is None or manufacturer != acting_for(request.state, entry.manufacturer):
         raise Rejected("verification.not_permitted", "verification")
-    if asked.verdict is not None:
+    if entry.verdict is not None:
         raise Rejected("verification.answered", "verification")
     now_ms = request.block.timestamp_ms
     answer = msgspec.structs.replace(
-        asked, manufacturer=maker, verdict=action.verdict, responded_ms=now_ms, note=action.note
+        entry,
+        manufacturer=manufacturer,
+        verdict=action.verdict,
+        responded_ms=now_ms,
+        note=action.note,
     )
     VERIFICATION.put(request.state, action.verification, entry=answer)
-    owner = organization_owner(asked.manufacturer)
-    VERIFICATION_OPEN.put(request.state, owner, asked.requested_ms, action.verification, entry=None)
+    owner = organization_owner(entry.manufacturer)
+    VERIFICATION_OPEN.put(request.state, owner, entry.requested_ms, action.verification, entry=None)
     _take_effect(request, action, answer)
 
 
-def _take_effect(request: Request, action: VerificationRespond, asked: VerificationEntry) -> None:
+def _take_effect(request: Request, action: VerificationRespond, entry: VerificationEntry) -> None:
     match action.verdict:
         case "genuine":
-            _find_genuine(request, asked)
+            _find_genuine(request, entry)
         case "suspect":
-            doubt(request, action.verification, asked.manufacturer, asked.item, "other")
+            mark_suspect(request, action.verification, entry.manufacturer, entry.item, "other")
         case "counterfeit":
-            doubt(request, action.verification, asked.manufacturer, asked.item, "counterfeit")
+            mark_suspect(
+                request, action.verification, entry.manufacturer, entry.item, "counterfeit"
+            )
         case "unknown":
             pass
 
 
-def _find_genuine(request: Request, asked: VerificationEntry) -> None:
+def _find_genuine(request: Request, entry: VerificationEntry) -> None:
     """Closes an item's suspect reports if the quality unit responded and still makes all of its
     contents. An automated response is rejected for a held item: it only confirms that the serial
     number exists, which is also true of a copy."""
-    entry = item_of(request.state, asked.item)
+    item = item_of(request.state, entry.item)
     if request.principal.kind in QUALITY_KINDS:
-        if maker_of_item(request.state, asked.item, entry) == asked.manufacturer:
-            clear(request, asked.item)
-    elif is_held_as_suspect(request.state, asked.item):
+        if manufacturer_of_item(request.state, entry.item, item) == entry.manufacturer:
+            clear(request, entry.item)
+    elif is_held_as_suspect(request.state, entry.item):
         raise Rejected("verification.not_quality_unit", "verdict")

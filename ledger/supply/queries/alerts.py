@@ -32,14 +32,14 @@ from ledger.schema.quality import (
 from ledger.state import StateReader, decoded
 from ledger.supply.custody import custody_of
 from ledger.supply.naming import is_class
-from ledger.supply.quality.roles import maker_of_class, maker_of_item
-from ledger.supply.queries.inventory import IN_HAND, IN_TRANSIT, lots_of, whereabouts
+from ledger.supply.quality.roles import manufacturer_of_class, manufacturer_of_item
+from ledger.supply.queries.inventory import IN_HAND, IN_TRANSIT, inventory_of, lots_of
 from ledger.supply.queries.quality import is_open, subject_of
 from ledger.supply.queries.recalled import LOTS_READ_MAX, covered_lots
 
-LOOKED_AT_MAX: Final = 1_000
+ENTRIES_READ_MAX: Final = 1_000
 """The maximum number of entries read for one page."""
-OPEN_RECALL_COUNTS: Final = 50
+OPEN_RECALL_COST: Final = 50
 """The number of entries that an open recall counts as, since it is read lot by lot."""
 DETAILS_MAX: Final = 16
 
@@ -101,12 +101,12 @@ def alerts(
     """
     view, found = _View(state, member, at_ms), list[SupplyAlert]()
     first, start = (after[0], after[1:]) if after else (0, b"")
-    looked_at = 0
+    examined = 0
     for number in range(first, len(_SOURCES)):
-        for key, told in _SOURCES[number](view, start if number == first else b""):
-            found.extend(told)
-            looked_at += 1 if number else OPEN_RECALL_COUNTS
-            if len(found) >= limit or looked_at >= LOOKED_AT_MAX:
+        for key, result in _SOURCES[number](view, start if number == first else b""):
+            found.extend(result)
+            examined += 1 if number else OPEN_RECALL_COST
+            if len(found) >= limit or examined >= ENTRIES_READ_MAX:
                 return AlertPage(tuple(found), bytes([number]) + key)
     return AlertPage(tuple(found), None)
 
@@ -126,7 +126,7 @@ def _of_recall(view: _View, key: bytes, entry: RecallEntry) -> tuple[SupplyAlert
         if count >= LOTS_READ_MAX:
             lots["recall.unclear"] = dict.fromkeys(entry.scope)
             break
-        for each in whereabouts(view.state, lot):
+        for each in inventory_of(view.state, lot):
             if each.state == IN_HAND and each.member == view.member:
                 lots.setdefault("recall.held", {})[lot] = None
             elif each.state == IN_TRANSIT and each.receiver == view.member:
@@ -136,8 +136,7 @@ def _of_recall(view: _View, key: bytes, entry: RecallEntry) -> tuple[SupplyAlert
         given = DISPENSING_COUNT.get(decoded(view.state), lot, view.member)
         if given is not None:
             lots.setdefault("recall.dispensed", {})[lot] = None
-    said = ACKNOWLEDGEMENT.key(recall, organization_owner(view.member))
-    if decoded(view.state).read(said, ACKNOWLEDGEMENT) is not None:
+    if ACKNOWLEDGEMENT.get(decoded(view.state), recall, organization_owner(view.member)):
         lots.pop("recall.dispensed", None)
     return tuple(
         SupplyAlert(kind, recall.hex(), entry.opened_ms, _details(found))
@@ -162,14 +161,14 @@ def _shipments(view: _View, prefix: bytes, after: bytes) -> _Found:
         number = int.from_bytes(key[len(prefix) :], "big")
         entry = SHIPMENT.get(decoded(view.state), number)
         assert entry is not None, "the index names shipments that exist"
-        told = []
+        result = []
         parties = (entry.sender, entry.receiver)
         if entry.due_ms <= view.at_ms:
-            told.append(SupplyAlert("shipment.overdue", str(number), entry.due_ms, parties))
+            result.append(SupplyAlert("shipment.overdue", str(number), entry.due_ms, parties))
         if entry.received:
             alert = SupplyAlert("shipment.incomplete", str(number), entry.shipped_ms, parties)
-            told.append(alert)
-        yield key, tuple(told)
+            result.append(alert)
+        yield key, tuple(result)
 
 
 def _expiring(view: _View, after: bytes) -> _Found:
@@ -197,8 +196,8 @@ def _quarantines(view: _View, after: bytes) -> _Found:
     for key, raw in view.state.scan(QUARANTINE.prefix, after):
         subject, entry = subject_of(key), QUARANTINE.decode(raw)
         if key[-OWNER_BYTES:] == owner or _has(view, subject):
-            told = SupplyAlert("quarantine", subject, entry.placed_ms, (entry.organization,))
-            yield key, (told,)
+            result = SupplyAlert("quarantine", subject, entry.placed_ms, (entry.organization,))
+            yield key, (result,)
         else:
             yield key, ()
 
@@ -207,7 +206,7 @@ def _excursions(view: _View, after: bytes) -> _Found:
     for key, raw in view.state.scan(EXCURSION.prefix, after):
         item, entry = key[len(EXCURSION.prefix) :].decode("ascii"), EXCURSION.decode(raw)
         details = (entry.custodian,)
-        if entry.disposal is None and _is_partys(view, item):
+        if entry.disposal is None and _is_involved(view, item):
             yield key, (SupplyAlert("excursion", item, entry.since_ms, details),)
         elif entry.disposal == "destroy" and _has(view, item):
             assert entry.disposed_ms is not None, "decisions have a time"
@@ -219,7 +218,7 @@ def _excursions(view: _View, after: bytes) -> _Found:
 def _suspects(view: _View, after: bytes) -> _Found:
     for key, raw in view.state.scan(SUSPECT.prefix, after):
         entry = SUSPECT.decode(raw)
-        ours = entry.organization == view.member or _is_partys(view, entry.item)
+        ours = entry.organization == view.member or _is_involved(view, entry.item)
         if ours and is_open(view.state, entry):
             report = key[len(SUSPECT.prefix) :].hex()
             details = (entry.item, entry.organization)
@@ -251,17 +250,17 @@ def _has(view: _View, subject: str) -> bool:
     return any(each is not None for each in held)
 
 
-def _is_partys(view: _View, item: str) -> bool:
+def _is_involved(view: _View, item: str) -> bool:
     """Returns True if the member has custody of the goods or is their sole manufacturer."""
     state = decoded(view.state)
     if is_class(item) and _has(view, item):
         return True
     found = custody_of(state, item)
     if found is None:
-        return maker_of_class(state, item) == view.member
+        return manufacturer_of_class(state, item) == view.member
     if found.status != "active":
         return False
-    return view.member in {found.custodian, maker_of_item(state, item, found.entry)}
+    return view.member in {found.custodian, manufacturer_of_item(state, item, found.entry)}
 
 
 _SOURCES: Final[tuple[Callable[[_View, bytes], _Found], ...]] = (

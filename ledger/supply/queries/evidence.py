@@ -16,7 +16,7 @@ from ledger.schema.goods import SupplyCapture
 from ledger.schema.supply_fields import ClassQuantities, ItemGroups
 from ledger.supply.events.steps import Effect, rule_of
 
-_COMING_TO_BE: Final[tuple[Effect, ...]] = ("commission", "transform")
+_CREATING: Final[tuple[Effect, ...]] = ("commission", "transform")
 _LEAVING: Final[tuple[Effect, ...]] = ("ship", "finish", "use", "transform")
 _HELD: Final = ("rejected.held", _LEAVING)
 _GONE: Final = ("rejected.not_free", ("finish", "use"))
@@ -25,8 +25,8 @@ _COUNTERFEIT: Final = "rejected.counterfeit"
 
 EVIDENCE: Final[Mapping[str, tuple[str, tuple[Effect, ...]]]] = MappingProxyType(
     {
-        "supply.already_commissioned": (_COUNTERFEIT, _COMING_TO_BE),
-        "supply.not_manufacturer": (_COUNTERFEIT, _COMING_TO_BE),
+        "supply.already_commissioned": (_COUNTERFEIT, _CREATING),
+        "supply.not_manufacturer": (_COUNTERFEIT, _CREATING),
         "supply.unknown_item": (_COUNTERFEIT, (*_LEAVING, "receive")),
         "supply.not_custodian": (_WRONG_PARTY, _LEAVING),
         "supply.not_receiver": (_WRONG_PARTY, ("receive",)),
@@ -59,41 +59,41 @@ class Attempt(NamedTuple):
 
 def evidence_in(actions: Mapping[int, Action], result: Result) -> Iterator[Attempt]:
     """Yields the attempt that a rejected transaction is evidence of, if any."""
-    place = _PLACE.match(result.field)
-    if place is None or result.code not in EVIDENCE:
+    path = _PLACE.match(result.field)
+    if path is None or result.code not in EVIDENCE:
         return
-    action = actions.get(int(place["action"]))
+    action = actions.get(int(path["action"]))
     if not isinstance(action, SupplyCapture):
         return
     kind, effects = EVIDENCE[result.code]
     if rule_of(action).effect in effects:
-        yield Attempt(kind, _things(action, place))
+        yield Attempt(kind, _things(action, path))
 
 
-def _things(action: SupplyCapture, place: re.Match[str]) -> tuple[str, ...]:
+def _things(action: SupplyCapture, path: re.Match[str]) -> tuple[str, ...]:
     """Returns the item or class at a rejection's field path, or nothing if it is ambiguous."""
-    match place["list"]:
+    match path["list"]:
         case "items":
-            return _named(action.items, place)
+            return _named(action.items, path)
         case "outputs":
-            return _named(action.outputs, place)
+            return _named(action.outputs, path)
         case "parent":
             return () if action.parent is None else (action.parent,)
         case "quantities":
-            return _class_at(action.quantities, place)
+            return _class_at(action.quantities, path)
         case "output_quantities":
-            return _class_at(action.output_quantities, place)
+            return _class_at(action.output_quantities, path)
         case _:
             return ()
 
 
-def _named(groups: ItemGroups, place: re.Match[str]) -> tuple[str, ...]:
-    if place["index"] is None or place["name"] is None:
+def _named(groups: ItemGroups, path: re.Match[str]) -> tuple[str, ...]:
+    if path["index"] is None or path["name"] is None:
         return ()
-    group = groups[int(place["index"])]
-    name = group.names[int(place["name"])]
+    group = groups[int(path["index"])]
+    name = group.names[int(path["name"])]
     return (f"{group.stem}/{name}" if group.stem else name,)
 
 
-def _class_at(quantities: ClassQuantities, place: re.Match[str]) -> tuple[str, ...]:
-    return () if place["index"] is None else (quantities[int(place["index"])].item_class,)
+def _class_at(quantities: ClassQuantities, path: re.Match[str]) -> tuple[str, ...]:
+    return () if path["index"] is None else (quantities[int(path["index"])].item_class,)

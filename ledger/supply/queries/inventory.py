@@ -13,7 +13,7 @@ IN_HAND: Final = "in hand"
 IN_TRANSIT: Final = "in transit"
 
 
-class Whereabouts(NamedTuple):
+class Inventory(NamedTuple):
     """The quantity of a lot at one location.
 
     `state` is "in hand", "in transit" to `receiver`, or a final status such as "dispensed". `held`
@@ -34,7 +34,7 @@ class Whereabouts(NamedTuple):
         return member in {self.member, self.receiver}
 
 
-def whereabouts(state: StateReader, item_class: str, after: str = "") -> Iterator[Whereabouts]:
+def inventory_of(state: StateReader, item_class: str, after: str = "") -> Iterator[Inventory]:
     """Yields a lot's inventory at every location after `after`, sorted."""
     prefix = HOLDING.prefix_for(item_class)
     start = prefix + after.encode("ascii") if after else b""
@@ -43,7 +43,7 @@ def whereabouts(state: StateReader, item_class: str, after: str = "") -> Iterato
         member, receiver, status = parts_of(place)
         found = IN_TRANSIT if receiver else IN_HAND if status == "active" else status
         holding = HOLDING.decode(raw)
-        yield Whereabouts(
+        yield Inventory(
             item_class,
             place,
             member,

@@ -85,8 +85,7 @@ def product(state: StateReader, gtin: str) -> ProductEntry | None:
 def product_shares(state: StateReader, gtin: str) -> tuple[tuple[bytes, ShareEntry], ...]:
     """Returns (owner id, share) for each organization that has the key for hidden serial
     numbers."""
-    prefix = PRODUCT_SHARE.prefix_for(gtin)
-    return tuple((key[len(prefix) :], PRODUCT_SHARE.decode(raw)) for key, raw in state.scan(prefix))
+    return tuple(PRODUCT_SHARE.scan(state, gtin.encode()))
 
 
 def organization_at(state: StateReader, gln: str) -> str | None:
@@ -103,10 +102,10 @@ def holders(
     start = HOLDING.key(item_class, after) if after else b""
     found = []
     for key, raw in islice(state.scan(prefix, start), limit):
-        place = key[len(prefix) :].decode("ascii")
+        location = key[len(prefix) :].decode("ascii")
         entry = HOLDING.decode(raw)
-        holder = Holder(*parts_of(place), entry.pieces, entry.amount, entry.packed)
-        found.append((place, holder))
+        holder = Holder(*parts_of(location), entry.pieces, entry.amount, entry.packed)
+        found.append((location, holder))
     return tuple(found)
 
 
@@ -124,20 +123,22 @@ def event_number(
 
 
 def history(
-    state: StateReader, thing: str, limit: int, before: int | None = None
+    state: StateReader, subject: str, limit: int, before: int | None = None
 ) -> tuple[int, ...]:
     """Returns up to `limit` event numbers of an item or lot below `before`, newest first."""
-    return latest(decoded(state), thing, _history(state, thing), limit, before)
+    return latest(decoded(state), subject, _history(state, subject), limit, before)
 
 
-def history_upwards(state: StateReader, thing: str, limit: int, after: int = 0) -> tuple[int, ...]:
+def history_ascending(
+    state: StateReader, subject: str, limit: int, after: int = 0
+) -> tuple[int, ...]:
     """Returns up to `limit` event numbers of an item or lot above `after`, oldest first."""
-    return earliest(decoded(state), thing, _history(state, thing), limit, after)
+    return earliest(decoded(state), subject, _history(state, subject), limit, after)
 
 
-def _history(state: StateReader, thing: str) -> History:
+def _history(state: StateReader, subject: str) -> History:
     reader = decoded(state)
-    entry = ITEM.get(reader, thing) or LOT.get(reader, thing)
+    entry = ITEM.get(reader, subject) or LOT.get(reader, subject)
     return NO_HISTORY if entry is None else entry.history
 
 

@@ -6,9 +6,8 @@ Pages are in key order. For the goods that a recall covers, see `ledger.supply.q
 from collections.abc import Iterator
 from heapq import merge
 from itertools import islice
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
-from chain.codec import Codec
 from ledger.ids import OWNER_BYTES, TIME_BYTES, organization_owner
 from ledger.queries import organizations, predecessors
 from ledger.schema.quality import (
@@ -30,8 +29,6 @@ from ledger.schema.quality import (
 )
 from ledger.state import StateReader, decoded
 from ledger.supply.queries.items import event_number
-
-T = TypeVar("T")
 
 
 class Quarantine(NamedTuple):
@@ -58,7 +55,7 @@ def recalls(
     state: StateReader, limit: int, after: bytes = b""
 ) -> tuple[tuple[bytes, RecallEntry], ...]:
     """Returns up to `limit` (id, entry) pairs by id, including closed recalls."""
-    return _page(state, RECALL.prefix, RECALL, limit, after)
+    return RECALL.page(state, b"", limit, after)
 
 
 def acknowledgements(
@@ -68,10 +65,7 @@ def acknowledgements(
     included, so that patients who got recalled goods from them are not overlooked."""
     view = decoded(state)
     return tuple(
-        (
-            each.id,
-            ACKNOWLEDGEMENT.get(view, recall, organization_owner(each.id)),
-        )
+        (each.id, ACKNOWLEDGEMENT.get(view, recall, organization_owner(each.id)))
         for each in organizations(state)
     )
 
@@ -105,7 +99,7 @@ def excursions(
     state: StateReader, limit: int, after: str = ""
 ) -> tuple[tuple[str, ExcursionEntry], ...]:
     """Returns up to `limit` (item, latest excursion) pairs, sorted by item."""
-    found = _page(state, EXCURSION.prefix, EXCURSION, limit, after.encode("ascii"))
+    found = EXCURSION.page(state, b"", limit, after.encode("ascii"))
     return tuple((item.decode("ascii"), entry) for item, entry in found)
 
 
@@ -126,7 +120,7 @@ def suspect(state: StateReader, report: bytes) -> Suspect | None:
 
 def suspects(state: StateReader, limit: int, after: bytes = b"") -> tuple[Suspect, ...]:
     """Returns up to `limit` suspect reports, sorted by id."""
-    found = _page(state, SUSPECT.prefix, SUSPECT, limit, after)
+    found = SUSPECT.page(state, b"", limit, after)
     return tuple(_suspect(state, report, entry) for report, entry in found)
 
 
@@ -159,18 +153,10 @@ def verifications_open(
         return (key[len(prefix) :] for key, _ in state.scan(prefix, start))
 
     found = []
-    asked = (manufacturer, *predecessors(state, manufacturer))
-    for cursor in islice(merge(*map(cursors, asked)), limit):
+    manufacturers = (manufacturer, *predecessors(state, manufacturer))
+    for cursor in islice(merge(*map(cursors, manufacturers)), limit):
         waiting = cursor[TIME_BYTES:]
         entry = verification(state, waiting)
         assert entry is not None, "the index names requests that exist"
         found.append((waiting, entry))
     return tuple(found)
-
-
-def _page(
-    state: StateReader, prefix: bytes, codec: Codec[T], limit: int, after: bytes
-) -> tuple[tuple[bytes, T], ...]:
-    """Up to `limit` of (id, entry) of one kind, above the id `after`."""
-    found = islice(state.scan(prefix, prefix + after if after else b""), limit)
-    return tuple((key[len(prefix) :], codec.decode(raw)) for key, raw in found)

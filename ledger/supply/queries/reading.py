@@ -33,9 +33,17 @@ from ledger.schema.quality import (
 )
 from ledger.schema.supply_fields import Hold
 from ledger.state import DecodedState, EntryReader, StateReader, decoded
-from ledger.supply.custody import ORDER, Custody, custody_of, gtin_of, holds_on, in_force, item_of
+from ledger.supply.custody import (
+    ORDER,
+    Custody,
+    active_recalls,
+    custody_of,
+    gtin_of,
+    holds_on,
+    item_of,
+)
 from ledger.supply.histories import latest
-from ledger.supply.quality.conditions import word_against
+from ledger.supply.quality.conditions import adverse_term
 from ledger.supply.queries.quality import is_open
 
 EVENTS_SHOWN: Final = 16
@@ -133,7 +141,7 @@ def class_reasons(
 
 
 def _recalled(state: DecodedState, subject: str, recalls: tuple[Recalled, ...]) -> Iterator[Reason]:
-    for recall, source in [(each.recall, each.source) for each in in_force(state, recalls)]:
+    for recall, source in [(each.recall, each.source) for each in active_recalls(state, recalls)]:
         entry = RECALL.get(state, recall)
         assert entry is not None, "lots name recalls that exist"
         yield Reason(
@@ -160,9 +168,9 @@ def _marked(state: DecodedState, subject: str, holds: int) -> Iterator[Reason]:
         ]
         for each in placed:
             yield Reason("quarantined", subject, each.organization, each.placed_ms, each.reason)
-        said = _said_against(state, subject) if holds & HELD_BY_EVENT else None
-        if said is not None:
-            yield said
+        adverse = _event_reason(state, subject) if holds & HELD_BY_EVENT else None
+        if adverse is not None:
+            yield adverse
         elif not placed:
             yield Reason("quarantined", subject)
 
@@ -175,16 +183,16 @@ def _reported(state: DecodedState, subject: str) -> Reason:
     return Reason("suspect", subject, report.organization, report.reported_ms, report.reason)
 
 
-def _said_against(state: DecodedState, item: str) -> Reason | None:
+def _event_reason(state: DecodedState, item: str) -> Reason | None:
     """Returns the latest event that put an item on hold, or None if that event is too old or
     concerned one of its former containers."""
     entry = item_of(state, item)
     assert entry is not None, "the caller has read the item"
     for number in latest(state, item, entry.history, EVENTS_SHOWN):
         event = EVENT.get(state, number)
-        word = None if event is None or not event.binding else word_against(event)
-        if event is not None and word is not None:
-            return Reason("quarantined", item, event.organization, event.recorded_ms, word)
+        term = None if event is None or not event.binding else adverse_term(event)
+        if event is not None and term is not None:
+            return Reason("quarantined", item, event.organization, event.recorded_ms, term)
     return None
 
 
@@ -192,8 +200,4 @@ def verifications(
     state: StateReader, limit: int, after: bytes = b""
 ) -> tuple[tuple[bytes, VerificationEntry], ...]:
     """Returns up to `limit` (id, entry) pairs of verification requests, sorted by id."""
-    start = VERIFICATION.key(after) if after else b""
-    return tuple(
-        (key[len(VERIFICATION.prefix) :], VERIFICATION.decode(raw))
-        for key, raw in islice(state.scan(VERIFICATION.prefix, start), limit)
-    )
+    return VERIFICATION.page(state, b"", limit, after)

@@ -13,7 +13,7 @@ from ledger.schema.supply_fields import EXPONENT_MIN, Amount, Totals
 from ledger.state import StateReader, decoded
 from ledger.supply.amounts import millionths, totals_of
 from ledger.supply.naming import gtin_of, is_product, product_name
-from ledger.supply.queries.inventory import IN_HAND, IN_TRANSIT, lots_of, whereabouts
+from ledger.supply.queries.inventory import IN_HAND, IN_TRANSIT, inventory_of, lots_of
 from ledger.supply.queries.items import event
 from ledger.supply.queries.quality import acknowledgements
 
@@ -102,11 +102,11 @@ def progress_of(state: StateReader, recall: bytes) -> tuple[tuple[Progress, ...]
     sorted by id, and whether the lots were truncated."""
     found: dict[str, _Figures] = {}
     cut = False
-    for looked_at, (_, lot) in enumerate(covered_lots(state, recall)):
-        if looked_at == LOTS_READ_MAX:
+    for examined, (_, lot) in enumerate(covered_lots(state, recall)):
+        if examined == LOTS_READ_MAX:
             cut = True
             break
-        for each in whereabouts(state, lot):
+        for each in inventory_of(state, lot):
             figures = found.setdefault(each.receiver or each.member, _Figures())
             if each.state in {IN_HAND, IN_TRANSIT}:
                 _add(figures.held, each.pieces, each.amount)
@@ -114,13 +114,13 @@ def progress_of(state: StateReader, recall: bytes) -> tuple[tuple[Progress, ...]
                 _add(figures.dispensed, each.pieces, each.amount)
         for member, count in dispensers(state, lot):
             found.setdefault(member, _Figures()).dispensings += count
-    told = []
-    for name, said in acknowledgements(state, recall):
-        if name in found or said is not None:
+    result = []
+    for name, acknowledgement in acknowledgements(state, recall):
+        if name in found or acknowledgement is not None:
             figures = found.get(name) or _Figures()
             held, dispensed = totals_of(figures.held), totals_of(figures.dispensed)
-            told.append(Progress(name, held, dispensed, figures.dispensings, said))
-    return tuple(told), cut
+            result.append(Progress(name, held, dispensed, figures.dispensings, acknowledgement))
+    return tuple(result), cut
 
 
 class _Figures:
@@ -146,8 +146,8 @@ def dispensings(
     """Returns up to `limit` dispensings of recalled goods by `member`, one per event and lot."""
     found: list[Dispensing] = []
     place = after
-    for looked_at, (position, lot) in enumerate(_from(state, recall, after)):
-        if looked_at > LOTS_READ_MAX:
+    for examined, (position, lot) in enumerate(_from(state, recall, after)):
+        if examined > LOTS_READ_MAX:
             return DispensingsPage(tuple(found), place)
         prefix = DISPENSING.prefix_for(lot, member)
         start = DISPENSING.key(lot, member, after.number) if lot == after.lot else b""

@@ -7,7 +7,7 @@ from ledger.schema.supply_fields import Amount, Hold
 from ledger.state import StateReader, decoded
 from ledger.supply.amounts import amount_of, millionths
 from ledger.supply.custody import holds_of_class
-from ledger.supply.queries.inventory import Whereabouts, lots_of, whereabouts
+from ledger.supply.queries.inventory import Inventory, inventory_of, lots_of
 
 _NEVER_MS: Final = (1 << 63) - 1
 
@@ -19,7 +19,7 @@ class Stock(NamedTuple):
     """
 
     cursor: str
-    place: Whereabouts
+    place: Inventory
     expires_ms: int | None
     holds: tuple[Hold, ...]
     pieces: int
@@ -37,7 +37,7 @@ def stocks(state: StateReader, item_class: str, now_ms: int) -> tuple[Stock, ...
             continue
         expires_ms, holds = entry.expires_ms, holds_of_class(reader, lot, now_ms)
         sorted_ms = _NEVER_MS if expires_ms is None else expires_ms
-        for each in whereabouts(state, lot):
+        for each in inventory_of(state, lot):
             unit = "" if each.amount is None else each.amount.unit
             # Locations contain no spaces, and a space sorts before any character that they can
             # contain.

@@ -49,7 +49,7 @@ class Step(Record, frozen=True):
     """An event of the traced item (`level` 0) or of one of its containers (1 is the innermost)."""
 
     number: EventNumber
-    thing: str
+    subject: str
     level: int
     event: EventEntry
 
@@ -65,7 +65,7 @@ class Leg(Record, frozen=True):
     `cut` is true if steps or branches were omitted.
     """
 
-    thing: str
+    subject: str
     way: Way
     of: Unsigned
     steps: tuple[Step, ...]
@@ -96,7 +96,7 @@ class _Packing:
 class _Branch:
     """An item or lot that has yet to be traced."""
 
-    thing: str
+    subject: str
     way: Way
     of: int
     depth: int
@@ -111,10 +111,10 @@ class _Tracer:
     cut: bool = False
     _seen: set[str] = field(default_factory=set)
 
-    def trace(self, thing: str, after: int) -> Trace:
+    def trace(self, subject: str, after: int) -> Trace:
         """Traces an item or lot, and then its branches breadth-first."""
-        self._seen.add(thing)
-        waiting = deque([_Branch(thing, "itself", 0, 0)])
+        self._seen.add(subject)
+        waiting = deque([_Branch(subject, "itself", 0, 0)])
         while waiting:
             branch = waiting.popleft()
             waiting += self._leg(branch, after if not self.legs else 0)
@@ -125,7 +125,7 @@ class _Tracer:
     def _leg(self, branch: _Branch, after: int) -> list[_Branch]:
         """Adds the leg of one item or lot, and returns its branches."""
         steps: dict[int, Step] = {}
-        self._follow(branch.thing, 0, _Packing("", after + 1, _FOREVER, emptied=False), steps)
+        self._follow(branch.subject, 0, _Packing("", after + 1, _FOREVER, emptied=False), steps)
         kept = tuple([steps[number] for number in sorted(steps)][: self.left])
         self.left -= len(kept)
         here = len(self.legs)
@@ -136,36 +136,36 @@ class _Tracer:
         more = LEGS_MAX - len(self._seen)
         if len(found) > more or (found and not self.left):
             cut, found = True, found[: max(more, 0) if self.left else 0]
-        self._seen.update(each.thing for each in found)
+        self._seen.update(each.subject for each in found)
         self.cut = self.cut or cut
-        self.legs.append(Leg(branch.thing, branch.way, branch.of, kept, cut))
+        self.legs.append(Leg(branch.subject, branch.way, branch.of, kept, cut))
         return found
 
     def _branches(self, branch: _Branch, steps: tuple[Step, ...], here: int) -> list[_Branch]:
         found: dict[str, _Branch] = {}
         for step in steps:
             if step.event.kind == "transformation" and step.level == 0:
-                for thing, way in self._beyond(branch.thing, step, branch.way):
-                    if thing not in self._seen:
-                        found.setdefault(thing, _Branch(thing, way, here, branch.depth + 1))
+                for subject, way in self._beyond(branch.subject, step, branch.way):
+                    if subject not in self._seen:
+                        found.setdefault(subject, _Branch(subject, way, here, branch.depth + 1))
         return list(found.values())
 
-    def _follow(self, thing: str, level: int, span: _Packing, steps: dict[int, Step]) -> None:
+    def _follow(self, subject: str, level: int, span: _Packing, steps: dict[int, Step]) -> None:
         """Adds the events of an item during `span`, and those of the containers around it."""
-        history = history_of(self.state, thing)
+        history = history_of(self.state, subject)
         if history is None:
             return
         mine = 0
-        for number, event in self._events(thing, history, span.start, span.end):
+        for number, event in self._events(subject, history, span.start, span.end):
             ends = span.emptied and number == span.end
-            if level == 0 or ends or _concerns_content(event, thing):
-                steps.setdefault(number, Step(number, thing, level, event))
+            if level == 0 or ends or _concerns_content(event, subject):
+                steps.setdefault(number, Step(number, subject, level, event))
                 mine += 1
             if mine > self.left:
                 break
         if level == NESTED_LEVELS_MAX:
             return
-        for packing in self._packings(thing, history, span.start, span.end):
+        for packing in self._packings(subject, history, span.start, span.end):
             if packing.end >= span.start:
                 start = max(packing.start, span.start)
                 inside = replace(packing, start=start)
@@ -173,11 +173,13 @@ class _Tracer:
             if len(steps) > 2 * STEPS_MAX:
                 return
 
-    def _packings(self, thing: str, history: History, first: int, last: int) -> Iterator[_Packing]:
+    def _packings(
+        self, subject: str, history: History, first: int, last: int
+    ) -> Iterator[_Packing]:
         """Yields the item's stays in containers, from event `first` to event `last`."""
-        inside = self._inside_before(thing, history, first)
-        for number, event in self._events(thing, history, first, last):
-            if not _moves(event) or event.parent == thing:
+        inside = self._inside_before(subject, history, first)
+        for number, event in self._events(subject, history, first, last):
+            if not _moves(event) or event.parent == subject:
                 continue
             if inside is not None:
                 yield self._ended(*inside, number)
@@ -187,12 +189,12 @@ class _Tracer:
         if inside is not None:
             yield self._ended(*inside, last)
 
-    def _inside_before(self, thing: str, history: History, first: int) -> tuple[str, int] | None:
+    def _inside_before(self, subject: str, history: History, first: int) -> tuple[str, int] | None:
         """Returns the item's container before event `first`, and the event that packed it."""
-        before = numbers_before(self.state, thing, history, first)
+        before = numbers_before(self.state, subject, history, first)
         for number in islice(before, LOOK_BACK_MAX):
             event = EVENT.get(decoded(self.state), number)
-            if event is not None and _moves(event) and event.parent != thing:
+            if event is not None and _moves(event) and event.parent != subject:
                 is_in = event.action == "ADD" and event.parent is not None
                 return (event.parent or "", number) if is_in else None
         return None
@@ -211,18 +213,18 @@ class _Tracer:
 
     def _was_emptied(self, container: str) -> bool:
         entry = CONTAINER.get(decoded(self.state), container)
-        return entry is not None and entry.filling > 0
+        return entry is not None and entry.generation > 0
 
     def _events(
-        self, thing: str, history: History, first: int, last: int
+        self, subject: str, history: History, first: int, last: int
     ) -> Iterator[tuple[int, EventEntry]]:
         state = decoded(self.state)
-        for number in numbers_between(state, thing, history, first, last):
+        for number in numbers_between(state, subject, history, first, last):
             event = EVENT.get(state, number)
             if event is not None:
                 yield number, event
 
-    def _beyond(self, thing: str, step: Step, way: Way) -> Iterator[tuple[str, Way]]:
+    def _beyond(self, subject: str, step: Step, way: Way) -> Iterator[tuple[str, Way]]:
         """Yields the other side of an item's transformation. Origins are followed only to their
         origins, and outcomes only to their outcomes."""
         event = step.event
@@ -232,40 +234,40 @@ class _Tracer:
         made = (each.item_class for each in action.output_quantities)
         used = (each.item_class for each in action.quantities)
         outputs, inputs = [*names_in(action.outputs), *made], [*names_in(action.items), *used]
-        if thing in outputs and way != "outcome":
+        if subject in outputs and way != "outcome":
             yield from ((each, "origin") for each in inputs)
-        if thing in inputs and way != "origin":
+        if subject in inputs and way != "origin":
             yield from ((each, "outcome") for each in outputs)
 
 
-def trace(state: StateReader, thing: str, action_at: ActionAt, after: int = 0) -> Trace | None:
+def trace(state: StateReader, subject: str, action_at: ActionAt, after: int = 0) -> Trace | None:
     """Traces an item or lot after event `after`, in up to `STEPS_MAX` steps. None if it is
     unknown."""
     base = decoded(state)
-    if history_of(base, thing) is None:
+    if history_of(base, subject) is None:
         return None
-    return _Tracer(base, action_at).trace(thing, after)
+    return _Tracer(base, action_at).trace(subject, after)
 
 
-def history_of(state: StateReader, thing: str) -> History | None:
+def history_of(state: StateReader, subject: str) -> History | None:
     """Returns the history of an item or lot, or None if it is unknown."""
     base = decoded(state)
-    item = ITEM.get(base, thing)
+    item = ITEM.get(base, subject)
     if item is not None:
         return item.history
-    lot = LOT.get(base, thing)
+    lot = LOT.get(base, subject)
     return None if lot is None else lot.history
 
 
 def numbers_between(
-    state: StateReader, thing: str, history: History, first: int, last: int
+    state: StateReader, subject: str, history: History, first: int, last: int
 ) -> Iterator[int]:
     """Yields a history's event numbers from `first` to `last`, locating the page by binary
     search."""
     base = decoded(state)
 
     def page(index: int) -> tuple[int, ...]:
-        found = HISTORY_PAGE.get(base, thing, index)
+        found = HISTORY_PAGE.get(base, subject, index)
         return () if found is None else found.events
 
     low, high = 0, history.pages
@@ -283,13 +285,13 @@ def numbers_between(
             yield number
 
 
-def numbers_before(state: StateReader, thing: str, history: History, first: int) -> Iterator[int]:
+def numbers_before(state: StateReader, subject: str, history: History, first: int) -> Iterator[int]:
     """Yields a history's event numbers below `first`, in descending order."""
     base = decoded(state)
     for index in range(history.pages, -1, -1):
         numbers = history.events
         if index < history.pages:
-            found = HISTORY_PAGE.get(base, thing, index)
+            found = HISTORY_PAGE.get(base, subject, index)
             numbers = () if found is None else found.events
         yield from reversed(numbers[: bisect_left(numbers, first)])
 

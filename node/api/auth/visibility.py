@@ -10,10 +10,10 @@ response as for entries that do not exist.
 from typing import Final
 
 from ledger.access.care_relationships import may_know_of
-from ledger.identity.proxies import PROXY_KINDS, covers, in_force
+from ledger.identity.proxies import PROXY_KINDS, covers, is_active
 from ledger.ids import OWNER_BYTES
 from ledger.schema.consent import APPOINTMENT
-from ledger.schema.fields import Power
+from ledger.schema.fields import Permission
 from ledger.schema.goods import EVENT, EVENT_NUMBER
 from ledger.schema.identity import ORGANIZATION, PRINCIPAL, REKEYINGS
 from ledger.schema.record import EPOCH, SCOPE
@@ -37,7 +37,7 @@ _BY_PATIENT: Final = (EPOCH.prefix, SCOPE.prefix)
 
 
 async def may_see(
-    call: Call, owner: bytes, power: Power = "read", category: bytes | None = None
+    call: Call, owner: bytes, power: Permission = "read", category: bytes | None = None
 ) -> bool:
     """True if the caller may see the entries of `owner`, in `category` or (None) all of them.
 
@@ -62,7 +62,7 @@ def acts_for(
     proxy: bytes,
     patient: bytes,
     at_ms: int,
-    power: Power,
+    power: Permission,
     category: bytes | None = None,
 ) -> bool:
     """True if `proxy` has `power`, or the power to read, over `category` or (None) all of them."""
@@ -70,7 +70,7 @@ def acts_for(
     categories = () if category is None else (category,)
     return (
         entry is not None
-        and in_force(entry, at_ms)
+        and is_active(entry, at_ms)
         and any(covers(entry, each, categories) for each in (power, "read"))
     )
 
@@ -81,13 +81,13 @@ async def is_or_acts_for(call: Call, patient: bytes) -> bool:
 
     def is_appointed(state: StateSnapshot) -> bool:
         entry = APPOINTMENT.get(decoded(state), patient, caller)
-        return entry is not None and in_force(entry, call.next_block_ms(state))
+        return entry is not None and is_active(entry, call.next_block_ms(state))
 
     return caller == patient or await read_state(call, is_appointed)
 
 
 async def check_owner(
-    call: Call, owner: bytes, power: Power = "read", category: bytes | None = None
+    call: Call, owner: bytes, power: Permission = "read", category: bytes | None = None
 ) -> None:
     """Raises the error for entries that do not exist if the caller may not see those of `owner`."""
     if not await may_see(call, owner, power, category):

@@ -16,7 +16,7 @@ from client.models.consortium import (
 from client.models.paging import Page
 from client.wallets.card_code import card_code
 from ledger import queries
-from ledger.governance import governance_queries
+from ledger.governance import queries as governance_queries
 from ledger.governance.succession import acting_for
 from ledger.identity.proxies import PROXY_KINDS
 from ledger.ids import organization_owner

@@ -30,7 +30,7 @@ from ledger.access.local_log import next_head
 from ledger.actions import Action
 from ledger.execute import check
 from ledger.genesis import genesis_writes
-from ledger.prepare import check_signed_within, prepare
+from ledger.prepare import check_embedded_signatures, prepare
 from ledger.schema.consent import AccessLog
 from ledger.schema.consortium import NodeAnnounce, OrganizationAdmit, ProposalOpen, ProposalVote
 from ledger.schema.fields import Deferred
@@ -156,7 +156,7 @@ class EdgeCaseHarness(SupplyHarness):
         """The code with which a node would refuse the transaction now, or "ok"."""
         try:
             prepared = prepare(self.signed(step), self.parameters)
-            check_signed_within(prepared, self.genesis_hash)
+            check_embedded_signatures(prepared, self.genesis_hash)
             check(self.state, self.next_block, prepared)
         except (InvalidMessage, Rejected) as refusal:
             return refusal.code

@@ -37,7 +37,7 @@ from ledger.schema.identity import (
     KeyRotate,
     LeaseDelegate,
     OrganizationRekey,
-    PrincipalEnrol,
+    PrincipalEnroll,
 )
 from ledger.schema.person import PatientMerge, PatientSeparate, RecordMove
 from ledger.schema.record import RecordAmend, RecordRetract
@@ -177,7 +177,7 @@ def succession(harness: EdgeCaseHarness) -> Story:
 
 def enrol(_: EdgeCaseHarness, run: str) -> Story:
     new = f"new {run}"
-    enrolled = PrincipalEnrol(person(new), "clinician", key(new).public, ENCRYPTION)
+    enrolled = PrincipalEnroll(person(new), "clinician", key(new).public, ENCRYPTION)
     yield example("hospital-a-admin", enrolled)
 
 
@@ -188,7 +188,7 @@ def rekey(_: EdgeCaseHarness, __: str) -> Story:
 def enrolled_service(run: str) -> tuple[str, Step]:
     """A service, and how hospital A enrols it."""
     service = f"service {run}"
-    enrolled = PrincipalEnrol(person(service), "service", key(service).public, ENCRYPTION)
+    enrolled = PrincipalEnroll(person(service), "service", key(service).public, ENCRYPTION)
     return service, by("hospital-a-admin", enrolled)
 
 
@@ -730,7 +730,7 @@ def tracked(harness: EdgeCaseHarness, run: str) -> Generator[Step, int, tuple[st
     device = f"logger {run}"
     yield step
     public = key(device).public
-    yield by("manufacturer-admin", PrincipalEnrol(person(device), "device", public, ENCRYPTION))
+    yield by("manufacturer-admin", PrincipalEnroll(person(device), "device", public, ENCRYPTION))
     yield by("manufacturer-service", attached(harness, item, device))
     return item, device
 
@@ -744,7 +744,7 @@ def attach_device(harness: EdgeCaseHarness, run: str) -> Story:
     device = f"logger {run}"
     yield step
     public = key(device).public
-    yield by("manufacturer-admin", PrincipalEnrol(person(device), "device", public, ENCRYPTION))
+    yield by("manufacturer-admin", PrincipalEnroll(person(device), "device", public, ENCRYPTION))
     yield example("manufacturer-service", attached(harness, item, device))
 
 

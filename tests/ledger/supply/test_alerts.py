@@ -153,7 +153,7 @@ def test_a_doubt_about_a_lot_concerns_whoever_has_some(chain: SupplyHarness) -> 
 def test_a_page_looks_at_so_many_entries_only(
     chain: SupplyHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(source, "LOOKED_AT_MAX", 2)
+    monkeypatch.setattr(source, "ENTRIES_READ_MAX", 2)
     for number in range(3):
         chain.submit("rival-nurse", doubt(pack(str(number)), str(number)))
     page = alerts(chain.state, "pharmacy", chain.timestamp_ms, 10)

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from chain.block import OK, Result
 from ledger.schema.goods import ATTACHED_DEVICE, HELD_BY_EVENT, HELD_EXCURSION, Span
-from ledger.schema.identity import PrincipalEnrol
+from ledger.schema.identity import PrincipalEnroll
 from ledger.schema.quality import EXCURSION, ExcursionEntry
 from ledger.supply.quality.cold_chain import added
 from tests.ledger.harness import ENCRYPTION, START_MS, key, person
@@ -261,7 +261,7 @@ def test_assets_are_attached_and_behave_as_children(chain: SupplyHarness) -> Non
 def test_too_many_devices_are_refused(chain: SupplyHarness) -> None:
     names = [f"logger {number}" for number in range(17)]
     for name in names:
-        enrol = PrincipalEnrol(person(name), "device", key(name).public, ENCRYPTION)
+        enrol = PrincipalEnroll(person(name), "device", key(name).public, ENCRYPTION)
         assert chain.submit("maker-admin", enrol) == OK
     chain.commission("maker", "urn:box")
     assert chain.attach("maker", "urn:box", *names[:16]) == OK

@@ -17,19 +17,19 @@ def test_all_events_of_a_thing_are_found(chain: SupplyHarness, events: int) -> N
         assert chain.observe("maker", "storing", ONE) == OK
     numbers = tuple(range(1, events + 1))
     state = chain.state
-    assert items.history_upwards(state, ONE, limit=99) == numbers
+    assert items.history_ascending(state, ONE, limit=99) == numbers
     assert items.history(state, ONE, limit=99) == numbers[::-1]
     assert len(chain.stands(ONE).entry.history.events) <= 16
     pages = (events - 1) // 16
     assert HISTORY_PAGE.key(ONE, pages) not in state.entries
     assert all(HISTORY_PAGE.key(ONE, page) in state.entries for page in range(pages))
     for limit in (1, 7, 20):
-        assert items.history_upwards(state, ONE, limit) == numbers[:limit]
+        assert items.history_ascending(state, ONE, limit) == numbers[:limit]
         assert items.history(state, ONE, limit) == numbers[::-1][:limit]
         for edge in (1, 15, 16, 17, 30):
             above = tuple(number for number in numbers if number > edge)
             below = tuple(number for number in numbers[::-1] if number < edge)
-            assert items.history_upwards(state, ONE, limit, after=edge) == above[:limit]
+            assert items.history_ascending(state, ONE, limit, after=edge) == above[:limit]
             assert items.history(state, ONE, limit, before=edge) == below[:limit]
 
 

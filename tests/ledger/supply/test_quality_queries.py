@@ -1,7 +1,7 @@
 """What the state answers about lots, quarantines and reports."""
 
 from ledger.supply.queries import quality as queries
-from ledger.supply.queries.inventory import lots_of, whereabouts
+from ledger.supply.queries.inventory import inventory_of, lots_of
 from tests.ledger.supply.harness import GTIN, RIVALS, TAG, SupplyHarness, lot, pack, quantities
 from tests.ledger.supply.quality_harness import CASE, PRODUCT, doubt, quarantine, sold_to
 
@@ -27,7 +27,7 @@ def test_amounts_without_serial_numbers_are_found_as_well(chain: SupplyHarness) 
         "object", "ADD", "commissioning", quantities=quantities((lot("L9"), 25, -1, "KGM"))
     )
     assert chain.capture("maker", event).ok
-    (found,) = whereabouts(chain.state, lot("L9"))
+    (found,) = inventory_of(chain.state, lot("L9"))
     assert (found.pieces, found.member) == (0, "maker")
     assert found.amount is not None
     assert (found.amount.mantissa, found.amount.exponent) == (25, -1)

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from chain.block import OK
 from chain.errors import InvalidMessage
 from ledger.schema.supply_fields import Amount, Totals
-from ledger.supply.quality.classes import RECALLS_OF_ONE_MAX
+from ledger.supply.quality.classes import RECALLS_PER_MEMBER_MAX
 from ledger.supply.queries import quality as queries
 from tests.ledger.harness import digest
 from tests.ledger.supply.harness import RIVALS, TAG, SupplyHarness, lot, pack
@@ -143,7 +143,7 @@ def test_lifting_one_of_two_recalls_leaves_the_other(chain: SupplyHarness) -> No
 
 def test_a_lot_is_under_so_many_recalls_at_most(chain: SupplyHarness) -> None:
     """Of each organization, so that none keeps others from recalling it."""
-    for number in range(RECALLS_OF_ONE_MAX):
+    for number in range(RECALLS_PER_MEMBER_MAX):
         assert chain.submit("maker-admin", recall(lot(), name=str(number))) == OK
     assert chain.submit("maker-admin", recall(lot(), name="more")).code == "recall.too_many"
     assert chain.submit("regulator-admin", recall(lot(), name="theirs")) == OK

@@ -18,7 +18,7 @@ from client.transport import RetryPolicy
 from client.wallets.wallet import Wallet, load_wallet
 from ledger.actions import ACTION
 from ledger.schema.consortium import ProposalVote
-from ledger.schema.identity import PrincipalEnrol
+from ledger.schema.identity import PrincipalEnroll
 from node.operator.keys import ADMINISTRATOR_WALLET, find_passphrase
 from testnet import creation
 from testnet.plan import plan_members
@@ -198,5 +198,5 @@ class Consortium:
         return await async_until(agreed)
 
 
-def enrollment() -> PrincipalEnrol:
-    return PrincipalEnrol(random_bytes(16), "clinician", key("anybody").public, ENCRYPTION)
+def enrollment() -> PrincipalEnroll:
+    return PrincipalEnroll(random_bytes(16), "clinician", key("anybody").public, ENCRYPTION)

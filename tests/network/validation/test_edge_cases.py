@@ -28,7 +28,7 @@ from ledger.rules import attachments_of
 from ledger.schema.consent import AccessLog
 from ledger.schema.fields import Deferred
 from ledger.schema.goods import ProductRegister
-from ledger.schema.identity import PatientRegister, PrincipalEnrol
+from ledger.schema.identity import PatientRegister, PrincipalEnroll
 from ledger.schema.record import CategoryOpen, CategoryRotate
 from ledger.schema.succession import HandoverAccept, HandoverOffer
 from tests.ledger.edge_cases.harness import A_LITTLE_MS, KINDS, ROLES, EdgeCaseHarness, Step, Story
@@ -98,7 +98,7 @@ class ScenarioRunner:
             builder = TransactionBuilder(self._network.network, administrator, random_bytes)
             for word, kind in KINDS.items():
                 name = f"{organization}-{word}"
-                builder.add(PrincipalEnrol(person(name), kind, key(name).public, ENCRYPTION))  # type: ignore[arg-type]
+                builder.add(PrincipalEnroll(person(name), kind, key(name).public, ENCRYPTION))  # type: ignore[arg-type]
             done = await next(self._apis).submit(builder.sign(in_half_an_hour_ms()).raw)
             assert done.result == OK
 

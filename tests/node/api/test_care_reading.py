@@ -28,7 +28,7 @@ from ledger.schema.consent import (
     ProxyRevoke,
     RequestEntry,
 )
-from ledger.schema.fields import Power
+from ledger.schema.fields import Permission
 from ledger.schema.record import ReleaseEntry
 from tests.node.api.conftest import Node
 from tests.node.api.test_consent_reading import HOSPITAL_B, with_a_record
@@ -39,7 +39,7 @@ LISTINGS = (
     *("records", "categories", "consents", "accesses", "requests", "releases", "proxies"),
     *("emergencies", "careplans", "erasures", "holds"),
 )
-OF_POWER: dict[str, Power] = {
+OF_POWER: dict[str, Permission] = {
     "consents": "consent",
     "accesses": "consent",
     "requests": "consent",

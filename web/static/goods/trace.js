@@ -34,7 +34,7 @@ async function traceOf(session, code, after) {
   const { trace } = await session.get(
     `/v1/items/${encodeURIComponent(id)}/trace?${new URLSearchParams({ after })}`,
   );
-  trace.legs[0].thing = item; // the serial number, where the ledger has a tag
+  trace.legs[0].subject = item; // the serial number, where the ledger has a tag
   return trace;
 }
 
@@ -50,9 +50,9 @@ function answerOf(session, { legs: [{ steps }] }) {
 /** @param {{session: Session, trace: {legs: any[], cut: boolean, after: number | null}, code: string}} props */
 const Legs = ({ session, trace, code }) => html`
   ${trace.legs.map(
-    ({ thing, way, steps }) =>
+    ({ subject, way, steps }) =>
       html`<section class="card">
-        <h2>${t(`goods.trace.ways.${way}`, { goods: goodsName(thing) })}</h2>
+        <h2>${t(`goods.trace.ways.${way}`, { goods: goodsName(subject) })}</h2>
         <ol class="route">
           ${staysOf(steps).map(
             (stay) =>
@@ -86,7 +86,7 @@ function staysOf(steps) {
 }
 
 /** @param {Session} session @param {any} step */
-function stepText(session, { event, level, thing }) {
+function stepText(session, { event, level, subject }) {
   const key = `goods.trace.steps.${event.kind === "transformation" ? event.kind : event.step}`;
   return [
     hasWords(key) ? t(key) : t("goods.trace.other_step", event),
@@ -94,7 +94,7 @@ function stepText(session, { event, level, thing }) {
     hasWords(`goods.conditions.${event.disposition}`) && conditionText(event.disposition),
     event.min_mc !== null &&
       t("goods.trace.temperature", { min: event.min_mc / 1000, max: event.max_mc / 1000 }),
-    level > 0 && goodsName(thing),
+    level > 0 && goodsName(subject),
     event.error !== null &&
       t(event.declares_error ? "goods.trace.correction" : "goods.trace.withdrawn"),
     !event.binding && t("goods.trace.not_binding"),

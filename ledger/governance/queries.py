@@ -1,7 +1,5 @@
 """Queries about proposals, votes and suspended members."""
 
-from itertools import islice
-
 from ledger.authority import is_organization_suspended
 from ledger.governance.proposals import count_votes
 from ledger.governance.voting import Count
@@ -20,15 +18,12 @@ def proposals(
     state: StateReader, limit: int, after: bytes = b""
 ) -> tuple[tuple[bytes, ProposalEntry], ...]:
     """Returns up to `limit` (id, entry) pairs by id, including decided and expired proposals."""
-    found = state.scan(PROPOSAL.prefix, PROPOSAL.key(after) if after else b"")
-    return tuple(
-        (key[len(PROPOSAL.prefix) :], PROPOSAL.decode(raw)) for key, raw in islice(found, limit)
-    )
+    return PROPOSAL.page(state, b"", limit, after)
 
 
 def votes_on(state: StateReader, proposal: bytes) -> tuple[VoteEntry, ...]:
     """Returns all votes on a proposal, including those that no longer count."""
-    return tuple(VOTE.decode(raw) for _, raw in state.scan(VOTE.prefix_for(proposal)))
+    return tuple(vote for _, vote in VOTE.scan(state, proposal))
 
 
 def count_on(state: StateReader, proposal: bytes, entry: ProposalEntry) -> Count:
