@@ -22,7 +22,7 @@ from ledger.identity.persons import links_of
 from ledger.ids import owner_of
 from ledger.schema.care import CARE_PLAN, EMERGENCY, ERASURE, GOAL_REPORT, HOLD, CarePlanEntry
 from ledger.schema.consent import ACCESS_REQUEST, APPOINTMENT
-from ledger.schema.fields import Power
+from ledger.schema.fields import Permission
 from ledger.schema.recovery import RECOVERY
 from ledger.schema.table import Table
 from ledger.state import StateReader, decoded
@@ -42,7 +42,7 @@ _BY_CASE: Final = (PATIENT, *paginated(32))
 
 
 async def _patient_page(
-    call: Call, table: Table[Any, *tuple[Any, ...]], item: Callable[..., T], permission: Power
+    call: Call, table: Table[Any, *tuple[Any, ...]], item: Callable[..., T], permission: Permission
 ) -> Page[T]:
     """Returns a page of the patient's entries in `table`. A proxy needs `permission`."""
     owner = call.arguments["owner"]

@@ -45,7 +45,7 @@ from ledger.state import StateReader, decoded
 from ledger.supply.custody import gtin_of, holds_of_class
 from ledger.supply.naming import is_class, is_lot, is_product, names_in
 from ledger.supply.outcomes import all_outcomes
-from ledger.supply.quality.roles import classes_in, maker_of_class
+from ledger.supply.quality.roles import classes_in, manufacturer_of_class
 from ledger.supply.queries import items, quality, reading, recalled
 from ledger.supply.queries.alerts import alerts as open_alerts
 from ledger.supply.queries.evidence import EVIDENCE, evidence_in
@@ -253,7 +253,7 @@ async def list_outcomes(call: Call) -> DerivedLots:
     name = call.arguments["class"]
 
     def read(state: StateSnapshot) -> DerivedLots:
-        or_404(maker_of_class(decoded(state), name), "lot", "path.class")
+        or_404(manufacturer_of_class(decoded(state), name), "lot", "path.class")
         found, cut = all_outcomes(decoded(state), name, OUTCOMES_LISTED_MAX)
         return DerivedLots(name, _derived(state, [(each, name) for each in found]), cut)
 
@@ -264,7 +264,7 @@ def _derived(state: StateReader, lots: Iterable[tuple[str, str]]) -> tuple[Deriv
     """Converts (lot, source) pairs, omitting empty lots."""
     view = decoded(state)
     return tuple(
-        DerivedLot(lot, source, maker_of_class(view, lot))
+        DerivedLot(lot, source, manufacturer_of_class(view, lot))
         for lot, source in lots
         if (entry := items.lot(view, lot)) and (entry.pieces or entry.amount is not None)
     )
