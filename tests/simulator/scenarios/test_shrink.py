@@ -67,16 +67,16 @@ def smaller(seed: int, within_s: float = 300) -> ShrinkResult:
 @pytest.mark.parametrize(
     ("seed", "action"),
     [
-        (1, "restore_backup"),
         (2, "shift_clock"),
         (4, "fail_syncs"),
+        (6, "remove"),
+        (8, "slow"),
+        (12, "skip"),
         (13, "ring"),
-        (14, "slow"),
-        (17, "remove"),
-        (23, "skip"),
+        (14, "drop"),
+        (17, "show_twin"),
         (25, "submit"),
-        (32, "drop"),
-        (277, "show_twin"),
+        (134, "restore_backup"),
     ],
 )
 def test_recorded_seed_replays_with_the_same_trace(seed: int, action: str, tmp_path: Path) -> None:
