@@ -26,13 +26,13 @@ from tests.hl7.parameters import US_CORE
 
 pytestmark = pytest.mark.long
 
-LEFT_OUT = {
+UNSUPPORTED = {
     "_content": "needs a full-text index, which would be a second copy of every record",
     "_text": "needs a full-text index of narratives",
     "_query": "the gateway has no named queries",
     "near": "needs a spatial index; Location has address-city and address-postalcode",
 }
-REFUSED_EXAMPLES = {
+REJECTED_EXAMPLES = {
     "Communication-fm-solicited": {"fhir.unknown_type"},  # contains a CommunicationRequest
     "MedicationRequest-medrx0301": {"fhir.wrong_target"},  # a Practitioner as the dispenser
     "Observation-clinical-gender": {"fhir.wrong_target"},  # an Encounter as the performer
@@ -70,7 +70,7 @@ async def test_capability_statement_has_every_r4_parameter(
         for each, kind in product(package.all("SearchParameter"), SUPPORTED.keys() - {"Binary"})
         if {kind, "Resource", "DomainResource"} & set(each["base"])
     }
-    assert {name for _, name, _ in published - announced} == LEFT_OUT.keys()
+    assert {name for _, name, _ in published - announced} == UNSUPPORTED.keys()
     assert announced - published == {each[:3] for each in US_CORE}
     page = (Path(__file__).parents[2] / "docs" / "fhir.md").read_text()
     assert [name for _, name, _ in published ^ announced if f"`{name}`" not in page] == []
@@ -111,7 +111,7 @@ def test_hl7_examples_are_valid(package: Package) -> None:
         for name, raw in package.examples.items()
         if (found := faults(parse_resource(raw)))
     }
-    assert refused == REFUSED_EXAMPLES
+    assert refused == REJECTED_EXAMPLES
 
 
 _STAND_INS = {"boolean": True, "decimal": 1, "positiveInt": 1, "dateTime": "2020"}

@@ -3,7 +3,6 @@
 import asyncio
 import copy
 import json
-import secrets
 from collections.abc import AsyncIterator, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, field
@@ -34,7 +33,9 @@ from tests.gateway.harness import HOUR_MS, Hospitals, WallClock
 from tests.node.api.conftest import open_port
 from tests.node.api.solo import Clock, Solo
 from tests.support.databases import new_database
+from tests.support.randomness import random_bytes
 from tests.support.samples import FHIR
+from tests.support.waiting import async_until
 
 APP = "https://app.example"
 """The origin of a browser app that the operator allows."""
@@ -150,7 +151,7 @@ class Hospital:
                 wallet.signing_key,
                 audience,
                 self.solo.clock(),
-                secrets.token_hex(16),
+                random_bytes(16).hex(),
             )
             form = {
                 "grant_type": "client_credentials",
@@ -209,14 +210,7 @@ class Harness:
 
     async def settled(self) -> None:
         """Waits until the consumers of both hospitals have processed the tip."""
-        tip = self.solo.store.tip()
-        assert tip is not None
-        async with asyncio.timeout(120):
-            for hospital in (self.a, self.b):
-                while set(hospital.gateway.document()["consumers"].values()) != {tip.header.height}:
-                    await asyncio.sleep(0.005)
-                    tip = self.solo.store.tip()
-                    assert tip is not None
+        await settled(self.a, self.b)
 
     def accesses(self, pseudonym: bytes) -> list[AccessEntry]:
         found = patient_queries.accesses_of(self.solo.store.state, pseudonym, 1_000)
@@ -231,6 +225,17 @@ class Harness:
         committed = await self.solo.committed(built.id, 0)
         assert committed is not None
         assert committed.result.ok, committed.result
+
+
+async def settled(*hospitals: Hospital) -> None:
+    """Waits until every block consumer of `hospitals` has processed the tip."""
+
+    def is_settled(each: Hospital) -> bool:
+        tip = each.solo.store.tip()
+        assert tip is not None
+        return set(each.gateway.document()["consumers"].values()) == {tip.header.height}
+
+    await async_until(lambda: all(map(is_settled, hospitals)), "the consumers", poll_s=0.005)
 
 
 @asynccontextmanager
@@ -282,12 +287,12 @@ async def hospital(
         cors_origins=[APP],
     )
     async with open_port(app) as runner:
-        there = Hospital(member, backend, gateway, runner, session, staff)
-        there.following = asyncio.create_task(gateway.run())
+        site = Hospital(member, backend, gateway, runner, session, staff)
+        site.following = asyncio.create_task(gateway.run())
         try:
-            yield there
+            yield site
         finally:
-            await there.stop()
+            await site.stop()
 
 
 def open_gateway(

@@ -1,13 +1,13 @@
-"""One small valid resource of each type that is about a patient."""
+"""Small valid resources for tests, including one of each type that is about a patient."""
 
 from typing import Any
 
 LIZ = {"reference": "urn:uuid:00000000-0000-4000-8000-000000000000"}
 """A reference to the first entry of a bundle built by `harness.transaction`."""
-_SAID = {"text": "x"}
+_CONCEPT = {"text": "x"}
 _CLAIM = {
     "status": "active",
-    "type": _SAID,
+    "type": _CONCEPT,
     "use": "claim",
     "patient": LIZ,
     "created": "2020-02-03",
@@ -31,10 +31,10 @@ ABOUT_LIZ: dict[str, dict[str, Any]] = {
     "Appointment": {"status": "proposed", "participant": [{"actor": LIZ, "status": "accepted"}]},
     "CarePlan": {"status": "active", "intent": "plan", "subject": LIZ},
     "CareTeam": {"subject": LIZ},
-    "Claim": {**_CLAIM, "priority": _SAID},
+    "Claim": {**_CLAIM, "priority": _CONCEPT},
     "Composition": {
         "status": "final",
-        "type": _SAID,
+        "type": _CONCEPT,
         "subject": LIZ,
         "date": "2020",
         "author": [{"display": "A Clinic"}],
@@ -43,7 +43,7 @@ ABOUT_LIZ: dict[str, dict[str, Any]] = {
     "Condition": {"subject": LIZ},
     "Coverage": {"status": "active", "beneficiary": LIZ, "payor": [{"display": "An Insurer"}]},
     "Device": {"patient": LIZ},
-    "DiagnosticReport": {"status": "final", "code": _SAID, "subject": LIZ},
+    "DiagnosticReport": {"status": "final", "code": _CONCEPT, "subject": LIZ},
     "DocumentReference": {
         "status": "current",
         "subject": LIZ,
@@ -61,13 +61,13 @@ ABOUT_LIZ: dict[str, dict[str, Any]] = {
         "outcome": "complete",
         "insurance": [{"focal": True, "coverage": {"display": "A Policy"}}],
     },
-    "FamilyMemberHistory": {"status": "completed", "patient": LIZ, "relationship": _SAID},
-    "Goal": {"lifecycleStatus": "active", "description": _SAID, "subject": LIZ},
+    "FamilyMemberHistory": {"status": "completed", "patient": LIZ, "relationship": _CONCEPT},
+    "Goal": {"lifecycleStatus": "active", "description": _CONCEPT, "subject": LIZ},
     "Group": {"type": "person", "actual": True, "member": [{"entity": LIZ}]},
     "ImagingStudy": {"status": "available", "subject": LIZ},
     "Immunization": {
         "status": "completed",
-        "vaccineCode": _SAID,
+        "vaccineCode": _CONCEPT,
         "patient": LIZ,
         "occurrenceDateTime": "2020",
     },
@@ -75,23 +75,27 @@ ABOUT_LIZ: dict[str, dict[str, Any]] = {
     "Media": {"status": "completed", "subject": LIZ, "content": {"title": "x"}},
     "MedicationAdministration": {
         "status": "completed",
-        "medicationCodeableConcept": _SAID,
+        "medicationCodeableConcept": _CONCEPT,
         "subject": LIZ,
         "effectiveDateTime": "2020",
     },
     "MedicationDispense": {
         "status": "completed",
-        "medicationCodeableConcept": _SAID,
+        "medicationCodeableConcept": _CONCEPT,
         "subject": LIZ,
     },
     "MedicationRequest": {
         "status": "active",
         "intent": "order",
-        "medicationCodeableConcept": _SAID,
+        "medicationCodeableConcept": _CONCEPT,
         "subject": LIZ,
     },
-    "MedicationStatement": {"status": "active", "medicationCodeableConcept": _SAID, "subject": LIZ},
-    "Observation": {"status": "final", "code": _SAID, "subject": LIZ},
+    "MedicationStatement": {
+        "status": "active",
+        "medicationCodeableConcept": _CONCEPT,
+        "subject": LIZ,
+    },
+    "Observation": {"status": "final", "code": _CONCEPT, "subject": LIZ},
     "Procedure": {"status": "completed", "subject": LIZ},
     "QuestionnaireResponse": {"status": "completed", "subject": LIZ},
     "RelatedPerson": {"patient": LIZ},
@@ -106,3 +110,51 @@ def resources(marked: str) -> list[dict[str, Any]]:
     """Returns all sample resources, the Patient first, each tagged with the code `marked`."""
     meta = {"tag": [{"system": "urn:test", "code": marked}]}
     return [{"resourceType": kind, "meta": meta, **each} for kind, each in ABOUT_LIZ.items()]
+
+
+def proposed(pseudonym: bytes, **more: Any) -> dict[str, Any]:
+    return {
+        "resourceType": "Consent",
+        "status": "proposed",
+        "scope": {
+            "coding": [
+                {
+                    "system": "http://terminology.hl7.org/CodeSystem/consentscope",
+                    "code": "patient-privacy",
+                }
+            ]
+        },
+        "category": [{"coding": [{"system": "http://loinc.org", "code": "59284-0"}]}],
+        "policy": [{"uri": "urn:medlock:policy:ledger"}],
+        "patient": {"reference": f"Patient/{pseudonym.hex()}"},
+        "provision": {
+            "type": "permit",
+            "purpose": [
+                {
+                    "system": "http://terminology.hl7.org/CodeSystem/v3-ActReason",
+                    "code": "TREAT",
+                }
+            ],
+        },
+        **more,
+    }
+
+
+def plan(pseudonym: bytes) -> dict[str, Any]:
+    return {
+        "resourceType": "CarePlan",
+        "status": "active",
+        "intent": "plan",
+        "subject": {"reference": f"Patient/{pseudonym.hex()}"},
+    }
+
+
+def bare(resource: Any) -> Any:
+    """Returns a resource without server-assigned elements and references."""
+    if isinstance(resource, dict):
+        return {
+            name: bare(value)
+            for name, value in resource.items()
+            if name not in {"id", "meta", "reference"}
+        }
+    return [bare(each) for each in resource] if isinstance(resource, list) else resource

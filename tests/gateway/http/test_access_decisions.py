@@ -75,7 +75,7 @@ def test_every_route_has_a_row() -> None:
     assert routes == {each.partition("/")[0] for each in READING} | NOT_READING
 
 
-async def asked(person: Person, route: str, purpose: Purpose, **names: str) -> Reply:
+async def request_as(person: Person, route: str, purpose: Purpose, **names: str) -> Reply:
     method, path, body = READING[route]
     path = path.format(**names, purpose=purpose)
     headers = {"Purpose-Of-Use": purpose, "Accept": "application/fhir+json"}
@@ -129,7 +129,7 @@ async def rows(table: Table) -> list[tuple[str, str, str]]:
 
 @pytest.mark.long
 async def test_every_caller_gets_the_ledgers_decision_and_is_logged_first(table: Table) -> None:
-    told = set()
+    permitted_callers = set()
     for kind, fhir_id, route in await rows(table):
         record = bytes.fromhex(fhir_id)
         for person in table.people:
@@ -137,14 +137,14 @@ async def test_every_caller_gets_the_ledgers_decision_and_is_logged_first(table:
                 table.new_accesses()
                 where = (kind, route, person.hospital.member, person.kind, purpose)
                 names = {"type": kind, "id": fhir_id, "owner": table.liz.hex()}
-                reply = await asked(person, route, purpose, **names)
+                reply = await request_as(person, route, purpose, **names)
                 permitted = table.is_permitted(person, record, purpose)
                 permitted &= route not in LISTING or person.kind == "service"
                 assert (MARK in reply.body.decode()) == permitted, (where, reply.status, reply.body)
                 assert table.is_logged(person, record, purpose) == permitted, where
                 if permitted:
-                    told.add((person.hospital.member, person.kind, purpose))
-    assert told == {
+                    permitted_callers.add((person.hospital.member, person.kind, purpose))
+    assert permitted_callers == {
         ("hospital-a", "clinician", "TREAT"),
         *(("hospital-a", "service", purpose) for purpose in PURPOSES),
         *(("hospital-b", kind, "HRESCH") for kind in READER_KINDS),
@@ -163,7 +163,7 @@ async def test_ledger_resources_require_a_care_relationship(
     builder.grant_consent(ann[:16], organization_owner("wholesaler"), Provision("deny"))
     await harness.finish(builder)
     state, at_ms = harness.solo.store.state, harness.a.gateway.submitter.next_block_ms()
-    told = set()
+    permitted_callers = set()
     for name, owner in (("Liz", table.liz), ("Ann", ann[:16])):
         about = f"patient={owner.hex()}"
         await harness.a.get(f"/Patient/{owner.hex()}")
@@ -187,16 +187,19 @@ async def test_ledger_resources_require_a_care_relationship(
                     ROUTE_OF[each] for each in SUPPORTED[kind].interactions if each in ROUTE_OF
                 ]:
                     names = {"type": kind, "id": first["id"]}
-                    reply = await asked(person, route, "TREAT", **names)
+                    reply = await request_as(person, route, "TREAT", **names)
                     found = [reply.document, *reply.resources] if reply.status == 200 else []
-                    is_told = first["id"] in {each.get("id") for each in found}
+                    is_shown = first["id"] in {each.get("id") for each in found}
                     where = (name, kind, route, person.hospital.member, person.kind)
-                    assert is_told == (known and person.kind in readers), (where, reply.body)
-                    if is_told:
-                        told.add((name, kind, person.hospital.member))
+                    assert is_shown == (known and person.kind in readers), (where, reply.body)
+                    if is_shown:
+                        permitted_callers.add((name, kind, person.hospital.member))
                 assert table.new_accesses() == []
     own = {(name, kind, "hospital-a") for name in ("Liz", "Ann") for kind in LEDGER_TYPES}
-    assert told == own | {("Liz", "AuditEvent", "hospital-b"), ("Liz", "Consent", "hospital-b")}
+    assert permitted_callers == own | {
+        ("Liz", "AuditEvent", "hospital-b"),
+        ("Liz", "Consent", "hospital-b"),
+    }
 
 
 @pytest.mark.slow
@@ -206,14 +209,14 @@ async def test_without_a_quorum_each_read_is_logged_locally_first(
     harness = table.harness
     log, state = harness.a.gateway.local_log, harness.solo.store.state
     people = {each.name: each for each in table.people}
-    asking = await rows(table)
+    reads = await rows(table)
     harness.a.solo.is_ready = False
     try:
-        for kind, fhir_id, route in asking:
+        for kind, fhir_id, route in reads:
             reader = people["hospital-a-service" if route in LISTING else "hospital-a-clinician"]
             before = len(log.pending(patient_queries.local_log(state, "hospital-a")))
             names = {"type": kind, "id": fhir_id, "owner": table.liz.hex()}
-            reply = await asked(reader, route, "TREAT", **names)
+            reply = await request_as(reader, route, "TREAT", **names)
             assert MARK in reply.body.decode(), (kind, route, reply.body)
             lines = log.pending(patient_queries.local_log(state, "hospital-a"))[before:]
             assert {(each.actor, each.purpose) for each in lines} == {

@@ -1,6 +1,5 @@
 """A privacy officer sees their staff's accesses and unusual patterns, but no patient details."""
 
-import os
 from dataclasses import replace
 from typing import Any
 
@@ -11,6 +10,7 @@ from gateway.fhir.model.identity import instant
 from ledger.schema.policies import DAY_MS
 from ledger.schema.recovery import PatientActivate, RecoveryOpen
 from tests.gateway.http.harness import Harness, Hospital, patient, transaction
+from tests.support.randomness import random_bytes
 
 PATH = "/v1/gateway/accesses"
 GIVEN_KEYS = "/v1/gateway/given-keys"
@@ -49,7 +49,7 @@ async def test_flags_unusual_accesses(harness: Harness, monkeypatch: pytest.Monk
 async def test_lists_activations_and_recoveries_with_their_signer(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    submitter, phone = harness.a.gateway.submitter, new_wallet("patient", None, os.urandom)
+    submitter, phone = harness.a.gateway.submitter, new_wallet("patient", None, random_bytes)
     signer, keys = submitter.wallet.principal, card(phone)
     monkeypatch.setattr(harness.a.gateway.staff_names, "current", lambda: {signer: "Front desk"})
     builder = submitter.builder()

@@ -4,7 +4,6 @@ The commands are listed from `medlock` itself. The test fails for any that has n
 """
 
 import asyncio
-import os
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -14,20 +13,19 @@ import click
 import pytest
 
 from cli.main import SECTIONS, cli
-from client.wallets.wallet import save_wallet
 from ledger.access.care_relationships import may_know_of
 from ledger.access.decision import READER_KINDS
-from testnet.state import PASSPHRASE, Testnet, TestnetNode, save_testnet
-from tests.cli.member_commands import FAST, settings
+from tests.cli.member_commands import settings
 from tests.cli.terminal import Outcome, Terminal
 from tests.gateway.http.decision_table import MARK, PURPOSES, Person, Table, decision_table
-from tests.gateway.http.harness import SECRET, Harness
+from tests.gateway.http.harness import Harness
+from tests.gateway.http.helpers import save_wallets
 
 PLAN = Path(__file__).parents[3] / "configs" / "samples" / "story" / "care-plan.json"
 
-OPENING = {"record get": ("{record}",), "careplan show": ("{plan}",)}
+OPENING_COMMANDS = {"record get": ("{record}",), "careplan show": ("{plan}",)}
 """Commands that open sealed content."""
-TELLING = {
+LISTING_COMMANDS = {
     "record list": ("--patient", "{patient}"),
     "record history": ("{record}",),
     "consent list": ("--patient", "{patient}"),
@@ -77,10 +75,10 @@ def test_every_patient_command_has_a_row() -> None:
         for group in (SECTIONS["Records"] | SECTIONS["Keys"]).keys() - ABOUT_NO_PATIENT
         for command in commands(group, cli.get_command(context, group))
     }
-    assert found == OPENING.keys() | TELLING.keys() | WRITING | ELSEWHERE
+    assert found == OPENING_COMMANDS.keys() | LISTING_COMMANDS.keys() | WRITING | ELSEWHERE
 
 
-class Desk:
+class CommandRunner:
     """Runs commands as a given person, at their own hospital's node."""
 
     def __init__(self, harness: Harness, terminal: Terminal) -> None:
@@ -98,20 +96,6 @@ class Desk:
         return outcome.document
 
 
-def keep_wallets(path: Path, harness: Harness, people: list[Person]) -> None:
-    """Saves the people's wallets in the layout of a test network."""
-    genesis = harness.hospitals.genesis
-    names = tuple(each.id for each in genesis.members)
-    node = TestnetNode("hospital-a", "hospital-a", "hospital", harness.a.runner.url, "")
-    network = (genesis.chain_id, genesis.hash.hex(), None, 0, names, (node,))
-    save_testnet(Testnet(path, *network))
-    (path / "wallets").mkdir()
-    (path / "wallets" / PASSPHRASE).write_bytes(SECRET)
-    for each in people:
-        file = path / "wallets" / f"{each.name}.wallet"
-        save_wallet(file, each.wallet, SECRET, os.urandom, FAST)
-
-
 @pytest.mark.slow
 async def test_commands_give_each_person_the_ledgers_decision(
     harness: Harness, tmp_path: Path, capsys: pytest.CaptureFixture[str]
@@ -122,8 +106,8 @@ async def test_commands_give_each_person_the_ledgers_decision(
     path.mkdir()
     patient = Person("patient", harness.a, harness.wallet(table.liz))
     people = [*table.people, patient]
-    keep_wallets(path, harness, people)
-    desk = Desk(harness, Terminal(capsys))
+    save_wallets(path, harness, people)
+    desk = CommandRunner(harness, Terminal(capsys))
     with settings(path, harness.a.runner.url):
         named = {each.name: each for each in people}
         about = ("--patient", table.liz.hex())
@@ -140,14 +124,14 @@ async def test_commands_give_each_person_the_ledgers_decision(
             "erasure": erasure["erasure"],
         }
         await check_opening(desk, table, people, places, plan["record"])
-        await check_telling(desk, table, people, places)
+        await check_listing(desk, table, people, places)
 
 
 async def check_opening(
-    desk: Desk, table: Table, people: list[Person], places: dict[str, str], planned: str
+    desk: CommandRunner, table: Table, people: list[Person], places: dict[str, str], planned: str
 ) -> None:
-    told = set()
-    for command, arguments in OPENING.items():
+    permitted_callers = set()
+    for command, arguments in OPENING_COMMANDS.items():
         is_plan = command == "careplan show"
         opened = bytes.fromhex(planned if is_plan else places["record"])
         for person in people:
@@ -164,21 +148,21 @@ async def check_opening(
                 is_logged = permitted and person.kind != "patient"
                 assert table.is_logged(person, opened, purpose) == is_logged, where
                 if permitted:
-                    told.add(person.name)
+                    permitted_callers.add(person.name)
     readers = {
         f"{each.member}-{kind}"
         for each in (table.harness.a, table.harness.b)
         for kind in READER_KINDS
     }
-    assert told == readers | {"patient"}
+    assert permitted_callers == readers | {"patient"}
 
 
-async def check_telling(
-    desk: Desk, table: Table, people: list[Person], places: dict[str, str]
+async def check_listing(
+    desk: CommandRunner, table: Table, people: list[Person], places: dict[str, str]
 ) -> None:
     state = table.harness.solo.store.state
     refused = set()
-    for command, arguments in TELLING.items():
+    for command, arguments in LISTING_COMMANDS.items():
         given = [each.format(**places) for each in arguments]
         for person in people:
             table.new_accesses()

@@ -8,23 +8,9 @@ import pytest
 from ledger.schema.consortium import (
     OrganizationReinstate,
     OrganizationSuspend,
-    ProposalVote,
-    Subject,
 )
 from tests.gateway.http.harness import Harness, observation, patient, transaction
-from tests.gateway.http.test_records import read, record_of
-
-
-async def vote(harness: Harness, subject: Subject) -> None:
-    """Has the two other members approve a proposal about hospital B."""
-    voters = [
-        harness.hospitals.staff[each]["administrator"] for each in ("hospital-a", "wholesaler")
-    ]
-    builder = harness.builder(voters[0])
-    proposal = builder.open_proposal(subject)
-    await harness.finish(builder)
-    for voter in voters:
-        await harness.submit(voter, ProposalVote(proposal, "for"))
+from tests.gateway.http.helpers import read, record_of, vote
 
 
 async def test_suspended_member_opens_neither_records_nor_notes(harness: Harness) -> None:
@@ -56,13 +42,13 @@ async def test_files_logs_metrics_and_errors_have_no_personal_data_or_keys(
     await harness.grant(harness.wallet(pseudonym))
     assert b"Canary" in (await harness.b.get(f"/Patient/{pseudonym.hex()}/$everything")).body
     assert (await harness.a.get("/Patient?family=Canary")).resources
-    refusals = [
+    errors = [
         await harness.a.post("/Patient", person | {"gender": "Canary"}),
         await harness.a.post("/Patient", person | {"birthDate": "2001-01-01"}),
         await harness.a.get("/Patient?birthdate=Canary"),
         await harness.a.get("/Patient/Canary"),
     ]
-    assert all(400 <= each.status < 500 for each in refusals)
+    assert all(400 <= each.status < 500 for each in errors)
     metrics = await harness.a.get(f"{harness.a.runner.url}/metrics", who="service")
     assert b"medlock_http_requests" in metrics.body
     key = (await harness.a.gateway.writer.key_for(pseudonym)).secret
@@ -74,7 +60,7 @@ async def test_files_logs_metrics_and_errors_have_no_personal_data_or_keys(
     blocks = [store.block(height + 1) for height in range(store.tip().header.height)]
     places = contents_of(tmp_path) | {
         "blocks": b"".join(raw for block in blocks for raw in block.transactions),
-        "errors": b"".join(each.body for each in refusals),
+        "errors": b"".join(each.body for each in errors),
         "metrics": metrics.body,
         "log": repr([vars(each) for each in caplog.records]).encode(),
     }

@@ -22,7 +22,6 @@ from ledger.access import patient_queries
 from ledger.ids import new_case_id
 from ledger.schema.care import ErasureApprove, ErasureRequest
 from tests.gateway.epcis.epcis_client import EpcisClient, document, event, event_id
-from tests.gateway.following import soon
 from tests.gateway.harness import Hospitals
 from tests.gateway.http.harness import (
     Harness,
@@ -35,8 +34,8 @@ from tests.gateway.http.harness import (
 )
 from tests.gateway.records.test_erasure import attested, on_disk
 from tests.support.databases import leave_unencrypted
+from tests.support.waiting import async_until
 
-WAIT_S = 60
 RECORDING = EpcisSettings(binding=False)
 
 
@@ -89,12 +88,12 @@ def again(harness: Harness, path: Path) -> AbstractAsyncContextManager[Hospital]
 
 async def recovered(harness: Harness) -> None:
     await harness.settled()
-    await soon(lambda: harness.a.gateway.database.problem is None, WAIT_S)
+    await async_until(lambda: harness.a.gateway.database.problem is None)
     assert harness.a.gateway.document()["failures"]["count"] == 0
 
 
-async def created(there: Hospital, resource: Any, status: int = 201) -> bytes:
-    reply = await there.post(f"/{resource['resourceType']}", resource)
+async def created(site: Hospital, resource: Any, status: int = 201) -> bytes:
+    reply = await site.post(f"/{resource['resourceType']}", resource)
     assert reply.status == status, reply.body
     return bytes.fromhex(reply.document["id"])
 
@@ -122,9 +121,9 @@ async def test_gateway_starts_without_its_database_and_grants_keys(
                 await EpcisClient(harness.a).get("/events"),
             ):
                 assert (reply.status, reply.headers["Retry-After"]) == (503, "5"), reply.body
-                assert b"check that the server runs" in reply.body
-            for there in (harness.a, harness.b):
-                assert (await there.get(f"/Patient/{record.hex()}")).status == 200
+                assert b"check that the server is running" in reply.body
+            for site in (harness.a, harness.b):
+                assert (await site.get(f"/Patient/{record.hex()}")).status == 200
             assert (await harness.a.get(f"/Observation/{record.hex()}")).status == 404
         await recovered(harness)
         assert len((await harness.a.get("/Patient?family=Liz")).resources) == 1
@@ -137,7 +136,7 @@ async def test_erasure_waits_for_the_database_instead_of_failing(
     pseudonym, _ = await harness.liz()
     with failing(harness, "database.unreachable"):
         case = await erase(harness, pseudonym)
-        await soon(lambda: caplog.text.count("erasure waits") > 1, WAIT_S)
+        await async_until(lambda: caplog.text.count("erasure waits") > 1)
         assert not attested(harness, case)
     await recovered(harness)
     assert attested(harness, case)
@@ -230,9 +229,11 @@ async def test_intermittent_database_stops_no_task(harness: Harness) -> None:
         return begin(database, writes=writes)
 
     async def retried(ask: Any, *arguments: Any) -> Any:
-        async with asyncio.timeout(WAIT_S):
-            while (reply := await ask(*arguments)).status == 503:  # noqa: ASYNC110 - as a client
-                await asyncio.sleep(0.02)
+        async def attempt() -> Any:
+            reply = await ask(*arguments)
+            return reply.status != 503 and reply
+
+        reply = await async_until(attempt, "a response other than 503", poll_s=0.02)
         assert reply.status < 300, reply.body
         return reply
 
@@ -248,7 +249,7 @@ async def test_intermittent_database_stops_no_task(harness: Harness) -> None:
         for search in ("/Patient?family=Liz", f"/Observation?patient={liz}"):
             assert len((await retried(harness.a.get, search)).resources) == 1
         await erase(harness, wallet.principal)
-        await soon(lambda: harness.a.gateway.document()["epcis"]["events"] == 1, WAIT_S)
+        await async_until(lambda: harness.a.gateway.document()["epcis"]["events"] == 1)
         await recovered(harness)
     assert not harness.a.following.done()
 

@@ -15,6 +15,7 @@ from tests.gateway.harness import Hospitals
 from tests.gateway.http.harness import hospital
 from tests.network.transcript import ROOT, Shell, console_blocks
 from tests.node.api.solo import Solo
+from tests.support.randomness import random_bytes
 
 
 @pytest.mark.long
@@ -26,17 +27,19 @@ async def test_guide_starts_with_a_working_request(
 ) -> None:
     first = console_blocks((ROOT / "docs" / page).read_text("utf-8"))[0]
     assert "medlock wallet token" in first[0].command
-    save_wallet(tmp_path / member, hospitals.staff[member]["service"], b"secret", os.urandom, FAST)
+    save_wallet(
+        tmp_path / member, hospitals.staff[member]["service"], b"secret", random_bytes, FAST
+    )
     (tmp_path / "passphrase").write_bytes(b"secret")
     solo = Solo(hospitals, tmp_path, WallClock())  # type: ignore[arg-type]
     solo.autocommit = True
     try:
         async with (
             aiohttp.ClientSession() as session,
-            hospital(hospitals, tmp_path / "nodes", solo, member, session, DEFAULTS) as there,
+            hospital(hospitals, tmp_path / "nodes", solo, member, session, DEFAULTS) as site,
         ):
             settings = {
-                "MEDLOCK_API": there.runner.url,
+                "MEDLOCK_API": site.runner.url,
                 "MEDLOCK_PASSPHRASE_FILE": str(tmp_path / "passphrase"),
             }
             programs = f"{Path(sys.executable).parent}:{os.environ['PATH']}"

@@ -2,7 +2,6 @@
 
 import asyncio
 import json
-import os
 import time
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -25,17 +24,18 @@ from node.operator.errors import CommitTimeout
 from tests.cli.member_commands import FAST, settings
 from tests.cli.terminal import Outcome, Terminal
 from tests.gateway.http.harness import SECRET, Harness, observation
-from tests.gateway.http.test_command_access import keep_wallets
+from tests.gateway.http.helpers import save_wallets
+from tests.support.randomness import random_bytes
 
 
-class Desk:
+class CommandRunner:
     """Runs commands at hospital B's node. Staff wallets are named after their kind."""
 
     def __init__(self, harness: Harness, path: Path, terminal: Terminal) -> None:
         self._harness, self._path, self._terminal = harness, path, terminal
 
     def keep(self, name: str, wallet: Wallet) -> None:
-        save_wallet(self._path / f"{name}.wallet", wallet, SECRET, os.urandom, FAST)
+        save_wallet(self._path / f"{name}.wallet", wallet, SECRET, random_bytes, FAST)
 
     def wallet(self, name: str) -> Wallet:
         return load_wallet(self._path / f"{name}.wallet", SECRET)
@@ -52,7 +52,7 @@ class Desk:
 @pytest.fixture
 async def desk(
     harness: Harness, tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> AsyncIterator[Desk]:
+) -> AsyncIterator[CommandRunner]:
     async def keep_time() -> None:
         """Keeps the harness clock current, because commands sign with the real time."""
         while True:
@@ -61,8 +61,8 @@ async def desk(
 
     path = tmp_path / "commands"
     path.mkdir()
-    keep_wallets(path, harness, [])
-    desk = Desk(harness, path / "wallets", Terminal(capsys))
+    save_wallets(path, harness, [])
+    desk = CommandRunner(harness, path / "wallets", Terminal(capsys))
     for kind, wallet in harness.b.staff.items():
         desk.keep(kind, wallet)
     ticking = asyncio.create_task(keep_time())
@@ -79,14 +79,16 @@ def is_current(harness: Harness, wallet: Wallet) -> bool:
     return (signing, entry.encryption_key) == ([public.signing_key], public.encryption_key)
 
 
-async def test_every_kind_of_principal_replaces_its_own_keys(harness: Harness, desk: Desk) -> None:
+async def test_every_kind_of_principal_replaces_its_own_keys(
+    harness: Harness, desk: CommandRunner
+) -> None:
     _, liz = await harness.liz()
-    proxy = new_wallet("proxy", None, os.urandom)
+    proxy = new_wallet("proxy", None, random_bytes)
     builder = harness.builder(liz)
     builder.appoint_proxy(card(proxy), proxy.signing_key, ProxyScope(("consent",)), new=True)
     await harness.finish(builder)
     kinds: Any = ("administrator", "auditor", "clinician", "device", "service")
-    staff = [new_wallet(kind, "hospital-b", os.urandom) for kind in kinds]
+    staff = [new_wallet(kind, "hospital-b", random_bytes) for kind in kinds]
     builder = harness.builder(harness.b.staff["administrator"])
     for each in staff:
         builder.enroll(card(each))
@@ -107,7 +109,7 @@ async def test_every_kind_of_principal_replaces_its_own_keys(harness: Harness, d
 
 @pytest.mark.parametrize("committed", [False, True])
 async def test_interrupted_replacement_loses_no_key(
-    harness: Harness, desk: Desk, *, committed: bool
+    harness: Harness, desk: CommandRunner, *, committed: bool
 ) -> None:
     commit = Session.commit
 
@@ -127,7 +129,7 @@ async def test_interrupted_replacement_loses_no_key(
 
 
 async def test_running_gateway_gets_new_keys_even_if_a_thief_rotated_first(
-    harness: Harness, desk: Desk
+    harness: Harness, desk: CommandRunner
 ) -> None:
     assert "--gateway" in (await desk.run("principal rotate-key --as service")).err
     desk.keep("foreign", harness.a.staff["service"])
@@ -135,7 +137,7 @@ async def test_running_gateway_gets_new_keys_even_if_a_thief_rotated_first(
     assert (
         "auth.administrator" in (await desk.run("principal rotate-key --gateway --as service")).err
     )
-    stolen, thief = harness.b.staff["service"], new_wallet("service", "hospital-b", os.urandom)
+    stolen, thief = harness.b.staff["service"], new_wallet("service", "hospital-b", random_bytes)
     builder = harness.builder(stolen)
     builder.rotate_keys(stolen.principal, thief.signing_key, None, 0)
     await harness.finish(builder)
@@ -177,7 +179,7 @@ def opens(harness: Harness, wallet: Wallet, record: bytes) -> bool:
 
 
 async def test_old_organization_key_opens_nothing_written_later(
-    harness: Harness, desk: Desk
+    harness: Harness, desk: CommandRunner
 ) -> None:
     liz, her_wallet = await harness.liz()
     await harness.grant(her_wallet)
@@ -215,7 +217,7 @@ async def test_old_organization_key_opens_nothing_written_later(
 
 
 async def test_organization_without_a_gateway_must_name_its_service_wallet(
-    harness: Harness, desk: Desk
+    harness: Harness, desk: CommandRunner
 ) -> None:
     for kind, wallet in harness.hospitals.staff["wholesaler"].items():
         desk.keep(f"other-{kind}", wallet)

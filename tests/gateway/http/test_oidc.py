@@ -1,7 +1,6 @@
 """Staff sign in with their hospital's identity provider, and lose access when it rejects them."""
 
 import asyncio
-import os
 from collections.abc import AsyncIterator, Iterator
 from functools import partial
 from pathlib import Path
@@ -28,6 +27,7 @@ from tests.support.identity_provider import (
     identity_provider,
     new_key,
 )
+from tests.support.randomness import random_bytes
 
 NAME = "Dr Ada Blüm"
 DISCOVERY = "/.well-known/openid-configuration"
@@ -58,7 +58,7 @@ class Browser:
 
     def __init__(self, harness: Harness, provider: IdentityProvider) -> None:
         self._harness, self._provider = harness, provider
-        self.wallet = new_wallet("clinician", "hospital-a", os.urandom)
+        self.wallet = new_wallet("clinician", "hospital-a", random_bytes)
         self.session = ""
 
     async def post(self, step: str, **body: str) -> Reply:
@@ -113,27 +113,27 @@ async def test_first_sign_in_enrolls_and_the_patient_sees_the_name(
     assert another.wallet.principal == browser.wallet.principal
 
 
-@pytest.mark.parametrize("refusal", ["oidc.not_accepted", "oidc.no_role", "oidc.provider_failed"])
+@pytest.mark.parametrize("failure", ["oidc.not_accepted", "oidc.no_role", "oidc.provider_failed"])
 async def test_rejected_user_loses_access_at_every_node_within_five_minutes(
-    harness: Harness, provider: IdentityProvider, browser: Browser, refusal: str
+    harness: Harness, provider: IdentityProvider, browser: Browser, failure: str
 ) -> None:
     liz, _ = await harness.liz()
     await browser.sign_in()
-    if refusal == "oidc.not_accepted":
+    if failure == "oidc.not_accepted":
         del provider.accounts["ada"]
-    elif refusal == "oidc.no_role":
+    elif failure == "oidc.no_role":
         provider.accounts["ada"]["realm"] = {"roles": ["cooks"]}
     else:
         provider.changes["/token"] = b"down for maintenance"
 
     async def write() -> None:
-        request = AccessRequest(liz + os.urandom(16), ("TREAT",), (), None, None)
+        request = AccessRequest(liz + random_bytes(16), ("TREAT",), (), None, None)
         await harness.submit(browser.wallet, request)
 
     harness.clock.now_s += 100
     await browser.renew()
     harness.clock.now_s += 100
-    assert await browser.renew() == refusal
+    assert await browser.renew() == failure
     # Get tokens that would outlast the five minutes.
     assert [await browser.get(each) for each in (harness.a, harness.b)] == [200, 200]
     await write()
@@ -168,7 +168,7 @@ async def test_privacy_officer_without_a_wallet_reads_sealed_notes(
     liz, _ = await harness.liz()
     builder = harness.builder(harness.b.staff["clinician"])
     note = builder.note("unconscious", liz, (harness.a.gateway.submitter.recipient,))
-    builder.add(AccessRequest(liz + os.urandom(16), ("TREAT",), (), None, note))
+    builder.add(AccessRequest(liz + random_bytes(16), ("TREAT",), (), None, note))
     await harness.finish(builder)
     provider.accounts["ada"]["realm"] = {"roles": "privacy"}
     assert (await browser.finish(), await browser.renew("auditor")) == ("ok", "ok")

@@ -6,22 +6,10 @@ from client.builder import Provision
 from client.wallets.wallet import recipient
 from gateway.fhir.model.names import CATEGORY
 from gateway.http.records import RECORD_ROUTES
-from ledger import queries
 from ledger.schema.care import CarePlanRespond
-from tests.gateway.fhir.http.test_care import plan
-from tests.gateway.http.harness import Harness, Hospital, Reply, observation
-
-
-def record_of(harness: Harness, patient: bytes) -> bytes:
-    """Returns the patient's most recently written record."""
-    listed = queries.records_of(harness.solo.store.state, patient, 100)
-    return max(listed, key=lambda each: each[1].timestamp_ms)[0]
-
-
-async def read(hospital: Hospital, record: bytes, query: str = "") -> Reply:
-    """Sends the request of `medlock record get` as `hospital`'s clinician, to its own node."""
-    assert not hospital.staff["clinician"].organization_keys, "the wallet has no organization key"
-    return await hospital.get(f"{hospital.runner.url}/v1/records/{record.hex()}/content{query}")
+from tests.gateway.http.harness import Harness, observation
+from tests.gateway.http.helpers import read, record_of
+from tests.gateway.http.sample_resources import plan
 
 
 async def test_clinician_reads_with_consent_and_is_named_in_the_log(harness: Harness) -> None:

@@ -13,29 +13,8 @@ from ledger import queries
 from ledger.identity.persons import are_separated
 from ledger.state import decoded
 from storage.errors import AttachmentErased
-from tests.gateway.fhir.http.test_patients import person, pseudonym
-from tests.gateway.http.harness import Harness, Hospital, Reply, observation, transaction
-
-ROUTES = "/v1/gateway/patients"
-
-
-async def ask(
-    harness: Harness,
-    what: str,
-    question: Any,
-    who: str = "clinician",
-    hospital: Hospital | None = None,
-) -> Reply:
-    there = hospital or harness.a
-    headers = {"Content-Type": "application/json"}
-    url = f"{there.runner.url}{ROUTES}/{what}"
-    return await there.post(url, question, who=who, headers=headers)
-
-
-async def duplicates(harness: Harness, *, number: bool = True) -> Any:
-    """Returns the possible duplicates that share a patient number or, if not `number`, the rest."""
-    reply = await harness.a.get(f"{harness.a.runner.url}{ROUTES}/duplicates", who="service")
-    return [each for each in reply.document["duplicates"] if each["number"] == number]
+from tests.gateway.http.harness import Harness, observation, transaction
+from tests.gateway.http.patients import ROUTES, duplicates, person, pseudonym, repair
 
 
 async def shared(harness: Harness) -> tuple[str, str, dict[str, Any]]:
@@ -72,7 +51,7 @@ async def test_later_match_is_listed_as_a_duplicate_and_merged(harness: Harness)
     assert (await harness.a.put(f"/Patient/{second['id']}", numbered)).status == 200
     (found,) = await duplicates(harness)
     assert ({found["patient"], found["other"]}, found["differs"]) == (set(ids), [])
-    merged = await ask(harness, "merge", {"patient": ids[0], "into": ids[1]})
+    merged = await repair(harness, "merge", {"patient": ids[0], "into": ids[1]})
     assert merged.status == 200, merged.body
     assert await duplicates(harness) == await duplicates(harness, number=False) == []
     assert pseudonym(await harness.a.post("/Patient", person("Ames", "7"))) == ids[1]
@@ -80,8 +59,8 @@ async def test_later_match_is_listed_as_a_duplicate_and_merged(harness: Harness)
 
 async def test_separates_two_people_who_share_a_pseudonym(harness: Harness) -> None:
     father, son, observations = await shared(harness)
-    asked = {"patient": father[:32], "other": None, "records": [son]}
-    done = (await ask(harness, "separate", asked)).document
+    body = {"patient": father[:32], "other": None, "records": [son]}
+    done = (await repair(harness, "separate", body)).document
     assert set(done["moved"]) == {son, observations["son"]}
     assert done["unclear"] == []
     other = done["other"]
@@ -104,7 +83,7 @@ async def merged(harness: Harness) -> tuple[str, str]:
     numbered = person("Ames", "7") | {"id": second}
     assert (await harness.a.put(f"/Patient/{second}", numbered)).status == 200
     pair = {"patient": first[:32], "into": second[:32]}
-    assert (await ask(harness, "merge", pair)).status == 200
+    assert (await repair(harness, "merge", pair)).status == 200
     return first, second
 
 
@@ -160,8 +139,8 @@ async def test_after_a_separation_readers_lose_access_to_the_other_person(harnes
     assert {each["id"] for each in seen} == {father, son, own, *made.values()}
     before = {name: epoch(harness, name.owner, name) for name in names(harness, father)}
 
-    asked = {"patient": father[:32], "other": None, "records": [son]}
-    other = (await ask(harness, "separate", asked)).document["other"]
+    body = {"patient": father[:32], "other": None, "records": [son]}
+    other = (await repair(harness, "separate", body)).document["other"]
     await harness.settled()
     after = {name: epoch(harness, name.owner, name) for name in before}
     assert len(before) == 2, "each hospital has its own key"
@@ -183,8 +162,8 @@ async def test_separated_person_sees_earlier_accesses_to_their_records(harness: 
     assert (await harness.b.get(f"/Observation/{made['father']}")).status == 200
     assert (await harness.b.get(f"/Patient/{father[:32]}/$everything")).status == 200
     logged = harness.accesses(bytes.fromhex(father[:32]))
-    asked = {"patient": father[:32], "other": None, "records": [son]}
-    other = bytes.fromhex((await ask(harness, "separate", asked)).document["other"])
+    body = {"patient": father[:32], "other": None, "records": [son]}
+    other = bytes.fromhex((await repair(harness, "separate", body)).document["other"])
     theirs = [each for each in harness.accesses(other) if each.organization == "hospital-b"]
     (moved,) = (await harness.a.get(f"/Observation?patient={other.hex()}")).resources
     assert [len(each.records) for each in theirs] == [1, 2], (
@@ -202,12 +181,12 @@ async def test_separated_person_sees_earlier_accesses_to_their_records(harness: 
 async def test_another_hospital_moves_the_records_it_wrote(harness: Harness) -> None:
     father, _, _ = await shared(harness)
     theirs = (await harness.b.post("/Observation", observation(f"Patient/{father[:32]}"))).document
-    asked = {"patient": father[:32], "other": None, "records": []}
-    refused = await ask(harness, "separate", asked, hospital=harness.b)
+    body = {"patient": father[:32], "other": None, "records": []}
+    refused = await repair(harness, "separate", body, hospital=harness.b)
     assert (refused.status, refused.document["code"]) == (422, "patient.other_hospital")
-    other = (await ask(harness, "separate", asked)).document["other"]
-    asked = {"patient": father[:32], "other": other, "records": [theirs["id"]]}
-    done = await ask(harness, "separate", asked, hospital=harness.b)
+    other = (await repair(harness, "separate", body)).document["other"]
+    body = {"patient": father[:32], "other": other, "records": [theirs["id"]]}
+    done = await repair(harness, "separate", body, hospital=harness.b)
     assert done.document["moved"] == [theirs["id"]]
     (moved,) = (await harness.b.get(f"/Observation?patient={other}")).resources
     assert moved["subject"]["reference"] == f"Patient/{other}"
@@ -218,12 +197,12 @@ async def test_rejects_merging_people_who_differ(harness: Harness) -> None:
         pseudonym(await harness.a.post("/Patient", each))
         for each in (person("Father", "7"), person("Son", "8", "2001-01-01"))
     ]
-    refused = await ask(harness, "merge", {"patient": ids[0], "into": ids[1]})
+    refused = await repair(harness, "merge", {"patient": ids[0], "into": ids[1]})
     assert (refused.status, refused.document["code"]) == (409, "patient.another_person")
-    unknown = await ask(harness, "merge", {"patient": ids[0], "into": "0" * 32})
+    unknown = await repair(harness, "merge", {"patient": ids[0], "into": "0" * 32})
     assert unknown.status == 422
-    assert (await ask(harness, "merge", {"patient": ids[0]})).status == 400
-    denied = await ask(harness, "merge", {"patient": ids[0], "into": ids[1]}, who="auditor")
+    assert (await repair(harness, "merge", {"patient": ids[0]})).status == 400
+    denied = await repair(harness, "merge", {"patient": ids[0], "into": ids[1]}, who="auditor")
     assert denied.status == 403
 
 
@@ -243,9 +222,9 @@ def epoch(harness: Harness, owner: bytes, name: CategoryName) -> int:
 async def test_repeated_separation_request_runs_once(harness: Harness) -> None:
     """Simulates a client that retries because it lost the response."""
     father, son, _ = await shared(harness)
-    asked = {"patient": father[:32], "other": None, "records": [son]}
-    both = await asyncio.gather(*(ask(harness, "separate", asked) for _ in range(2)))
-    again = await ask(harness, "separate", asked)
+    body = {"patient": father[:32], "other": None, "records": [son]}
+    both = await asyncio.gather(*(repair(harness, "separate", body) for _ in range(2)))
+    again = await repair(harness, "separate", body)
     assert both[0].document == both[1].document == again.document
     assert len((await harness.a.get("/Patient?family=Son")).resources) == 1
 
@@ -255,9 +234,9 @@ async def test_separation_after_another_merge_runs_again(harness: Harness) -> No
         pseudonym(await harness.a.post("/Patient", person("Ames", each))) for each in ("7", "8")
     ]
     for _ in range(2):
-        assert (await ask(harness, "merge", {"patient": other, "into": one})).status == 200
-        asked = {"patient": one, "other": other, "records": []}
-        assert (await ask(harness, "separate", asked)).status == 200
+        assert (await repair(harness, "merge", {"patient": other, "into": one})).status == 200
+        body = {"patient": one, "other": other, "records": []}
+        assert (await repair(harness, "separate", body)).status == 200
         state = decoded(harness.solo.store.state)
         assert are_separated(state, bytes.fromhex(one), bytes.fromhex(other))
 
@@ -276,11 +255,11 @@ async def test_interrupted_separation_can_be_resumed(
         return await write(*arguments, **more)
 
     monkeypatch.setattr(writer, "write", interrupted)
-    asked = {"patient": father[:32], "other": None, "records": [son]}
-    refused = await ask(harness, "separate", asked)
+    body = {"patient": father[:32], "other": None, "records": [son]}
+    refused = await repair(harness, "separate", body)
     assert (refused.status, refused.document["code"]) == (409, "patient.separation_unfinished")
     other = refused.document["fix"].split()[-1]
-    done = await ask(harness, "separate", asked | {"other": other})
+    done = await repair(harness, "separate", body | {"other": other})
     assert done.document["moved"] == [son]
     (moved,) = (await harness.a.get(f"/Observation?patient={other}")).resources
     assert (await harness.a.get(f"/{moved['subject']['reference']}")).status == 200
@@ -289,12 +268,12 @@ async def test_interrupted_separation_can_be_resumed(
 
 async def test_wrongly_merged_twins_get_their_own_records_back(harness: Harness) -> None:
     ids = [pseudonym(await harness.a.post("/Patient", person("Ames", each))) for each in "78"]
-    assert (await ask(harness, "merge", {"patient": ids[1], "into": ids[0]})).status == 200
+    assert (await repair(harness, "merge", {"patient": ids[1], "into": ids[0]})).status == 200
     mistaken = (await harness.a.post("/Patient", person("Ames", "8"))).document["id"]
     assert mistaken[:32] == ids[0]
     made = await harness.a.post("/Observation", observation(f"Patient/{mistaken}"))
-    asked = {"patient": ids[0], "other": ids[1], "records": [mistaken]}
-    assert (await ask(harness, "separate", asked)).status == 200
+    body = {"patient": ids[0], "other": ids[1], "records": [mistaken]}
+    assert (await repair(harness, "separate", body)).status == 200
     assert (await harness.a.get(f"/Observation?patient={ids[0]}")).resources == []
     assert len((await harness.a.get(f"/Observation?patient={ids[1]}")).resources) == 1
     assert (await harness.a.get(f"/Observation/{made.document['id']}")).status == 410
@@ -306,8 +285,8 @@ async def test_moved_records_are_erased_at_their_old_location(harness: Harness) 
     father, son, made = await shared(harness)
     state = harness.solo.store.state
     entries = [queries.record(state, bytes.fromhex(each)) for each in (son, made["son"])]
-    asked = {"patient": father[:32], "other": None, "records": [son]}
-    assert (await ask(harness, "separate", asked)).status == 200
+    body = {"patient": father[:32], "other": None, "records": [son]}
+    assert (await repair(harness, "separate", body)).status == 200
     await harness.settled()
     for entry in entries:
         assert entry is not None

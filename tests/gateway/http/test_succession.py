@@ -36,6 +36,7 @@ from tests.gateway.http.harness import (
     hospital,
     observation,
     patient,
+    settled,
     transaction,
 )
 
@@ -72,16 +73,6 @@ async def hand_over(harness: Harness, proposal: bytes, wallet: Wallet, successor
 def is_accepted(harness: Harness, proposal: bytes) -> bool:
     entry = HANDOVER.get(decoded(harness.solo.store.state), proposal)
     return entry is not None and entry.accepted
-
-
-async def settled(*there: Hospital) -> None:
-    async with asyncio.timeout(30):
-        while any(  # noqa: ASYNC110 - nothing announces that a consumer has moved
-            set(each.gateway.document()["consumers"].values())
-            != {each.solo.store.tip().header.height}
-            for each in there
-        ):
-            await asyncio.sleep(0.005)
 
 
 async def b_leaves(harness: Harness, successor: Hospital | None, *more_voters: str) -> None:

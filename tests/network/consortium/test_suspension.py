@@ -12,8 +12,8 @@ from ledger.schema.consortium import (
     OrganizationReinstate,
     OrganizationSuspend,
 )
-from tests.gateway.fhir.http.test_ledger_types import proposed
 from tests.gateway.http.harness import observation, patient, transaction
+from tests.gateway.http.sample_resources import proposed
 from tests.network.gateways import A, B, Gateways
 from tests.network.harness import Testnet
 

@@ -24,9 +24,8 @@ from ledger.schema.care import (
 )
 from ledger.schema.consent import AccessedContent
 from ledger.schema.record import EPOCH
-from tests.gateway.fhir.http.test_ledger_types import proposed
-from tests.gateway.fhir.http.test_transactions import bare
 from tests.gateway.http.harness import Reply, observation
+from tests.gateway.http.sample_resources import bare, proposed
 from tests.network.delays import DELAY_MAX, Meter
 from tests.network.gateways import A, B, Gateways, StolenNode
 from tests.network.harness import NODES, Testnet, medlock, running

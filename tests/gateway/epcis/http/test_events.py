@@ -32,7 +32,7 @@ from tests.gateway.epcis.epcis_client import (
     some,
 )
 from tests.gateway.following import soon
-from tests.gateway.http.test_confidentiality import vote
+from tests.gateway.http.helpers import vote
 
 SECRET = "blood-of-anna"
 

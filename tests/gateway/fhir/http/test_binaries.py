@@ -1,12 +1,12 @@
 """Binary resources as raw bytes and as FHIR, including streaming and access control."""
 
-import os
 from base64 import b64decode, b64encode
 from collections.abc import AsyncIterator
 from typing import Any
 
 from gateway.fhir.http.binary_parts import BinaryParts
 from tests.gateway.http.harness import Harness
+from tests.support.randomness import random_bytes
 
 
 def raw(pseudonym: bytes, media_type: str = "application/pdf") -> dict[str, str]:
@@ -19,7 +19,7 @@ def raw(pseudonym: bytes, media_type: str = "application/pdf") -> dict[str, str]
 async def test_raw_bytes_round_trip(harness: Harness) -> None:
     pseudonym, wallet = await harness.liz()
     for size in (1, 2, 3, 300_001):
-        sent = os.urandom(size)
+        sent = random_bytes(size)
         path = await stored(harness, pseudonym, sent)
         back = await harness.a.get(path)
         assert (back.status, back.headers["Content-Type"]) == (200, "application/pdf")

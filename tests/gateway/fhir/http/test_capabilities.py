@@ -12,10 +12,9 @@ import pytest
 
 from gateway.fhir.model.patches import JSON_PATCH
 from node.api.server.bodies import FORM
-from tests.gateway.fhir.http.test_ledger_types import proposed
-from tests.gateway.fhir.model.test_patches import fhirpath
+from tests.gateway.fhir.model.minimal import fhirpath
 from tests.gateway.http.harness import Harness, Hospital, patient
-from tests.gateway.http.sample_resources import ABOUT_LIZ, LIZ
+from tests.gateway.http.sample_resources import ABOUT_LIZ, LIZ, proposed
 
 pytestmark = pytest.mark.long
 HEADERS = {"ifMatch": "If-Match", "ifNoneMatch": "If-None-Match", "ifNoneExist": "If-None-Exist"}
@@ -110,8 +109,8 @@ class Client:
         assert announced["conditionalRead"] == "not-match"
         await self.send(304, f"GET {by_id}", ifNoneMatch='W/"1"')
         if "validate" in codes:
-            judged = await self.send(200, f"POST {kind}/$validate", {**made, "colour": "red"})
-            assert judged["issue"][0]["severity"] == "error"
+            validated = await self.send(200, f"POST {kind}/$validate", {**made, "colour": "red"})
+            assert validated["issue"][0]["severity"] == "error"
         if "update" in codes:
             await self.send(200, f"PUT {by_id}", {**made, "language": "en"}, ifMatch='W/"1"')
         if "patch" in codes:

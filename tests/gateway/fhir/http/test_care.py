@@ -1,22 +1,13 @@
 """Ledger entries that are visible through FHIR: a patient's response to a plan, and erasures."""
 
 import json
-from typing import Any
 
 from gateway.fhir.http.resources import document_reference
 from gateway.records.permissions import Requester
 from ledger.ids import new_case_id
 from ledger.schema.care import CarePlanPropose, CarePlanRespond, ErasureApprove, ErasureRequest
 from tests.gateway.http.harness import Harness, observation
-
-
-def plan(pseudonym: bytes) -> dict[str, Any]:
-    return {
-        "resourceType": "CarePlan",
-        "status": "active",
-        "intent": "plan",
-        "subject": {"reference": f"Patient/{pseudonym.hex()}"},
-    }
+from tests.gateway.http.sample_resources import plan
 
 
 async def test_care_plan_shows_the_patients_response(harness: Harness) -> None:

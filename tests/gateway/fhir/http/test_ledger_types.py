@@ -1,39 +1,11 @@
 """Reading and searching Consent, AuditEvent and Provenance."""
 
 from base64 import b64decode
-from typing import Any
 
 from chain.receipt import RECEIPT
 from ledger.schema.consent import ACCESS_REQUEST
 from tests.gateway.http.harness import Harness
-
-
-def proposed(pseudonym: bytes, **more: Any) -> dict[str, Any]:
-    return {
-        "resourceType": "Consent",
-        "status": "proposed",
-        "scope": {
-            "coding": [
-                {
-                    "system": "http://terminology.hl7.org/CodeSystem/consentscope",
-                    "code": "patient-privacy",
-                }
-            ]
-        },
-        "category": [{"coding": [{"system": "http://loinc.org", "code": "59284-0"}]}],
-        "policy": [{"uri": "urn:medlock:policy:ledger"}],
-        "patient": {"reference": f"Patient/{pseudonym.hex()}"},
-        "provision": {
-            "type": "permit",
-            "purpose": [
-                {
-                    "system": "http://terminology.hl7.org/CodeSystem/v3-ActReason",
-                    "code": "TREAT",
-                }
-            ],
-        },
-        **more,
-    }
+from tests.gateway.http.sample_resources import proposed
 
 
 async def test_searches_and_reads_consents(harness: Harness) -> None:
@@ -56,8 +28,8 @@ async def test_posted_consent_becomes_an_access_request(harness: Harness) -> Non
     reply = await harness.b.post("/Consent", proposed(pseudonym))
     assert reply.status == 201, reply.body
     assert reply.document["status"] == "proposed"
-    (asked,) = ACCESS_REQUEST.page(harness.solo.store.state, pseudonym, 10)
-    assert asked[1].organization == "hospital-b"
+    (requested,) = ACCESS_REQUEST.page(harness.solo.store.state, pseudonym, 10)
+    assert requested[1].organization == "hospital-b"
     assert (await harness.b.get(f"/Consent/{reply.document['id']}")).status == 200
     assert (await harness.b.get("/Consent?status=proposed", who="service")).document["total"] == 1
     granted = await harness.b.post("/Consent", proposed(pseudonym, status="active"))
@@ -111,22 +83,22 @@ async def test_includes_from_ledger_resources_respect_permissions(
     pseudonym, wallet = await harness.liz()
     consent = await harness.grant(wallet)
     await harness.b.get(f"/Patient/{pseudonym.hex()}/$everything")
-    for asked in (
+    for requested in (
         f"/Consent?patient={pseudonym.hex()}&_include=Consent:patient",
         f"/AuditEvent?patient={pseudonym.hex()}&_include=AuditEvent:patient:Patient",
     ):
         for side in (harness.a, harness.b):
             logged = len(harness.accesses(pseudonym))
-            along = await side.get(asked)
-            assert along.status == 200, along.body
-            modes = [each["search"]["mode"] for each in along.document["entry"]]
-            assert modes == ["match"] * along.document["total"] + ["include"]
-            assert along.resources[-1]["resourceType"] == "Patient"
+            included = await side.get(requested)
+            assert included.status == 200, included.body
+            modes = [each["search"]["mode"] for each in included.document["entry"]]
+            assert modes == ["match"] * included.document["total"] + ["include"]
+            assert included.resources[-1]["resourceType"] == "Patient"
             assert len(harness.accesses(pseudonym)) == logged + 1, "an included record is logged"
     origins = f"/Provenance?patient={pseudonym.hex()}&_include=Provenance:target"
-    along = await harness.a.get(origins)
-    assert [each["resourceType"] for each in along.resources].count("Provenance") == 2
-    assert {"Patient", "Observation"} < {each["resourceType"] for each in along.resources}
+    included = await harness.a.get(origins)
+    assert [each["resourceType"] for each in included.resources].count("Provenance") == 2
+    assert {"Patient", "Observation"} < {each["resourceType"] for each in included.resources}
 
     await harness.revoke(wallet, consent)
     hidden = await harness.b.get(f"/Consent?patient={pseudonym.hex()}&_include=Consent:patient")
@@ -152,8 +124,8 @@ async def test_provenance_has_the_receipt(harness: Harness) -> None:
     receipt = RECEIPT.decode(b64decode(origin["signature"][0]["data"]))
     assert receipt.header.height > 0
     assert (await harness.a.get(f"/Provenance/{origin['id']}")).document == origin
-    along = await harness.a.get("/Observation?_revinclude=Provenance:target", who="service")
-    assert [each["resourceType"] for each in along.resources] == ["Observation", "Provenance"]
+    included = await harness.a.get("/Observation?_revinclude=Provenance:target", who="service")
+    assert [each["resourceType"] for each in included.resources] == ["Observation", "Provenance"]
     assert (await harness.a.get(f"/Provenance?patient={pseudonym.hex()}")).document["total"] == 2
     assert (await harness.a.get("/Provenance")).status == 400
     assert (await harness.b.get(f"/Provenance/{origin['id']}")).status == 403

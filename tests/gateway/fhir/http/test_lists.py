@@ -147,9 +147,9 @@ async def test_unusual_batch_urls_are_answered_or_rejected(harness: Harness) -> 
         ),
         *(f"{liz}/$everything?start=0001&end=9999", f"?_type=Goal,Observation&subject={liz}"),
     )
-    asked = [{"request": {"method": "GET", "url": each}} for each in urls]
+    requested = [{"request": {"method": "GET", "url": each}} for each in urls]
     reply = await harness.a.post(
-        "", {"resourceType": "Bundle", "type": "batch", "entry": asked}, who="service"
+        "", {"resourceType": "Bundle", "type": "batch", "entry": requested}, who="service"
     )
     assert {each["response"]["status"][:3] for each in reply.document["entry"]} == {
         "200",

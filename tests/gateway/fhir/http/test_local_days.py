@@ -8,10 +8,10 @@ import pytest
 
 from gateway.epcis.service.supply import DEFAULTS
 from gateway.gateway import GatewaySettings
-from tests.gateway.fhir.http.test_ledger_types import proposed
 from tests.gateway.harness import Hospitals
 from tests.gateway.http import harness as harness_module
 from tests.gateway.http.harness import Harness, hospital, observation, served
+from tests.gateway.http.sample_resources import proposed
 
 EVENING, NEXT_DAY = "2019-03-08T18:00:00-08:00", "2019-03-09"
 

@@ -16,7 +16,7 @@ from gateway.records.permissions import Requester
 from ledger.access import patient_queries
 from ledger.ids import emergency_summary
 from ledger.schema.person import PatientMerge
-from tests.gateway.fhir.http.test_subjects import SENSITIVE, TAGGED, about, entry, owner, to, write
+from tests.gateway.fhir.http.subjects import SENSITIVE, TAGGED, about, entry, owner, to, write
 from tests.gateway.harness import Hospitals
 from tests.gateway.http import harness as harness_module
 from tests.gateway.http.harness import Harness, Hospital, observation, patient

@@ -7,20 +7,8 @@ import pytest
 
 from ledger import queries
 from ledger.ids import owner_of
-from tests.gateway.http.harness import Harness, Reply, observation, patient, transaction
-
-POLICY = {"system": "http://insurer.example/policy", "value": "P1"}
-
-
-def person(family: str, number: str | None, birth_date: str = "1970-01-01", **more: Any) -> Any:
-    """A Patient with an insurance policy, and perhaps with a record number."""
-    numbers = [] if number is None else patient("", number)["identifier"]
-    return patient(family, birthDate=birth_date, **more) | {"identifier": [POLICY, *numbers]}
-
-
-def pseudonym(reply: Reply) -> str:
-    assert reply.status in {200, 201}, reply.body
-    return str(reply.document["id"])[:32]
+from tests.gateway.http.harness import Harness, Reply, observation, transaction
+from tests.gateway.http.patients import person, pseudonym
 
 
 async def post(harness: Harness, resource: Any, **request: Any) -> Reply:

@@ -55,9 +55,9 @@ async def test_serves_metadata_and_validate(harness: Harness) -> None:
     assert statement["implementation"]["url"] == harness.a.base
     types = {each["type"] for each in statement["rest"][0]["resource"]}
     assert {"Patient", "Consent", "AuditEvent", "Provenance", "Claim"} <= types
-    judged = await harness.a.post("/Patient/$validate", {**patient("x"), "gender": "alien"})
-    assert judged.status == 200
-    assert judged.issue["expression"] == ["Patient.gender"]
+    validated = await harness.a.post("/Patient/$validate", {**patient("x"), "gender": "alien"})
+    assert validated.status == 200
+    assert validated.issue["expression"] == ["Patient.gender"]
     parameters = {
         "resourceType": "Parameters",
         "parameter": [{"name": "resource", "resource": patient("Liz")}],

@@ -111,8 +111,8 @@ async def test_everything_returns_a_whole_bundle_in_pages(harness: Harness) -> N
     for query in ("_since=yesterday", "_count=0", "start=yesterday", "_type=Imaginary"):
         assert (await harness.a.get(f"/Patient/{owner}/$everything?{query}")).status in {400, 404}
     encounter = next(each for each in whole.resources if each["resourceType"] == "Encounter")
-    along = await harness.a.get(f"/Observation?encounter=Encounter/{encounter['id']}&_count=5")
-    assert along.status == 200
+    included = await harness.a.get(f"/Observation?encounter=Encounter/{encounter['id']}&_count=5")
+    assert included.status == 200
 
 
 async def test_clinicians_must_name_a_patient(
@@ -198,8 +198,8 @@ async def test_no_type_chain_or_include_lists_all_patients(harness: Harness) -> 
     ):
         reply = await harness.a.get(f"/{query}")
         assert reply.status == 200, (query, reply.body)
-        told = {name for name, fhir_id in ids.items() if fhir_id[:32] in reply.body.decode()}
-        assert told == patients, query
+        revealed = {name for name, fhir_id in ids.items() if fhir_id[:32] in reply.body.decode()}
+        assert revealed == patients, query
         if not patients:
             listed = await harness.a.get(f"/{query}", who="service")
             assert any(each[:32] in listed.body.decode() for each in ids.values()), query
@@ -232,7 +232,7 @@ async def test_details_that_match_many_patients_are_denied(
         reply = await harness.a.get(f"/{everybody}")
         assert reply.status == 403, everybody
         assert reply.reason == "search.many_patients"
-        assert any("searched for" in each and "refused" in each for each in caplog.messages)
+        assert any("searched for" in each and "denied" in each for each in caplog.messages)
         assert (await harness.a.get(f"/{everybody}", who="service")).status == 200
     for somebody, total in (
         ("Patient?family=am,br", 2),

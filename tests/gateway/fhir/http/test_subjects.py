@@ -1,6 +1,5 @@
 """The owner of a resource, for every type and every way to name a subject in FHIR R4."""
 
-import json
 from dataclasses import dataclass
 from typing import Any
 
@@ -8,55 +7,29 @@ import pytest
 
 from client.bundle import ADMINISTRATIVE_TYPES
 from gateway.fhir.http.ledger_resources import LEDGER_TYPES
-from gateway.fhir.model.names import CATEGORY
 from gateway.fhir.model.supported import SUPPORTED
 from ledger.access import patient_queries
+from tests.gateway.fhir.http.subjects import (
+    SENSITIVE,
+    TAGGED,
+    about,
+    entry,
+    owner,
+    to,
+    write,
+)
 from tests.gateway.http.harness import Harness, Reply, observation, patient, transaction
-from tests.gateway.http.sample_resources import ABOUT_LIZ, LIZ
+from tests.gateway.http.sample_resources import LIZ
 
 TYPES = sorted(SUPPORTED.keys() - ADMINISTRATIVE_TYPES - LEDGER_TYPES - {"Patient"})
-TEMPLATES = ABOUT_LIZ | {
-    "Binary": {"contentType": "text/plain", "data": "eA==", "securityContext": LIZ}
-}
 ELSEWHERE = "https://elsewhere.example/fhir/Patient/1"
-SENSITIVE = "5e" * 16
-TAGGED = {"tag": [{"system": CATEGORY, "code": SENSITIVE}]}
-
-
-def about(kind: str, subject: Any, **more: Any) -> Any:
-    """Returns a resource with the Reference `subject`, or without that element if it is None."""
-    liz, template = json.dumps(LIZ), TEMPLATES[kind]
-    if subject is None:
-        template = {name: each for name, each in template.items() if liz not in json.dumps(each)}
-    members = json.loads(json.dumps(template).replace(liz, json.dumps(subject)))
-    return {"resourceType": kind, **members, **more}
-
-
-def to(reference: str) -> dict[str, Any]:
-    return {"reference": reference}
-
-
-def entry(index: int) -> str:
-    return f"urn:uuid:00000000-0000-4000-8000-{index:012}"
 
 
 def number(family: str, system: str = "urn:hospital-a") -> dict[str, Any]:
     return {"identifier": {"system": system, "value": f"{family}-1"}}
 
 
-def owner(reference: str) -> str:
-    return reference.split("/")[1][:32]
-
-
-async def write(harness: Harness, *resources: Any) -> list[str]:
-    """Writes `resources` in one transaction and returns references to them."""
-    reply = await harness.a.post("", transaction(*resources))
-    assert reply.status == 200, reply.body
-    places = [each["response"]["location"] for each in reply.document["entry"]]
-    return [each.partition("/_history")[0] for each in places]
-
-
-def refusal(reply: Reply) -> tuple[int, str]:
+def failure(reply: Reply) -> tuple[int, str]:
     assert reply.status >= 400, reply.body
     return reply.status, reply.reason
 
@@ -123,8 +96,8 @@ async def test_rejects_every_ambiguous_subject(harness: Harness, known: Known) -
                 continue  # a Binary cannot contain resources
             resource = about(kind, subject, **more)
             alone = await harness.a.post(f"/{kind}", resource)
-            beside = await harness.a.post("", transaction(patient("New"), resource))
-            assert refusal(alone) == refusal(beside) == expected, (kind, subject)
+            in_bundle = await harness.a.post("", transaction(patient("New"), resource))
+            assert failure(alone) == failure(in_bundle) == expected, (kind, subject)
 
 
 @pytest.mark.slow
@@ -141,8 +114,8 @@ async def test_clinical_resources_never_belong_to_the_organization(
                 assert reply.reason in {"bundle.no_patient", "fhir.missing", "fhir.wrong_target"}
     assert accepted == {"Device", "Group"}
     for kind in ("Observation", "Binary"):
-        beside = transaction(patient("New"), about(kind, to(known.location)))
-        assert refusal(await harness.a.post("", beside)) == (400, "bundle.no_patient")
+        in_bundle = transaction(patient("New"), about(kind, to(known.location)))
+        assert failure(await harness.a.post("", in_bundle)) == (400, "bundle.no_patient")
 
 
 async def test_hospital_device_cannot_be_reassigned_to_a_patient(
@@ -156,9 +129,9 @@ async def test_hospital_device_cannot_be_reassigned_to_a_patient(
         assert [each["id"] for each in (await hospital.get("/Device")).resources] == [pump]
     for subject in (to(known.liz), number("Liz")):
         reply = await harness.a.put(f"/{known.device}", about("Device", subject, id=pump))
-        assert refusal(reply) == (422, "record.owner_changed")
+        assert failure(reply) == (422, "record.owner_changed")
     named = about("Group", {"display": "Liz"}, id=known.group.partition("/")[2])
-    assert refusal(await harness.a.put(f"/{known.group}", named)) == (422, "record.owner_changed")
+    assert failure(await harness.a.put(f"/{known.group}", named)) == (422, "record.owner_changed")
 
 
 async def test_resource_without_a_subject_follows_its_references(
@@ -201,7 +174,7 @@ async def test_only_patient_in_a_bundle_owns_resources_without_a_subject(
         (bare | {"encounter": to("https://elsewhere.example/fhir/Encounter/1")},),
     ):
         reply = await harness.a.post("", transaction(patient("Newer"), *others))
-        assert refusal(reply) == (400, "bundle.no_patient")
+        assert failure(reply) == (400, "bundle.no_patient")
 
 
 async def test_rejects_a_resource_about_several_patients(harness: Harness, known: Known) -> None:
@@ -215,7 +188,7 @@ async def test_rejects_a_resource_about_several_patients(harness: Harness, known
         about("DiagnosticReport", to(known.liz), contained=[inner], result=[to("#o")]),
     ):
         reply = await harness.a.post(f"/{resource['resourceType']}", resource)
-        assert refusal(reply) == (400, "bundle.several_patients")
+        assert failure(reply) == (400, "bundle.several_patients")
 
 
 async def test_binary_takes_the_category_of_its_document(harness: Harness, known: Known) -> None:
@@ -234,10 +207,10 @@ async def test_binary_takes_the_category_of_its_document(harness: Harness, known
         assert target is not None
         assert (target.patient.hex(), target.category.hex()) == (owner(known.liz), SENSITIVE)
     twice = await harness.a.post("", transaction(*attached, letter))
-    assert refusal(twice) == (422, "binary.several_categories")
+    assert failure(twice) == (422, "binary.several_categories")
     raw["X-Security-Context"] = known.location
     public = await harness.a.ask("POST", "/Binary", data=b"x", headers=raw)
-    assert refusal(public) == (422, "binary.no_owner")
+    assert failure(public) == (422, "binary.no_owner")
 
 
 async def test_resending_a_patient_updates_it(harness: Harness, known: Known) -> None:
@@ -257,7 +230,7 @@ async def test_resending_a_patient_updates_it(harness: Harness, known: Known) ->
 async def test_patient_with_few_details_cannot_become_two_people(harness: Harness) -> None:
     await write(harness, patient("Liz", gender="unknown"))
     two = transaction(patient("Liz"), patient("Liz", gender="male"))
-    assert refusal(await harness.a.post("", two)) == (409, "patient.another_person")
+    assert failure(await harness.a.post("", two)) == (409, "patient.another_person")
 
 
 async def test_another_hospital_can_write_without_consent_but_gains_no_access(

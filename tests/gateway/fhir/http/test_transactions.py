@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 
 from tests.gateway.http.harness import Harness, observation, patient, synthea, transaction
+from tests.gateway.http.sample_resources import bare
 from tests.support.samples import FHIR
 
 needs_samples = pytest.mark.skipif(not FHIR.exists(), reason="the sample records are not here")
@@ -14,17 +15,6 @@ NOWHERE = "urn:uuid:ffffffff-0000-4000-8000-000000000000"
 def locations(reply: Any) -> list[str]:
     assert reply.status == 200, reply.body
     return [each["response"]["location"] for each in reply.document["entry"]]
-
-
-def bare(resource: Any) -> Any:
-    """Returns a resource without server-assigned elements and references."""
-    if isinstance(resource, dict):
-        return {
-            name: bare(value)
-            for name, value in resource.items()
-            if name not in {"id", "meta", "reference"}
-        }
-    return [bare(each) for each in resource] if isinstance(resource, list) else resource
 
 
 @needs_samples

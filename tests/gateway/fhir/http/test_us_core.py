@@ -18,10 +18,10 @@ TERMINOLOGY = "http://terminology.hl7.org/CodeSystem"
 
 
 class Case(NamedTuple):
-    """A search for `asked` must match the value `right` at `path`, but not the value `wrong`."""
+    """A search for `requested` must match `right` at `path`, but not `wrong`."""
 
     path: str
-    asked: str
+    requested: str
     right: Any
     wrong: Any
 
@@ -153,10 +153,10 @@ async def test_each_search_finds_exactly_its_matches(harness: Harness) -> None:
             for each in variants
         )
         ids = dict(zip(variants, await created(harness, *resources), strict=True))
-        asked = {name: case.asked for name, case in cases.items()}
-        asked |= {"patient": liz, "_id": ids[""], "_lastUpdated": "gt2000"}
+        requested = {name: case.requested for name, case in cases.items()}
+        requested |= {"patient": liz, "_id": ids[""], "_lastUpdated": "gt2000"}
         for combination in combinations:
-            query = {each: asked[each] for each in combination}
+            query = {each: requested[each] for each in combination}
             matching = {""} if "_id" in query else ids.keys() - query.keys()
             assert await found(harness, kind, query) == {ids[each] for each in matching}, query
             if "_lastUpdated" in query:

@@ -16,10 +16,10 @@ async def test_prefer_header_selects_the_response_body(harness: Harness) -> None
     minimal = await harness.a.post("/Patient", patient("A"), headers={"Prefer": "return=minimal"})
     assert (minimal.status, minimal.body) == (201, b"")
     assert "Location" in minimal.headers
-    said = await harness.a.post(
+    reported = await harness.a.post(
         "/Patient", patient("B"), headers={"Prefer": "return=OperationOutcome"}
     )
-    assert (said.status, said.document["resourceType"]) == (201, "OperationOutcome")
+    assert (reported.status, reported.document["resourceType"]) == (201, "OperationOutcome")
 
 
 async def test_update_creates_the_next_version_and_honors_if_match(

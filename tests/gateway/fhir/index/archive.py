@@ -10,7 +10,7 @@ from gateway.database import Database
 from gateway.fhir.model.search.extract import extract_bytes
 from gateway.fhir.model.search.index import Position, SearchItem, SearchResult
 from gateway.fhir.model.search.query import Query, decode_pairs, parse_query
-from tests.gateway.fhir.index.stored import Sees, Stored
+from tests.gateway.fhir.index.stored import Permissions, Stored
 
 NOW_MS = 1_700_000_000_000
 """14 November 2023."""
@@ -24,7 +24,7 @@ def named(name: str) -> bytes:
 LIZ, BOB = named("liz"), named("bob")
 HOSPITAL_A, HOSPITAL_B = named("hospital-a"), named("hospital-b")
 GENERAL, SENSITIVE = named("general"), named("sensitive")
-EVERYTHING = Sees(lambda owner, category, author: True)
+EVERYTHING = Permissions(lambda owner, category, author: True)
 
 
 def value(resource: dict[str, Any]) -> dict[str, Value]:
@@ -74,7 +74,7 @@ class Archive:
         self,
         resource_type: str,
         text: str = "",
-        visible: Sees = EVERYTHING,
+        visible: Permissions = EVERYTHING,
         position: Position | None = None,
     ) -> SearchResult:
         return self.index.find(query_of(resource_type, text), visible, position)
@@ -82,12 +82,16 @@ class Archive:
     def names(self, records: Iterable[bytes]) -> list[str]:
         return [self._names[each] for each in records]
 
-    def search(self, resource_type: str, text: str = "", visible: Sees = EVERYTHING) -> list[str]:
+    def search(
+        self, resource_type: str, text: str = "", visible: Permissions = EVERYTHING
+    ) -> list[str]:
         """Returns the names of the matches on the first page, in order."""
         return self.names(self.ask(resource_type, text, visible).matches)
 
     def found(self, resource_type: str, text: str = "") -> set[str]:
         return set(self.search(resource_type, text))
 
-    def included(self, resource_type: str, text: str, visible: Sees = EVERYTHING) -> set[str]:
+    def included(
+        self, resource_type: str, text: str, visible: Permissions = EVERYTHING
+    ) -> set[str]:
         return set(self.names(self.ask(resource_type, text, visible).included))

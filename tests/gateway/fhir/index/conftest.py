@@ -17,7 +17,7 @@ def database(request: pytest.FixtureRequest) -> Iterator[Database]:
 
 
 @pytest.fixture(params=["by lists", "one by one"])
-def way(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> str:
+def evaluation(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> str:
     """Runs a test twice: with criteria evaluated as index lists, and as per-row conditions."""
     if request.param == "one by one":
         monkeypatch.setattr(Conditions, "source", lambda *_: None)

@@ -12,7 +12,7 @@ from gateway.fhir.model.search.index import Group, Position, SearchItem, SearchR
 from gateway.fhir.model.search.query import Query
 
 
-class Sees(NamedTuple):
+class Permissions(NamedTuple):
     """A reader's permissions, by (owner, category, author) and by record."""
 
     group: Callable[[bytes, bytes, bytes], bool]
@@ -54,7 +54,7 @@ class Stored:
             return {each: rows.value(f"SELECT count(*) FROM {each}") for each in TABLES}
 
     @contextmanager
-    def search(self, sees: Sees) -> Iterator[Search]:
+    def search(self, sees: Permissions) -> Iterator[Search]:
         with self.database.reading() as rows:
             groups = [number for group, number in self.groups.items() if sees.group(*group)]
             hidden = []
@@ -67,12 +67,18 @@ class Stored:
 
             yield Search(self.index, rows, ReaderFilter(condition))
 
-    def find(self, query: Query, sees: Sees, position: Position | None = None) -> SearchResult:
+    def find(
+        self, query: Query, sees: Permissions, position: Position | None = None
+    ) -> SearchResult:
         with self.search(sees) as search:
             return search.find(query, position)
 
     def compartment(
-        self, owner: bytes, sees: Sees, since_ms: int | None = None, types: Sequence[str] = ()
+        self,
+        owner: bytes,
+        sees: Permissions,
+        since_ms: int | None = None,
+        types: Sequence[str] = (),
     ) -> tuple[bytes, ...]:
         with self.search(sees) as search:
             return search.compartment(owner, since_ms, types)

@@ -126,7 +126,7 @@ def _range_queries(entry: Entry, name: str) -> Iterator[str]:
 
 
 @pytest.mark.long
-def test_finds_every_resource_by_each_of_its_values(loaded: Loaded, way: str) -> None:
+def test_finds_every_resource_by_each_of_its_values(loaded: Loaded, evaluation: str) -> None:
     wanted: dict[tuple[str, str], set[bytes]] = {}
     for record, entry in loaded.entries.items():
         for parameter in parameters_of(entry.type).values():
@@ -134,7 +134,7 @@ def test_finds_every_resource_by_each_of_its_values(loaded: Loaded, way: str) ->
                 wanted.setdefault((entry.type, text), set()).add(record)
     assert len(wanted) > 2_000
     for (resource_type, text), records in wanted.items():
-        if way == "one by one" and sha256(text.encode()).digest()[0] % 8:
+        if evaluation == "one by one" and sha256(text.encode()).digest()[0] % 8:
             continue  # per-row conditions are slow, so sample one in eight
         found = set(_all(loaded.index, resource_type, text))
         assert records <= found, (resource_type, text)

@@ -28,9 +28,9 @@ from tests.gateway.fhir.index.archive import (
     Archive,
     query_of,
 )
-from tests.gateway.fhir.index.stored import Sees
+from tests.gateway.fhir.index.stored import Permissions
 
-ONLY_LIZ = Sees(lambda owner, *_: owner == LIZ)
+ONLY_LIZ = Permissions(lambda owner, *_: owner == LIZ)
 
 
 @pytest.fixture
@@ -162,7 +162,9 @@ def test_regrouping_updates_every_row(archive: Archive) -> None:
             assert rows.all(f"SELECT DISTINCT grp FROM {table}") == [(77,)], table
 
 
-def test_author_cannot_hijack_a_reference_by_choosing_an_id(archive: Archive, way: str) -> None:
+def test_author_cannot_hijack_a_reference_by_choosing_an_id(
+    archive: Archive, evaluation: str
+) -> None:
     visit = archive.put("visit", "Encounter", id="v", status="finished")
     for reference in ("urn:uuid:v", "Encounter/v", f"Encounter/{visit}"):
         archive.put(reference, "Condition", encounter={"reference": reference})
@@ -183,7 +185,7 @@ _INCOMPRESSIBLE = "".join(map(chr, Random(1).sample(range(0x20000, 0x2A000), 512
     ["a\0b", "x' OR 1=1 --", "%s?%_", "\U0010ffff\U0010ffff", "\ufdfa" * 512, _INCOMPRESSIBLE],
     ids=["nul", "quote", "marks", "last", "expanding", "wide"],
 )
-def test_stores_and_finds_any_text(database: Database, way: str, text: str) -> None:
+def test_stores_and_finds_any_text(database: Database, evaluation: str, text: str) -> None:
     archive = Archive(database)
     for name, each in (("odd", text), ("plain", "plain")):
         values: dict[str, Any] = {
@@ -208,7 +210,7 @@ def test_indexes_thousands_of_values_and_extreme_values(archive: Archive) -> Non
     assert archive.found("Observation", dates) == {"many"}
 
 
-def test_large_query_succeeds_or_is_too_costly(archive: Archive, way: str) -> None:
+def test_large_query_succeeds_or_is_too_costly(archive: Archive, evaluation: str) -> None:
     years = ",".join(str(1900 + each) for each in range(128))
     assert len(archive.found("Observation", "&".join([f"date={years}"] * 8))) == 5
     systems = ",".join(f"s{each}|c" for each in range(128))

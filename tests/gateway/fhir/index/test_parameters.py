@@ -42,12 +42,12 @@ SAMPLES: dict[str, Any] = {
 }
 
 
-def holding(kind: str, path: Path, depth: int = 0) -> Any:
+def with_value_at(kind: str, path: Path, depth: int = 0) -> Any:
     """Returns an object with a value at `path`, structured according to the type definitions."""
     if depth == len(path.elements):
         return SAMPLES[kind] | dict([path.where]) if path.where else SAMPLES[kind]
     element = type_definition(kind).elements[path.elements[depth]]
-    inner = holding(element.kind, path, depth + 1)
+    inner = with_value_at(element.kind, path, depth + 1)
     return {element.name: [inner] if element.many else inner}
 
 
@@ -55,7 +55,7 @@ def test_every_path_of_every_parameter_yields_a_value() -> None:
     for kind in TYPES:
         for parameter in parameters_of(kind).values():
             for path in parameter.paths:
-                entry = extract(value({"resourceType": kind} | holding(kind, path)))
+                entry = extract(value({"resourceType": kind} | with_value_at(kind, path)))
                 kept = (
                     entry.tokens,
                     entry.dates,

@@ -14,7 +14,7 @@ from tests.gateway.fhir.index.archive import (
     SENSITIVE,
     Archive,
 )
-from tests.gateway.fhir.index.stored import Sees
+from tests.gateway.fhir.index.stored import Permissions
 
 LOINC = "http://loinc.org"
 
@@ -24,7 +24,7 @@ def coded(code: str, system: str = LOINC, display: str = "") -> dict[str, object
 
 
 @pytest.fixture
-def archive(database: Database, way: str) -> Archive:
+def archive(database: Database, evaluation: str) -> Archive:
     """Liz has an encounter with two observations and a condition, and Bob has one observation. The
     doctor and the clinic are hospital A's own records."""
     made = Archive(database)
@@ -303,7 +303,7 @@ def test_finds_only_the_current_version(archive: Archive) -> None:
 
 
 def test_lists_all_records_of_a_patient(archive: Archive) -> None:
-    everyone = Sees(lambda owner, category, author: True)
+    everyone = Permissions(lambda owner, category, author: True)
     own = archive.names(archive.index.compartment(LIZ, everyone))
     assert own[0] == "liz"
     assert set(own) == {"liz", "visit", "height", "weight", "asthma"}
@@ -311,12 +311,12 @@ def test_lists_all_records_of_a_patient(archive: Archive) -> None:
     some = archive.index.compartment(LIZ, everyone, types=("Condition", "Encounter"))
     assert set(archive.names(some)) == {"asthma", "visit"}
     assert archive.index.compartment(LIZ, everyone, since_ms=NOW_MS + 1) == ()
-    general = Sees(lambda owner, category, author: category == GENERAL)
+    general = Permissions(lambda owner, category, author: category == GENERAL)
     assert "weight" not in archive.names(archive.index.compartment(LIZ, general))
 
 
 def test_chains_ignore_hidden_resources(archive: Archive) -> None:
-    nobody = Sees(
+    nobody = Permissions(
         lambda owner, category, author: True, lambda record: record != archive.records["liz"]
     )
     assert archive.search("Observation", "patient.name=conn", nobody) == []
@@ -329,13 +329,13 @@ def test_chains_ignore_hidden_resources(archive: Archive) -> None:
 
 
 def test_references_to_and_from_hidden_resources_are_not_followed(archive: Archive) -> None:
-    general = Sees(lambda owner, category, author: category == GENERAL)
+    general = Permissions(lambda owner, category, author: category == GENERAL)
     assert archive.search("Patient", "_has:Observation:patient:code=29463-7", general) == []
     assert archive.included("Patient", "name=conn&_revinclude=Observation:patient", general) == {
         "height"
     }
     hidden = archive.records["visit"]
-    others = Sees(lambda owner, category, author: True, lambda record: record != hidden)
+    others = Permissions(lambda owner, category, author: True, lambda record: record != hidden)
     assert archive.search("Patient", "_has:Encounter:patient:status=finished", others) == []
     assert archive.search("Observation", "encounter.practitioner.name=who", others) == []
     assert archive.search("Observation", f"encounter=Encounter/{hidden.hex()}", others) == []

@@ -25,7 +25,7 @@ from tests.gateway.fhir.index.archive import (
     query_of,
     value,
 )
-from tests.gateway.fhir.index.stored import Sees, Stored
+from tests.gateway.fhir.index.stored import Permissions, Stored
 
 OWNERS = (LIZ, BOB, HOSPITAL_A)
 NAMES = {
@@ -173,7 +173,7 @@ _ASKED: dict[str, tuple[str, ...]] = {
 
 
 @st.composite
-def questions(draw: st.DrawFn) -> tuple[str, str]:
+def searches(draw: st.DrawFn) -> tuple[str, str]:
     """Generates a resource type and a search for it."""
     resource_type = draw(st.sampled_from(TYPES))
     asked = draw(st.lists(st.sampled_from(_ASKED[resource_type]), max_size=2, unique=True))
@@ -206,7 +206,9 @@ _HIDDEN = st.builds(
 )
 
 
-def _answers(index: Stored, resource_type: str, text: str, visible: Sees) -> list[SearchResult]:
+def _answers(
+    index: Stored, resource_type: str, text: str, visible: Permissions
+) -> list[SearchResult]:
     """Returns the results of all pages."""
     query = query_of(resource_type, text)
     pages = [index.find(query, visible)]
@@ -215,7 +217,7 @@ def _answers(index: Stored, resource_type: str, text: str, visible: Sees) -> lis
     return pages
 
 
-def _all_answers(index: Stored, asked: list[tuple[str, str]], sees: Sees) -> list[object]:
+def _all_answers(index: Stored, asked: list[tuple[str, str]], sees: Permissions) -> list[object]:
     found: list[object] = [(each, _answers(index, *each, sees)) for each in asked]
     return found + [index.compartment(owner, sees, NOW_MS + 2) for owner in OWNERS]
 
@@ -232,15 +234,15 @@ def _filled(database: Database, data: list[SearchItem]) -> Stored:
     return index
 
 
-def test_hidden_records_do_not_affect_results(database: Database, way: str) -> None:
+def test_hidden_records_do_not_affect_results(database: Database, evaluation: str) -> None:
     @settings(max_examples=30, deadline=None)
     @given(
         data=st.lists(listings(), min_size=6, max_size=16),
         hidden=_HIDDEN,
-        asked=st.lists(questions(), min_size=2, max_size=6),
+        asked=st.lists(searches(), min_size=2, max_size=6),
     )
     def run(data: list[SearchItem], hidden: Hidden, asked: list[tuple[str, str]]) -> None:
-        sees = Sees(
+        sees = Permissions(
             lambda *group: group not in hidden.groups, lambda record: record not in hidden.records
         )
         answers = _all_answers(_filled(database, data), asked, sees)
@@ -250,7 +252,7 @@ def test_hidden_records_do_not_affect_results(database: Database, way: str) -> N
     run()
 
 
-def test_no_search_follows_a_hidden_resource(database: Database, way: str) -> None:
+def test_no_search_follows_a_hidden_resource(database: Database, evaluation: str) -> None:
     """Random resources rarely form a chain, so this builds one and hides each link in turn."""
     person, visit, _ = (each.hex() for each in RECORDS[:3])
     about = {"subject": {"reference": f"Patient/{person}"}}
@@ -279,7 +281,7 @@ def test_no_search_follows_a_hidden_resource(database: Database, way: str) -> No
     whole = _filled(database, data)
     assert all(_answers(whole, *each, EVERYTHING)[0].total == 1 for each in asked)
     for hidden in data:
-        sees = Sees(lambda *_: True, hidden.record.__ne__)
+        sees = Permissions(lambda *_: True, hidden.record.__ne__)
         answers = _all_answers(_filled(database, data), asked, sees)
         cleaned = _filled(database, [each for each in data if each is not hidden])
         assert answers == _all_answers(cleaned, asked, EVERYTHING)
@@ -289,7 +291,7 @@ def test_index_lists_and_row_conditions_agree(database: Database) -> None:
     @settings(max_examples=25, deadline=None)
     @given(
         data=st.lists(listings(), min_size=6, max_size=16),
-        asked=st.lists(questions(), min_size=2, max_size=6),
+        asked=st.lists(searches(), min_size=2, max_size=6),
     )
     def run(data: list[SearchItem], asked: list[tuple[str, str]]) -> None:
         index = _filled(database, data)

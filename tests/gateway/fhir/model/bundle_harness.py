@@ -22,7 +22,7 @@ OBSERVATION = "urn:uuid:00000000-0000-4000-8000-000000000002"
 KNOWN = "ab" * 32
 
 
-class Strangers:
+class NoPatients:
     """A `People` implementation that recognizes no one."""
 
     def person(self, owner: bytes) -> bytes | None:
@@ -77,7 +77,9 @@ def post(
     return entry if full_url is None else entry | {"fullUrl": full_url}
 
 
-def ask(method: str, url: str, resource: dict[str, Any] | None = None, **request: Any) -> Any:
+def request_entry(
+    method: str, url: str, resource: dict[str, Any] | None = None, **request: Any
+) -> Any:
     """Returns an entry with the given request method and URL."""
     entry: dict[str, Any] = {"request": {"method": method, "url": url} | request}
     return entry if resource is None else entry | {"resource": resource}
@@ -93,13 +95,13 @@ def weight(subject: str | None = PATIENT, **members: Any) -> dict[str, Any]:
 
 
 def planned(request: BundleRequest, found: dict[Lookup, list[str]] | None = None) -> Plan:
-    return plan(request.entries, found or {}, ids(), Strangers(), BASE)
+    return plan(request.entries, found or {}, ids(), NoPatients(), BASE)
 
 
-def refusal(call: Callable[[], object]) -> FhirProblem:
-    with pytest.raises(FhirProblem) as refused:
+def caught_problem(call: Callable[[], object]) -> FhirProblem:
+    with pytest.raises(FhirProblem) as rejected_elements:
         call()
-    return refused.value
+    return rejected_elements.value
 
 
 def faults(found: FhirProblem) -> list[tuple[str, str]]:

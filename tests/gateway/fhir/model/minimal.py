@@ -92,3 +92,13 @@ def model_of(name: str) -> Any:
     """Returns the fhir.resources class for the type `name`."""
     types = import_module("fhir.resources.R4B.fhirtypes")
     return getattr(types, f"{name}Type").get_model_klass()
+
+
+def fhirpath(kind: str, path: str, **parts: Any) -> dict[str, Any]:
+    """Returns a FHIRPath Patch with one operation."""
+    typed = {str: "valueString", int: "valueInteger"}
+    listed = [
+        {"name": name, **(value if isinstance(value, dict) else {typed[type(value)]: value})}
+        for name, value in {"type": {"valueCode": kind}, "path": path, **parts}.items()
+    ]
+    return {"resourceType": "Parameters", "parameter": [{"name": "operation", "part": listed}]}

@@ -16,15 +16,15 @@ from tests.gateway.fhir.model.bundle_harness import (
     OBSERVATION,
     PATIENT,
     bundle,
+    caught_problem,
     document,
     faults,
     patient,
     planned,
     post,
-    refusal,
     weight,
 )
-from tests.support.cpu_time import cpu_s
+from tests.support.cpu_time import cpu_s, verification_s
 
 # The real bundles.
 
@@ -60,10 +60,10 @@ def test_samples_belong_to_their_patient_or_the_hospital(
         assert owners == ({OwnOrganization()} if name.endswith("Information") else {NewPatient(0)})
 
 
-def test_a_sample_bundle_is_planned_in_time(sample_bundles: dict[str, dict[str, Value]]) -> None:
+def test_planning_a_sample_bundle_is_cheap(sample_bundles: dict[str, dict[str, Value]]) -> None:
     value = sample_bundles["Clemente_Kreiger"]
     took_s = cpu_s(lambda: planned(read_bundle(value)), runs=3)
-    assert took_s < 0.5, "70 resources; 0.05 s on an idle core"
+    assert took_s < 5_000 * verification_s(), "70 resources normally take a tenth of this"
 
 
 # Rewriting.
@@ -140,7 +140,9 @@ def test_does_not_modify_the_input() -> None:
 
 
 def test_rejects_a_urn_that_matches_no_entry() -> None:
-    found = refusal(lambda: planned(bundle(post(patient(), PATIENT), post(weight(OBSERVATION)))))
+    found = caught_problem(
+        lambda: planned(bundle(post(patient(), PATIENT), post(weight(OBSERVATION))))
+    )
     assert found.status == 400
     assert faults(found) == [
         ("bundle.unresolved_reference", "Bundle.entry[1].resource.subject.reference")
@@ -152,7 +154,7 @@ def test_rejects_a_urn_of_the_wrong_type() -> None:
         post(patient(), PATIENT), post({"resourceType": "Practitioner"}, OBSERVATION),
         post(weight(encounter={"reference": OBSERVATION})),
     )  # fmt: skip
-    assert faults(refusal(lambda: planned(request))) == [
+    assert faults(caught_problem(lambda: planned(request))) == [
         ("fhir.wrong_target", "Bundle.entry[2].resource.encounter.reference")
     ]
 
@@ -183,4 +185,4 @@ def test_keeps_foreign_urls() -> None:
 def test_narrative_with_many_unclosed_links_takes_linear_time(piece: str) -> None:
     div = f"<div>a<!-- {piece * (200_000 // len(piece))} --></div>"
     request = bundle(post(patient(text={"status": "generated", "div": div})))
-    assert cpu_s(lambda: planned(request)) < 1
+    assert cpu_s(lambda: planned(request)) < 10_000 * verification_s()

@@ -28,16 +28,16 @@ from tests.gateway.fhir.model.bundle_harness import (
     KNOWN,
     OBSERVATION,
     PATIENT,
-    Strangers,
-    ask,
+    NoPatients,
     bundle,
+    caught_problem,
     document,
     faults,
     ids,
     patient,
     planned,
     post,
-    refusal,
+    request_entry,
     weight,
 )
 
@@ -61,7 +61,7 @@ def test_conditional_reference_must_match_exactly_one_resource() -> None:
     )
     asked = Lookup("Practitioner", "identifier=a")
     for answers, reason in (([], "condition.none"), ([KNOWN, "cd" * 32], "condition.several")):
-        found = refusal(lambda answers=answers: planned(request, {asked: answers}))  # type: ignore[misc]
+        found = caught_problem(lambda answers=answers: planned(request, {asked: answers}))  # type: ignore[misc]
         assert found.status == 412
         assert (reason, "Bundle.entry[1].resource.performer[0].reference") in faults(found)
 
@@ -78,7 +78,7 @@ def test_conditional_create_keeps_the_existing_resource() -> None:
     assert made.owner == KnownPatient(bytes.fromhex("ab" * 16))
     created, _ = planned(request, {asked: []}).steps
     assert created.action == "create"
-    found = refusal(lambda: planned(request, {asked: [KNOWN, "cd" * 32]}))
+    found = caught_problem(lambda: planned(request, {asked: [KNOWN, "cd" * 32]}))
     assert (found.status, faults(found)) == (
         412,
         [("condition.several", "Bundle.entry[0].request.ifNoneExist")],
@@ -87,7 +87,8 @@ def test_conditional_create_keeps_the_existing_resource() -> None:
 
 def test_conditional_updates_and_deletes() -> None:
     request = bundle(
-        ask("PUT", "Patient?identifier=a", patient()), ask("DELETE", "Observation?code=b")
+        request_entry("PUT", "Patient?identifier=a", patient()),
+        request_entry("DELETE", "Observation?code=b"),
     )
     one, other = lookups(request.entries)
     found = {one: [KNOWN], other: ["cd" * 32]}
@@ -100,25 +101,26 @@ def test_conditional_updates_and_deletes() -> None:
 
 
 def test_rejects_conditional_update_with_a_different_id() -> None:
-    request = bundle(ask("PUT", "Patient?identifier=a", patient(id="x")))
+    request = bundle(request_entry("PUT", "Patient?identifier=a", patient(id="x")))
     [asked] = lookups(request.entries)
-    assert faults(refusal(lambda: planned(request, {asked: [KNOWN]}))) == [
+    assert faults(caught_problem(lambda: planned(request, {asked: [KNOWN]}))) == [
         ("bundle.wrong_id", "Bundle.entry[0].resource.id")
     ]
 
 
 def test_rejects_changing_one_resource_twice() -> None:
     request = bundle(
-        ask("PUT", f"Patient/{KNOWN}", patient(id=KNOWN)), ask("DELETE", f"Patient/{KNOWN}")
+        request_entry("PUT", f"Patient/{KNOWN}", patient(id=KNOWN)),
+        request_entry("DELETE", f"Patient/{KNOWN}"),
     )
-    assert faults(refusal(lambda: planned(request))) == [
+    assert faults(caught_problem(lambda: planned(request))) == [
         ("bundle.repeated_target", "Bundle.entry[1].request.url")
     ]
     twice = bundle(
         post(patient(), ifNoneExist="identifier=a"), post(patient(), ifNoneExist="identifier=a")
     )
     [asked] = lookups(twice.entries)
-    assert faults(refusal(lambda: planned(twice, {asked: []}))) == [
+    assert faults(caught_problem(lambda: planned(twice, {asked: []}))) == [
         ("bundle.repeated_target", "Bundle.entry[1].request")
     ]
 
@@ -158,7 +160,7 @@ def test_rejects_a_resource_about_two_patients() -> None:
         post(weight(None)),
         post(weight("Patient/unknown")),
     )
-    assert faults(refusal(lambda: planned(request))) == [
+    assert faults(caught_problem(lambda: planned(request))) == [
         ("bundle.no_patient", "Bundle.entry[3].resource"),
         ("reference.unknown", "Bundle.entry[4].resource.subject.reference"),
     ]
@@ -178,11 +180,13 @@ def test_shared_resources_belong_to_the_organization() -> None:
 
 def test_steps_are_ordered_delete_post_put_get() -> None:
     request = bundle(
-        ask("GET", f"Patient/{KNOWN}/_history/1"),
-        ask("PUT", f"Observation/{KNOWN}", weight(f"Patient/{KNOWN}", id=KNOWN), ifMatch='W/"2"'),
+        request_entry("GET", f"Patient/{KNOWN}/_history/1"),
+        request_entry(
+            "PUT", f"Observation/{KNOWN}", weight(f"Patient/{KNOWN}", id=KNOWN), ifMatch='W/"2"'
+        ),
         post(patient()),
-        ask("DELETE", f"Condition/{KNOWN}", ifMatch='W/"1"'),
-        ask("GET", "Observation?code=a"),
+        request_entry("DELETE", f"Condition/{KNOWN}", ifMatch='W/"1"'),
+        request_entry("GET", "Observation?code=a"),
     )
     steps = planned(request).steps
     assert [step.entry.index for step in steps] == [3, 2, 1, 0, 4]
@@ -211,31 +215,31 @@ def test_steps_are_ordered_delete_post_put_get() -> None:
         (document({"resource": []}), 400, "fhir.wrong_json_type", "Bundle.entry[0].resource"),
         (document(post({"resourceType": "Nope"})), 422, "fhir.unknown_type",
          "Bundle.entry[0].resource"),
-        (document(post(patient()), ask("POST", "Patient")), 400, "bundle.no_resource",
+        (document(post(patient()), request_entry("POST", "Patient")), 400, "bundle.no_resource",
          "Bundle.entry[1].resource"),
-        (document(ask("POST", "Observation", patient())), 400, "bundle.wrong_type",
+        (document(request_entry("POST", "Observation", patient())), 400, "bundle.wrong_type",
          "Bundle.entry[0].resource"),
-        (document(ask("PUT", "Patient/1", patient(id="2"))), 400, "bundle.wrong_id",
+        (document(request_entry("PUT", "Patient/1", patient(id="2"))), 400, "bundle.wrong_id",
          "Bundle.entry[0].resource.id"),
-        (document(ask("PUT", "Patient", patient())), 400, "bundle.wrong_request_url",
+        (document(request_entry("PUT", "Patient", patient())), 400, "bundle.wrong_request_url",
          "Bundle.entry[0].request.url"),
-        (document(ask("PUT", "Patient?", patient())), 400, "bundle.wrong_request_url",
+        (document(request_entry("PUT", "Patient?", patient())), 400, "bundle.wrong_request_url",
          "Bundle.entry[0].request.url"),
-        (document(ask("POST", "Patient/1", patient())), 400, "bundle.wrong_request_url",
+        (document(request_entry("POST", "Patient/1", patient())), 400, "bundle.wrong_request_url",
          "Bundle.entry[0].request.url"),
-        (document(ask("DELETE", "../v1/status")), 400, "bundle.wrong_request_url",
+        (document(request_entry("DELETE", "../v1/status")), 400, "bundle.wrong_request_url",
          "Bundle.entry[0].request.url"),
-        (document(ask("DELETE", "Patient/1", patient())), 400, "bundle.resource",
+        (document(request_entry("DELETE", "Patient/1", patient())), 400, "bundle.resource",
          "Bundle.entry[0].resource"),
-        (document(ask("PATCH", "Patient/1")), 400, "bundle.no_resource",
+        (document(request_entry("PATCH", "Patient/1")), 400, "bundle.no_resource",
          "Bundle.entry[0].resource"),
-        (document(ask("BREW", "Patient/1")), 400, "fhir.wrong_code",
+        (document(request_entry("BREW", "Patient/1")), 400, "fhir.wrong_code",
          "Bundle.entry[0].request.method"),
-        (document(ask("DELETE", "Patient/1", ifMatch="3")), 400, "bundle.wrong_etag",
+        (document(request_entry("DELETE", "Patient/1", ifMatch="3")), 400, "bundle.wrong_etag",
          "Bundle.entry[0].request.ifMatch"),
-        (document(ask("GET", "Patient/1", ifMatch='W/"3"')), 400, "bundle.wrong_condition",
+        (document(request_entry("GET", "Patient/1", ifMatch='W/"3"')), 400, "bundle.wrong_condition",
          "Bundle.entry[0].request.ifMatch"),
-        (document(ask("GET", "Patient", ifNoneExist="a=b")), 400, "bundle.wrong_condition",
+        (document(request_entry("GET", "Patient", ifNoneExist="a=b")), 400, "bundle.wrong_condition",
          "Bundle.entry[0].request.ifNoneExist"),
         (document(post(patient(), "Patient/1")), 400, "bundle.wrong_url",
          "Bundle.entry[0].fullUrl"),
@@ -252,17 +256,17 @@ def test_steps_are_ordered_delete_post_put_get() -> None:
 def test_rejects_invalid_bundles_with_an_expression(
     value: dict[str, Value], status: int, reason: str, where: str
 ) -> None:
-    found = refusal(lambda: read_bundle(value))
+    found = caught_problem(lambda: read_bundle(value))
     assert found.status == status
     assert (reason, where) in faults(found)
 
 
 def test_reports_all_issues_together() -> None:
-    found = refusal(
+    found = caught_problem(
         lambda: bundle(
             post(patient(gender="alien"), PATIENT),
             post(weight(status="over"), PATIENT),
-            ask("PUT", "Observation", weight()),
+            request_entry("PUT", "Observation", weight()),
         )
     )
     assert faults(found) == [
@@ -281,12 +285,12 @@ def test_batch_entries_are_validated_independently() -> None:
     assert [each.problem.status if each.problem else None for each in request.entries] == [
         None, 422, 400,
     ]  # fmt: skip
-    made = plan(request.entries[:1], {}, ids(), Strangers(), BASE)
+    made = plan(request.entries[:1], {}, ids(), NoPatients(), BASE)
     assert made.steps[0].owner == NewPatient(0)
     alone = bundle(post(patient(), PATIENT), post(weight()), kind="batch").entries[1:]
-    assert faults(refusal(lambda: plan(alone, {}, ids(), Strangers(), BASE)))[0][1].startswith(
-        "Bundle.entry[1]"
-    )
+    assert faults(caught_problem(lambda: plan(alone, {}, ids(), NoPatients(), BASE)))[0][
+        1
+    ].startswith("Bundle.entry[1]")
 
 
 def test_empty_transaction_has_no_steps() -> None:
@@ -371,8 +375,8 @@ def test_bundle_with_arbitrary_json_is_accepted_or_rejected(
     place: Any = document(
         post(patient(id="7", name=[{"given": ["a"]}]), PATIENT),
         post(weight(), OBSERVATION, ifNoneExist="code=a"),
-        ask("PUT", f"Observation/{KNOWN}", weight("Patient?identifier=a", id=KNOWN)),
-        ask("DELETE", "Condition?code=b"),
+        request_entry("PUT", f"Observation/{KNOWN}", weight("Patient?identifier=a", id=KNOWN)),
+        request_entry("DELETE", "Condition?code=b"),
         kind=kind,
     )
     whole = place
@@ -383,8 +387,8 @@ def test_bundle_with_arbitrary_json_is_accepted_or_rejected(
             break
         place = inner
     place[key] = parse(json.dumps(piece).encode())
-    refused = _refused(whole, choice)
-    assert refused is None or all(each.expression for each in refused.issues)
+    rejected_elements = _refused(whole, choice)
+    assert rejected_elements is None or all(each.expression for each in rejected_elements.issues)
 
 
 def _refused(whole: dict[str, Value], choice: Random) -> FhirProblem | None:
@@ -392,7 +396,7 @@ def _refused(whole: dict[str, Value], choice: Random) -> FhirProblem | None:
         request = read_bundle(whole)
         sound = [each for each in request.entries if each.problem is None]
         found = {each: [KNOWN][: choice.randrange(2)] for each in lookups(sound)}
-        plan(sound, found, ids(), Strangers(), BASE)
+        plan(sound, found, ids(), NoPatients(), BASE)
     except FhirProblem as error:
         return error
     return None

@@ -56,7 +56,7 @@ def provision(**members: Any) -> dict[str, Value]:
     return {name: value for name, value in (found | members).items() if value is not None}
 
 
-def refused(resource: dict[str, Value], *, draft: bool = False) -> list[str]:
+def rejected_elements(resource: dict[str, Value], *, draft: bool = False) -> list[str]:
     """Returns the expressions of the elements that the ledger cannot represent."""
     with pytest.raises(FhirProblem) as found:
         consents.to_draft(resource, "hospital-b") if draft else consents.to_grant(resource)
@@ -249,7 +249,9 @@ def test_answered_request_shows_the_outcome() -> None:
 def test_rejects_elements_that_a_request_cannot_express(
     members: dict[str, Any], where: str
 ) -> None:
-    assert where in refused(shown(entry(), **{"status": "proposed"} | members), draft=True)
+    assert where in rejected_elements(
+        shown(entry(), **{"status": "proposed"} | members), draft=True
+    )
 
 
 # Consents that the ledger cannot express.
@@ -304,7 +306,7 @@ def test_rejects_elements_that_a_request_cannot_express(
 def test_rejects_elements_that_the_ledger_cannot_express(
     members: dict[str, Any], where: str
 ) -> None:
-    assert where in refused(shown(entry(), **members))
+    assert where in rejected_elements(shown(entry(), **members))
 
 
 def test_reports_all_inexpressible_elements_together() -> None:
@@ -313,10 +315,10 @@ def test_reports_all_inexpressible_elements_together() -> None:
         identifier=[{"value": "1"}],
         provision=provision(code=[{"text": "a"}], actor=[]),
     )
-    assert refused(resource) == [
+    assert rejected_elements(resource) == [
         "Consent.identifier", "Consent.provision.code", "Consent.provision.actor",
     ]  # fmt: skip
 
 
-def test_consent_without_a_provision() -> None:
-    assert refused(shown(entry(), provision=None)) == ["Consent.provision.actor"]
+def test_rejects_a_consent_without_a_provision() -> None:
+    assert rejected_elements(shown(entry(), provision=None)) == ["Consent.provision.actor"]

@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 from client.fhir_json import canonical, parse
 from gateway.fhir.model.outcome import FhirProblem
 from gateway.fhir.model.patches import OPERATIONS_MAX, patched
+from tests.gateway.fhir.model.minimal import fhirpath
 
 PHONE, EMAIL = {"system": "phone", "value": "Secret"}, {"system": "email", "value": "a@b"}
 LIZ = {
@@ -28,16 +29,6 @@ def applied(patch: Any, resource: Any = LIZ) -> Any:
     before, changes = (parse(json.dumps(each).encode()) for each in (resource, patch))
     assert isinstance(before, dict)
     return json.loads(canonical(patched(before, changes)))
-
-
-def fhirpath(kind: str, path: str, **parts: Any) -> dict[str, Any]:
-    """Returns a FHIRPath Patch with one operation."""
-    typed = {str: "valueString", int: "valueInteger"}
-    listed = [
-        {"name": name, **(value if isinstance(value, dict) else {typed[type(value)]: value})}
-        for name, value in {"type": {"valueCode": kind}, "path": path, **parts}.items()
-    ]
-    return {"resourceType": "Parameters", "parameter": [{"name": "operation", "part": listed}]}
 
 
 @pytest.mark.parametrize(
@@ -115,10 +106,10 @@ def test_patch_changes_only_its_target(patch: Any, changed: dict[str, Any]) -> N
     ],
 )
 def test_rejects_an_invalid_patch_without_quoting_content(patch: Any, status: int) -> None:
-    with pytest.raises(FhirProblem) as refusal:
+    with pytest.raises(FhirProblem) as caught:
         applied(patch)
-    assert refusal.value.status == status
-    assert b"Secret" not in canonical(refusal.value.document())
+    assert caught.value.status == status
+    assert b"Secret" not in canonical(caught.value.document())
 
 
 def test_path_evaluation_is_bounded() -> None:

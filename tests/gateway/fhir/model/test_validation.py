@@ -286,16 +286,16 @@ def test_preserves_decimals() -> None:
     ],
 )
 def test_rejects_bytes_that_are_not_a_patient(raw: bytes, reason: str) -> None:
-    with pytest.raises(FhirProblem) as refused:
+    with pytest.raises(FhirProblem) as rejected_elements:
         parse_resource(raw, "Patient")
-    assert refused.value.status == 400
-    assert refused.value.reason == reason
+    assert rejected_elements.value.status == 400
+    assert rejected_elements.value.reason == reason
 
 
 def test_oversized_document_is_413() -> None:
-    with pytest.raises(FhirProblem) as refused:
+    with pytest.raises(FhirProblem) as rejected_elements:
         parse_resource(b" " * ((16 << 20) + 1))
-    assert refused.value.status == 413
+    assert rejected_elements.value.status == 413
 
 
 def test_depth_is_bounded() -> None:

@@ -17,7 +17,9 @@ POSITION = Position(NOW_MS, 50, b"r" * 32)
 TOKEN = seal_position(POSITION, DIGEST, KEY, NOW_MS, b"dr who")
 
 
-def refused(token: str, digest: bytes = DIGEST, key: bytes = KEY, reader: bytes = b"dr who") -> str:
+def rejected_elements(
+    token: str, digest: bytes = DIGEST, key: bytes = KEY, reader: bytes = b"dr who"
+) -> str:
     with pytest.raises(SearchProblem) as caught:
         open_position(token, digest, key, NOW_MS, reader)
     assert caught.value.field == "http._page"
@@ -35,9 +37,12 @@ def test_token_is_valid_until_it_expires() -> None:
 
 
 def test_token_is_bound_to_one_query_reader_and_gateway() -> None:
-    assert refused(TOKEN, digest=query_of("Patient", "name=other").digest) == "search.wrong_page"
-    assert refused(TOKEN, key=b"l" * 32) == "search.wrong_page"
-    assert refused(TOKEN, reader=b"dr no") == "search.wrong_page"
+    assert (
+        rejected_elements(TOKEN, digest=query_of("Patient", "name=other").digest)
+        == "search.wrong_page"
+    )
+    assert rejected_elements(TOKEN, key=b"l" * 32) == "search.wrong_page"
+    assert rejected_elements(TOKEN, reader=b"dr no") == "search.wrong_page"
 
 
 def test_token_is_url_safe_and_reveals_nothing_about_the_search() -> None:
@@ -50,11 +55,11 @@ def test_token_is_url_safe_and_reveals_nothing_about_the_search() -> None:
     "token", ["", "a", "=", TOKEN + "=", TOKEN + "A", "ä", " " + TOKEN, "A" * 500]
 )
 def test_rejects_text_that_is_not_a_token(token: str) -> None:
-    assert refused(token) == "search.wrong_page"
+    assert rejected_elements(token) == "search.wrong_page"
 
 
 @given(st.integers(0, 10_000), st.integers(1, 255))
 def test_rejects_a_token_with_any_bit_changed(at: int, change: int) -> None:
     raw = bytearray(urlsafe_b64decode(TOKEN + "=" * (-len(TOKEN) % 4)))
     raw[at % len(raw)] ^= change
-    assert refused(urlsafe_b64encode(raw).decode().rstrip("=")) == "search.wrong_page"
+    assert rejected_elements(urlsafe_b64encode(raw).decode().rstrip("=")) == "search.wrong_page"
