@@ -1,11 +1,12 @@
 """Exceptions for failed record reads. Messages never identify a record, person or key."""
+# ruff: noqa: N818 - each name completes "the record is ..."
 
 from typing import Final
 
 from ledger.access.decision import Decision
 
 
-class ReadError(Exception):  # noqa: N818 - the base of those below
+class ReadError(Exception):
     """Base class for failed record reads. `code` is a stable error code."""
 
     code: str

@@ -25,13 +25,13 @@ from node.backend import Backend
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 FAILURES_MAX: Final = 4_096
-SHOWN_MAX: Final = 20
+STATUS_FAILURES_MAX: Final = 20
 """Maximum number of failures listed by `medlock status`, each sender's oldest first."""
 RETRY_S_MIN: Final = 60.0
 RETRY_S_MAX: Final = 3_600.0
 
 
-class Place(Record, frozen=True):
+class FailurePosition(Record, frozen=True):
     """The position of a failed action on the chain. `transaction` and `action` are zero-based, and
     both are None for work that was triggered by the block's timestamp."""
 
@@ -41,15 +41,15 @@ class Place(Record, frozen=True):
     action: Unsigned | None
 
 
-class _Stored(Record, frozen=True):
+class _StoredFailure(Record, frozen=True):
     """A stored failure. It counts against the quota of `sender`, who signed the transaction."""
 
-    place: Place
+    place: FailurePosition
     sender: Annotated[bytes, Meta(max_length=32)]
     error: str
 
 
-class _Waiting(NamedTuple):
+class _PendingRetry(NamedTuple):
     """A failure awaiting retry. `due_s` is on the event loop's clock."""
 
     error: str
@@ -57,8 +57,8 @@ class _Waiting(NamedTuple):
     due_s: float
 
 
-_PLACE: Final = Codec[Place](Place, name="place", bytes_max=512)
-_STORED: Final = Codec[_Stored](_Stored, name="failure", bytes_max=4_096)
+_POSITION: Final = Codec[FailurePosition](FailurePosition, name="place", bytes_max=512)
+_STORED: Final = Codec[_StoredFailure](_StoredFailure, name="failure", bytes_max=4_096)
 
 
 class Failures:
@@ -68,7 +68,7 @@ class Failures:
         self._storage = EncryptedMap(database, "failures")
         self._backend = backend
         self._is_loaded = False
-        self._waiting: FairTable[bytes, Place, _Waiting] = FairTable(FAILURES_MAX)
+        self._waiting: FairTable[bytes, FailurePosition, _PendingRetry] = FairTable(FAILURES_MAX)
         self._counts: dict[str, int] = {}
 
     async def load(self) -> None:
@@ -81,23 +81,23 @@ class Failures:
         for _, raw in items:
             try:
                 stored = _STORED.decode(raw)
-            except InvalidMessage as refusal:
-                _LOG.error("cannot decode a stored failure: %s", refusal.code)
+            except InvalidMessage as error:
+                _LOG.error("cannot decode a stored failure: %s", error.code)
                 continue
-            self._waiting.put(stored.sender, stored.place, _Waiting(stored.error, 1, 0.0))
+            self._waiting.put(stored.sender, stored.place, _PendingRetry(stored.error, 1, 0.0))
 
-    async def add(self, place: Place, sender: bytes, error: str) -> None:
+    async def add(self, place: FailurePosition, sender: bytes, error: str) -> None:
         """Durably records a failed attempt. The retry delay doubles with each attempt."""
         known = self._waiting.get(sender, place)
         if known is None or known.error != error:
-            raw = _STORED.encode(_Stored(place, sender, error))
+            raw = _STORED.encode(_StoredFailure(place, sender, error))
             await run_with_retries(
-                self._backend, lambda: self._storage.put(_PLACE.encode(place), raw)
+                self._backend, lambda: self._storage.put(_POSITION.encode(place), raw)
             )
         attempts = 1 if known is None else known.attempts + 1
         pause_s = min(RETRY_S_MIN * 2 ** min(attempts - 1, 16), RETRY_S_MAX)
         due_s = asyncio.get_running_loop().time() + pause_s
-        self._waiting.put(sender, place, _Waiting(error, attempts, due_s))
+        self._waiting.put(sender, place, _PendingRetry(error, attempts, due_s))
         self._counts[place.consumer] = self._counts.get(place.consumer, 0) + 1
         if await run_with_retries(self._backend, partial(len, self._storage)) > FAILURES_MAX:
             await self._remove_dropped()
@@ -105,16 +105,16 @@ class Failures:
     async def _remove_dropped(self) -> None:
         """Deletes the stored failures that were evicted from the in-memory table."""
         stored = dict(await run_with_retries(self._backend, self._storage.items))
-        kept = {_PLACE.encode(place) for _, place, _ in self._all()}
+        kept = {_POSITION.encode(place) for _, place, _ in self._all()}
         for name in stored.keys() - kept:
             _LOG.error("the failure table is full: dropped one failure, which will not be retried")
             await run_with_retries(self._backend, partial(self._storage.remove, name))
 
-    async def remove(self, place: Place, sender: bytes) -> None:
-        await run_with_retries(self._backend, lambda: self._storage.remove(_PLACE.encode(place)))
+    async def remove(self, place: FailurePosition, sender: bytes) -> None:
+        await run_with_retries(self._backend, lambda: self._storage.remove(_POSITION.encode(place)))
         self._waiting.pop(sender, place)
 
-    def next(self, consumer: str) -> tuple[float, Place, bytes] | None:
+    def next(self, consumer: str) -> tuple[float, FailurePosition, bytes] | None:
         """Returns the due time, position and sender of the failure that `consumer` retries next."""
         return min(
             (
@@ -126,14 +126,13 @@ class Failures:
             default=None,
         )
 
-    def _all(self) -> Iterator[tuple[bytes, Place, _Waiting]]:
+    def _all(self) -> Iterator[tuple[bytes, FailurePosition, _PendingRetry]]:
         for sender in self._waiting.owners():
             for place, waiting in self._waiting.entries(sender):
                 yield sender, place, waiting
 
     def usage(self) -> Usage:
-        most = FAILURES_MAX
-        return Usage("gateway failures", Producer.MEMBERS, len(self), most, most)
+        return Usage("gateway failures", Producer.MEMBERS, len(self), FAILURES_MAX, FAILURES_MAX)
 
     def __len__(self) -> int:
         return len(self._waiting)
@@ -151,7 +150,7 @@ class Failures:
             }
             for _, place, waiting in self._all()
         ]
-        return {"count": len(self), "first": shown[:SHOWN_MAX]}
+        return {"count": len(self), "first": shown[:STATUS_FAILURES_MAX]}
 
     def collect(self) -> Iterator[Metric]:
         """Yields the Prometheus metrics for block consumer failures."""

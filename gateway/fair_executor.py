@@ -23,16 +23,16 @@ class FairExecutor:
 
     def __init__(self) -> None:
         self._workers = ThreadWorkers(THREADS)
-        self._places = WeakValueDictionary[bytes, asyncio.Semaphore]()
+        self._slots = WeakValueDictionary[bytes, asyncio.Semaphore]()
         self._closed = False
 
     async def run(self, caller: bytes, work: Callable[[], T], share: int = CALLER_THREADS_MAX) -> T:
         """Runs `work` in a thread, using at most `share` threads for `caller` at a time."""
-        places = self._places.setdefault(caller, asyncio.Semaphore(share))
-        await places.acquire()
+        slots = self._slots.setdefault(caller, asyncio.Semaphore(share))
+        await slots.acquire()
 
         def release(done: asyncio.Task[T]) -> None:
-            places.release()
+            slots.release()
             if not done.cancelled():
                 done.exception()  # Marks the exception as retrieved if the caller disconnected.
 

@@ -21,7 +21,7 @@ from chain.codec import Value
 from chain.transaction import BODY, SIGNED
 from gateway.database import DatabaseProblem
 from gateway.database.retry import run_with_retries
-from gateway.failures import Failures, Place
+from gateway.failures import FailurePosition, Failures
 from gateway.submitter import NoQuorum
 from ledger.actions import Action, decode_action, kind_of
 from node.backend import Backend, Busy, FreshBlock
@@ -132,7 +132,7 @@ class BlockReader:
         self._kinds = kinds
         self._tags = tuple(str(kind.__struct_config__.tag).encode() for kind in kinds)
 
-    def chosen(self, block: FreshBlock) -> FollowedBlock:
+    def from_memory(self, block: FreshBlock) -> FollowedBlock:
         """Returns the matching actions of a block that is still in memory."""
         followed = []
         committed = zip(block.transactions, block.results, strict=True)
@@ -153,13 +153,13 @@ class BlockReader:
         assert encoded is not None, "every committed height has a block"
         assert header is not None, "every committed height has a header"
         # Most transactions only write records, so skip decoding unless a wanted tag occurs.
-        if not self._names_any(encoded):
+        if not self._contains_tag(encoded):
             return FollowedBlock(height, header.timestamp_ms, ())
         block, results = BLOCK.decode(encoded), store.results(height)
         assert results is not None, "every stored block has results"
         followed = []
         for number, (raw, result) in enumerate(zip(block.transactions, results, strict=True)):
-            if not result.ok or not self._names_any(raw):
+            if not result.ok or not self._contains_tag(raw):
                 continue
             body = BODY.decode(SIGNED.decode(raw).body)
             followed += [
@@ -169,7 +169,7 @@ class BlockReader:
             ]
         return FollowedBlock(height, header.timestamp_ms, tuple(followed))
 
-    def _names_any(self, encoded: bytes) -> bool:
+    def _contains_tag(self, encoded: bytes) -> bool:
         return any(tag in encoded for tag in self._tags)
 
 
@@ -200,7 +200,7 @@ class Follower:
 
     async def run(self) -> None:
         """Delivers blocks until canceled, then saves the cursors."""
-        stored = await run_with_retries(self._backend, self._stored)
+        stored = await run_with_retries(self._backend, self._load_cursors)
         for state, height in zip(self._states, stored, strict=True):
             state.offered = state.done = state.durable = height
         await self._failures.load()
@@ -210,35 +210,35 @@ class Follower:
                     tasks.create_task(self._serve(state), name=f"consumer {state.consumer.name}")
                 tasks.create_task(self._follow(), name="follower")
         finally:
-            self._advance(self._seen())
+            self._save_cursors(self._unsaved_cursors())
 
-    def _seen(self) -> list[tuple[_ConsumerState, int]]:
+    def _unsaved_cursors(self) -> list[tuple[_ConsumerState, int]]:
         """Returns the consumers that are ahead of their stored cursor, with their heights. Must be
         called from the event loop."""
         return [(state, state.seen) for state in self._states if state.seen > state.durable]
 
-    def _advance(self, seen: Sequence[tuple[_ConsumerState, int]]) -> None:
+    def _save_cursors(self, seen: Sequence[tuple[_ConsumerState, int]]) -> None:
         # Safe to ignore: the database reports its own errors, and a stale cursor only repeats work.
         with suppress(DatabaseProblem):
             for state, height in seen:
                 self._cursors.advance(state.consumer.name, height)
                 state.durable = height
 
-    def _stored(self) -> list[int]:
+    def _load_cursors(self) -> list[int]:
         return [self._cursors.cursor(state.consumer.name) for state in self._states]
 
     async def _follow(self) -> None:
         start = min((state.offered for state in self._states), default=0)
-        await self._caught_up()
+        await self._wait_until_caught_up()
         async for height in self._backend.heights(start):
-            await self._caught_up()
-            if self._lag_s and height == self._tip_height():
+            await self._wait_until_caught_up()
+            if self._lag_s and height == tip_height(self._backend):
                 await asyncio.sleep(self._lag_s)
             fresh = self._backend.fresh(height)
             if fresh is None:
                 block = await self._backend.in_thread(partial(self._blocks.read, height))
             else:
-                block = self._blocks.chosen(fresh)
+                block = self._blocks.from_memory(fresh)
                 await asyncio.sleep(0)  # Yields to other tasks between blocks.
             for state in self._states:
                 if height > state.offered:
@@ -247,23 +247,17 @@ class Follower:
                         await state.queue.put(block)
                     state.offered = height
             if any(state.seen - state.durable >= CHECKPOINT_BLOCKS for state in self._states):
-                seen = self._seen()
-                await self._backend.in_thread(partial(self._advance, seen))
+                seen = self._unsaved_cursors()
+                await self._backend.in_thread(partial(self._save_cursors, seen))
 
-    async def _caught_up(self) -> None:
-        """Waits until the node has caught up with its peers, since its state may be stale
-        before."""
+    async def _wait_until_caught_up(self) -> None:
+        """Waits until the node has caught up with its peers, so that its state is current."""
         while not self._backend.can_commit():  # noqa: ASYNC110 - the node has no event for it
             await asyncio.sleep(READY_POLL_S)
 
-    def _tip_height(self) -> int:
-        tip = self._backend.store.tip()
-        assert tip is not None, "a running node has a genesis block"
-        return tip.header.height
-
     async def _serve(self, state: _ConsumerState) -> None:
         """Feeds queued blocks to one consumer, and retries its failures between blocks."""
-        await self._caught_up()
+        await self._wait_until_caught_up()
         while True:
             failure = self._failures.next(state.consumer.name)
             try:
@@ -274,7 +268,7 @@ class Follower:
             else:
                 state.busy = True
                 for batch in state.batches(block):
-                    if len(batch) == 1 or not await _consumed_together(state.consumer, batch):
+                    if len(batch) == 1 or not await _try_batch(state.consumer, batch):
                         for each in batch:
                             await self._consume(state.consumer, each)
                     state.done = batch[-1].height
@@ -285,7 +279,7 @@ class Follower:
     async def _consume(self, consumer: BlockConsumer, block: FollowedBlock) -> None:
         """Returns once every action in `block` has been processed or stored as a failure."""
         busy_until_s = asyncio.get_running_loop().time() + BUSY_S_MAX
-        for part, error in await self._failing(consumer, block, busy_until_s):
+        for part, error in await self._find_failures(consumer, block, busy_until_s):
             transaction, position, sender = (
                 (part[0].transaction, part[0].position, part[0].sender)
                 if part
@@ -300,16 +294,16 @@ class Follower:
                 in_short(error),
                 exc_info=error,
             )
-            place = Place(consumer.name, block.height, transaction, position)
+            place = FailurePosition(consumer.name, block.height, transaction, position)
             await self._failures.add(place, sender, in_short(error))
 
-    async def _retry(self, state: _ConsumerState, place: Place, sender: bytes) -> None:
+    async def _retry(self, state: _ConsumerState, place: FailurePosition, sender: bytes) -> None:
         consumer = state.consumer
         if place.height > state.seen:
             # The block will be delivered again in order. Retrying now could skip earlier blocks.
             await self._failures.remove(place, sender)
             return
-        if place.height > self._tip_height():
+        if place.height > tip_height(self._backend):
             # The node lost its copy of the chain and is still downloading it.
             await self._failures.add(place, sender, "waiting for the block")
             return
@@ -319,26 +313,26 @@ class Follower:
             for each in block.actions
             if (each.transaction, each.position) == (place.transaction, place.action)
         ]
-        failed = await self._failing(consumer, block._replace(actions=tuple(same)), 0.0)
+        failed = await self._find_failures(consumer, block._replace(actions=tuple(same)), 0.0)
         if failed:
             await self._failures.add(place, sender, in_short(failed[0][1]))
         else:
             await self._failures.remove(place, sender)
             _LOG.info("%s successfully retried an action at height %d", consumer.name, place.height)
 
-    async def _failing(
+    async def _find_failures(
         self, consumer: BlockConsumer, block: FollowedBlock, busy_until_s: float
     ) -> list[tuple[Sequence[FollowedAction], Exception]]:
         """Runs `consumer` on `block` and returns each action that fails, with its exception."""
 
         async def consume(actions: Sequence[FollowedAction]) -> None:
             part = block._replace(actions=tuple(actions))
-            await self._consume_patiently(consumer, part, busy_until_s)
+            await self._consume_with_retries(consumer, part, busy_until_s)
 
         wanted = [each for each in block.actions if type(each.action) in consumer.kinds]
         return await failing(consume, wanted)
 
-    async def _consume_patiently(
+    async def _consume_with_retries(
         self, consumer: BlockConsumer, block: FollowedBlock, busy_until_s: float
     ) -> None:
         """Runs `consumer` with exponential backoff. Retries indefinitely without a quorum or a
@@ -348,16 +342,18 @@ class Follower:
         while True:
             try:
                 return await consumer.consume(block)
-            except (NoQuorum, Busy) as later:
-                may_last = not isinstance(later, NoQuorum | DatabaseProblem)
-                if may_last and asyncio.get_running_loop().time() >= busy_until_s:
+            except (NoQuorum, Busy) as unavailable:
+                may_be_permanent = not isinstance(unavailable, NoQuorum | DatabaseProblem)
+                if may_be_permanent and asyncio.get_running_loop().time() >= busy_until_s:
                     raise
-                _LOG.info("%s is waiting at height %d: %s", consumer.name, block.height, later.code)
+                _LOG.info(
+                    "%s is waiting at height %d: %s", consumer.name, block.height, unavailable.code
+                )
             await asyncio.sleep(pause_s)
             pause_s = min(2 * pause_s, RETRY_S_MAX)
 
 
-async def _consumed_together(consumer: BlockConsumer, blocks: Sequence[FollowedBlock]) -> bool:
+async def _try_batch(consumer: BlockConsumer, blocks: Sequence[FollowedBlock]) -> bool:
     """Processes `blocks` as one batch. Returns False on failure, so that the caller can repeat them
     one by one and attribute the failure to the right block."""
     actions = (each for block in blocks for each in block.actions)
@@ -369,6 +365,13 @@ async def _consumed_together(consumer: BlockConsumer, blocks: Sequence[FollowedB
             raise
         return False
     return True
+
+
+def tip_height(backend: Backend) -> int:
+    """Returns the height of the node's latest committed block."""
+    tip = backend.store.tip()
+    assert tip is not None, "a running node has a genesis block"
+    return tip.header.height
 
 
 def _wants(consumer: BlockConsumer, block: FollowedBlock) -> bool:

@@ -23,18 +23,15 @@ from gateway.failures import Failures
 from gateway.fair_executor import FairExecutor
 from gateway.follower import BlockConsumer, Follower
 from gateway.keys.inheritance import Inheritance
-from gateway.keys.key_grants import KeyGranter
+from gateway.keys.key_grants import KeyGranter, run_standby
 from gateway.keys.keyring import Keyring
-from gateway.keys.recoveries import complete_recoveries
-from gateway.keys.resealing import KeyResealer
+from gateway.keys.resealing import KeyResealer, complete_recoveries
 from gateway.keys.rotation import KeyRotator
 from gateway.keys.service_keys import ServiceKeys, UpdateWallet
-from gateway.keys.standby import run_standby
 from gateway.keys.vault import GATEWAY_FOLDER, Vault, open_vault
 from gateway.oidc.provider import OidcSettings
 from gateway.oidc.sessions import StaffSessions
 from gateway.records.deferred import DeferredAccesses
-from gateway.records.demo_wallets import DemoWallets
 from gateway.records.erasure import Eraser
 from gateway.records.index_status import EVENTS_FIRST_LIVE, FIRST_LIVE, IndexStatus
 from gateway.records.known_patients import KnownPatients
@@ -45,7 +42,7 @@ from gateway.records.reading import AuditedReader
 from gateway.records.record_index import RecordIndex
 from gateway.records.record_index_follower import LAG_S, RecordIndexUpdater
 from gateway.records.staff_names import STAFF_FILE, STAFF_NAMESPACE, ReaderIntroducer, StaffNames
-from gateway.records.writing import RecordWriter
+from gateway.records.writing import DemoWallets, RecordWriter
 from gateway.submitter import Submitter
 from limits.usage import Usage
 from node.backend import Backend, Busy
@@ -211,8 +208,8 @@ class Gateway:
         if self._webhook is not None:
             self._followers.append(Follower(backend, self.vault, [self._webhook], self.failures))
         async with asyncio.TaskGroup() as tasks:
-            released = partial(self._height, KeyGranter.name)
-            tasks.create_task(run_standby(backend, self.database, self._granter, released))
+            granted_height = partial(self._height, KeyGranter.name)
+            tasks.create_task(run_standby(backend, self.database, self._granter, granted_height))
             tasks.create_task(watch(backend, self.database))
             tasks.create_task(self.deferred.run())
             tasks.create_task(complete_recoveries(self.submitter))

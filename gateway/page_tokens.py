@@ -13,16 +13,16 @@ TOKEN_CHARACTERS_MAX: Final = 400
 _MAC_BYTES: Final = 32
 
 
-def seal_page(body: bytes, key: bytes, *about: bytes) -> str:
-    """Returns a pagination token that contains `body` and is bound to the context `about`."""
-    return urlsafe_b64encode(_mac(body, key, about) + body).decode().rstrip("=")
+def seal_page(body: bytes, key: bytes, *context: bytes) -> str:
+    """Returns a pagination token that contains `body` and is bound to the context `context`."""
+    return urlsafe_b64encode(_mac(body, key, context) + body).decode().rstrip("=")
 
 
-def open_page(token: str, key: bytes, *about: bytes) -> bytes | None:
-    """Returns the body of a token, or None if it was not created with this `key` and `about`."""
+def open_page(token: str, key: bytes, *context: bytes) -> bytes | None:
+    """Returns the body of a token, or None if it was not created with this `key` and `context`."""
     raw = _decode(token)
     mac, body = raw[:_MAC_BYTES], raw[_MAC_BYTES:]
-    return body if hmac.compare_digest(mac, _mac(body, key, about)) else None
+    return body if hmac.compare_digest(mac, _mac(body, key, context)) else None
 
 
 def _decode(token: str) -> bytes:
@@ -36,7 +36,7 @@ def _decode(token: str) -> bytes:
     return raw if urlsafe_b64encode(raw).decode().rstrip("=") == token else b""
 
 
-def _mac(body: bytes, key: bytes, about: tuple[bytes, ...]) -> bytes:
+def _mac(body: bytes, key: bytes, context: tuple[bytes, ...]) -> bytes:
     assert len(key) == KEY_BYTES
-    named = [len(each).to_bytes(4, "big") + each for each in about]
+    named = [len(each).to_bytes(4, "big") + each for each in context]
     return hmac.digest(key, b"".join((*named, body)), "sha256")

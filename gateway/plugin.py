@@ -35,26 +35,26 @@ class GatewayPlugin:
     peers. Requests use a separate pool, so that searches never delay key grants.
     """
 
-    def __init__(self, runs: Gateway | ErasureService, threads: int) -> None:
-        self.runs = runs
+    def __init__(self, service: Gateway | ErasureService, threads: int) -> None:
+        self.service = service
         self._requests, self._background = ThreadWorkers(threads), ThreadWorkers(threads + 1)
         self.extension: Extension | None = None
-        if isinstance(runs, Gateway):
-            self.extension = _served_by(self._requests, extension_of(runs))
+        if isinstance(service, Gateway):
+            self.extension = _with_workers(self._requests, extension_of(service))
 
     async def run(self) -> None:
         with using(self._background):
-            await self.runs.run()
+            await self.service.run()
 
     def close(self) -> None:
         """Waits for the plugin's threads to finish and closes its files."""
         self._requests.close()
         self._background.close()
-        self.runs.close()
+        self.service.close()
 
 
-def _served_by(workers: Workers, extension: Extension) -> Extension:
-    def moved(route: Route) -> Route:
+def _with_workers(workers: Workers, extension: Extension) -> Extension:
+    def wrap(route: Route) -> Route:
         async def respond(call: Call) -> web.StreamResponse:
             with using(workers):
                 return await route.respond(call)
@@ -65,7 +65,7 @@ def _served_by(workers: Workers, extension: Extension) -> Extension:
         with using(workers):
             return await extension.reindex()
 
-    return replace(extension, routes=tuple(map(moved, extension.routes)), reindex=reindex)
+    return replace(extension, routes=tuple(map(wrap, extension.routes)), reindex=reindex)
 
 
 def open_plugin(

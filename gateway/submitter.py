@@ -14,6 +14,7 @@ from client.crypto.sealing import Random
 from client.wallets.key_replacement import activate_pending_keys
 from client.wallets.wallet import Wallet
 from ledger import queries
+from ledger.actions import Action
 from ledger.authority import organization_of
 from ledger.ids import organization_owner
 from ledger.prepare import prepare
@@ -95,10 +96,8 @@ class Submitter:
         built = builder.sign(self.next_block_ms() + VALIDITY_MS)
         if built.left_out:
             _LOG.warning(
-                (
-                    "skipped %d key recipients because their encryption keys on the ledger are "
-                    "unusable"
-                ),
+                "skipped %d key recipients because their encryption keys on the ledger are "
+                "unusable",
                 len(built.left_out),
             )
         return built
@@ -106,6 +105,13 @@ class Submitter:
     async def commit(self, builder: TransactionBuilder, timeout_s: float = COMMIT_S) -> Committed:
         """Signs the transaction in `builder`, submits it and waits until it is committed."""
         return await self.send(await self.backend.in_thread(lambda: self.sign(builder)), timeout_s)
+
+    async def commit_actions(self, *actions: Action) -> Committed:
+        """Commits one transaction with `actions`, which must not need attachments."""
+        builder = self.builder()
+        for action in actions:
+            builder.add(action)
+        return await self.commit(builder)
 
     async def send(self, built: BuiltTransaction, timeout_s: float = COMMIT_S) -> Committed:
         """Submits a signed transaction and waits until it is committed. Safe to retry.

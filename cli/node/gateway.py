@@ -18,8 +18,7 @@ from client.files import read_bounded, write_atomically
 from gateway.backup import BACKUP_BYTES_MAX, back_up, restore_from
 from gateway.database import Database, DatabaseProblem
 from gateway.database.engines import open_database
-from gateway.keys.vault import GATEWAY_FOLDER
-from gateway.keys.vault_key import open_vault_key
+from gateway.keys.vault import GATEWAY_FOLDER, open_vault_key
 from ledger.schema.identity import LeaseDelegate, LeasedKind
 from node.operator.config import NodeConfig
 from node.operator.directory import Directory
@@ -108,7 +107,7 @@ def restore(file: Path, path: Path) -> None:
 @contextmanager
 def _database(directory: Directory, config: NodeConfig) -> Iterator[Database]:
     passphrase = directory.passphrase(config)
-    key = open_vault_key(directory.keys_path, passphrase, os.urandom, may_make=False)
+    key = open_vault_key(directory.keys_path, passphrase, os.urandom, create=False)
     url = None if config.gateway_database is None else config.gateway_database.whole
     try:
         with closing(open_database(directory.path / GATEWAY_FOLDER, key, url)) as database:

@@ -24,8 +24,7 @@ SEALS_BYTES_MAX: Final = 4 << 20
 
 
 class CategoryName(Record, frozen=True):
-    """Identifies a category key. `owner` and `author` are principal IDs or organization owner
-    IDs."""
+    """Identifies a category key. `owner` and `author` are principal or organization IDs."""
 
     owner: PrincipalId
     category: CategoryId
@@ -95,7 +94,7 @@ def seal_to_each(
     """
     seals: list[SealedKey] = []
     left_out: list[bytes] = []
-    refusal: InvalidMessage | None = None
+    error: InvalidMessage | None = None
     for each in recipients:
         if each.key is None:
             continue
@@ -103,11 +102,11 @@ def seal_to_each(
             sealed = seal(secret, each.key, info(each.id))
         except InvalidMessage as unusable:
             left_out.append(each.id)
-            refusal = unusable
+            error = unusable
         else:
             seals.append(SealedKey(each.id, each.key.suite, sealed))
     if not seals:
-        raise refusal or InvalidMessage("seals.count", "recipients", "no recipient has a key")
+        raise error or InvalidMessage("seals.count", "recipients", "no recipient has a key")
     return tuple(seals), tuple(left_out)
 
 
@@ -137,7 +136,7 @@ def open_category_key(
     Raises `NotARecipient`, `Tampered` if the matching seal cannot be decrypted, or `InvalidMessage`
     if the attachment is malformed.
     """
-    ours = _find(check_seals(SEALS.decode(seals)), keyring)
+    ours = matching_seals(check_seals(SEALS.decode(seals)).seals, keyring)
     if not ours:
         raise NotARecipient(
             "key.not_sealed_to_us",
@@ -166,13 +165,14 @@ def check_seals(seals: Seals) -> Seals:
     return seals
 
 
-def _find(
-    seals: Seals, keyring: Sequence[tuple[bytes, PrivateKey]]
+def matching_seals(
+    seals: Sequence[SealedKey], keyring: Sequence[tuple[bytes, PrivateKey]]
 ) -> list[tuple[SealedKey, PrivateKey]]:
+    """Pairs each seal addressed to `keyring` with every key, old or new, that may open it."""
     return [
         (sealed, key)
         for recipient, key in keyring
-        for sealed in seals.seals
+        for sealed in seals
         if (sealed.recipient, sealed.suite) == (recipient, key.suite)
     ]
 

@@ -125,15 +125,15 @@ def seal_content(
 
 
 def seal_stream(
-    pieces: Iterable[bytes], size: int, data_key: DataKey, key: CategoryKey, random: Random
+    parts: Iterable[bytes], size: int, data_key: DataKey, key: CategoryKey, random: Random
 ) -> Iterator[bytes]:
     """Encrypts `size` bytes of streamed content and yields the attachment, in bounded memory.
 
     `data_key` must be new, because reusing one would repeat the chunk nonces.
     """
     sealer = ContentSealer(size, data_key, key, random)
-    for piece in pieces:
-        yield sealer.update(piece)
+    for part in parts:
+        yield sealer.update(part)
     yield from sealer.finish()
 
 
@@ -155,10 +155,10 @@ class ContentSealer:
         self._buffer = bytearray(size.to_bytes(_LENGTH_BYTES, "big"))
         self._counter = 0
 
-    def update(self, piece: bytes) -> bytes:
+    def update(self, part: bytes) -> bytes:
         """Adds plaintext and returns the attachment bytes that are ready."""
-        self._seen += len(piece)
-        return self._sealed(piece)
+        self._seen += len(part)
+        return self._sealed(part)
 
     def finish(self) -> Iterator[bytes]:
         """Yields the rest of the attachment. Raises `InvalidMessage` if the size was wrong."""
@@ -229,9 +229,9 @@ class ContentOpener:
         self._length: int | None = None
         self._plain_bytes = 0
 
-    def update(self, piece: bytes) -> bytes:
+    def update(self, part: bytes) -> bytes:
         """Adds ciphertext and returns the plaintext that can be decrypted so far."""
-        self._buffer += piece
+        self._buffer += part
         if self._cipher is None:
             if len(self._buffer) < HEADER_BYTES:
                 return b""

@@ -30,10 +30,10 @@ class ProductKeys:
         Raises `NotARecipient` if the key has not been shared with this wallet.
         """
         if gtin not in self._found:
-            self._found[gtin] = await self._look(gtin)
+            self._found[gtin] = await self._fetch(gtin)
         return self._found[gtin]
 
-    async def _look(self, gtin: str) -> bytes | None:
+    async def _fetch(self, gtin: str) -> bytes | None:
         try:
             product = await self._api.get(endpoints.PRODUCT, gtin)
         except ApiError as error:
@@ -52,8 +52,7 @@ class ProductKeys:
         return {gtin: secret for gtin, secret in found.items() if secret is not None}
 
     async def readable(self, event: Event) -> dict[str, bytes | None]:
-        """Returns the key of each product in `event` with hidden serials, or None if
-        unavailable."""
+        """Returns the key of each product in `event` with hidden serials (None if unreadable)."""
         found: dict[str, bytes | None] = {}
         for gtin in serials_named(event):
             try:
@@ -65,9 +64,9 @@ class ProductKeys:
                     found[gtin] = secret
         return found
 
-    async def ledger_name(self, thing: Scanned) -> str:
+    async def ledger_name(self, scanned: Scanned) -> str:
         """Returns the on-chain name of a typed or scanned identifier. Raises `NotARecipient`."""
-        if not thing.shows_serial:
-            return thing.name
-        secret = await self.key(thing.identifier.gtin)
-        return thing.name if secret is None else hidden_name(thing.identifier, secret, "item")
+        if not scanned.shows_serial:
+            return scanned.name
+        secret = await self.key(scanned.identifier.gtin)
+        return scanned.name if secret is None else hidden_name(scanned.identifier, secret, "item")

@@ -20,6 +20,7 @@ from client.crypto.category import (
     SealedKey,
     Seals,
     check_seals,
+    matching_seals,
     seal_to_each,
 )
 from client.crypto.content import padded_size
@@ -63,13 +64,13 @@ _SEAL_CONTEXT: Final = Codec[_SealContext](_SealContext, name="seal_place", byte
 
 
 def seal_note(
-    words: str, chain_id: str, patient: bytes, recipients: Sequence[Recipient], random: Random
+    message: str, chain_id: str, patient: bytes, recipients: Sequence[Recipient], random: Random
 ) -> SealedAttachment:
-    """Encrypts the text `words` about `patient` for `recipients` and returns the attachment.
+    """Encrypts the text `message` about `patient` for `recipients` and returns the attachment.
 
     Raises `InvalidMessage` for an empty or oversized text, repeated recipients, or no usable key.
     """
-    raw = words.encode()
+    raw = message.encode()
     if not 1 <= len(raw) <= NOTE_BYTES_MAX:
         raise InvalidMessage("note.size", "note", f"expected 1 to {NOTE_BYTES_MAX} bytes")
     ordered = sorted(recipients, key=lambda each: each.id)
@@ -94,12 +95,7 @@ def open_note(
     """
     note = NOTE.decode(attachment)
     context = _NoteContext("medlock note", chain_id, patient)
-    ours = [
-        (sealed, key)
-        for recipient, key in keyring
-        for sealed in note.seals
-        if (sealed.recipient, sealed.suite) == (recipient, key.suite)
-    ]
+    ours = matching_seals(note.seals, keyring)
     if not ours:
         raise NotARecipient(
             "note.not_sealed_to_us",
@@ -111,7 +107,7 @@ def open_note(
             secret = open_sealed(sealed.sealed, key, _info(context, sealed.recipient))
             nonce, cipher = note.text[:_NONCE_BYTES], note.text[_NONCE_BYTES:]
             plain = AESGCM(secret).decrypt(nonce, cipher, _NOTE_CONTEXT.encode(context))
-            return _words(plain)
+            return _unpad(plain)
         except (Tampered, InvalidTag, ValueError):
             continue
     raise Tampered(
@@ -121,7 +117,7 @@ def open_note(
     )
 
 
-def _words(plain: bytes) -> str:
+def _unpad(plain: bytes) -> str:
     """Strips the padding from a decrypted note. Raises `ValueError` if it is invalid."""
     length = int.from_bytes(plain[:_LENGTH_BYTES], "big")
     raw = plain[_LENGTH_BYTES : _LENGTH_BYTES + length]

@@ -18,6 +18,7 @@ from client.crypto.category import (
     SealedAttachment,
     Seals,
     check_seals,
+    matching_seals,
     seal_to_each,
 )
 from client.crypto.sealing import PrivateKey, open_sealed
@@ -65,13 +66,7 @@ def open_product_key(
     Raises `NotARecipient`, `Tampered` if the matching seal cannot be decrypted, or `InvalidMessage`
     if the attachment is malformed.
     """
-    seals = check_seals(SEALS.decode(attachment)).seals
-    ours = [
-        (sealed, key)
-        for recipient, key in keyring
-        for sealed in seals
-        if (sealed.recipient, sealed.suite) == (recipient, key.suite)
-    ]
+    ours = matching_seals(check_seals(SEALS.decode(attachment)).seals, keyring)
     if not ours:
         raise not_shared(gtin)
     for sealed, key in ours:
@@ -107,14 +102,10 @@ def not_shared(gtin: str, manufacturer: str = "the manufacturer") -> NotARecipie
     """Returns the error for an organization that does not have the key of the product `gtin`."""
     return NotARecipient(
         "product.key_not_shared",
-        (
-            f"the serial numbers of product {gtin} are hidden, and its key is not sealed to this "
-            "wallet"
-        ),
-        (
-            f"ask {manufacturer} to run medlock supply product share {gtin} MEMBER; if your "
-            "organization already has the key, use its service wallet"
-        ),
+        f"the serial numbers of product {gtin} are hidden, and its key is not sealed to this "
+        "wallet",
+        f"ask {manufacturer} to run medlock supply product share {gtin} MEMBER; if your "
+        "organization already has the key, use its service wallet",
     )
 
 

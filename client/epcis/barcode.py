@@ -49,7 +49,7 @@ _KEYS: Final = (
     ("417",),
 )
 """GS1 keys with their qualifiers, in order of preference: items before locations and parties."""
-_BESIDE: Final = ("10", "17", "7003")
+_LOT_AND_EXPIRY: Final = ("10", "17", "7003")
 """Application identifiers for an item's lot and expiry, which are validated along with its key."""
 
 _Elements = list[tuple[str, str, int]]
@@ -71,7 +71,7 @@ class ElementString:
 
 
 @dataclass(frozen=True, slots=True)
-class Joined:
+class ValueSplit:
     """One way to split a value that ran into the following elements because a separator was
     missing: the `value` itself, and the lot and expiry that followed it."""
 
@@ -96,7 +96,7 @@ def read_barcode(text: str, this_year: int) -> ElementString:
     if key is None:
         raise InvalidMessage("barcode.no_key", "", "the barcode does not identify an item")
     for ai, value, offset in found:
-        if ai in {*key, *_BESIDE}:
+        if ai in {*key, *_LOT_AND_EXPIRY}:
             _check(ai, value, values[ai], f"({ai}) at {offset}")
     expiry = _expiry(found, this_year)
     return ElementString(
@@ -113,14 +113,12 @@ def _check(ai: str, value: str, first: str, where: str) -> None:
         raise InvalidMessage(
             "barcode.no_separator",
             where,
-            (
-                f"more than {SERIAL_CHARS_MAX} characters, so the separator (FNC1) after it is "
-                "missing; check the scanner's settings"
-            ),
+            f"more than {SERIAL_CHARS_MAX} characters, so the separator (FNC1) after it is "
+            "missing; check the scanner's settings",
         )
 
 
-def joined(value: str, this_year: int) -> Iterator[Joined]:
+def possible_splits(value: str, this_year: int) -> Iterator[ValueSplit]:
     """Yields each way that a lot or serial number could have run into a following lot or expiry
     date. The caller needs another source to tell which one, if any, is right."""
     for end in range(1, len(value)):
@@ -131,7 +129,7 @@ def joined(value: str, this_year: int) -> Iterator[Joined]:
             continue
         lot = next((text for ai, text, _ in found if ai == "10"), "")
         if all(text for _, text, _ in found) and (lot or expiry):
-            yield Joined(value[:end], lot, expiry)
+            yield ValueSplit(value[:end], lot, expiry)
 
 
 def read_date(digits: str, this_year: int, where: str = "") -> date:
@@ -192,8 +190,7 @@ def _raw(text: str) -> _Elements:
 
 
 def _bracketed(text: str) -> _Elements:
-    """Parses the human-readable form. Values may contain parentheses, so only known AIs split
-    it."""
+    """Parses the human-readable form. Values may have parentheses, so only known AIs split it."""
     marks = [mark for mark in _BRACKETED.finditer(text) if str(_known(mark[1])) == mark[0]]
     if not marks or marks[0].start():
         raise InvalidMessage("barcode.unknown_ai", "at 0", "unknown application identifier")

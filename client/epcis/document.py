@@ -16,7 +16,7 @@ from typing import Final
 from chain.errors import InvalidMessage
 from client import fhir_json
 from client.epcis.events import Event, EventType
-from client.epcis.faults import Fault, Faults, InvalidDocument, as_pointer, below
+from client.epcis.faults import Fault, Faults, InvalidDocument, as_pointer, child_pointer
 from client.epcis.reader import FieldReader
 from client.epcis.validation import FIELDS, read_event
 from client.epcis.vocabulary import CBV_WEB, GS1_WEB_20, MEASUREMENT_TYPES
@@ -66,7 +66,7 @@ _GS1_PREFIXES: Final[Mapping[str, str]] = MappingProxyType(
 )
 """The prefixes declared by GS1's context. Later contexts override earlier ones, including this."""
 
-_SPELLINGS: Final[Mapping[str, frozenset[str]]] = MappingProxyType(
+_ALLOWED_IRIS: Final[Mapping[str, frozenset[str]]] = MappingProxyType(
     {
         "epcis": frozenset({_GS1_PREFIXES["epcis"]}),
         "cbv": frozenset({CBV_WEB}),
@@ -108,7 +108,7 @@ def parse_document(raw: bytes) -> Document:
         document = Document((), 0)
     elif found.get("type") in [kind.value for kind in EventType]:
         context = _read_context(faults, found, "", _NO_CONTEXT)
-        _demand_gs1(faults, context)
+        _require_gs1(faults, context)
         event = read_event(faults, found, "", context.prefixes, context.listed)
         document = Document((event,) if event else (), 0)
     else:
@@ -123,19 +123,19 @@ def _parse_json(raw: bytes) -> Value:
         raise InvalidDocument((Fault("json.too_large", "", cause),))
     try:
         return fhir_json.parse(raw)
-    except InvalidMessage as refusal:
-        fault = Fault(refusal.code, as_pointer(refusal.field), refusal.cause)
+    except InvalidMessage as error:
+        fault = Fault(error.code, as_pointer(error.field), error.cause)
     raise InvalidDocument((fault,))
 
 
 def _document(faults: Faults, found: dict[str, Value]) -> Document:
     context = _read_context(faults, found, "", _NO_CONTEXT)
-    _demand_gs1(faults, context)
+    _require_gs1(faults, context)
     reader = FieldReader(faults, context.prefixes)
     reader.known_fields(found, "", _DOCUMENT_FIELDS, extensible=True)
-    answers = found.get("type") == _QUERY_DOCUMENT
+    is_query_document = found.get("type") == _QUERY_DOCUMENT
     reader.require(found, "", "type", "epcisBody")
-    if not answers:
+    if not is_query_document:
         reader.require(found, "", "schemaVersion", "creationDate")
     if found.get("type", _DOCUMENT) not in {_DOCUMENT, _QUERY_DOCUMENT}:
         cause = f"expected {_DOCUMENT}, {_QUERY_DOCUMENT} or an event type"
@@ -150,7 +150,7 @@ def _document(faults: Faults, found: dict[str, Value]) -> Document:
     created_ms = (
         reader.time(found["creationDate"], "/creationDate") if "creationDate" in found else 0
     )
-    listed = _found(reader, found) if answers else _listed(reader, found)
+    listed = _found(reader, found) if is_query_document else _listed(reader, found)
     return Document(_events(faults, listed, context), created_ms)
 
 
@@ -197,7 +197,7 @@ def _events(faults: Faults, listed: list[tuple[Value, str]], outer: _Context) ->
     return tuple(event for event in events if event)
 
 
-def _demand_gs1(faults: Faults, context: _Context) -> None:
+def _require_gs1(faults: Faults, context: _Context) -> None:
     if not context.has_gs1:
         faults.add("epcis.context", "/@context", "the GS1 EPCIS context is required")
 
@@ -231,7 +231,7 @@ def _declare(faults: Faults, context: dict[str, Value], at: str, prefixes: dict[
     for name, value in context.items():
         if name.startswith("@"):
             continue
-        here = below(at, name)
+        here = child_pointer(at, name)
         address = value.get("@id") if isinstance(value, dict) else value
         if address is None and ":" in name:
             # The name is itself a full or compact IRI (JSON-LD 1.1, section 9.3).
@@ -239,7 +239,7 @@ def _declare(faults: Faults, context: dict[str, Value], at: str, prefixes: dict[
         if not isinstance(address, str) or not address:
             faults.add("epcis.context", here, "a term must map to an IRI")
             continue
-        if name in _STANDARD_TERMS or address not in _SPELLINGS.get(name, (address,)):
+        if name in _STANDARD_TERMS or address not in _ALLOWED_IRIS.get(name, (address,)):
             faults.add("epcis.context", here, "a standard term cannot be redefined")
             continue
         prefixes[name] = address

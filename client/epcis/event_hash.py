@@ -142,7 +142,7 @@ class _PreHash:
                 ("quantityList", "childQuantityList", "inputQuantityList", "outputQuantityList"),
                 lambda value: self._sorted("quantityElement", value, self._quantity),
             ),
-            **dict.fromkeys(("readPoint", "bizLocation"), self._spot),
+            **dict.fromkeys(("readPoint", "bizLocation"), self._location),
             "persistentDisposition": self._persistent,
             "bizTransactionList": lambda value: self._sorted(
                 "", value, lambda item: self._typed(item, "bizTransaction", BIZ_TRANSACTION_TYPES)
@@ -160,17 +160,17 @@ class _PreHash:
         }
 
     def event(self, event: Event) -> str:
-        pieces = [f"eventType={event.type.value}"]
+        parts = [f"eventType={event.type.value}"]
         for name in _ORDER:
             if name not in event.raw:
                 continue
             value = event.raw[name]
             if name in self._writers:
                 inner = self._writers[name](value)
-                pieces.append(name + inner if inner else "")
+                parts.append(name + inner if inner else "")
             else:
-                pieces.append(self._field(name, value))
-        return "".join(pieces) + self._extensions(event.raw, FIELDS[event.type])
+                parts.append(self._field(name, value))
+        return "".join(parts) + self._extensions(event.raw, FIELDS[event.type])
 
     def _field(self, name: str, value: Value) -> str:
         if name in _WORDS:
@@ -226,7 +226,7 @@ class _PreHash:
             for name in ("set", "unset")
         )
 
-    def _spot(self, value: Value) -> str:
+    def _location(self, value: Value) -> str:
         found = _object(value)
         return f"id={self._identifier(found['id'])}{self._extensions(found, ('id',))}"
 
@@ -248,10 +248,10 @@ class _PreHash:
 
     def _extensions(self, found: _Object, known: tuple[str, ...] | frozenset[str]) -> str:
         written = [
-            piece
+            part
             for name, value in found.items()
             if name not in known
-            for piece in self._extension(self._name(name), value)
+            for part in self._extension(self._name(name), value)
         ]
         return "".join(sorted(written))
 
@@ -261,7 +261,7 @@ class _PreHash:
             case dict():
                 return [name + self._extensions(value, ())]
             case list():
-                return [piece for item in value for piece in self._extension(name, item)]
+                return [part for item in value for part in self._extension(name, item)]
             case _:
                 return [f"{name}={_link(_text(value))}"]
 
@@ -299,8 +299,8 @@ def _number(text: str) -> str:
 
 
 def _utc(text: str) -> str:
-    moment = _EPOCH + timedelta(milliseconds=epoch_ms(text) or 0)
-    return moment.replace(tzinfo=None).isoformat(timespec="milliseconds") + "Z"
+    timestamp = _EPOCH + timedelta(milliseconds=epoch_ms(text) or 0)
+    return timestamp.replace(tzinfo=None).isoformat(timespec="milliseconds") + "Z"
 
 
 def _link(text: str) -> str:

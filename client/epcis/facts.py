@@ -47,12 +47,12 @@ NO_KEYS: Final[Mapping[str, bytes]] = MappingProxyType({})
 _ITEM_CHARS_MAX: Final = 160
 _LOT_CHARS_MAX: Final = 20
 _MANTISSA_MAX: Final = 10**15
-_ONCE: Final = Amount(1, 0, "")
+_ONE: Final = Amount(1, 0, "")
 _TAG_BYTES: Final = 16
 _DAY_MS: Final = 86_400_000
 _EPOCH_DAY: Final = date(1970, 1, 1).toordinal()
 _MILLI_CELSIUS: Final = range(-273_150, 10_000_001)
-_PIECES: Final = frozenset({"C62", "EA", "H87"})
+_COUNT_UNITS: Final = frozenset({"C62", "EA", "H87"})
 """Recommendation 20 units that count pieces, which is the same as having no unit."""
 
 _OWN_STEPS: Final = frozenset({"administering"})
@@ -90,17 +90,17 @@ def capture_of(
     something, such as an oversized name or amount, a class without a quantity, an expiry without a
     lot, two receivers, or a temperature without a unit. Other events just omit those parts.
     """
-    names, quantities = _things(event)
+    names, quantities = _items(event)
     devices = tuple(each for each in names if _is_device(event, each))
     items = [each for each in names if each not in devices]
 
-    def expressed(read: Callable[[], T], otherwise: T) -> T:
+    def or_default(read: Callable[[], T], default: T) -> T:
         try:
             return read()
         except InvalidMessage:
             if binding:
                 raise
-            return otherwise
+            return default
 
     return SupplyCapture(
         event=named,
@@ -108,20 +108,20 @@ def capture_of(
         kind=_KINDS[event.type],
         action=event.action.value if event.action else None,
         step=step_of(event.biz_step),
-        disposition=_own_word(event.disposition, DISPOSITIONS.words, _OWN_DISPOSITIONS) or None,
+        disposition=_known_term(event.disposition, DISPOSITIONS.words, _OWN_DISPOSITIONS) or None,
         conditions=_conditions(event),
         binding=binding,
-        event_time_ms=_moment(event.event_time_ms, "event_time_ms"),
-        items=expressed(lambda: _groups(items, hidden, "items"), ()),
+        event_time_ms=_timestamp(event.event_time_ms, "event_time_ms"),
+        items=or_default(lambda: _groups(items, hidden, "items"), ()),
         quantities=_amounts(quantities, "quantities", binding=binding),
-        parent=expressed(lambda: _parent(event, hidden), None),
-        outputs=expressed(lambda: _groups(event.outputs, hidden, "outputs"), ()),
+        parent=or_default(lambda: _parent(event, hidden), None),
+        outputs=or_default(lambda: _groups(event.outputs, hidden, "outputs"), ()),
         output_quantities=_amounts(event.output_quantities, "output_quantities", binding=binding),
         transformation=_digest(event.transformation_id),
-        lot=expressed(lambda: _lot(event), None),
-        receiver=expressed(lambda: _receiver(event, parties), None),
-        devices=expressed(lambda: _devices(devices), ()),
-        readings=expressed(lambda: _readings(event), ()),
+        lot=or_default(lambda: _lot(event), None),
+        receiver=or_default(lambda: _receiver(event, parties), None),
+        devices=or_default(lambda: _devices(devices), ()),
+        readings=or_default(lambda: _readings(event), ()),
         tag=tag,
         content=content,
     )
@@ -140,7 +140,7 @@ def parties_named(event: Event) -> tuple[str, ...]:
 
 def products_named(event: Event) -> tuple[str, ...]:
     """Returns the distinct GTINs in `event`, sorted."""
-    names, quantities = _things(event)
+    names, quantities = _items(event)
     parents = [event.parent] if event.parent else []
     named = [*names, *event.outputs, *parents]
     named += [each.epc_class for each in (*quantities, *event.output_quantities)]
@@ -150,13 +150,13 @@ def products_named(event: Event) -> tuple[str, ...]:
 def serials_named(event: Event) -> tuple[str, ...]:
     """Returns the sorted GTINs of the items that `event` identifies by serial number."""
     parents = [event.parent] if event.parent else []
-    named = [*_things(event).names, *event.outputs, *parents]
+    named = [*_items(event).names, *event.outputs, *parents]
     return tuple(sorted({each.gtin for each in named if each.gtin and each.serial}))
 
 
 def step_of(biz_step: str) -> str:
     """Returns the ledger's name for a normalized business step, or `other` if it has none."""
-    return _own_word(biz_step, BIZ_STEPS.words, _OWN_STEPS) or "other"
+    return _known_term(biz_step, BIZ_STEPS.words, _OWN_STEPS) or "other"
 
 
 def hidden_serial(key: bytes, gtin: str, serial: str) -> str:
@@ -181,20 +181,20 @@ def day_after_ms(day: date) -> int:
     return (day.toordinal() - _EPOCH_DAY + 1) * _DAY_MS
 
 
-class _Things(NamedTuple):
+class _Items(NamedTuple):
     names: tuple[Identifier, ...]
     quantities: tuple[Quantity, ...]
 
 
-def _things(event: Event) -> _Things:
+def _items(event: Event) -> _Items:
     """Returns the main individual items and quantities of an event, depending on its type."""
     match event.type:
         case EventType.OBJECT | EventType.TRANSACTION:
-            return _Things(event.epcs, event.quantities)
+            return _Items(event.epcs, event.quantities)
         case EventType.AGGREGATION | EventType.ASSOCIATION:
-            return _Things(event.children, event.child_quantities)
+            return _Items(event.children, event.child_quantities)
         case EventType.TRANSFORMATION:
-            return _Things(event.inputs, event.input_quantities)
+            return _Items(event.inputs, event.input_quantities)
 
 
 def _is_device(event: Event, identifier: Identifier) -> bool:
@@ -203,7 +203,7 @@ def _is_device(event: Event, identifier: Identifier) -> bool:
 
 
 def _devices(identifiers: Sequence[Identifier]) -> tuple[bytes, ...]:
-    _limit(identifiers, DEVICES_MAX, "devices")
+    _check_count(identifiers, DEVICES_MAX, "devices")
     return tuple(sorted({_device(each, "devices") for each in identifiers}))
 
 
@@ -219,7 +219,7 @@ def declaration_key(event: Event, named: bytes) -> bytes | None:
     return sha256(named + canonical(event.raw["errorDeclaration"])).digest()
 
 
-def _own_word(text: str, words: Collection[str], own: Collection[str]) -> str:
+def _known_term(text: str, words: Collection[str], own: Collection[str]) -> str:
     """Returns the CBV or ledger term that `text` denotes, or an empty string."""
     last = text.replace("#", "/").replace(":", "/").rpartition("/")[2]
     return text if text in words else last if last in own and last != text else ""
@@ -233,7 +233,7 @@ def _conditions(event: Event) -> tuple[str, ...]:
     return tuple(sorted(found))
 
 
-def _moment(milliseconds: int, field: str) -> int:
+def _timestamp(milliseconds: int, field: str) -> int:
     if milliseconds < 0:
         raise InvalidMessage("facts.time", field, "times before 1970 are not supported")
     return milliseconds
@@ -247,11 +247,11 @@ def _printable(text: str, chars_max: int, field: str) -> str:
     return text
 
 
-def _limit(listed: Sequence[object], most: int, field: str, what: str = "") -> None:
-    if len(listed) > most:
+def _check_count(listed: Sequence[object], maximum: int, field: str, what: str = "") -> None:
+    if len(listed) > maximum:
         named = what or field.replace("_", " ")
         raise InvalidMessage(
-            "facts.too_many", field, f"at most {most:,} {named} are allowed in one event"
+            "facts.too_many", field, f"at most {maximum:,} {named} are allowed in one event"
         )
 
 
@@ -270,13 +270,13 @@ def _groups(
     identifiers: Sequence[Identifier], hidden: Mapping[str, bytes], field: str
 ) -> tuple[ItemGroup, ...]:
     """Groups items by the prefix before their last slash. Slashes inside values are escaped."""
-    _limit(identifiers, NAMES_MAX, field, "individual items")
+    _check_count(identifiers, NAMES_MAX, field, "individual items")
     found = dict[str, set[str]]()
     for identifier in identifiers:
         name = _name(identifier, hidden, field)
         stem, _, last = ("", "", name) if identifier.kind is Kind.URI else name.rpartition("/")
         found.setdefault(stem, set()).add(last)
-    _limit(list(found), GROUPS_MAX, field, "products with serial numbers")
+    _check_count(list(found), GROUPS_MAX, field, "products with serial numbers")
     return tuple(ItemGroup(stem, tuple(sorted(names))) for stem, names in sorted(found.items()))
 
 
@@ -290,19 +290,19 @@ def _amounts(
         try:
             item_class = _printable(quantity.epc_class.text, _ITEM_CHARS_MAX, field)
             found[item_class] = _sum(found.get(item_class), quantity, field)
-        except InvalidMessage as refusal:
+        except InvalidMessage as error:
             if binding:
                 raise
-            if refusal.code != "facts.name":
-                found.setdefault(quantity.epc_class.text, _ONCE)
+            if error.code != "facts.name":
+                found.setdefault(quantity.epc_class.text, _ONE)
     if not binding:
         found = dict(list(found.items())[:QUANTITIES_MAX])
-    _limit(list(found), QUANTITIES_MAX, field)
+    _check_count(list(found), QUANTITIES_MAX, field)
     return tuple(ClassQuantity(*each) for each in sorted(found.items()))
 
 
 def _sum(before: Amount | None, quantity: Quantity, field: str) -> Amount:
-    unit = "" if quantity.uom in _PIECES else quantity.uom
+    unit = "" if quantity.uom in _COUNT_UNITS else quantity.uom
     if before is not None and before.unit != unit:
         raise InvalidMessage("facts.units", field, "a class appears with two different units")
     count = _millionths(quantity.quantity, unit, field)
@@ -327,11 +327,11 @@ def _millionths(quantity: Decimal | None, unit: str, field: str) -> int:
 
 def _lot(event: Event) -> LotFacts | None:
     """Returns the lot of newly created items, from their master data or their identifiers."""
-    comes_to_be = event.action is Action.ADD and event.type is EventType.OBJECT
-    if not comes_to_be and event.type is not EventType.TRANSFORMATION:
+    is_created = event.action is Action.ADD and event.type is EventType.OBJECT
+    if not is_created and event.type is not EventType.TRANSFORMATION:
         return None
-    things = event.outputs if event.type is EventType.TRANSFORMATION else event.epcs
-    lots = {each.lot for each in things if each.lot} | {event.lot_number} - {""}
+    identifiers = event.outputs if event.type is EventType.TRANSFORMATION else event.epcs
+    lots = {each.lot for each in identifiers if each.lot} | {event.lot_number} - {""}
     if len(lots) > 1:
         raise InvalidMessage("facts.lot", "lot", "an event can create only one lot")
     if not lots:
@@ -341,7 +341,7 @@ def _lot(event: Event) -> LotFacts | None:
     lot = _printable(quote(lots.pop(), safe=""), _LOT_CHARS_MAX, "lot.lot")
     if event.item_expiration is None:
         return LotFacts(lot, None)
-    return LotFacts(lot, _moment(day_after_ms(event.item_expiration), "lot.expires_ms"))
+    return LotFacts(lot, _timestamp(day_after_ms(event.item_expiration), "lot.expires_ms"))
 
 
 def _receiver(event: Event, parties: Mapping[str, str]) -> str | None:
@@ -362,7 +362,7 @@ def _receiver(event: Event, parties: Mapping[str, str]) -> str | None:
 def _readings(event: Event) -> tuple[Reading, ...]:
     """Returns the temperature readings in time order, merging those that have no device."""
     found: list[Reading] = []
-    read_off: list[Reading] = []
+    manual: list[Reading] = []
     for report in event.sensor_reports:
         if report.type != "Temperature":
             continue
@@ -373,14 +373,14 @@ def _readings(event: Event) -> tuple[Reading, ...]:
                 raise
             continue
         if reading is not None:
-            (read_off if reading.device is None else found).append(reading)
-    if read_off:
-        found.append(_together(read_off))
-    _limit(found, READINGS_MAX, "readings")
+            (manual if reading.device is None else found).append(reading)
+    if manual:
+        found.append(_merge_readings(manual))
+    _check_count(found, READINGS_MAX, "readings")
     return tuple(sorted(found, key=lambda each: (each.from_ms, each.to_ms, each.device or b"")))
 
 
-def _together(readings: Sequence[Reading]) -> Reading:
+def _merge_readings(readings: Sequence[Reading]) -> Reading:
     return Reading(
         device=None,
         from_ms=min(each.from_ms for each in readings),
@@ -391,30 +391,29 @@ def _together(readings: Sequence[Reading]) -> Reading:
 
 
 def _reading(report: SensorReport, event_time_ms: int) -> Reading | None:
-    said = [
+    values = [
         each
         for each in (report.value, report.minimum, report.maximum, report.mean)
         if each is not None
     ]
-    if not said:
+    if not values:
         return None
-    low, high = _milli_celsius(min(said), report.uom), _milli_celsius(max(said), report.uom)
+    low, high = _milli_celsius(min(values), report.uom), _milli_celsius(max(values), report.uom)
     return Reading(
         device=None if report.device is None else _device(report.device, "readings"),
-        from_ms=_moment(_first(report.from_ms, event_time_ms), "readings"),
-        to_ms=_moment(_first(report.until_ms, event_time_ms), "readings"),
-        min_mc=_within(low.numerator // low.denominator),
-        max_mc=_within(-(-high.numerator // high.denominator)),
+        from_ms=_timestamp(_time_or(report.from_ms, event_time_ms), "readings"),
+        to_ms=_timestamp(_time_or(report.until_ms, event_time_ms), "readings"),
+        min_mc=_check_temperature(low.numerator // low.denominator),
+        max_mc=_check_temperature(-(-high.numerator // high.denominator)),
     )
 
 
-def _first(milliseconds: int | None, otherwise: int) -> int:
-    return otherwise if milliseconds is None else milliseconds
+def _time_or(milliseconds: int | None, default: int) -> int:
+    return default if milliseconds is None else milliseconds
 
 
 def _milli_celsius(value: Decimal, uom: str) -> Fraction:
-    """Converts a temperature exactly. Callers round outward, so that an excursion is never
-    hidden."""
+    """Converts a temperature exactly. Callers round outward, so no excursion is hidden."""
     degrees = Fraction(value)
     match uom:
         case "CEL":
@@ -429,7 +428,7 @@ def _milli_celsius(value: Decimal, uom: str) -> Fraction:
             )
 
 
-def _within(milli_celsius: int) -> int:
+def _check_temperature(milli_celsius: int) -> int:
     if milli_celsius not in _MILLI_CELSIUS:
         raise InvalidMessage("facts.temperature", "readings", "the temperature is out of range")
     return milli_celsius

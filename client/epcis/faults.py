@@ -25,8 +25,7 @@ class Fault:
 
 
 class InvalidDocument(InvalidMessage):
-    """An invalid document with up to `FAULTS_MAX` errors. The inherited fields describe the
-    first."""
+    """An invalid document with up to `FAULTS_MAX` errors. `code` and `field` are the first's."""
 
     def __init__(self, faults: tuple[Fault, ...]) -> None:
         super().__init__(faults[0].code, faults[0].pointer, faults[0].cause)
@@ -43,16 +42,16 @@ class Faults:
         if len(self._found) < FAULTS_MAX:
             self._found.append(Fault(code, pointer, cause))
 
-    def take(self, refusal: InvalidMessage) -> None:
+    def take(self, error: InvalidMessage) -> None:
         """Adds an `InvalidMessage` as a validation error, using its field as the pointer."""
-        self.add(refusal.code, refusal.field, refusal.cause)
+        self.add(error.code, error.field, error.cause)
 
     def raise_if_any(self) -> None:
         if self._found:
             raise InvalidDocument(tuple(self._found))
 
 
-def below(pointer: str, name: str) -> str:
+def child_pointer(pointer: str, name: str) -> str:
     """Returns the JSON pointer to the member `name`, replacing an unusual name with `?`."""
     return f"{pointer}/{name if _PLAIN_NAME.match(name) else '?'}"
 

@@ -55,7 +55,7 @@ class Kind(StrEnum):
 
 
 _GTIN_KINDS: Final = (Kind.SGTIN, Kind.LGTIN, Kind.GTIN, Kind.UPUI)
-_SERIALISED: Final = (Kind.UPUI, Kind.ITIP, Kind.GRAI, Kind.GDTI, Kind.GCN, Kind.CPI)
+_SERIALIZED: Final = (Kind.UPUI, Kind.ITIP, Kind.GRAI, Kind.GDTI, Kind.GCN, Kind.CPI)
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,13 +90,12 @@ class Identifier:
         """Whether this identifies a class of items (a product or lot) instead of a single item."""
         if self.kind in (Kind.GTIN, Kind.LGTIN):
             return True
-        return self.kind in _SERIALISED and not self.serial
+        return self.kind in _SERIALIZED and not self.serial
 
 
 @dataclass(frozen=True, slots=True)
 class _Rule:
-    """The format of a GS1 key: `digits` including a check digit, then up to `tail_max` of
-    `tail`."""
+    """A GS1 key format: `digits` including a check digit, then up to `tail_max` of `tail`."""
 
     kind: Kind
     digits: int

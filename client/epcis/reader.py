@@ -11,7 +11,7 @@ from decimal import Decimal, InvalidOperation
 from typing import Final, TypeVar
 
 from chain.errors import InvalidMessage
-from client.epcis.faults import Faults, below
+from client.epcis.faults import Faults, child_pointer
 from client.epcis.identifiers import URI_CHARS_MAX, is_uri, parse_identifier
 from client.epcis.keys import Identifier
 from client.epcis.vocabulary import Vocabulary
@@ -156,7 +156,7 @@ class FieldReader:
         for name in found:
             if name in known:
                 continue
-            here = below(at, name)
+            here = child_pointer(at, name)
             if not extensible or ":" not in name:
                 self.faults.add("epcis.unknown_field", here, "this field is not allowed here")
             elif name.split(":", 1)[0] not in (_IRI_SCHEMES | self.prefixes.keys()):
@@ -167,8 +167,8 @@ class FieldReader:
     def _attempt(self, read: Callable[[], _T]) -> _T | None:
         try:
             return read()
-        except InvalidMessage as refusal:
-            self.faults.take(refusal)
+        except InvalidMessage as error:
+            self.faults.take(error)
             return None
 
 
@@ -193,10 +193,10 @@ def epoch_ms(text: str) -> int | None:
     if match is None:
         return None
     try:
-        moment = datetime.fromisoformat(match[1]).replace(tzinfo=UTC)
+        timestamp = datetime.fromisoformat(match[1]).replace(tzinfo=UTC)
     except ValueError:
         return None
-    seconds = (moment - _EPOCH) // timedelta(seconds=1)
+    seconds = (timestamp - _EPOCH) // timedelta(seconds=1)
     if match[3]:
         hours, minutes = match[4].split(":")
         offset = 60 * (60 * int(hours) + int(minutes))

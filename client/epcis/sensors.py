@@ -21,15 +21,7 @@ _REPORT_URIS: Final = (
     "coordinateReferenceSystem",
     "uriValue",
 )
-_DECIMALS: Final = (
-    "value",
-    "minValue",
-    "maxValue",
-    "meanValue",
-    "sDev",
-    "percRank",
-    "percValue",
-)
+_DECIMALS: Final = ("value", "minValue", "maxValue", "meanValue", "sDev", "percRank", "percValue")
 METADATA_FIELDS: Final = ("time", "startTime", "endTime", "deviceID", *_METADATA_URIS)
 REPORT_FIELDS: Final = (
     "type",
@@ -46,7 +38,7 @@ REPORT_FIELDS: Final = (
 )
 _HEXADECIMAL: Final = frozenset("0123456789abcdefABCDEF")
 
-_Moments = tuple[int | None, int | None]
+_Interval = tuple[int | None, int | None]
 
 
 def read_sensor_elements(reader: FieldReader, value: Value, at: str) -> tuple[SensorReport, ...]:
@@ -56,12 +48,12 @@ def read_sensor_elements(reader: FieldReader, value: Value, at: str) -> tuple[Se
         element = reader.object(item, here)
         reader.known_fields(element, here, ("sensorMetadata", "sensorReport"), extensible=True)
         reader.require(element, here, "sensorReport")
-        device, moments = _metadata(reader, element.get("sensorMetadata", {}), here)
+        device, interval = _metadata(reader, element.get("sensorMetadata", {}), here)
         listed = element.get("sensorReport", [])
         if listed == [] and "sensorReport" in element:
             reader.faults.add("epcis.empty", f"{here}/sensorReport", "expected at least one report")
         reports += (
-            _report(reader, report, place, device, moments)
+            _report(reader, report, place, device, interval)
             for report, place in reader.items(listed, f"{here}/sensorReport", SENSOR_REPORTS_MAX)
         )
     return tuple(reports)
@@ -69,25 +61,25 @@ def read_sensor_elements(reader: FieldReader, value: Value, at: str) -> tuple[Se
 
 def _metadata(
     reader: FieldReader, value: Value, element: str
-) -> tuple[Identifier | None, _Moments]:
+) -> tuple[Identifier | None, _Interval]:
     at = f"{element}/sensorMetadata"
     found = reader.object(value, at)
     reader.known_fields(found, at, METADATA_FIELDS, extensible=True)
     for name in _METADATA_URIS:
         if name in found:
             reader.uri(found[name], f"{at}/{name}")
-    moment, start, end = (
+    timestamp, start, end = (
         reader.time(found[name], f"{at}/{name}") if name in found else None
         for name in ("time", "startTime", "endTime")
     )
     if start is not None and end is not None and start > end:
         reader.faults.add("epcis.time_order", f"{at}/endTime", "endTime is before startTime")
-    return _device(reader, found, at), _span(moment, start, end)
+    return _device(reader, found, at), _span(timestamp, start, end)
 
 
-def _span(moment: int | None, start: int | None, end: int | None) -> _Moments:
-    first = moment if start is None else start
-    last = moment if end is None else end
+def _span(timestamp: int | None, start: int | None, end: int | None) -> _Interval:
+    first = timestamp if start is None else start
+    last = timestamp if end is None else end
     return (last if first is None else first), (first if last is None else last)
 
 
@@ -96,7 +88,7 @@ def _device(reader: FieldReader, found: dict[str, Value], at: str) -> Identifier
 
 
 def _report(
-    reader: FieldReader, value: Value, at: str, device: Identifier | None, moments: _Moments
+    reader: FieldReader, value: Value, at: str, device: Identifier | None, interval: _Interval
 ) -> SensorReport:
     found = reader.object(value, at)
     reader.known_fields(found, at, REPORT_FIELDS, extensible=True)
@@ -116,13 +108,13 @@ def _report(
     _plain_values(reader, found, at)
     if "time" in found:
         time = reader.time(found["time"], f"{at}/time")
-        moments = (time, time)
+        interval = (time, time)
     return SensorReport(
         type=words["type"],
         exception=words["exception"],
         device=_device(reader, found, at) or device,
-        from_ms=moments[0],
-        until_ms=moments[1],
+        from_ms=interval[0],
+        until_ms=interval[1],
         value=numbers.get("value"),
         minimum=numbers.get("minValue"),
         maximum=numbers.get("maxValue"),

@@ -12,13 +12,7 @@ from types import MappingProxyType
 from typing import Final
 
 from chain.errors import InvalidMessage
-from client.epcis.keys import (
-    COMPANY_PREFIX_DIGITS,
-    Identifier,
-    Kind,
-    check_digit,
-    from_elements,
-)
+from client.epcis.keys import COMPANY_PREFIX_DIGITS, Identifier, Kind, check_digit, from_elements
 
 PREFIX: Final = "urn:epc:"
 
@@ -28,7 +22,7 @@ _LITERAL: Final = frozenset(
 )
 _ESCAPED: Final = frozenset('"%&/<>?#')
 _ESCAPE: Final = re.compile(r"%([0-9A-Fa-f]{2})")
-_KEPT: Final = frozenset({"gid", "usdod", "adi", "bic", "imovn"})
+_NON_GS1_SCHEMES: Final = frozenset({"gid", "usdod", "adi", "bic", "imovn"})
 """Tag Data Standard schemes that are not GS1 keys, so the URN itself is the canonical text."""
 
 
@@ -74,8 +68,8 @@ _SCHEMES: Final = MappingProxyType({Kind.GCN: "sgcn", Kind.GTIN: "sgtin"})
 
 def parse_urn(text: str, where: str = "") -> Identifier:
     """Parses an EPC URN. Raises `InvalidMessage` (`identifier.*`) at `where` if it is invalid."""
-    kind, scheme, body = _take_apart(text, where)
-    if kind == "id" and scheme in _KEPT:
+    kind, scheme, body = _split_urn(text, where)
+    if kind == "id" and scheme in _NON_GS1_SCHEMES:
         if not re.match(r"[!-~]+(\.[!-~]+)*\Z", body):
             raise InvalidMessage("identifier.character", where, "invalid character for a URN")
         return Identifier(Kind.URI, text)
@@ -95,9 +89,7 @@ def parse_urn(text: str, where: str = "") -> Identifier:
 
 
 def as_urn(
-    identifier: Identifier,
-    company_prefix_length: int = 0,
-    company_prefixes: Collection[str] = (),
+    identifier: Identifier, company_prefix_length: int = 0, company_prefixes: Collection[str] = ()
 ) -> str:
     """Returns the EPC URN of an item, lot or class.
 
@@ -123,10 +115,12 @@ def as_urn(
     fields = [prefix, _escape(reference)]
     if identifier.kind is Kind.ITIP:
         fields += [identifier.key[14:16], identifier.key[16:]]
-    return f"{PREFIX}{_variety(identifier)}:{scheme}:{'.'.join(fields + _tail(identifier, layout))}"
+    return (
+        f"{PREFIX}{_urn_type(identifier)}:{scheme}:{'.'.join(fields + _tail(identifier, layout))}"
+    )
 
 
-def _variety(identifier: Identifier) -> str:
+def _urn_type(identifier: Identifier) -> str:
     if identifier.kind is Kind.LGTIN:
         return "class"
     return "idpat" if identifier.is_class else "id"
@@ -150,7 +144,7 @@ def _body(identifier: Identifier, layout: _Layout) -> str:
     return key[len(layout.lead) : -1]
 
 
-def _take_apart(text: str, where: str) -> tuple[str, str, str]:
+def _split_urn(text: str, where: str) -> tuple[str, str, str]:
     parts = text.removeprefix(PREFIX).split(":", 2)
     if not text.startswith(PREFIX) or len(parts) != 3 or parts[0] not in ("id", "class", "idpat"):
         raise InvalidMessage("identifier.unknown_scheme", where, "unknown EPC scheme")
@@ -193,7 +187,7 @@ def _digits(layout: _Layout, prefix: str, reference: str, where: str) -> str:
 
 
 def _unescape(text: str, where: str) -> str:
-    pieces, at = list[str](), 0
+    parts, at = list[str](), 0
     while at < len(text):
         match = _ESCAPE.match(text, at)
         character = chr(int(match[1], 16)) if match else text[at]
@@ -201,9 +195,9 @@ def _unescape(text: str, where: str) -> str:
             raise InvalidMessage(
                 "identifier.character", where, "invalid character or escape for a URN"
             )
-        pieces.append(character)
+        parts.append(character)
         at += 3 if match else 1
-    return "".join(pieces)
+    return "".join(parts)
 
 
 def _escape(text: str) -> str:

@@ -8,14 +8,7 @@ from datetime import date
 from types import MappingProxyType
 from typing import Final
 
-from client.epcis.events import (
-    Action,
-    ErrorDeclaration,
-    Event,
-    EventType,
-    Quantity,
-    Typed,
-)
+from client.epcis.events import Action, ErrorDeclaration, Event, EventType, Quantity, Typed
 from client.epcis.faults import Faults
 from client.epcis.keys import Identifier, Kind
 from client.epcis.reader import FieldReader
@@ -119,28 +112,28 @@ class _Fields:
         self.found = found
         self.at = at
 
-    def place(self, name: str) -> str:
+    def pointer(self, name: str) -> str:
         return f"{self.at}/{name}"
 
     def word(self, vocabulary: Vocabulary, name: str) -> str:
         if name not in self.found:
             return ""
-        return self.reader.word(vocabulary, self.found[name], self.place(name))
+        return self.reader.word(vocabulary, self.found[name], self.pointer(name))
 
     def uri(self, name: str) -> str:
-        return self.reader.uri(self.found[name], self.place(name)) if name in self.found else ""
+        return self.reader.uri(self.found[name], self.pointer(name)) if name in self.found else ""
 
     def identifier(self, name: str) -> Identifier | None:
         if name not in self.found:
             return None
-        return self.reader.identifier(self.found[name], self.place(name))
+        return self.reader.identifier(self.found[name], self.pointer(name))
 
     def epcs(self, name: str) -> tuple[Identifier, ...]:
         """Reads a list of individual items (CBV 2.0 section 8.2). Duplicates in any notation are
         dropped, because scanners sometimes read an item twice."""
         read = dict[Identifier, None]()
         listed = self.found.get(name, [])
-        for value, here in self.reader.items(listed, self.place(name), EPCS_MAX):
+        for value, here in self.reader.items(listed, self.pointer(name), EPCS_MAX):
             identifier = self.reader.identifier(value, here)
             if identifier is None:
                 continue
@@ -155,16 +148,15 @@ class _Fields:
         listed = self.found.get(name, [])
         read = [
             _quantity(self.reader, value, here)
-            for value, here in self.reader.items(listed, self.place(name), EPCS_MAX)
+            for value, here in self.reader.items(listed, self.pointer(name), EPCS_MAX)
         ]
         return tuple(quantity for quantity in read if quantity)
 
     def typed(self, name: str, key: str, vocabulary: Vocabulary) -> tuple[Typed, ...]:
-        """Reads business transactions (type optional), or sources or destinations (type
-        required)."""
+        """Reads sources, destinations or business transactions. Only the last may omit `type`."""
         read = list[Typed]()
         for value, here in self.reader.items(
-            self.found.get(name, []), self.place(name), ENTRIES_MAX
+            self.found.get(name, []), self.pointer(name), ENTRIES_MAX
         ):
             entry = _Fields(self.reader, self.reader.object(value, here), here)
             self.reader.known_fields(entry.found, here, ("type", key), extensible=False)
@@ -178,20 +170,20 @@ class _Fields:
     def uris(self, name: str) -> tuple[str, ...]:
         listed = self.found.get(name, [])
         if isinstance(listed, str):
-            return (self.reader.uri(listed, self.place(name)),)
+            return (self.reader.uri(listed, self.pointer(name)),)
         return tuple(
             self.reader.uri(value, here)
-            for value, here in self.reader.items(listed, self.place(name), ENTRIES_MAX)
+            for value, here in self.reader.items(listed, self.pointer(name), ENTRIES_MAX)
         )
 
-    def spot(self, name: str) -> Identifier | None:
+    def location(self, name: str) -> Identifier | None:
         """Reads a read point or business location."""
         if name not in self.found:
             return None
-        found = self.reader.object(self.found[name], self.place(name))
-        self.reader.known_fields(found, self.place(name), ("id",), extensible=True)
-        self.reader.require(found, self.place(name), "id")
-        return _Fields(self.reader, found, self.place(name)).identifier("id")
+        found = self.reader.object(self.found[name], self.pointer(name))
+        self.reader.known_fields(found, self.pointer(name), ("id",), extensible=True)
+        self.reader.require(found, self.pointer(name), "id")
+        return _Fields(self.reader, found, self.pointer(name)).identifier("id")
 
 
 def _event(
@@ -203,7 +195,7 @@ def _event(
     mandatory += ["bizTransactionList"] if kind is EventType.TRANSACTION else []
     reader.require(raw, fields.at, *mandatory)
     if "recordTime" in raw:
-        reader.time(raw["recordTime"], fields.place("recordTime"))
+        reader.time(raw["recordTime"], fields.pointer("recordTime"))
     persistent_set, persistent_unset = _persistent_disposition(fields)
     lot_number, item_expiration = _ilmd(fields)
     return Event(
@@ -226,15 +218,15 @@ def _event(
         outputs=fields.epcs("outputEPCList"),
         output_quantities=fields.quantities("outputQuantityList"),
         transformation_id=fields.uri("transformationID"),
-        read_point=fields.spot("readPoint"),
-        biz_location=fields.spot("bizLocation"),
+        read_point=fields.location("readPoint"),
+        biz_location=fields.location("bizLocation"),
         biz_transactions=fields.typed(
             "bizTransactionList", "bizTransaction", BIZ_TRANSACTION_TYPES
         ),
         sources=fields.typed("sourceList", "source", SOURCE_DESTINATION_TYPES),
         destinations=fields.typed("destinationList", "destination", SOURCE_DESTINATION_TYPES),
         sensor_reports=read_sensor_elements(
-            reader, raw.get("sensorElementList", []), fields.place("sensorElementList")
+            reader, raw.get("sensorElementList", []), fields.pointer("sensorElementList")
         ),
         certifications=fields.uris("certificationInfo"),
         lot_number=lot_number,
@@ -254,18 +246,22 @@ def _action(fields: _Fields) -> Action | None:
         if action.value == given:
             return action
     fields.reader.faults.add(
-        "epcis.action", fields.place("action"), "expected ADD, OBSERVE or DELETE"
+        "epcis.action", fields.pointer("action"), "expected ADD, OBSERVE or DELETE"
     )
     return None
 
 
 def _time(fields: _Fields, name: str) -> int:
-    return fields.reader.time(fields.found[name], fields.place(name)) if name in fields.found else 0
+    return (
+        fields.reader.time(fields.found[name], fields.pointer(name)) if name in fields.found else 0
+    )
 
 
 def _zone(fields: _Fields) -> int:
     name = "eventTimeZoneOffset"
-    return fields.reader.zone(fields.found[name], fields.place(name)) if name in fields.found else 0
+    return (
+        fields.reader.zone(fields.found[name], fields.pointer(name)) if name in fields.found else 0
+    )
 
 
 def _quantity(reader: FieldReader, value: Value, at: str) -> Quantity | None:
@@ -293,7 +289,7 @@ def _quantity(reader: FieldReader, value: Value, at: str) -> Quantity | None:
 
 
 def _persistent_disposition(fields: _Fields) -> tuple[tuple[str, ...], tuple[str, ...]]:
-    at, reader = fields.place("persistentDisposition"), fields.reader
+    at, reader = fields.pointer("persistentDisposition"), fields.reader
     if "persistentDisposition" not in fields.found:
         return (), ()
     found = reader.object(fields.found["persistentDisposition"], at)
@@ -313,7 +309,7 @@ def _persistent_disposition(fields: _Fields) -> tuple[tuple[str, ...], tuple[str
 def _error_declaration(fields: _Fields) -> ErrorDeclaration | None:
     if "errorDeclaration" not in fields.found:
         return None
-    at, reader = fields.place("errorDeclaration"), fields.reader
+    at, reader = fields.pointer("errorDeclaration"), fields.reader
     inner = _Fields(reader, reader.object(fields.found["errorDeclaration"], at), at)
     reader.known_fields(
         inner.found, at, ("declarationTime", "reason", "correctiveEventIDs"), extensible=True
@@ -330,7 +326,7 @@ def _ilmd(fields: _Fields) -> tuple[str, date | None]:
     """Reads the lot and expiry date from the master data of new items (CBV 2.0 section 9.2)."""
     if "ilmd" not in fields.found:
         return "", None
-    at, reader = fields.place("ilmd"), fields.reader
+    at, reader = fields.pointer("ilmd"), fields.reader
     found = reader.object(fields.found["ilmd"], at)
     reader.known_fields(found, at, (_LOT_NUMBER[-1], _EXPIRATION[-1]), extensible=True)
     if "action" in fields.found and fields.found["action"] != Action.ADD.value:

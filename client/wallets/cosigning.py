@@ -103,8 +103,7 @@ def signed_bytes(cosigning: Cosigning, draft: Draft) -> bytes:
 
 
 class CosigningApi:
-    """A client for one co-signing session. Raises `ApiError` (404) once it is canceled or
-    expired."""
+    """A client for one co-signing session. Raises `ApiError` (404) once the session has ended."""
 
     def __init__(self, api: Client, code: bytes) -> None:
         self._api = api
@@ -115,8 +114,7 @@ class CosigningApi:
         return decode(Cosigning, await self._api.get_json(self._path))
 
     async def wait_for(self, part: Callable[[Cosigning], T | None]) -> T:
-        """Polls the session until `part` returns a value other than None, and returns that
-        value."""
+        """Polls the session until `part` returns a value other than None, and returns it."""
         while True:
             if (found := part(await self.read())) is not None:
                 return found

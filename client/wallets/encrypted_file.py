@@ -60,8 +60,7 @@ _FILE: Final = Codec[_File](_File, name="wallet_file", bytes_max=FILE_BYTES_MAX)
 
 
 def lock(kind: Kind, plain: bytes, passphrase: bytes, limits: KdfLimits, random: Random) -> bytes:
-    """Encrypts `plain` with `passphrase`, using a new salt and nonce, and returns the file
-    bytes."""
+    """Returns a file with `plain` encrypted under `passphrase`, using a new salt and nonce."""
     header = _Header(
         kind,
         "argon2id",

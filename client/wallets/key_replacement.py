@@ -23,7 +23,7 @@ def with_pending_keys(wallet: Wallet, random: Random) -> Wallet:
     """Returns `wallet` with a new signing key and encryption key that are not in use yet."""
     return replace(
         wallet,
-        encryption_keys=_one_more(wallet.encryption_keys, random),
+        encryption_keys=_with_new_key(wallet.encryption_keys, random),
         pending_signing_seeds=(*wallet.pending_signing_seeds, random(32)),
     )
 
@@ -39,7 +39,7 @@ def pending_card(wallet: Wallet) -> GenesisPrincipal:
 
 def with_pending_organization_key(wallet: Wallet, random: Random) -> Wallet:
     """Returns `wallet` with a new organization key at the end of `organization_keys`."""
-    return replace(wallet, organization_keys=_one_more(wallet.organization_keys, random))
+    return replace(wallet, organization_keys=_with_new_key(wallet.organization_keys, random))
 
 
 def activate_pending_keys(wallet: Wallet, entry: PrincipalEntry) -> Wallet:
@@ -49,7 +49,7 @@ def activate_pending_keys(wallet: Wallet, entry: PrincipalEntry) -> Wallet:
             return replace(
                 wallet,
                 signing_seed=seed,
-                encryption_keys=_first(entry.encryption_key, wallet.encryption_keys),
+                encryption_keys=_move_to_front(entry.encryption_key, wallet.encryption_keys),
                 pending_signing_seeds=tuple(
                     each for each in wallet.pending_signing_seeds if each != seed
                 ),
@@ -59,10 +59,10 @@ def activate_pending_keys(wallet: Wallet, entry: PrincipalEntry) -> Wallet:
 
 def activate_organization_key(wallet: Wallet, current: EncryptionKey) -> Wallet:
     """Returns `wallet` with the organization key `current` in use, if it has that key."""
-    return replace(wallet, organization_keys=_first(current, wallet.organization_keys))
+    return replace(wallet, organization_keys=_move_to_front(current, wallet.organization_keys))
 
 
-def _one_more(keys: tuple[PrivateKey, ...], random: Random) -> tuple[PrivateKey, ...]:
+def _with_new_key(keys: tuple[PrivateKey, ...], random: Random) -> tuple[PrivateKey, ...]:
     if len(keys) >= PRIVATE_KEYS_MAX:
         raise WalletError(
             "wallet.full",
@@ -72,5 +72,7 @@ def _one_more(keys: tuple[PrivateKey, ...], random: Random) -> tuple[PrivateKey,
     return (*keys, new_private_key(Suite.ML_KEM_768_X25519, random))
 
 
-def _first(public: EncryptionKey | None, keys: tuple[PrivateKey, ...]) -> tuple[PrivateKey, ...]:
+def _move_to_front(
+    public: EncryptionKey | None, keys: tuple[PrivateKey, ...]
+) -> tuple[PrivateKey, ...]:
     return tuple(sorted(keys, key=lambda key: key.public != public))

@@ -32,8 +32,7 @@ def sheet_code(wallet: Wallet) -> str:
 
 
 def wallet_from_sheet(code: str) -> Wallet:
-    """Restores a wallet from a recovery code, ignoring spacing. Raises `WalletError` if
-    mistyped."""
+    """Restores a wallet from a recovery code, ignoring spaces. Raises `WalletError` on a typo."""
     text = re.sub(r"[\s-]", "", code).upper().translate(_LOOK_ALIKE)
     try:
         return _wallet(base64.b32decode(text + "=" * (-len(text) % 8)))

@@ -6,6 +6,7 @@ creates a new value, which replaces the file atomically. The `repr` hides all fi
 """
 
 from collections.abc import Callable
+from hashlib import sha256
 from pathlib import Path
 from typing import Annotated, Any, Final
 
@@ -16,7 +17,7 @@ from chain.codec import Codec
 from chain.document import to_document
 from chain.errors import InvalidMessage
 from chain.genesis import GenesisPrincipal
-from chain.keys import SigningKey, Suite
+from chain.keys import EncryptionKey, SigningKey, Suite
 from chain.types import MemberId, PrincipalId, PrincipalKind
 from client.crypto.category import CategoryKey, CategoryName, Recipient
 from client.crypto.sealing import PrivateKey, Random, check_private_key, new_private_key
@@ -39,6 +40,7 @@ CATEGORY_KEYS_MAX: Final = 262_144
 
 _KIND: Final = "medlock-wallet"
 _Seed = Annotated[bytes, Meta(min_length=32, max_length=32)]
+_FINGERPRINT_BYTES: Final = 16
 
 
 class Wallet(Redacted, frozen=True):
@@ -142,11 +144,17 @@ def new_wallet(
 def card(wallet: Wallet) -> GenesisPrincipal:
     """Returns the public part of a wallet: its pseudonym and public keys."""
     return GenesisPrincipal(
-        wallet.principal,
-        wallet.kind,
-        wallet.signing_key.public,
-        wallet.encryption_keys[0].public,
+        wallet.principal, wallet.kind, wallet.signing_key.public, wallet.encryption_keys[0].public
     )
+
+
+def card_code(patient: bytes, key: EncryptionKey) -> str:
+    """Returns `MEDLOCK:PSEUDONYM:FINGERPRINT`, in 73 uppercase characters to fit a small QR code.
+
+    A scanner checks the key on the ledger against the fingerprint. The code grants no access.
+    """
+    digest = sha256(b"medlock card" + patient + bytes((key.suite,)) + key.public).digest()
+    return f"medlock:{patient.hex()}:{digest[:_FINGERPRINT_BYTES].hex()}".upper()
 
 
 def recipient(wallet: Wallet) -> Recipient:
@@ -189,14 +197,9 @@ def decrypt_wallet(raw: bytes, passphrase: bytes) -> Wallet:
 
 
 def save_wallet(
-    path: Path,
-    wallet: Wallet,
-    passphrase: bytes,
-    random: Random,
-    limits: KdfLimits = MODERATE,
+    path: Path, wallet: Wallet, passphrase: bytes, random: Random, limits: KdfLimits = MODERATE
 ) -> None:
-    """Atomically creates a wallet file with mode 0600. Raises `WalletError` if it already
-    exists."""
+    """Atomically creates a wallet file with mode 0600. Raises `WalletError` if it exists."""
     with locked(path):
         if path.exists():
             raise WalletError(

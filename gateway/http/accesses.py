@@ -1,18 +1,26 @@
 """Audit routes for privacy officers: the records that their staff read and the patient keys that
-they issued, annotated with staff names and flags that only the gateway knows."""
+they issued, annotated with staff names and flags that only the gateway can compute.
 
-from typing import Final
+A flag is a reason to investigate, not proof. The data behind a flag is never disclosed.
+"""
+
+import re
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Final, Literal
 
 from aiohttp import web
 
 from chain.codec import Record
 from client.models.paging import Page
 from client.models.patients import ListedAccess
+from gateway.fhir.model.search.entry import Entry
+from gateway.fhir.model.search.text import fold
 from gateway.http.app_key import gateway_of
-from gateway.records.access_flags import AccessFlags, Flag
+from gateway.records.record_index import RecordIndex
 from ledger.access import task_queries
 from ledger.identity.persons import same_person
 from ledger.ids import owner_of
+from ledger.schema.policies import DAY_MS
 from ledger.schema.recovery import GIVEN_KEYS_CURSOR_BYTES, GivenKeysEntry
 from ledger.state import StateReader, decoded
 from node.api.auth.access import Scope, scoped
@@ -22,6 +30,48 @@ from node.api.server.paging import read_page, read_state
 from node.api.server.parameters import LIMIT, paginated
 from node.api.server.problems import Problem
 from node.api.server.routing import Route, responds_with
+
+Flag = Literal["no_encounter", "colleague", "same_family_name"]
+
+ENCOUNTER_MARGIN_MS: Final = 30 * DAY_MS
+"""How long before and after an encounter a read counts as normal preparation or follow-up."""
+
+
+class AccessFlags:
+    """Computes access flags for one request. `staff` lists the staff names. Blocking."""
+
+    def __init__(self, record_index: RecordIndex, staff: Iterable[str]) -> None:
+        self._record_index = record_index
+        self._staff = tuple(_words(name) for name in staff)
+
+    def of(self, pseudonyms: Sequence[bytes], reader: str | None, at_ms: int) -> Iterator[Flag]:
+        """Yields the flags for a read at `at_ms` by the staff member named `reader`. `pseudonyms`
+        are all of the patient's pseudonyms."""
+        if not any(
+            start - ENCOUNTER_MARGIN_MS <= at_ms < end + ENCOUNTER_MARGIN_MS
+            for encounter in self._record_index.own_entries(pseudonyms, "Encounter")
+            for start, end in encounter.dates.get("date", ())
+        ):
+            yield "no_encounter"
+        patients = self._record_index.own_entries(pseudonyms, "Patient")
+        families, given = _names(patients, "family"), _names(patients, "given")
+        if any(_has_one(name, families) and _has_one(name, given) for name in self._staff):
+            yield "colleague"
+        if reader is not None and _has_one(_words(reader), families):
+            yield "same_family_name"
+
+
+def _names(patients: Iterable[Entry], parameter: str) -> list[frozenset[str]]:
+    found = (_words(name) for each in patients for name in each.strings.get(parameter, ()))
+    return [words for words in found if words]
+
+
+def _words(name: str) -> frozenset[str]:
+    return frozenset(re.findall(r"\w+", fold(name)))
+
+
+def _has_one(name: frozenset[str], parts: Iterable[frozenset[str]]) -> bool:
+    return any(part <= name for part in parts)
 
 
 class FlaggedAccess(Record, frozen=True):

@@ -23,7 +23,7 @@ from node.api.server.dispatch import API
 from node.api.server.routing import Extension, Route
 
 
-def _when_whole(gateway: Gateway, route: Route) -> Route:
+def _await_complete_index(gateway: Gateway, route: Route) -> Route:
     """Wraps `route` to wait until the record index is complete, unless it reads by ID."""
     is_read = route.method == "GET" and route.path.endswith(("{id}", "{version}"))
     if is_read or (route.access is not None and route.access.public):
@@ -49,7 +49,7 @@ def extension_of(gateway: Gateway) -> Extension:
 
     return Extension(
         (
-            *(_when_whole(gateway, route) for route in FHIR_ROUTES),
+            *(_await_complete_index(gateway, route) for route in FHIR_ROUTES),
             *EPCIS_ROUTES,
             *PATIENT_ROUTES,
             *RECORD_ROUTES,
@@ -58,10 +58,7 @@ def extension_of(gateway: Gateway) -> Extension:
             *OIDC_ROUTES,
             *ACCESS_ROUTES,
         ),
-        {
-            context.BASE: errors.respond,
-            epcis_context.BASE: epcis_errors.respond,
-        },
+        {context.BASE: errors.respond, epcis_context.BASE: epcis_errors.respond},
         attach,
         reindex,
     )

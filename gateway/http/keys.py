@@ -36,16 +36,16 @@ class StaffNameList(Record, frozen=True):
 async def keys(call: Call) -> web.Response:
     """Returns the status of the gateway's keys, after bringing the wallet file up to date."""
     service_keys = gateway_of(call).service_keys
-    await service_keys.settle()
+    await service_keys.activate_registered_keys()
     return call.reply(await call.backend.in_thread(service_keys.document))
 
 
 async def prepare_service_keys(call: Call) -> web.Response:
-    return await _prepared(call, _for_administrator(call).prepare_service_keys())
+    return await _reply_with_key(call, _require_administrator(call).prepare_service_keys())
 
 
 async def prepare_organization_key(call: Call) -> web.Response:
-    return await _prepared(call, _for_administrator(call).prepare_organization_key())
+    return await _reply_with_key(call, _require_administrator(call).prepare_organization_key())
 
 
 async def names(call: Call) -> web.Response:
@@ -53,7 +53,7 @@ async def names(call: Call) -> web.Response:
     return call.reply(StaffNameList(tuple(StaffName(*each) for each in found.items())))
 
 
-def _for_administrator(call: Call) -> ServiceKeys:
+def _require_administrator(call: Call) -> ServiceKeys:
     """Requires an administrator, because a stolen service key could be used to fill the wallet."""
     if call.authenticated.kind != "administrator":
         raise Problem(
@@ -65,7 +65,7 @@ def _for_administrator(call: Call) -> ServiceKeys:
     return gateway_of(call).service_keys
 
 
-async def _prepared(call: Call, public: Awaitable[Record]) -> web.Response:
+async def _reply_with_key(call: Call, public: Awaitable[Record]) -> web.Response:
     try:
         return call.reply(await public)
     except WalletError as error:

@@ -40,7 +40,7 @@ class ProviderDocument(Record, frozen=True):
     issuer: str | None
 
 
-class BegunSignIn(Record, frozen=True):
+class StartedSignIn(Record, frozen=True):
     """A started sign-in. The browser stores the secret `ticket` and navigates to `url`."""
 
     url: str
@@ -90,29 +90,29 @@ async def provider(call: Call) -> web.Response:
 
 async def begin(call: Call) -> web.Response:
     with _sessions(call) as sessions:
-        return call.reply(BegunSignIn(*await sessions.begin(_redirect(call))))
+        return call.reply(StartedSignIn(*await sessions.begin(_redirect(call))))
 
 
 async def finish(call: Call) -> web.Response:
-    asked = from_document(FinishSignIn, await read_document(call.request), "body")
-    check_public_key(asked.signing_key, "body.signing_key")
+    body = from_document(FinishSignIn, await read_document(call.request), "body")
+    check_public_key(body.signing_key, "body.signing_key")
     with _sessions(call) as sessions:
         token, person = await sessions.finish(
-            _redirect(call), asked.ticket, asked.state, asked.code, asked.signing_key
+            _redirect(call), body.ticket, body.state, body.code, body.signing_key
         )
     return call.reply(StaffSession(token, person.kinds))
 
 
 async def renew(call: Call) -> web.Response:
-    asked = from_document(RenewLease, await read_document(call.request), "body")
+    body = from_document(RenewLease, await read_document(call.request), "body")
     with _sessions(call) as sessions:
-        return call.reply(LeaseDocument(*await sessions.renew(asked.session, asked.kind)))
+        return call.reply(LeaseDocument(*await sessions.renew(body.session, body.kind)))
 
 
 async def end(call: Call) -> web.Response:
-    asked = from_document(SignOut, await read_document(call.request), "body")
+    body = from_document(SignOut, await read_document(call.request), "body")
     with _sessions(call) as sessions:
-        await sessions.end(asked.session)
+        await sessions.end(body.session)
     return web.Response(status=204)
 
 
@@ -164,7 +164,7 @@ OIDC_ROUTES: Final = (
         "Start a sign-in at the identity provider, which redirects back to /app/",
         begin,
         PUBLIC,
-        responds_with(BegunSignIn),
+        responds_with(StartedSignIn),
         problems=(404, 502),
     ),
     Route(
@@ -182,10 +182,7 @@ OIDC_ROUTES: Final = (
         "POST",
         f"{_BASE}/renew",
         "renewLease",
-        (
-            "Lease a session's key on the ledger for a few minutes, after rechecking with the "
-            "provider"
-        ),
+        "Lease a session's key on the ledger for a few minutes, after rechecking with the provider",
         renew,
         PUBLIC,
         responds_with(LeaseDocument),

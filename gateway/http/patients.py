@@ -99,26 +99,24 @@ async def recognize(call: Call) -> web.Response:
             await call.backend.in_thread(lambda: known.check_matches_patient(claimed, person))
         found = await call.backend.in_thread(lambda: known.recognize(person))
     except AnotherPerson as other:
-        raise _another_person(other) from None
+        raise _identity_conflict(other) from None
     if claimed is not None and found not in {None, claimed}:
-        raise _another_person(AnotherPerson(("identifier",)))
+        raise _identity_conflict(AnotherPerson(("identifier",)))
     return call.reply(RecognizedPatient(claimed or found))
 
 
-def _log_search(call: Call, asked: str) -> None:
+def _log_search(call: Call, body: str) -> None:
     """Logs a patient lookup by a human user, in the same way as a FHIR search."""
     if call.authenticated.kind != "service":
-        _LOG.info("%s asked %s", call.authenticated.principal.hex(), asked)
+        _LOG.info("%s asked %s", call.authenticated.principal.hex(), body)
 
 
-def _another_person(other: AnotherPerson) -> Problem:
+def _identity_conflict(other: AnotherPerson) -> Problem:
     return Problem(
         409,
         CONTRADICTED,
-        (
-            "the listed fields contradict the hospital's Patient record, so these are two "
-            "different people"
-        ),
+        "the listed fields contradict the hospital's Patient record, so these are two "
+        "different people",
         field=", ".join(f"body.{each}" for each in other.elements),
         fix="correct these fields, either in the request or in the existing Patient",
     )
@@ -146,26 +144,26 @@ async def duplicates(call: Call) -> web.Response:
 
 
 async def merge(call: Call) -> web.Response:
-    asked = from_document(Merge, await read_document(call.request))
+    body = from_document(Merge, await read_document(call.request))
     gateway = gateway_of(call)
     known = gateway.known_patients
     try:
-        await call.backend.in_thread(lambda: known.check_mergeable(asked.patient, asked.into))
-        await gateway.repairs.merge(asked.patient, asked.into, call.authenticated.principal)
+        await call.backend.in_thread(lambda: known.check_mergeable(body.patient, body.into))
+        await gateway.repairs.merge(body.patient, body.into, call.authenticated.principal)
     except AnotherPerson as other:
-        raise _another_person(other) from None
-    except NoQuorum as nobody:
-        raise Busy(nobody.code, nobody.cause) from None
-    return call.reply(asked)
+        raise _identity_conflict(other) from None
+    except NoQuorum as no_quorum:
+        raise Busy(no_quorum.code, no_quorum.cause) from None
+    return call.reply(body)
 
 
 async def separate(call: Call) -> web.Response:
-    asked = from_document(Separate, await read_document(call.request))
+    body = from_document(Separate, await read_document(call.request))
     gateway = gateway_of(call)
     await gateway.indexed()
     try:
         done = await gateway.repairs.separate(
-            asked.patient, asked.other, asked.records, call.authenticated.principal
+            body.patient, body.other, body.records, call.authenticated.principal
         )
     except UnfinishedSeparation as unfinished:
         # Not 503: a client that retried the same request would register yet another patient.
@@ -175,12 +173,12 @@ async def separate(call: Call) -> web.Response:
             "the patients were separated on the ledger, but some records have not been moved yet",
             fix=f"repeat the request with this ID as the other patient: {unfinished.other.hex()}",
         ) from None
-    except (NoQuorum, Unavailable) as later:
-        raise Busy(later.code, later.cause) from None
-    except ReadError as refusal:
+    except (NoQuorum, Unavailable) as unavailable:
+        raise Busy(unavailable.code, unavailable.cause) from None
+    except ReadError as error:
         raise Problem(
             422,
-            refusal.code,
+            error.code,
             "one of the records cannot be moved because it cannot be read",
             field="body.records",
             fix="list only the readable records, and do not include a Patient resource",

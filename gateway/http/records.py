@@ -50,21 +50,21 @@ class ReferenceDocument(Record, frozen=True):
 
 
 OCTETS: Final = "application/octet-stream"
-_NOT_RELEASED: Final = "key.not_released"
+_NOT_GRANTED: Final = "key.not_released"
 
 
 async def content(call: Call) -> web.Response:
-    return web.Response(body=(await _opened(call)).content, content_type=OCTETS)
+    return web.Response(body=(await _read_record(call)).content, content_type=OCTETS)
 
 
 async def reference(call: Call) -> web.Response:
     """Returns the keyed hash that cites a record on the chain. Only its readers may learn it."""
-    opened = await _opened(call)
+    opened = await _read_record(call)
     found = await call.backend.in_thread(lambda: document_reference(gateway_of(call), opened))
     return call.reply(ReferenceDocument(or_404(found, "record", "path.id")))
 
 
-async def _opened(call: Call) -> Opened:
+async def _read_record(call: Call) -> Opened:
     reader = gateway_of(call).reader
     requester = Requester(call.authenticated.principal, call.arguments["purpose"])
     record: bytes = call.arguments["id"]
@@ -74,8 +74,8 @@ async def _opened(call: Call) -> Opened:
             (opened,) = await reader.open(requester, [record])
         else:
             opened = await reader.open_version(requester, record, version)
-    except ReadError as refusal:
-        raise _problem(refusal) from None
+    except ReadError as error:
+        raise _problem(error) from None
     return opened
 
 
@@ -83,7 +83,7 @@ async def note(call: Call) -> web.Response:
     """Returns the decrypted text of a note about a patient, unless the caller is suspended."""
     submitter, inheritance = gateway_of(call).submitter, gateway_of(call).inheritance
     patient, digest = call.arguments["owner"], call.arguments["hash"]
-    if not call.may(Scope.LEDGER_AUDIT) and not await _answers_own_plan(call, patient, digest):
+    if not call.may(Scope.LEDGER_AUDIT) and not await _is_care_plan_response(call, patient, digest):
         raise not_found("note", "path.hash")
     reader = Actor(call.authenticated.principal, call.authenticated.member)
     if await read_state(call, lambda state: is_suspended(decoded(state), reader)):
@@ -110,20 +110,20 @@ async def note(call: Call) -> web.Response:
     return call.reply(NoteDocument(or_404(text, "note", "path.hash")))
 
 
-async def _answers_own_plan(call: Call, patient: bytes, digest: bytes) -> bool:
+async def _is_care_plan_response(call: Call, patient: bytes, digest: bytes) -> bool:
     """Returns whether the note is a response to a care plan of the caller's organization and the
     patient is visible to the caller."""
     plans = await read_state(call, lambda state: CARE_PLAN.page(state, patient, CARE_PLANS_MAX))
     wanted = (call.authenticated.member, digest)
-    is_answer = any((plan.organization, plan.note) == wanted for _, plan in plans)
-    return is_answer and await may_see(call, patient)
+    is_response = any((plan.organization, plan.note) == wanted for _, plan in plans)
+    return is_response and await may_see(call, patient)
 
 
-def _problem(refusal: ReadError) -> Problem:
+def _problem(error: ReadError) -> Problem:
     """Converts a read error to a problem response with the same text that FHIR clients get."""
-    found = errors.to_problem(refusal)
+    found = errors.to_problem(error)
     # Not 503: clients retry that status, and every retry would log another access.
-    waits = refusal.code == _NOT_RELEASED
+    waits = error.code == _NOT_GRANTED
     status = HTTPStatus.FAILED_DEPENDENCY if waits else HTTPStatus(found.status)
     first = found.issues[0]
     return Problem(

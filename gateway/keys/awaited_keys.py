@@ -13,6 +13,7 @@ from typing import Final
 from client.crypto.category import CategoryKey, CategoryName
 from client.errors import Tampered
 from gateway.errors import ReadError, Unavailable, Unreadable
+from gateway.follower import tip_height
 from gateway.keys.keyring import Keyring
 from gateway.submitter import Submitter
 from ledger import queries
@@ -22,7 +23,7 @@ from ledger.state import decoded
 GRANT_TIMEOUT_S: Final = 5.0
 """How long a read waits for the author's node to grant a key."""
 
-LOOK_S: Final = 0.25
+POLL_S: Final = 0.25
 """How often to check for a granted key while no new block arrives."""
 
 Found = dict[CategoryName, CategoryKey | ReadError]
@@ -45,7 +46,7 @@ class AwaitedKeys:
         self._keyring = keyring
         self._grant_timeout_s = grant_timeout_s
 
-    async def holds(self, names: Sequence[CategoryName]) -> bool:
+    async def has_all(self, names: Sequence[CategoryName]) -> bool:
         """Returns whether all the named keys are available without waiting."""
         for name in dict.fromkeys(names):
             if not isinstance(await self._find(name), CategoryKey):
@@ -54,8 +55,7 @@ class AwaitedKeys:
 
     async def keys(self, wanted: Sequence[WantedKey]) -> Found:
         """Returns each wanted key by name, or the error that explains why it is unavailable."""
-        tip = self._backend.store.tip()
-        assert tip is not None, "a running node has a genesis block"
+        height = tip_height(self._backend)
         found: Found = {}
         awaited: list[CategoryName] = []
         for name, is_logged in {each.name: each.is_logged for each in wanted}.items():
@@ -69,47 +69,48 @@ class AwaitedKeys:
                     "key.not_found", "this gateway does not have the decryption key"
                 )
         if awaited:
-            await self._await(awaited, found, tip.header.height)
+            await self._wait_for_grants(awaited, found, height)
         for name in awaited:
             if name not in found:
-                found[name] = await self._not_released(name)
+                found[name] = await self._not_granted(name)
         return found
 
     async def _find(self, name: CategoryName) -> CategoryKey | ReadError | None:
         try:
             return await self._keyring.find(name)
-        except Tampered as refusal:
-            return Unreadable(refusal.code)
+        except Tampered as error:
+            return Unreadable(error.code)
 
-    async def _await(self, awaited: Sequence[CategoryName], found: Found, after: int) -> None:
-        """Adds keys to `found` as blocks above `after` arrive, until none is missing or time is
-        up."""
+    async def _wait_for_grants(
+        self, awaited: Sequence[CategoryName], found: Found, after: int
+    ) -> None:
+        """Adds granted keys to `found` as new blocks arrive, until all are found or time is up."""
         height = after
         try:
             async with asyncio.timeout(self._grant_timeout_s):
                 while not all(name in found for name in awaited):
-                    height = await self._moved(height)
+                    height = await self._next_height(height)
                     for name in awaited:
                         if name not in found and (key := await self._find(name)) is not None:
                             found[name] = key
         except TimeoutError:
             return
 
-    async def _moved(self, height: int) -> int:
+    async def _next_height(self, height: int) -> int:
         """Returns the next block height, or `height` again after a short timeout, because the
         attachment with a granted key can arrive later than its block."""
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(LOOK_S):
+            async with asyncio.timeout(POLL_S):
                 async for following in self._backend.heights(height):
                     return following
         return height
 
-    async def _not_released(self, name: CategoryName) -> Unavailable:
+    async def _not_granted(self, name: CategoryName) -> Unavailable:
         return Unavailable(
-            "key.not_released", await self._backend.in_thread(lambda: self._why(name))
+            "key.not_released", await self._backend.in_thread(lambda: self._explain_wait(name))
         )
 
-    def _why(self, name: CategoryName) -> str:
+    def _explain_wait(self, name: CategoryName) -> str:
         state = decoded(self._backend.store.state)
         author = queries.organization_of_owner(state, name.author)
         if author is None:

@@ -72,7 +72,7 @@ class ConsentExpiry:
         await in_thread(partial(self._assign, block))
         errors: list[Exception] = []
         while ended := await in_thread(partial(self._assigned, block.height, len(errors))):
-            failed = await failing(self._replace, ended, passing=(NoQuorum, Busy))
+            failed = await failing(self._rotate_expired, ended, passing=(NoQuorum, Busy))
             errors += [error for _, error in failed]
         if errors:
             raise errors[0]
@@ -114,7 +114,7 @@ class ConsentExpiry:
         keys = self._database.keys
         return keys.tag("expiry", owner), keys.tag("expiry", owner, category)
 
-    async def _replace(self, ended: Sequence[ConsentEnd]) -> None:
+    async def _rotate_expired(self, ended: Sequence[ConsentEnd]) -> None:
         names = [CategoryName(end.owner, end.category, self._submitter.owner, 0) for end in ended]
         await self._rotate(names)
         await self.watch(names)
@@ -129,10 +129,10 @@ class ConsentExpiry:
 
     async def watch(self, names: Iterable[CategoryName]) -> None:
         """Stores the next expiry time of the consents under which these keys were granted."""
-        if ends := await self._submitter.backend.in_thread(partial(self._look, names)):
-            await self._submitter.backend.in_thread(partial(self._keep, ends))
+        if ends := await self._submitter.backend.in_thread(partial(self._next_expiries, names)):
+            await self._submitter.backend.in_thread(partial(self._store, ends))
 
-    def _keep(self, ends: Sequence[ConsentEnd]) -> None:
+    def _store(self, ends: Sequence[ConsentEnd]) -> None:
         with self._database.writing() as rows:
             state = decoded(self._submitter.backend.store.state)
             for at_ms, owner, category in ends:
@@ -146,7 +146,7 @@ class ConsentExpiry:
                 if self._soonest_ms is None or at_ms < self._soonest_ms:
                     self._soonest_ms = at_ms
 
-    def _look(self, names: Iterable[CategoryName]) -> list[ConsentEnd]:
+    def _next_expiries(self, names: Iterable[CategoryName]) -> list[ConsentEnd]:
         with self._submitter.backend.store.snapshot() as snapshot:
             state = decoded(snapshot)
             found = []

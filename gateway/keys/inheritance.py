@@ -79,12 +79,10 @@ class Inheritance:
             member = await self._submitter.backend.in_thread(partial(self._acceptable, offer))
             if member is None:
                 continue
-            builder = self._submitter.builder()
-            builder.add(HandoverAccept(offer.proposal, offer.sealed))
             try:
-                await self._submitter.commit(builder)
-            except Rejected as refusal:
-                _LOG.info("the ledger rejected the acceptance of a key handover: %s", refusal.code)
+                await self._submitter.commit_actions(HandoverAccept(offer.proposal, offer.sealed))
+            except Rejected as error:
+                _LOG.info("the ledger rejected the acceptance of a key handover: %s", error.code)
             else:
                 _LOG.info("verified and accepted the key handover from %s", member)
 
@@ -108,11 +106,9 @@ class Inheritance:
         if any(each.public == offer.encryption_key for each in keys):
             return member
         _LOG.error(
-            (
-                "rejected the key handover from %s: it cannot be decrypted or lacks the key "
-                "registered on the ledger; ask that member to run medlock consortium "
-                "organization hand-over again"
-            ),
+            "rejected the key handover from %s: it cannot be decrypted or lacks the key "
+            "registered on the ledger; ask that member to run medlock consortium "
+            "organization hand-over again",
             member,
         )
         return None

@@ -7,13 +7,18 @@ keys of its predecessors in the same way, even to its own readers.
 
 import asyncio
 import logging
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import closing
+from functools import partial
 from typing import Final, NamedTuple
 
 from chain.errors import Rejected
 from client.crypto.category import CategoryKey, CategoryName, Recipient
 from client.errors import Tampered
-from gateway.follower import FollowedBlock
+from gateway.database import Database, cursors
+from gateway.database.sqlite import in_memory
+from gateway.failures import Failures
+from gateway.follower import CHECKPOINT_BLOCKS, FollowedBlock, Follower, tip_height
 from gateway.keys.inheritance import Inheritance
 from gateway.keys.keyring import Keyring
 from gateway.keys.rights import needed_epochs, reader_of
@@ -24,11 +29,15 @@ from ledger.actions import Action
 from ledger.ids import access_id, owner_of
 from ledger.schema.consent import ACCESS, AccessLog
 from ledger.state import DecodedState, decoded
+from node.backend import Backend
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 TRANSACTION_GRANTS_MAX: Final = 64
 ATTEMPTS_MAX: Final = 3
 """How many times a rejected batch of key grants is recomputed from the current state."""
+STANDBY_POLL_S: Final = 0.5
+STANDBY_LAG_BLOCKS: Final = 4 * CHECKPOINT_BLOCKS
+"""The lag that starts the standby follower. It exceeds the lag after a normal restart."""
 
 
 class PendingGrant(NamedTuple):
@@ -52,7 +61,7 @@ class KeyGranter:
         self._inheritance = Inheritance(submitter)
 
     def wants(self, block: FollowedBlock) -> bool:
-        return any(True for _ in _logged(block))
+        return any(True for _ in _logged_accesses(block))
 
     async def consume(self, block: FollowedBlock) -> None:
         """Grants the keys that the accesses in `block` need, in as few transactions as possible.
@@ -60,19 +69,19 @@ class KeyGranter:
         A surge of emergencies is logged as a warning first, but the keys are still granted, because
         a major accident causes the same pattern.
         """
-        accesses = list(_logged(block))
+        accesses = list(_logged_accesses(block))
         if cited := _emergencies(block):
-            await self._submitter.backend.in_thread(lambda: self._warn(cited))
+            await self._submitter.backend.in_thread(lambda: self._warn_of_surges(cited))
         for _ in range(ATTEMPTS_MAX):
-            due = await self._due(accesses)
+            due = await self._pending(accesses)
             if not due:
                 return
-            if await self._release_all(due):
+            if await self._grant_all(due):
                 return
-        for one in await self._due(accesses):
-            await self._release([one])
+        for one in await self._pending(accesses):
+            await self._grant([one])
 
-    def _warn(self, emergencies: Sequence[bytes]) -> None:
+    def _warn_of_surges(self, emergencies: Sequence[bytes]) -> None:
         """Logs a warning for each other organization that opened unusually many emergencies."""
         recent: dict[str, int] = {}
         with self._submitter.backend.store.snapshot() as state:
@@ -86,19 +95,17 @@ class KeyGranter:
         for member, count in recent.items():
             if member != self._submitter.member:
                 _LOG.warning(
-                    (
-                        "%s has opened %d emergencies in a short time and is reading records "
-                        "under one of them; run medlock emergency list --as AUDITOR to see those "
-                        "awaiting review"
-                    ),
+                    "%s has opened %d emergencies in a short time and is reading records "
+                    "under one of them; run medlock emergency list --as AUDITOR to see those "
+                    "awaiting review",
                     member,
                     count,
                 )
 
-    async def _due(self, accesses: Sequence[bytes]) -> list[PendingGrant]:
-        return await self._submitter.backend.in_thread(lambda: self._look(accesses))
+    async def _pending(self, accesses: Sequence[bytes]) -> list[PendingGrant]:
+        return await self._submitter.backend.in_thread(lambda: self._find_pending(accesses))
 
-    def _look(self, accesses: Sequence[bytes]) -> list[PendingGrant]:
+    def _find_pending(self, accesses: Sequence[bytes]) -> list[PendingGrant]:
         with self._submitter.backend.store.snapshot() as snapshot:
             state = decoded(snapshot)
             at_ms = self._submitter.next_block_ms()
@@ -106,11 +113,11 @@ class KeyGranter:
             found: dict[tuple[CategoryName, bytes], PendingGrant] = {}
             inherited = self._inheritance.authors(state)
             for each in accesses:
-                for due in self._needed(state, each, inherited, at_ms):
+                for due in self._grants_for(state, each, inherited, at_ms):
                     found.setdefault((due.name, due.reader.id), due)
             return list(found.values())
 
-    def _needed(
+    def _grants_for(
         self, state: DecodedState, access: bytes, inherited: Mapping[bytes, str], at_ms: int
     ) -> Iterator[PendingGrant]:
         entry = ACCESS.get(state, access)
@@ -130,32 +137,32 @@ class KeyGranter:
                     name = CategoryName(patient, content.category, content.author, epoch)
                     yield PendingGrant(access, name, reader, predecessor)
 
-    async def _release_all(self, due: Sequence[PendingGrant]) -> bool:
+    async def _grant_all(self, due: Sequence[PendingGrant]) -> bool:
         """Commits the key grants in batches. Returns False if the ledger rejected any batch."""
         done = True
         for start in range(0, len(due), TRANSACTION_GRANTS_MAX):
-            done &= await self._release(due[start : start + TRANSACTION_GRANTS_MAX])
+            done &= await self._grant(due[start : start + TRANSACTION_GRANTS_MAX])
         return done
 
-    async def _release(self, due: Sequence[PendingGrant]) -> bool:
+    async def _grant(self, due: Sequence[PendingGrant]) -> bool:
         keys = await asyncio.gather(*(self._key(each.name, each.predecessor) for each in due))
-        held = [(each, key) for each, key in zip(due, keys, strict=True) if key is not None]
-        if not held:
+        available = [(each, key) for each, key in zip(due, keys, strict=True) if key is not None]
+        if not available:
             return True
         builder = self._submitter.builder()
 
         def seal() -> None:
-            for each, key in held:
+            for each, key in available:
                 builder.release_key(each.access, key, each.reader, each.predecessor)
 
         await self._submitter.backend.in_thread(seal)
         try:
             committed = await self._submitter.commit(builder)
-        except Rejected as refusal:
+        except Rejected as error:
             # Either the consent was just revoked, or the key was granted before a restart.
-            _LOG.info("the ledger rejected a key grant: %s", refusal.code)
+            _LOG.info("the ledger rejected a key grant: %s", error.code)
             return False
-        _LOG.info("granted %d keys at height %d", len(held), committed.height)
+        _LOG.info("granted %d keys at height %d", len(available), committed.height)
         return True
 
     async def _key(self, name: CategoryName, predecessor: str | None) -> CategoryKey | None:
@@ -164,9 +171,9 @@ class KeyGranter:
                 key = await self._keyring.find(name)
             else:
                 key = await self._inheritance.find(name, predecessor)
-        except Tampered as refusal:
+        except Tampered as error:
             _LOG.error(
-                "cannot grant a category key because its seal cannot be decrypted: %s", refusal.code
+                "cannot grant a category key because its seal cannot be decrypted: %s", error.code
             )
             return None
         if key is None:
@@ -174,7 +181,7 @@ class KeyGranter:
         return key
 
 
-def _logged(block: FollowedBlock) -> Iterator[bytes]:
+def _logged_accesses(block: FollowedBlock) -> Iterator[bytes]:
     """Yields the IDs of the accesses logged in `block`."""
     for each in block.actions:
         if isinstance(each.action, AccessLog):
@@ -201,3 +208,33 @@ def _recipient(state: DecodedState, reader: bytes, member: str | None) -> Recipi
     organization = queries.organization(state, member)
     assert organization is not None, "the organization of a logged access is a member"
     return Recipient(reader, organization.encryption_key)
+
+
+async def run_standby(
+    backend: Backend, database: Database, granter: KeyGranter, regular: Callable[[], int]
+) -> None:
+    """Keeps granting keys while the database is unavailable or being rebuilt.
+
+    Other hospitals depend on these keys, even in emergencies. The chain has everything that a grant
+    needs, so an in-memory follower serves the newest blocks until the `regular` follower's height
+    catches up. If both grant the same key, the ledger rejects the second grant.
+    """
+
+    async def until(*, needed: bool) -> None:
+        while True:
+            await asyncio.sleep(STANDBY_POLL_S)
+            is_behind = tip_height(backend) - regular() > STANDBY_LAG_BLOCKS
+            if needed == (database.problem is not None or is_behind):
+                return
+
+    while True:
+        await until(needed=True)
+        with closing(in_memory()) as scratch:
+            heights = cursors.Cursors(scratch)
+            start = max(regular(), tip_height(backend) - CHECKPOINT_BLOCKS)
+            await backend.in_thread(partial(heights.advance, granter.name, start))
+            follower = Follower(backend, heights, [granter], Failures(scratch, backend))
+            async with asyncio.TaskGroup() as tasks:
+                following = tasks.create_task(follower.run())
+                await until(needed=False)
+                following.cancel()

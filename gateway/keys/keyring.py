@@ -21,7 +21,7 @@ from ledger.schema.record import RELEASE
 from ledger.state import StateReader, decoded
 from storage.errors import AttachmentDamaged, AttachmentErased, AttachmentMissing
 
-CLOSED_MAX: Final = 65_536
+FOREIGN_SEALS_MAX: Final = 65_536
 """Size of the cache of attachments that are known not to be sealed to this organization."""
 
 
@@ -31,7 +31,7 @@ class Keyring:
     def __init__(self, submitter: Submitter, vault: Vault) -> None:
         self._submitter = submitter
         self._vault = vault
-        self._closed: OrderedDict[bytes, None] = OrderedDict()
+        self._foreign_seals: OrderedDict[bytes, None] = OrderedDict()
 
     def kept(self, name: CategoryName) -> CategoryKey | None:
         """Returns the key if it is in the vault, without searching the chain. Blocking."""
@@ -74,13 +74,13 @@ class Keyring:
             if has_vault and (kept := self.kept(name)) is not None:
                 return kept
         tampered: Tampered | None = None
-        for digest in self._sealed(self._submitter.backend.store.state, name):
-            if digest in self._closed:
+        for digest in self._seal_attachments(self._submitter.backend.store.state, name):
+            if digest in self._foreign_seals:
                 continue
             try:
                 key = self._open(digest, name)
-            except Tampered as refusal:
-                tampered = refusal
+            except Tampered as error:
+                tampered = error
                 continue
             if key is not None:
                 if has_vault:
@@ -105,7 +105,7 @@ class Keyring:
                 if not is_erased(scope_of(state, key.name.owner), key.name.category):
                     store(key)
 
-    def _sealed(self, state: StateReader, name: CategoryName) -> Iterator[bytes]:
+    def _seal_attachments(self, state: StateReader, name: CategoryName) -> Iterator[bytes]:
         """Yields the hashes of the attachments that may seal the key to this organization."""
         place = (name.owner, name.category, name.author, name.epoch)
         epoch = patient_queries.epoch(state, *place)
@@ -125,12 +125,12 @@ class Keyring:
                 seals, name, self._submitter.network.chain_id, self._submitter.wallet.keyring()
             )
         except NotARecipient:
-            self._remember_closed(digest)
+            self._remember_foreign(digest)
             return None
-        except InvalidMessage as refusal:
-            raise Tampered(refusal.code, "the attachment is not a sealed key") from None
+        except InvalidMessage as error:
+            raise Tampered(error.code, "the attachment is not a sealed key") from None
 
-    def _remember_closed(self, digest: bytes) -> None:
-        self._closed[digest] = None
-        while len(self._closed) > CLOSED_MAX:
-            self._closed.popitem(last=False)
+    def _remember_foreign(self, digest: bytes) -> None:
+        self._foreign_seals[digest] = None
+        while len(self._foreign_seals) > FOREIGN_SEALS_MAX:
+            self._foreign_seals.popitem(last=False)

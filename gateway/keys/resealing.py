@@ -1,37 +1,38 @@
-"""Restores a patient's access to existing records after the patient's keys change.
+"""Completes key recoveries, and restores a patient's access to records after a key change.
 
 Every epoch in use that this organization or a predecessor wrote is sealed to the new encryption
 key. This needs none of the patient's private keys and reveals nothing new to anyone (ADR 0040).
 """
 
+import asyncio
 import logging
 from collections.abc import Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
-from chain.errors import Rejected
+from chain.errors import InvalidMessage, Rejected
 from client.crypto.category import CategoryKey, CategoryName, Recipient
 from client.errors import Tampered
 from gateway.follower import FollowedBlock
 from gateway.keys.inheritance import Inheritance
 from gateway.keys.keyring import Keyring
 from gateway.keys.rights import (
-    all_releases,
+    all_grants,
     current_names,
     epochs_in_use,
-    is_closed,
+    is_category_erased,
     may_be_sealed_to_old_key,
 )
 from gateway.keys.rotation import KeyRotator
-from gateway.submitter import Submitter
+from gateway.submitter import NoQuorum, Submitter
 from ledger import queries
 from ledger.actions import Action
-from ledger.identity import key_changes
+from ledger.identity import key_changes, recoveries
 from ledger.identity.patients import FIRST_EPOCH
 from ledger.schema.consent import AccessedContent
 from ledger.schema.identity import KeyRotate
 from ledger.schema.record import RELEASE, CategoryOpen
-from ledger.schema.recovery import PatientActivate, RecoveryComplete
+from ledger.schema.recovery import PatientActivate, RecoveryComplete, WaitingEntry
 from ledger.state import decoded
 from node.backend import Busy
 
@@ -40,9 +41,11 @@ TRANSACTION_RESEALS_MAX: Final = 64
 KEY_CHANGES: Final[frozenset[type[Action]]] = frozenset(
     {KeyRotate, PatientActivate, RecoveryComplete}
 )
+RECOVERY_POLL_S: Final = 2.0
+RECOVERIES_MAX: Final = 16
 
 
-def with_new_keys(block: FollowedBlock) -> list[bytes]:
+def principals_with_new_keys(block: FollowedBlock) -> list[bytes]:
     """Returns the principals whose encryption key changed in `block`."""
     found: dict[bytes, None] = {}
     for each in block.actions:
@@ -54,7 +57,7 @@ def with_new_keys(block: FollowedBlock) -> list[bytes]:
     return list(found)
 
 
-class _Due(NamedTuple):
+class _PendingReseal(NamedTuple):
     """The epochs that are not yet sealed to the key that a patient has had since `changed_ms`."""
 
     patient: Recipient
@@ -77,23 +80,23 @@ class KeyResealer:
         self._inheritance = Inheritance(submitter)
 
     def wants(self, block: FollowedBlock) -> bool:
-        return bool(with_new_keys(block) or self._first_epochs(block))
+        return bool(principals_with_new_keys(block) or self._first_epochs(block))
 
     async def consume(self, block: FollowedBlock) -> None:
         """Starts new epochs for patients with new keys and reseals the earlier epochs. If a key is
         missing, it reseals the others and then raises so that the block is retried."""
         in_thread = self._submitter.backend.in_thread
-        for patient in with_new_keys(block):
+        for patient in principals_with_new_keys(block):
             current = await in_thread(partial(self._current, patient))
             ours = [each for each in current if each.author == self._submitter.owner]
             if not current:
                 continue
-            if await in_thread(partial(self._is_untouched, patient, ours)):
+            if await in_thread(partial(self._needs_rotation, patient, ours)):
                 # Rotate even epochs that the ledger considers current: one that was in flight
                 # during the key change is sealed to the old key.
-                await self._rotator.rotate(ours, anyway=True)
+                await self._rotator.rotate(ours, force=True)
             await self._reseal_all(patient, current)
-        for name in await in_thread(partial(self._overtaken, block)):
+        for name in await in_thread(partial(self._raced_epochs, block)):
             await self._rotator.rotate([name])
             await self._reseal_all(name.owner, [name])
 
@@ -105,18 +108,18 @@ class KeyResealer:
             if isinstance(action, CategoryOpen)
         ]
 
-    def _overtaken(self, block: FollowedBlock) -> list[CategoryName]:
+    def _raced_epochs(self, block: FollowedBlock) -> list[CategoryName]:
         """Returns the new epochs that raced with a key change and may be sealed to the old key."""
         state = decoded(self._submitter.backend.store.state)
         return [
             name
             for name in self._first_epochs(block)
             if may_be_sealed_to_old_key(state, name)
-            and not is_closed(state, name.owner, name.category)
+            and not is_category_erased(state, name.owner, name.category)
         ]
 
     async def _reseal_all(self, patient: bytes, current: Sequence[CategoryName]) -> None:
-        due = await self._submitter.backend.in_thread(partial(self._due, patient, current))
+        due = await self._submitter.backend.in_thread(partial(self._pending, patient, current))
         keys = [
             key
             for name in due.names
@@ -131,9 +134,9 @@ class KeyResealer:
         state = decoded(self._submitter.backend.store.state)
         authors = (self._submitter.owner, *self._inheritance.authors(state))
         names = [name for author in authors for name in current_names(state, patient, author)]
-        return [each for each in names if not is_closed(state, patient, each.category)]
+        return [each for each in names if not is_category_erased(state, patient, each.category)]
 
-    def _due(self, patient: bytes, current: Sequence[CategoryName]) -> _Due:
+    def _pending(self, patient: bytes, current: Sequence[CategoryName]) -> _PendingReseal:
         with self._submitter.backend.store.snapshot() as snapshot:
             state = decoded(snapshot)
             entry = queries.principal(state, patient)
@@ -149,21 +152,21 @@ class KeyResealer:
                 )
             ]
             changed_ms = key_changes.changed_ms(state, patient)
-            return _Due(
+            return _PendingReseal(
                 Recipient(patient, entry.encryption_key),
                 changed_ms,
                 names,
                 self._inheritance.authors(state),
             )
 
-    def _is_untouched(self, patient: bytes, current: Sequence[CategoryName]) -> bool:
+    def _needs_rotation(self, patient: bytes, current: Sequence[CategoryName]) -> bool:
         """Returns whether nothing was resealed since the key change, so rotation is still due."""
         state = decoded(self._submitter.backend.store.state)
         changed_ms = key_changes.changed_ms(state, patient)
         return not any(
             each.reader == patient and each.entry.released_ms > changed_ms
             for name in current
-            for each in all_releases(state, name)
+            for each in all_grants(state, name)
         )
 
     async def _find(self, name: CategoryName, predecessor: str | None) -> CategoryKey | None:
@@ -174,7 +177,7 @@ class KeyResealer:
         except Tampered:
             return None
 
-    async def _reseal(self, due: _Due, keys: Sequence[CategoryKey]) -> None:
+    async def _reseal(self, due: _PendingReseal, keys: Sequence[CategoryKey]) -> None:
         builder = self._submitter.builder()
 
         def seal() -> None:
@@ -186,7 +189,34 @@ class KeyResealer:
         await self._submitter.backend.in_thread(seal)
         try:
             committed = await self._submitter.commit(builder)
-        except Rejected as refusal:
+        except Rejected as error:
             # Another key change or an erasure came first. `Busy` retries against the new state.
-            raise Busy(refusal.code, "the ledger rejected the resealed keys") from None
+            raise Busy(error.code, "the ledger rejected the resealed keys") from None
         _LOG.info("resealed %d keys at height %d", len(keys), committed.height)
+
+
+async def complete_recoveries(submitter: Submitter) -> None:
+    """Completes due key recoveries by polling, because an idle network produces no blocks."""
+    while True:
+        await asyncio.sleep(RECOVERY_POLL_S)
+        await complete_due_recoveries(submitter)
+
+
+async def complete_due_recoveries(submitter: Submitter) -> None:
+    """Completes the key recoveries that are due. Any that fail are retried by the next call."""
+
+    def find_due() -> tuple[WaitingEntry, ...]:
+        with submitter.backend.store.snapshot() as state:
+            return recoveries.due(
+                state, submitter.member, submitter.next_block_ms(), RECOVERIES_MAX
+            )
+
+    for each in await submitter.backend.in_thread(find_due):
+        try:
+            committed = await submitter.commit_actions(
+                RecoveryComplete(each.patient, each.signing_key)
+            )
+        except (Rejected, InvalidMessage, NoQuorum, Busy) as unavailable:
+            _LOG.debug("cannot complete a key recovery yet: %s", unavailable.code)
+        else:
+            _LOG.info("completed a key recovery at height %d", committed.height)

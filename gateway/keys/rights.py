@@ -34,7 +34,7 @@ PAGE: Final = 256
 _EPOCH_BYTES: Final = 4
 
 
-class ReleasedKey(NamedTuple):
+class GrantedKey(NamedTuple):
     """A grant of one epoch of a category key to `reader`. `entry` records its basis."""
 
     epoch: int
@@ -91,10 +91,7 @@ def _epochs_of_records(
     found: set[int] = set()
     for record in access.records:
         target = target_of(state, record)
-        if target is None or (target.category, target.author) != (
-            content.category,
-            content.author,
-        ):
+        if target is None or (target.category, target.author) != (content.category, content.author):
             continue
         if basis_permits(state, actor, target, access, at_ms):
             found |= {
@@ -128,12 +125,12 @@ def _versions(state: DecodedState, record: bytes) -> Iterator[RecordEntry]:
         after = page[-1].version
 
 
-def is_past(state: DecodedState, name: CategoryName, at_ms: int) -> bool:
+def has_epoch_ended(state: DecodedState, name: CategoryName, at_ms: int) -> bool:
     """Returns whether the epoch has ended, so that no new records may be written under it."""
     try:
         check_fresh(state, name.owner, name.category, name.author, name.epoch, at_ms)
-    except Rejected as refusal:
-        return refusal.code == "category.epoch_not_current"
+    except Rejected as error:
+        return error.code == "category.epoch_not_current"
     return False
 
 
@@ -145,7 +142,7 @@ def may_be_sealed_to_old_key(state: DecodedState, name: CategoryName) -> bool:
     return 0 < changed < _opened_ms(state, name) <= changed + validity_ms
 
 
-def is_closed(state: DecodedState, owner: bytes, category: bytes) -> bool:
+def is_category_erased(state: DecodedState, owner: bytes, category: bytes) -> bool:
     """Returns whether the category has been erased or its erasure is pending."""
     return is_erased(scope_of(state, owner), category)
 
@@ -172,17 +169,17 @@ def current_names(state: DecodedState, owner: bytes, author: bytes) -> list[Cate
     return found
 
 
-def released_keys(state: DecodedState, name: CategoryName) -> list[ReleasedKey]:
+def reader_grants(state: DecodedState, name: CategoryName) -> list[GrantedKey]:
     """Returns the grants of a category key, except those to the patient, which never lapse."""
-    return [each for each in all_releases(state, name) if each.reader != name.owner]
+    return [each for each in all_grants(state, name) if each.reader != name.owner]
 
 
-def all_releases(state: DecodedState, name: CategoryName) -> list[ReleasedKey]:
+def all_grants(state: DecodedState, name: CategoryName) -> list[GrantedKey]:
     """Returns the grants of all epochs of a category key."""
     prefix = RELEASE.prefix + name.owner + name.category + name.author
     end = len(prefix) + _EPOCH_BYTES
     return [
-        ReleasedKey(int.from_bytes(key[len(prefix) : end], "big"), key[end:], RELEASE.decode(raw))
+        GrantedKey(int.from_bytes(key[len(prefix) : end], "big"), key[end:], RELEASE.decode(raw))
         for key, raw in state.scan(prefix)
     ]
 
@@ -195,24 +192,23 @@ def has_lapsed(state: DecodedState, name: CategoryName, at_ms: int) -> bool:
     their next access and receives the next epoch's key.
     """
     opened_ms = _opened_ms(state, name)
-    for one in released_keys(state, name):
-        if one.epoch == name.epoch and not _still_rests(state, name, one, at_ms):
+    for grant in reader_grants(state, name):
+        if grant.epoch == name.epoch and not _is_basis_valid(state, name, grant, at_ms):
             return True
         # Later epochs were sealed directly to readers with a standing key, without a new grant.
-        ended_ms = _standing_end_ms(state, one)
-        if one.epoch < name.epoch and ended_ms is not None and opened_ms < ended_ms <= at_ms:
+        ended_ms = _standing_end_ms(state, grant)
+        if grant.epoch < name.epoch and ended_ms is not None and opened_ms < ended_ms <= at_ms:
             return True
     return False
 
 
 def standing_readers(state: DecodedState, name: CategoryName, at_ms: int) -> list[bytes]:
-    """Returns the readers with a standing key whose consent is still valid. They receive new epochs
-    automatically."""
+    """Returns the readers whose standing key is still valid and who get every new epoch."""
     found = dict.fromkeys(
-        one.reader
-        for one in released_keys(state, name)
-        if one.entry.consent is not None
-        and _stands(state, name, one.entry.consent, one.reader, at_ms)
+        grant.reader
+        for grant in reader_grants(state, name)
+        if grant.entry.consent is not None
+        and _is_standing_consent_valid(state, name, grant.entry.consent, grant.reader, at_ms)
     )
     return list(found)
 
@@ -221,18 +217,18 @@ def next_end_ms(state: DecodedState, name: CategoryName, at_ms: int) -> int | No
     """Returns the block time at which the next consent that covers the current key expires.
     Emergencies are excluded, because they end on review."""
     ends = []
-    for one in released_keys(state, name):
-        if one.epoch == name.epoch or one.entry.consent is not None:
-            consent = one.entry.consent or _cited_consent(state, one)
+    for grant in reader_grants(state, name):
+        if grant.epoch == name.epoch or grant.entry.consent is not None:
+            consent = grant.entry.consent or _cited_consent(state, grant)
             ends.append(None if consent is None else _consent(state, consent).valid_until_ms)
     return min((each for each in ends if each is not None and each > at_ms), default=None)
 
 
-def _still_rests(state: DecodedState, name: CategoryName, one: ReleasedKey, at_ms: int) -> bool:
-    if one.entry.consent is not None:
-        return _stands(state, name, one.entry.consent, one.reader, at_ms)
-    assert one.entry.access is not None, "a key grant cites an access or a consent"
-    access = _access(state, one.entry.access)
+def _is_basis_valid(state: DecodedState, name: CategoryName, grant: GrantedKey, at_ms: int) -> bool:
+    if grant.entry.consent is not None:
+        return _is_standing_consent_valid(state, name, grant.entry.consent, grant.reader, at_ms)
+    assert grant.entry.access is not None, "a key grant cites an access or a consent"
+    access = _access(state, grant.entry.access)
     actor = Actor(access.actor, access.organization)
     targets = [Target(name.owner, name.category, name.author, None, None)]
     if access.records:
@@ -245,7 +241,7 @@ def _still_rests(state: DecodedState, name: CategoryName, one: ReleasedKey, at_m
     return any(basis_permits(state, actor, target, access, at_ms) for target in targets)
 
 
-def _stands(
+def _is_standing_consent_valid(
     state: DecodedState, name: CategoryName, consent: bytes, reader: bytes, at_ms: int
 ) -> bool:
     """Returns whether the consent behind a standing key still lets its grantee read the whole
@@ -266,13 +262,15 @@ def _stands(
     return False
 
 
-def _standing_end_ms(state: DecodedState, one: ReleasedKey) -> int | None:
-    return None if one.entry.consent is None else _consent(state, one.entry.consent).valid_until_ms
+def _standing_end_ms(state: DecodedState, grant: GrantedKey) -> int | None:
+    return (
+        None if grant.entry.consent is None else _consent(state, grant.entry.consent).valid_until_ms
+    )
 
 
-def _cited_consent(state: DecodedState, one: ReleasedKey) -> bytes | None:
-    assert one.entry.access is not None, "a key grant cites an access or a consent"
-    access = _access(state, one.entry.access)
+def _cited_consent(state: DecodedState, grant: GrantedKey) -> bytes | None:
+    assert grant.entry.access is not None, "a key grant cites an access or a consent"
+    access = _access(state, grant.entry.access)
     return access.cited if access.basis == "consent" else None
 
 

@@ -38,9 +38,9 @@ from gateway.keys.keyring import Keyring
 from gateway.keys.rights import (
     current_name,
     current_names,
+    has_epoch_ended,
     has_lapsed,
-    is_closed,
-    is_past,
+    is_category_erased,
     may_be_sealed_to_old_key,
     standing_readers,
 )
@@ -97,22 +97,24 @@ class KeyRotator:
 
     async def consume(self, block: FollowedBlock) -> None:
         """Rotates the keys that `block` made outdated and schedules upcoming consent expiries."""
-        names = [name for each in _patients(block.actions) for name in await self._ours(each)]
+        names = [name for each in _patients(block.actions) for name in await self._own_keys(each)]
         await self.rotate(names)
         await self.expiry.watch(names)
         # Skip key grants: there is one for every access, and they never end an epoch.
         ending = [each for each in block.actions if not isinstance(each.action, KeyRelease)]
         for patient in _patients(ending):
-            await self._seal_to_patient(await self._ours(patient))
+            await self._seal_to_patient(await self._own_keys(patient))
 
     async def _seal_to_patient(self, names: Sequence[CategoryName]) -> None:
         """Rotates those of a patient's keys that are not sealed to the patient. Raises
         `InvalidMessage` while the patient's encryption key is unusable."""
-        unsealed = await self._submitter.backend.in_thread(lambda: self._unsealed(names))
+        unsealed = await self._submitter.backend.in_thread(
+            lambda: self._not_sealed_to_patient(names)
+        )
         if unsealed:
-            await self.rotate(unsealed, anyway=True)
+            await self.rotate(unsealed, force=True)
 
-    def _unsealed(self, names: Sequence[CategoryName]) -> list[CategoryName]:
+    def _not_sealed_to_patient(self, names: Sequence[CategoryName]) -> list[CategoryName]:
         state = decoded(self._submitter.backend.store.state)
         found = []
         for name in names:
@@ -121,12 +123,12 @@ class KeyRotator:
                 continue
             patient = queries.principal(state, name.owner)
             key = None if patient is None else patient.encryption_key
-            if key is not None and not is_closed(state, name.owner, name.category):
+            if key is not None and not is_category_erased(state, name.owner, name.category):
                 seal(b"", key, b"")  # Raises if the key is still unusable.
                 found.append(name)
         return found
 
-    async def _ours(self, owner: bytes) -> list[CategoryName]:
+    async def _own_keys(self, owner: bytes) -> list[CategoryName]:
         def look() -> list[CategoryName]:
             state = decoded(self._submitter.backend.store.state)
             return current_names(state, owner, self._submitter.owner)
@@ -141,53 +143,55 @@ class KeyRotator:
         The categories must be open for this organization. Raises `Rejected`, `NoQuorum` or `Busy`.
         """
         backend = self._submitter.backend
-        overdue, current = await backend.in_thread(lambda: self._look(names))
+        overdue, current = await backend.in_thread(lambda: self._inspect(names))
         if overdue:
             await self.rotate(names)
             # The earlier result names the epochs that just ended, so look them up again.
-            _, current = await backend.in_thread(lambda: self._look(names))
+            _, current = await backend.in_thread(lambda: self._inspect(names))
         keys = []
         for name in current:
             key = await self._find(name)
-            if key is None and await backend.in_thread(partial(self._is_closed, name)):
+            if key is None and await backend.in_thread(partial(self._is_erased, name)):
                 raise Rejected("scope.erased", "category")
             if key is None:
                 # Opening the next epoch does not require the current key.
                 _LOG.error("a category key is missing; starting a new epoch")
-                await self.rotate([name], anyway=True)
-                _, (fresh,) = await backend.in_thread(partial(self._look, [name]))
+                await self.rotate([name], force=True)
+                _, (fresh,) = await backend.in_thread(partial(self._inspect, [name]))
                 key = await self._find(fresh)
             if key is None:
                 raise Rejected("category.not_open", "category")
             keys.append(key)
         return keys
 
-    def _is_closed(self, name: CategoryName) -> bool:
-        return is_closed(decoded(self._submitter.backend.store.state), name.owner, name.category)
+    def _is_erased(self, name: CategoryName) -> bool:
+        return is_category_erased(
+            decoded(self._submitter.backend.store.state), name.owner, name.category
+        )
 
-    async def rotate(self, names: Sequence[CategoryName], *, anyway: bool = False) -> None:
-        """Rotates the overdue keys in `names`, or all if `anyway`. Raises `NoQuorum` or `Busy`."""
+    async def rotate(self, names: Sequence[CategoryName], *, force: bool = False) -> None:
+        """Rotates the overdue keys in `names`, or all if `force`. Raises `NoQuorum` or `Busy`."""
         for start in range(0, len(names), TRANSACTION_ROTATIONS_MAX):
-            await self._rotate(names[start : start + TRANSACTION_ROTATIONS_MAX], anyway=anyway)
+            await self._rotate(names[start : start + TRANSACTION_ROTATIONS_MAX], force=force)
 
-    async def _rotate(self, names: Sequence[CategoryName], *, anyway: bool) -> None:
+    async def _rotate(self, names: Sequence[CategoryName], *, force: bool) -> None:
         async with self._rotating:
             for _ in range(ATTEMPTS_MAX):
-                overdue = await self._overdue(names, anyway=anyway)
+                overdue = await self._overdue(names, force=force)
                 if not overdue or await self._commit(overdue):
                     return
-            for one in await self._overdue(names, anyway=anyway):
+            for one in await self._overdue(names, force=force):
                 await self._commit([one])
 
     async def _overdue(
-        self, names: Sequence[CategoryName], *, anyway: bool
+        self, names: Sequence[CategoryName], *, force: bool
     ) -> list[OverdueRotation]:
         look = self._submitter.backend.in_thread
-        overdue, _ = await look(lambda: self._look(names, anyway=anyway))
+        overdue, _ = await look(lambda: self._inspect(names, force=force))
         return overdue
 
-    def _look(
-        self, names: Sequence[CategoryName], *, anyway: bool = False
+    def _inspect(
+        self, names: Sequence[CategoryName], *, force: bool = False
     ) -> tuple[list[OverdueRotation], list[CategoryName]]:
         """Returns the overdue rotations among `names`, and the current epoch of each name."""
         with self._submitter.backend.store.snapshot() as snapshot:
@@ -198,10 +202,10 @@ class KeyRotator:
                 OverdueRotation(name, _recipients(state, name, at_ms))
                 for name in current
                 if name.owner != self._submitter.owner
-                and not is_closed(state, name.owner, name.category)
+                and not is_category_erased(state, name.owner, name.category)
                 and (
-                    anyway
-                    or is_past(state, name, at_ms)
+                    force
+                    or has_epoch_ended(state, name, at_ms)
                     or has_lapsed(state, name, at_ms)
                     or may_be_sealed_to_old_key(state, name)
                 )
@@ -222,8 +226,8 @@ class KeyRotator:
         fresh = await self._submitter.backend.in_thread(seal)
         try:
             committed = await self._submitter.commit(builder)
-        except Rejected as refusal:
-            _LOG.info("the ledger rejected a key rotation: %s", refusal.code)
+        except Rejected as error:
+            _LOG.info("the ledger rejected a key rotation: %s", error.code)
             return False
         # Store only after the commit. If another rotation had won the race, the vault would have a
         # key that no one else has, under the name of the committed key.
@@ -234,8 +238,8 @@ class KeyRotator:
     async def _find(self, name: CategoryName) -> CategoryKey | None:
         try:
             return await self._keyring.find(name)
-        except Tampered as refusal:
-            _LOG.error("cannot decrypt a category key: %s", refusal.code)
+        except Tampered as error:
+            _LOG.error("cannot decrypt a category key: %s", error.code)
             return None
 
 
@@ -267,8 +271,7 @@ def _current(state: DecodedState, names: Iterable[CategoryName]) -> list[Categor
 
 
 def _recipients(state: DecodedState, name: CategoryName, at_ms: int) -> tuple[Recipient, ...]:
-    """Returns the next epoch's recipients: the patient, the author and readers with standing
-    keys."""
+    """Returns who gets the next epoch: the patient, the author and readers with standing keys."""
     patient = queries.principal(state, name.owner)
     assert patient is not None, "only patient categories are rotated"
     found = {name.owner: Recipient(name.owner, patient.encryption_key)}

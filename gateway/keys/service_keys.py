@@ -32,8 +32,7 @@ from ledger.state import decoded
 from node.backend import Busy
 
 UpdateWallet: TypeAlias = Callable[[Callable[[Wallet], Wallet]], Wallet]
-"""A blocking function that durably applies a change to the service wallet and returns the
-result."""
+"""A blocking function that durably changes the service wallet and returns the new wallet."""
 
 
 class KeysDocument(Record, frozen=True):
@@ -86,19 +85,22 @@ class ServiceKeys:
         )
 
     async def consume(self, block: FollowedBlock) -> None:  # noqa: ARG002 - the tip decides
-        await self.settle()
+        await self.activate_registered_keys()
 
-    async def settle(self) -> None:
+    async def activate_registered_keys(self) -> None:
         """Switches to the keys registered on the ledger and updates the wallet file."""
         wallet = self._submitter.wallet
-        if await self._submitter.backend.in_thread(lambda: self._settled(wallet)) != wallet:
-            await self._change(self._settled)
+        if (
+            await self._submitter.backend.in_thread(lambda: self._with_registered_keys(wallet))
+            != wallet
+        ):
+            await self._change(self._with_registered_keys)
 
     def document(self) -> KeysDocument:
         """Returns the `gateway.keys` section of the node status."""
         submitter = self._submitter
         state, at_ms = decoded(submitter.backend.store.state), submitter.next_block_ms()
-        wallet = self._settled(submitter.wallet)
+        wallet = self._with_registered_keys(submitter.wallet)
         last = rekeyings(state).of(submitter.member)
         return KeysDocument(
             wallet.principal,
@@ -109,7 +111,7 @@ class ServiceKeys:
             last is not None and at_ms < last.overlap_until_ms,
         )
 
-    def _settled(self, wallet: Wallet) -> Wallet:
+    def _with_registered_keys(self, wallet: Wallet) -> Wallet:
         state = decoded(self._submitter.backend.store.state)
         entry = queries.principal(state, wallet.principal)
         organization = organization_of(state, self._submitter.member)

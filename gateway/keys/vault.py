@@ -13,15 +13,18 @@ from chain.codec import Codec
 from chain.types import CategoryId, RecordId
 from client.crypto.category import CategoryKey, CategoryName
 from client.crypto.sealing import Random
+from client.errors import WalletError
+from client.files import read_bounded, write_atomically
 from client.redacted import Redacted
+from client.wallets.encrypted_file import limits_of, lock, unlock
 from gateway.database import Database, Rows, Schema
 from gateway.database.cursors import Cursors
 from gateway.database.engines import open_database
 from gateway.fhir.model.demographics import Demographics
-from gateway.keys.vault_key import open_vault_key
 from ledger.ids import EVENT_CATEGORY, emergency_summary, owner_of
 from ledger.schema.fields import Version
-from node.operator.errors import ObsoleteStoreFormat
+from node.operator.errors import InsecurePermissions, KeysUnavailable, ObsoleteStoreFormat
+from node.operator.keys import SERVICE_WALLET
 
 GATEWAY_FOLDER: Final = "gateway"
 SCHEMA: Final = Schema(
@@ -42,7 +45,11 @@ SCHEMA: Final = Schema(
     ),
 )
 _NUMBER: Final = 0
-_LIKENESS: Final = 1
+_SIMILARITY: Final = 1
+VAULT_KEY: Final = "gateway.key"
+KEY_BYTES: Final = 32
+_FILE_BYTES_MAX: Final = 4_096
+_WALLET_BYTES_MAX: Final = 64 << 20
 
 
 class PatientEntry(Redacted, frozen=True):
@@ -82,7 +89,9 @@ class Vault(Cursors):
         with self.database.reading():
             first = self._category_keys("owner = ? AND general = 1", self._tag(owner))[:1]
             categories = {key.name.category for key in first} or {
-                each.category for each in self._ours(owner) if _is_usual(owner, each.category)
+                each.category
+                for each in self._own_entries(owner)
+                if _can_be_general(owner, each.category)
             }
             if len(categories) != 1:
                 return None
@@ -96,16 +105,16 @@ class Vault(Cursors):
         with self.database.writing() as rows:
             for key in keys:
                 name = key.name
-                general = name.author == self._author and _is_usual(name.owner, name.category)
-                self._keep_key(rows, key, general=general)
+                general = name.author == self._author and _can_be_general(name.owner, name.category)
+                self._store_key(rows, key, general=general)
 
     def store_recovered_keys(self, *keys: CategoryKey) -> None:
         """Stores keys recovered from the chain, without marking any category as the general one."""
         with self.database.writing() as rows:
             for key in keys:
-                self._keep_key(rows, key, general=False)
+                self._store_key(rows, key, general=False)
 
-    def _keep_key(self, rows: Rows, key: CategoryKey, *, general: bool) -> None:
+    def _store_key(self, rows: Rows, key: CategoryKey, *, general: bool) -> None:
         name, tag = key.name, self._key_tag(key.name)
         sealed = self._keys.seal(_KEY.encode(key), "key", tag)
         rows.run(
@@ -123,9 +132,9 @@ class Vault(Cursors):
         )
 
     def _category_keys(self, condition: str, *tags: bytes) -> list[CategoryKey]:
-        asked = f"SELECT tag, sealed FROM category_key WHERE {condition} ORDER BY number"  # noqa: S608 - our own text
+        sql = f"SELECT tag, sealed FROM category_key WHERE {condition} ORDER BY number"  # noqa: S608 - our own text
         with self.database.reading() as rows:
-            found = rows.all(asked, tags)
+            found = rows.all(sql, tags)
             return [_KEY.decode(self._keys.open(sealed, "key", tag)) for tag, sealed in found]
 
     def _key_tag(self, name: CategoryName) -> bytes:
@@ -159,7 +168,7 @@ class Vault(Cursors):
             rows.run("INSERT INTO person VALUES (?, ?, ?, ?)", row)
             if entry.is_ours:
                 terms = {(_NUMBER, self._term(each), tag) for each in person.numbers}
-                terms |= {(_LIKENESS, self._term(each), tag) for each in person.similarity_keys()}
+                terms |= {(_SIMILARITY, self._term(each), tag) for each in person.similarity_keys()}
                 rows.many("INSERT INTO person_term VALUES (?, ?, ?)", terms)
 
     def entry(self, record: bytes) -> PatientEntry | None:
@@ -169,7 +178,7 @@ class Vault(Cursors):
 
     def patients_of(self, owner: bytes) -> tuple[tuple[bytes, Demographics], ...]:
         """Returns the ID and demographics of each Patient record that we wrote for `owner`."""
-        return tuple((each.record, each.person) for each in self._ours(owner))
+        return tuple((each.record, each.person) for each in self._own_entries(owner))
 
     def patients_with_number(self, number: str) -> tuple[tuple[bytes, Demographics], ...]:
         """Returns the ID and demographics of our Patient records with the identifier `number`."""
@@ -190,16 +199,18 @@ class Vault(Cursors):
         """Returns the identifiers that appear in more than one of our Patient records."""
         return tuple(
             number
-            for term, entries in self._sharing(_NUMBER)
+            for term, entries in self._shared_terms(_NUMBER)
             for number in entries[0].person.numbers
             if self._term(number) == term
         )
 
     def similar_patients(self) -> tuple[tuple[bytes, ...], ...]:
         """Returns groups of our Patient records with the same family name, birth date and sex."""
-        return tuple(tuple(each.record for each in group) for _, group in self._sharing(_LIKENESS))
+        return tuple(
+            tuple(each.record for each in group) for _, group in self._shared_terms(_SIMILARITY)
+        )
 
-    def _sharing(self, kind: int) -> Iterator[tuple[bytes, list[PatientEntry]]]:
+    def _shared_terms(self, kind: int) -> Iterator[tuple[bytes, list[PatientEntry]]]:
         with self.database.reading() as rows:
             found = rows.all(
                 "SELECT t.term, p.tag, p.sealed FROM "
@@ -209,18 +220,18 @@ class Vault(Cursors):
                 (kind, kind),
             )
         for term, group in groupby(found, key=lambda row: row[0]):
-            yield term, [self._opened(tag, sealed) for _, tag, sealed in group]
+            yield term, [self._decrypt(tag, sealed) for _, tag, sealed in group]
 
-    def _ours(self, owner: bytes) -> list[PatientEntry]:
+    def _own_entries(self, owner: bytes) -> list[PatientEntry]:
         found = self._entries("SELECT tag, sealed FROM person WHERE owner = ?", self._tag(owner))
         return [each for each in found if each.is_ours and owner_of(each.record) == owner]
 
     def _entries(self, sql: str, *arguments: bytes | int) -> list[PatientEntry]:
         with self.database.reading() as rows:
-            found = [self._opened(*row) for row in rows.all(sql, arguments)]
+            found = [self._decrypt(*row) for row in rows.all(sql, arguments)]
         return sorted(found, key=lambda each: each.record)
 
-    def _opened(self, tag: bytes, sealed: bytes) -> PatientEntry:
+    def _decrypt(self, tag: bytes, sealed: bytes) -> PatientEntry:
         return _ENTRY.decode(self._keys.open(sealed, "person", tag))
 
     def _term(self, text: str) -> bytes:
@@ -258,7 +269,7 @@ class Vault(Cursors):
         return self._keys.tag("vault", *parts)
 
 
-def _is_usual(owner: bytes, category: bytes) -> bool:
+def _can_be_general(owner: bytes, category: bytes) -> bool:
     return category != emergency_summary(owner) and not category.startswith(EVENT_CATEGORY)
 
 
@@ -277,6 +288,48 @@ def open_vault(
             f"{folder} contains files from an older software version that had no database",
             fix=f"delete {folder}; the gateway will rebuild its data from the chain",
         )
-    key = open_vault_key(directory / "keys", passphrase, random, may_make=not any(folder.glob("*")))
+    key = open_vault_key(directory / "keys", passphrase, random, create=not any(folder.glob("*")))
     folder.mkdir(mode=0o700, exist_ok=True)
     return Vault(open_database(folder, key, url), author)
+
+
+def open_vault_key(keys_path: Path, passphrase: bytes, random: Random, *, create: bool) -> bytes:
+    """Returns the vault key in `keys_path`, creating it if it is missing and `create` is true.
+
+    A new key file uses the service wallet's KDF limits. Raises `OperatorError` (E009, E010).
+    """
+    path = keys_path / VAULT_KEY
+    if not path.exists():
+        if not create:
+            raise KeysUnavailable(
+                f"cannot open the gateway's vault because {path} is missing",
+                fix=(
+                    "restore the file from a backup, or move DIR/gateway away to rebuild the "
+                    "keys and the index from the chain"
+                ),
+            )
+        return _create_vault_key(path, passphrase, random)
+    if path.stat().st_mode & 0o077:
+        raise InsecurePermissions(f"{path} is accessible to other users", fix=f"chmod 600 {path}")
+    try:
+        key = unlock("medlock-gateway", read_bounded(path, _FILE_BYTES_MAX), passphrase)
+    except OSError as error:
+        raise KeysUnavailable(f"{path}: {error.strerror}") from None
+    except WalletError as error:
+        raise KeysUnavailable(f"{path}: {error.cause}") from None
+    if len(key) != KEY_BYTES:
+        raise KeysUnavailable(f"{path} does not contain a vault key")
+    return key
+
+
+def _create_vault_key(path: Path, passphrase: bytes, random: Random) -> bytes:
+    wallet = path.with_name(SERVICE_WALLET)
+    try:
+        limits = limits_of(read_bounded(wallet, _WALLET_BYTES_MAX))
+        key = random(KEY_BYTES)
+        write_atomically(path, lock("medlock-gateway", key, passphrase, limits, random))
+    except OSError as error:
+        raise KeysUnavailable(f"{path}: {error.strerror}") from None
+    except WalletError as error:
+        raise KeysUnavailable(f"{wallet}: {error.cause}") from None
+    return key

@@ -40,8 +40,7 @@ LEEWAY_S: Final = 60.0
 
 @dataclass(frozen=True, slots=True)
 class OidcSettings:
-    """The [oidc] table of node.toml. `roles` maps each kind of staff to its `roles_claim`
-    values."""
+    """The [oidc] table of node.toml. `roles` maps each staff kind to its `roles_claim` values."""
 
     issuer: str
     client_id: str
@@ -91,8 +90,7 @@ class _Tokens(msgspec.Struct):
 
 
 class Provider:
-    """An OpenID Connect provider. All methods raise `ProviderError`. `clock` returns Unix
-    seconds."""
+    """An OpenID Connect provider. Methods raise `ProviderError`. `clock` returns Unix seconds."""
 
     def __init__(self, settings: OidcSettings, clock: Callable[[], float]) -> None:
         self._settings = settings
@@ -116,7 +114,7 @@ class Provider:
             # Ward computers are shared, so an existing provider session may be someone else's.
             "prompt": "login",
         }
-        endpoint = (await self._discovered()).authorization_endpoint
+        endpoint = (await self._discover()).authorization_endpoint
         return endpoint + ("&" if "?" in endpoint else "?") + urlencode(query)
 
     async def redeem(self, code: str, redirect: str, nonce: str, verifier: str) -> Person:
@@ -127,7 +125,7 @@ class Provider:
             redirect_uri=redirect,
             code_verifier=verifier,
         )
-        claims = await self._verified(tokens.id_token or "")
+        claims = await self._verify(tokens.id_token or "")
         if claims.get("nonce") != nonce:
             raise NotAccepted
         if not tokens.refresh_token:
@@ -137,12 +135,11 @@ class Provider:
         return await self._person(claims, tokens.access_token, tokens.refresh_token)
 
     async def refresh(self, person: Person) -> Person:
-        """Refreshes the tokens of `person` and returns their current roles. Raises
-        `NotAccepted`."""
+        """Refreshes a user's tokens and returns their current roles. Raises `NotAccepted`."""
         tokens = await self._tokens(grant_type="refresh_token", refresh_token=person.refresh_token)
         claims = {"sub": person.subject}
         if tokens.id_token is not None:
-            claims = await self._verified(tokens.id_token)
+            claims = await self._verify(tokens.id_token)
         if claims["sub"] != person.subject:
             raise ProviderError("the refreshed ID token is for a different user")
         refresh_token = tokens.refresh_token or person.refresh_token
@@ -152,19 +149,21 @@ class Provider:
         self, claims: dict[str, Any], access_token: str, refresh_token: str
     ) -> Person:
         settings = self._settings
-        endpoint = (await self._discovered()).userinfo_endpoint
+        endpoint = (await self._discover()).userinfo_endpoint
         wanted = (settings.roles_claim, settings.name_claim)
         if endpoint is not None and any(_claim(claims, each) is None for each in wanted):
-            more = await _ask(
+            more = await _fetch(
                 dict[str, Any], "user information", endpoint, f"Bearer {access_token}"
             )
             if more.get("sub") != claims["sub"]:
                 raise ProviderError("the UserInfo response is for a different user")
             claims = more | claims
         roles, name = (_claim(claims, each) for each in wanted)
-        held = roles if isinstance(roles, list) else [roles]
+        assigned = roles if isinstance(roles, list) else [roles]
         kinds = tuple(
-            kind for kind, values in settings.roles.items() if any(each in held for each in values)
+            kind
+            for kind, values in settings.roles.items()
+            if any(each in assigned for each in values)
         )
         return Person(claims["sub"], name if isinstance(name, str) else None, kinds, refresh_token)
 
@@ -176,21 +175,21 @@ class Provider:
             # RFC 6749 §2.3.1.
             both = f"{quote_plus(settings.client_id)}:{quote_plus(settings.client_secret)}"
             authorization = f"Basic {base64.b64encode(both.encode()).decode()}"
-        endpoint = (await self._discovered()).token_endpoint
-        tokens = await _ask(_Tokens, "tokens", endpoint, authorization, form)
+        endpoint = (await self._discover()).token_endpoint
+        tokens = await _fetch(_Tokens, "tokens", endpoint, authorization, form)
         if tokens.error == "invalid_grant":
             raise NotAccepted
         if tokens.error is not None or not tokens.access_token:
             raise ProviderError("the provider issued no tokens; check the client ID and secret")
         return tokens
 
-    async def _verified(self, id_token: str) -> dict[str, Any]:
+    async def _verify(self, id_token: str) -> dict[str, Any]:
         """Verifies an ID token and returns its claims (Core §3.1.3.7)."""
-        claims = self._signed(id_token)
+        claims = self._decode_signed(id_token)
         if claims is None:
             # Fetch the key set again, in case the provider has rotated its keys.
-            self._key_set = await _ask(_KeySet, "keys", (await self._discovered()).jwks_uri)
-            claims = self._signed(id_token)
+            self._key_set = await _fetch(_KeySet, "keys", (await self._discover()).jwks_uri)
+            claims = self._decode_signed(id_token)
         if claims is None:
             raise ProviderError(
                 "the ID token has an invalid signature, issuer, audience or subject"
@@ -203,14 +202,14 @@ class Provider:
             raise ProviderError("the ID token has expired; check the system clocks")
         return claims
 
-    def _signed(self, id_token: str) -> dict[str, Any] | None:
+    def _decode_signed(self, id_token: str) -> dict[str, Any] | None:
         for jwk in self._key_set.keys if self._key_set else ():
             try:
                 claims = jwt.decode(
                     id_token,
                     jwt.PyJWK(jwk).key,
                     ALGORITHMS,
-                    # PyJWT cannot use the node's clock, so `_verified` checks the expiry.
+                    # PyJWT cannot use the node's clock, so `_verify` checks the expiry.
                     {
                         "require": ["exp", "sub"],
                         "verify_exp": False,
@@ -225,10 +224,10 @@ class Provider:
             return claims if claims["sub"] else None
         return None
 
-    async def _discovered(self) -> _Metadata:
+    async def _discover(self) -> _Metadata:
         if self._metadata is None or not 0 <= self._clock() - self._fetched_s < CACHE_S:
             url = self._settings.issuer.rstrip("/") + "/.well-known/openid-configuration"
-            found = await _ask(_Metadata, "configuration", url)
+            found = await _fetch(_Metadata, "configuration", url)
             if found.issuer != self._settings.issuer:
                 raise ProviderError("the provider's issuer does not match oidc.issuer")
             if not all(
@@ -247,9 +246,9 @@ def _claim(claims: Mapping[str, Any], name: str) -> Any:
     return found
 
 
-async def _ask(
-    shape: type[T],
-    what: str,
+async def _fetch(
+    schema: type[T],
+    resource: str,
     url: str,
     authorization: str | None = None,
     form: Mapping[str, str] | None = None,
@@ -268,16 +267,16 @@ async def _ask(
             allow_redirects=False,
             timeout=aiohttp.ClientTimeout(total=TIMEOUT_S),
         ) as response:
-            is_refusal = form is not None and response.status // 100 == 4
-            if response.status != HTTPStatus.OK and not is_refusal:
-                raise ProviderError(f"the request for {what} returned HTTP {response.status}")
+            is_oauth_error = form is not None and response.status // 100 == 4
+            if response.status != HTTPStatus.OK and not is_oauth_error:
+                raise ProviderError(f"the request for {resource} returned HTTP {response.status}")
             body = b""
-            async for piece in response.content.iter_any():
-                body += piece
+            async for chunk in response.content.iter_any():
+                body += chunk
                 if len(body) > RESPONSE_BYTES_MAX:
-                    raise ProviderError(f"the response to the request for {what} is too large")
-        return msgspec.json.decode(body, type=shape)
+                    raise ProviderError(f"the response to the request for {resource} is too large")
+        return msgspec.json.decode(body, type=schema)
     except (aiohttp.ClientError, OSError) as error:
-        raise ProviderError(f"the request for {what} failed ({type(error).__name__})") from None
+        raise ProviderError(f"the request for {resource} failed ({type(error).__name__})") from None
     except (msgspec.DecodeError, ValueError, RecursionError):
-        raise ProviderError(f"the response to the request for {what} is malformed") from None
+        raise ProviderError(f"the response to the request for {resource} is malformed") from None

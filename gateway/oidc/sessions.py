@@ -13,6 +13,8 @@ from hashlib import sha256
 from itertools import count
 from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
 from chain.errors import Rejected
 from gateway.oidc.provider import NotAccepted, OidcSettings, Person, Provider
 from gateway.records.staff_names import StaffNames
@@ -76,14 +78,16 @@ class StaffSessions:
         """Returns the sign-in URL and a ticket for the browser to present after the redirect."""
         ends_ms = self._submitter.clock.wall_ms() + TICKET_MS
         ticket = ends_ms.to_bytes(_TIME_BYTES) + self._submitter.random(SECRET_BYTES - _TIME_BYTES)
-        return await self._provider.authorization_url(redirect, *self._derived(ticket)), ticket
+        return await self._provider.authorization_url(
+            redirect, *self._derive_secrets(ticket)
+        ), ticket
 
     async def finish(
         self, redirect: str, ticket: bytes, state: str, code: str, signing_key: bytes
     ) -> tuple[bytes, Person]:
         """Creates a session for `signing_key` and returns its token and user. Raises `NoRole`."""
         now_ms = self._submitter.clock.wall_ms()
-        expected, nonce, verifier = self._derived(ticket)
+        expected, nonce, verifier = self._derive_secrets(ticket)
         is_ours = state.isascii() and hmac.compare_digest(state, expected)
         if not is_ours or int.from_bytes(ticket[:_TIME_BYTES]) <= now_ms:
             raise NotAccepted
@@ -92,8 +96,8 @@ class StaffSessions:
             raise NoRole
         owner = self._id(person.subject)
         token = owner + self._submitter.random(SECRET_BYTES - _ID_BYTES)
-        self._make_room(owner, now_ms)
-        self._sessions.put(*_place(token), _Session(person, signing_key, now_ms + SESSION_MS))
+        self._evict(owner, now_ms)
+        self._sessions.put(*_table_key(token), _Session(person, signing_key, now_ms + SESSION_MS))
         return token, person
 
     async def renew(self, token: bytes, kind: LeasedKind) -> Lease:
@@ -106,23 +110,22 @@ class StaffSessions:
             subject, in_thread = session.person.subject, submitter.backend.in_thread
             principal = await in_thread(lambda: self._principal(subject, kind))
             # Reuse a recent lease, so that frequent renewals cannot flood the chain.
-            if await self._left_ms(principal, session.signing_key) < LEASE_MS // 2:
+            if await self._remaining_ms(principal, session.signing_key) < LEASE_MS // 2:
                 await self._lease(session, principal, kind)
-            return Lease(principal, await self._left_ms(principal, session.signing_key))
+            return Lease(principal, await self._remaining_ms(principal, session.signing_key))
 
     async def end(self, token: bytes) -> None:
         """Ends the session, if it exists, and revokes its key lease."""
-        session = self._sessions.pop(*_place(token))
+        session = self._sessions.pop(*_table_key(token))
         if session is not None:
             async with session.changing:
-                if (last := session.lease) and await self._left_ms(
-                    last.principal, last.signing_key
-                ):
-                    await self._commit(KeyLease(last.principal, last.kind, last.signing_key, 0))
+                last = session.lease
+                if last and await self._remaining_ms(last.principal, last.signing_key):
+                    await self._submitter.commit_actions(replace(last, valid_until_ms=0))
 
     def usage(self) -> Usage:
-        held = len(self._sessions)
-        return Usage("staff sessions", Producer.CALLERS, held, SIGNING_KEYS_MAX, SESSIONS_MAX)
+        used = len(self._sessions)
+        return Usage("staff sessions", Producer.CALLERS, used, SIGNING_KEYS_MAX, SESSIONS_MAX)
 
     async def _lease(self, session: _Session, principal: bytes, kind: LeasedKind) -> None:
         # Start the lease before contacting the provider, so that a delay cannot extend it.
@@ -137,22 +140,15 @@ class StaffSessions:
         if name := session.person.name:
             # Store the name first, because it is sent to the patient on the user's first read.
             await self._submitter.backend.in_thread(lambda: self._names.keep(principal, name))
-        before, session.lease = (
-            session.lease,
-            KeyLease(principal, kind, session.signing_key, until_ms),
-        )
+        before = session.lease
+        session.lease = KeyLease(principal, kind, session.signing_key, until_ms)
         try:
-            await self._commit(session.lease)
+            await self._submitter.commit_actions(session.lease)
         except Rejected:
             session.lease = before
             raise
 
-    async def _commit(self, lease: KeyLease) -> None:
-        builder = self._submitter.builder()
-        builder.add(lease)
-        await self._submitter.commit(builder)
-
-    async def _left_ms(self, principal: bytes, signing_key: bytes) -> int:
+    async def _remaining_ms(self, principal: bytes, signing_key: bytes) -> int:
         """Returns how many more milliseconds the ledger will accept `signing_key`."""
         backend = self._submitter.backend
         entry = await backend.in_thread(lambda: queries.principal(backend.store.state, principal))
@@ -162,18 +158,17 @@ class StaffSessions:
         return 0
 
     def _session(self, token: bytes) -> _Session:
-        session = self._sessions.get(*_place(token))
+        session = self._sessions.get(*_table_key(token))
         if session is None or session.ends_ms <= self._submitter.clock.wall_ms():
             raise NotAccepted
         return session
 
-    def _make_room(self, owner: bytes, now_ms: int) -> None:
-        """Evicts expired sessions, and the oldest of `owner` if they are at the ledger's key
-        limit."""
-        for anybody in self._sessions.owners():
-            for digest, session in list(self._sessions.entries(anybody)):
+    def _evict(self, owner: bytes, now_ms: int) -> None:
+        """Evicts expired sessions, and the oldest of `owner` if at the ledger's key limit."""
+        for user in self._sessions.owners():
+            for digest, session in list(self._sessions.entries(user)):
                 if session.ends_ms <= now_ms:
-                    self._sessions.pop(anybody, digest)
+                    self._sessions.pop(user, digest)
         for digest, _ in list(self._sessions.entries(owner))[: 1 - SIGNING_KEYS_MAX]:
             self._sessions.pop(owner, digest)
 
@@ -192,7 +187,7 @@ class StaffSessions:
         named = json.dumps([self.issuer, *parts]).encode()
         return hmac.digest(self._id_key, named, "sha256")[:_ID_BYTES]
 
-    def _derived(self, ticket: bytes) -> tuple[str, str, str]:
+    def _derive_secrets(self, ticket: bytes) -> tuple[str, str, str]:
         """Derives the OAuth state, nonce and PKCE verifier from a sign-in ticket."""
 
         def one(purpose: bytes) -> str:
@@ -201,6 +196,6 @@ class StaffSessions:
         return one(b"state"), one(b"nonce"), one(b"verifier")
 
 
-def _place(token: bytes) -> tuple[bytes, bytes]:
+def _table_key(token: bytes) -> tuple[bytes, bytes]:
     """Returns the owner and key of a session in the table, which stores only token hashes."""
     return token[:_ID_BYTES], sha256(token).digest()

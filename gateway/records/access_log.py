@@ -75,7 +75,7 @@ class AccessLogger:
         self._submitter = submitter
         self._commit_s = commit_s
         self._waiting: list[_Entry] = []
-        self._places = FairBudget(WAITING_MAX)
+        self._quota = FairBudget(WAITING_MAX)
         """Per-reader quota for accesses that are waiting or being committed."""
         self._is_sending = False
 
@@ -85,18 +85,18 @@ class AccessLogger:
         Raises `NoQuorum`, `Busy`, or `InvalidMessage` if the service cannot submit transactions.
         """
         actors = Counter(claim.actor for claim in claims)
-        if any(count > self._places.available((actor,)) for actor, count in actors.items()):
+        if any(count > self._quota.available((actor,)) for actor, count in actors.items()):
             raise Busy("access.too_many_waiting", "too many accesses are waiting to be logged")
         for actor, count in actors.items():
-            self._places.take((actor,), count)
+            self._quota.take((actor,), count)
         try:
             return await self._log(claims)
         finally:
             for actor, count in actors.items():
-                self._places.give_back((actor,), count)
+                self._quota.give_back((actor,), count)
 
     def usage(self) -> Usage:
-        return self._places.usage("accesses to log", Producer.CALLERS)
+        return self._quota.usage("accesses to log", Producer.CALLERS)
 
     async def _log(self, claims: Sequence[AccessClaim]) -> tuple[Outcome, ...]:
         call = _Call()
@@ -134,7 +134,7 @@ class AccessLogger:
         weight = min(parameters.transaction_weight_max // BATCH_WEIGHT_SHARE, BATCH_WEIGHT_MAX)
         size = parameters.transaction_bytes_max - _FRAME_BYTES
         batch: list[_Entry] = []
-        self._waiting = _in_turn(self._waiting)
+        self._waiting = _round_robin(self._waiting)
         for entry in self._waiting:
             weight, size = weight - entry.weight, size - entry.size
             if batch and (min(weight, size) < 0 or len(batch) == parameters.actions_max):
@@ -144,11 +144,11 @@ class AccessLogger:
         return batch
 
     async def _send(self, batch: Sequence[_Entry]) -> None:
-        refusal = await self._commit(batch)
-        if refusal is None:
+        error = await self._commit(batch)
+        if error is None:
             return
         if len(batch) == 1:
-            batch[0].outcome = refusal
+            batch[0].outcome = error
             return
         async with asyncio.TaskGroup() as tasks:
             for entry in batch:
@@ -162,8 +162,8 @@ class AccessLogger:
         try:
             built = await submitter.backend.in_thread(lambda: submitter.sign(builder))
             committed = await submitter.send(built, self._commit_s)
-        except (Rejected, InvalidMessage) as refusal:
-            return refusal
+        except (Rejected, InvalidMessage) as error:
+            return error
         except (Busy, NoQuorum) as failure:
             for entry in batch:
                 entry.outcome = failure
@@ -204,13 +204,13 @@ def _entry(call: _Call, claim: AccessClaim) -> _Entry:
     return _Entry(call, claim, weight_of(action), len(ACTION.encode(action)) + 8)
 
 
-def _in_turn(entries: Sequence[_Entry]) -> list[_Entry]:
+def _round_robin(entries: Sequence[_Entry]) -> list[_Entry]:
     """Orders `entries` round-robin by reader, so that no reader can starve the others."""
-    turns: Counter[bytes] = Counter()
+    counts: Counter[bytes] = Counter()
     numbered = []
     for entry in entries:
-        turns[entry.claim.actor] += 1
-        numbered.append((turns[entry.claim.actor], entry))
+        counts[entry.claim.actor] += 1
+        numbered.append((counts[entry.claim.actor], entry))
     return [entry for _, entry in sorted(numbered, key=lambda each: each[0])]
 
 

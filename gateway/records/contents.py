@@ -68,16 +68,16 @@ class Contents:
         raw = self._read(sealed.content.ciphertext, WHOLE_BYTES_MAX)
         try:
             return open_record(raw, sealed.record, sealed.entry, sealed.key, self._chain_id).content
-        except ClientError as refusal:
-            raise Unreadable(refusal.code) from None
+        except ClientError as error:
+            raise Unreadable(error.code) from None
 
     def open_event(self, entry: EventEntry, key: CategoryKey, bytes_max: int) -> bytes:
         """Returns the decrypted document of an EPCIS event. Raises the same errors as `open`."""
         raw = self._read(entry.content.ciphertext, bytes_max)
         try:
             return open_document(raw, entry, key, self._chain_id)
-        except ClientError as refusal:
-            raise Unreadable(refusal.code) from None
+        except ClientError as error:
+            raise Unreadable(error.code) from None
 
     def _read(self, ciphertext: bytes, bytes_max: int) -> bytes:
         try:
@@ -89,22 +89,22 @@ class Contents:
         except (AttachmentMissing, AttachmentDamaged):
             raise _missing() from None
 
-    def pieces(self, sealed: Sealed) -> Iterator[bytes]:
+    def chunks(self, sealed: Sealed) -> Iterator[bytes]:
         """Yields the decrypted content in chunks, using bounded memory. Verification completes only
         after the last chunk, so discard the output if an exception is raised."""
         content_id = content_id_of(sealed.key, self._chain_id, sealed.record, sealed.entry.version)
         opener = ContentOpener(content_id, sealed.key, sealed.content.key_commitment)
         try:
             for chunk in self._attachments.stream(sealed.content.ciphertext):
-                if piece := opener.update(chunk):
-                    yield piece
+                if plaintext := opener.update(chunk):
+                    yield plaintext
             yield opener.finish()
         except AttachmentErased:
             raise Erased from None
         except (AttachmentMissing, AttachmentDamaged):
             raise _missing() from None
-        except Tampered as refusal:
-            raise Unreadable(refusal.code) from None
+        except Tampered as error:
+            raise Unreadable(error.code) from None
 
 
 def _missing() -> Unavailable:

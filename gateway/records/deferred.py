@@ -21,7 +21,7 @@ from node.containment import in_short, is_local
 _LOG: Final = logging.getLogger("medlock.gateway")
 TRANSACTION_ACCESSES_MAX: Final = 64
 TRANSACTION_BYTES_MAX: Final = 131_072
-LOOK_S: Final = 2.0
+POLL_S: Final = 2.0
 """How often to check the local log for new lines."""
 RETRY_S_MAX: Final = 10.0
 
@@ -43,7 +43,7 @@ class Lines(Protocol):
         ...
 
 
-class Refused(Exception):  # noqa: N818 - says what is the matter
+class LineRejectedError(Exception):
     """The ledger rejected a line of the local log, which also blocks all later lines."""
 
     def __init__(self, code: str) -> None:
@@ -67,17 +67,17 @@ class DeferredAccesses:
 
     async def run(self) -> None:
         """Commits pending lines until canceled."""
-        pause_s = LOOK_S
+        pause_s = POLL_S
         while True:
             try:
                 if self._submitter.backend.can_commit():
                     await self.commit_all()
                     self._report(None)
-                pause_s = LOOK_S
+                pause_s = POLL_S
             except (NoQuorum, Busy):
                 pause_s = min(2 * pause_s, RETRY_S_MAX)
-            except Refused as refusal:
-                self._report(f"the ledger rejected a line of the local log: {refusal.code}")
+            except LineRejectedError as error:
+                self._report(f"the ledger rejected a line of the local log: {error.code}")
                 pause_s = RETRY_S_MAX
             except self._broken as broken:
                 self._report(f"the local log was modified: {broken}")
@@ -90,26 +90,26 @@ class DeferredAccesses:
             await asyncio.sleep(pause_s)
 
     async def commit_all(self) -> None:
-        """Commits all pending lines. Raises `Refused`, `NoQuorum`, `Busy`, or the log's own
+        """Commits all lines. Raises `LineRejectedError`, `NoQuorum`, `Busy`, or the log's own
         exception if it was tampered with."""
         known: LocalLogEntry | None = None
         parameters = await self._submitter.backend.in_thread(self._submitter.parameters)
         while True:
-            before, known = known, await self._known()
+            before, known = known, await self._committed_state()
             waiting = await self._pending(known)
             if not waiting:
                 return
             stuck = before == known
             try:
-                most = 1 if stuck else TRANSACTION_ACCESSES_MAX
-                for part in _parts(waiting, most, parameters.transaction_weight_max):
+                maximum = 1 if stuck else TRANSACTION_ACCESSES_MAX
+                for part in _batches(waiting, maximum, parameters.transaction_weight_max):
                     await self._commit(part)
-            except (Rejected, InvalidMessage) as refusal:
+            except (Rejected, InvalidMessage) as error:
                 # An earlier attempt may have been committed after all, so check the chain again.
-                if stuck and await self._known() == known:
-                    raise Refused(refusal.code) from refusal
+                if stuck and await self._committed_state() == known:
+                    raise LineRejectedError(error.code) from error
 
-    async def _known(self) -> LocalLogEntry:
+    async def _committed_state(self) -> LocalLogEntry:
         submitter = self._submitter
         return await submitter.backend.in_thread(
             lambda: patient_queries.local_log(submitter.backend.store.state, submitter.member)
@@ -121,10 +121,7 @@ class DeferredAccesses:
         return waiting
 
     async def _commit(self, part: Sequence[AccessLog]) -> None:
-        builder = self._submitter.builder()
-        for action in part:
-            builder.add(action)
-        committed = await self._submitter.commit(builder)
+        committed = await self._submitter.commit_actions(*part)
         last = part[-1].deferred
         assert last is not None, "every line of the local log is a deferred access"
         await self._submitter.backend.in_thread(lambda: self._lines.committed(last.head))
@@ -138,7 +135,7 @@ class DeferredAccesses:
         self._problem = problem
 
 
-def _parts(
+def _batches(
     waiting: Sequence[AccessLog], count_max: int, weight_max: int
 ) -> Iterator[list[AccessLog]]:
     """Splits the pending lines into transactions, preserving their order."""

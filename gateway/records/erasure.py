@@ -17,11 +17,7 @@ from ledger.access import patient_queries
 from ledger.actions import Action
 from ledger.identity.persons import ciphertexts
 from ledger.ids import owner_of
-from ledger.schema.care import (
-    ErasureApprove,
-    ErasureAttest,
-    ErasureEntry,
-)
+from ledger.schema.care import ErasureApprove, ErasureAttest, ErasureEntry
 from ledger.schema.person import RecordMove
 from ledger.schema.record import RECORD
 from ledger.state import decoded
@@ -70,7 +66,7 @@ class Eraser:
                 await self._erase(erasure, entry)
         moved = [each.action for each in block.actions if isinstance(each.action, RecordMove)]
         for move in moved:
-            await self._clear(move.record)
+            await self._delete_moved(move.record)
         if moved:
             await self._purge()
 
@@ -78,7 +74,7 @@ class Eraser:
         if self._database is not None:
             await self._backend.in_thread(self._database.purge)
 
-    async def _clear(self, record: bytes) -> None:
+    async def _delete_moved(self, record: bytes) -> None:
         """Deletes the old copy of a record that was moved to a new ID."""
 
         def contents() -> tuple[bytes, ...]:
@@ -127,21 +123,18 @@ class Eraser:
             forget(owner_of(erasure), entry.category, entry.record)
 
     async def _attest(self, submitter: Submitter, erasure: bytes) -> None:
-        def is_owed() -> bool:
-            """Returns False for erasures from before this member joined, which need no
-            attestation."""
+        def is_required() -> bool:
+            """Returns False for erasures that predate this member and need no attestation."""
             listed = patient_queries.attestations(self._backend.store.state, erasure)
             return (submitter.member, None) in listed
 
-        if not await self._backend.in_thread(is_owed):
+        if not await self._backend.in_thread(is_required):
             return
-        builder = submitter.builder()
-        builder.add(ErasureAttest(erasure))
         try:
-            await submitter.commit(builder)
-        except Rejected as refusal:
+            await submitter.commit_actions(ErasureAttest(erasure))
+        except Rejected as error:
             # Either it was attested before a restart, or the organization no longer stores data.
-            _LOG.info("the ledger rejected an erasure attestation: %s", refusal.code)
+            _LOG.info("the ledger rejected an erasure attestation: %s", error.code)
         else:
             _LOG.info("attested an erasure")
 

@@ -11,14 +11,13 @@ from typing import Final
 from gateway.database import Database, DatabaseProblem
 from gateway.database.cursors import Cursors
 from gateway.database.retry import run_with_retries
-from gateway.follower import READY_POLL_S
+from gateway.follower import READY_POLL_S, tip_height
 from node.backend import Backend, Busy
 
 WAIT_S: Final = 10.0
 POLL_S: Final = 0.01
 FIRST_LIVE: Final = "first live block"
-"""Name of the cursor for the first block after the index was created. It is reset with the
-index."""
+"""Name of the cursor that marks when the record index was created. It resets with the index."""
 EVENTS_FIRST_LIVE: Final = "first live block of events"
 
 
@@ -49,7 +48,7 @@ class IndexStatus:
         self._rebuilt_at, self._is_loaded = first - 1 if first else None, True
         while not self._backend.can_commit():  # noqa: ASYNC110 - the node has no event for it
             await asyncio.sleep(READY_POLL_S)
-        tip = self._started_at = self._tip_height()
+        tip = self._started_at = tip_height(self._backend)
         if not first:
             self._rebuilt_at = tip
             await run_with_retries(
@@ -62,7 +61,7 @@ class IndexStatus:
 
     def note_missed_write(self) -> None:
         """Records that a write was committed to the chain but could not be indexed."""
-        self._missed_at = self._tip_height()
+        self._missed_at = tip_height(self._backend)
 
     async def wait_until_complete(self) -> None:
         """Waits until the index is rebuilt and has every write that this process acknowledged."""
@@ -77,7 +76,7 @@ class IndexStatus:
 
     async def wait_until_current(self) -> None:
         """Waits until the index has every block up to the current tip."""
-        await self._wait_for(self._tip_height())
+        await self._wait_for(tip_height(self._backend))
 
     async def _wait_for(self, height: int) -> None:
         clock = asyncio.get_running_loop().time
@@ -90,9 +89,4 @@ class IndexStatus:
             await asyncio.sleep(POLL_S)
 
     def _or_tip(self, height: int | None) -> int:
-        return self._tip_height() if height is None else height
-
-    def _tip_height(self) -> int:
-        tip = self._backend.store.tip()
-        assert tip is not None, "a running node has a genesis block"
-        return tip.header.height
+        return tip_height(self._backend) if height is None else height

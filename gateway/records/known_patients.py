@@ -88,14 +88,14 @@ class KnownPatients:
         an identifier is known but all patients who have it contradict `person`.
         """
         numbers, state = self.numbers(person), self._state()
-        known = [each for number in numbers for each in self._numbered(state, number)]
+        known = [each for number in numbers for each in self._with_number(state, number)]
         known += [(patient, other) for patient, other in more if numbers & self.numbers(other)]
         if not known:
             return None
         same = sorted({patient for patient, other in known if not contradictions(person, other)})
         if not same:
-            told_apart = {each for _, other in known for each in contradictions(person, other)}
-            raise AnotherPerson(sorted(told_apart))
+            differences = {each for _, other in known for each in contradictions(person, other)}
+            raise AnotherPerson(sorted(differences))
         if any(are_separated(state, *pair) for pair in combinations(same, 2)):
             raise AnotherPerson(("identifier",))
         # Several matches are duplicates that staff can merge. Always pick the same one.
@@ -117,7 +117,7 @@ class KnownPatients:
         """Returns the pseudonyms with this identifier, or None if its system is not configured."""
         if not issued_by((number,), self._systems):
             return None
-        return {patient for patient, _ in self._numbered(self._state(), number)}
+        return {patient for patient, _ in self._with_number(self._state(), number)}
 
     def check_matches_patient(self, patient: bytes, person: Demographics) -> None:
         """Raises `AnotherPerson` if `person` contradicts every Patient record of `patient`."""
@@ -163,7 +163,7 @@ class KnownPatients:
         state = self._state()
         found: dict[tuple[bytes, bytes], tuple[str, ...]] = {}
         for number in issued_by(self._vault.shared_numbers(), self._systems):
-            for (one, first), (other, second) in combinations(self._numbered(state, number), 2):
+            for (one, first), (other, second) in combinations(self._with_number(state, number), 2):
                 pair = (min(one, other), max(one, other))
                 if one != other and not are_separated(state, one, other):
                     differs = contradictions(first, second)
@@ -176,12 +176,14 @@ class KnownPatients:
         )
         numbered = [Duplicate(*pair, True, differs) for pair, differs in sorted(found.items())]
         likely = [Duplicate(*pair, False, ()) for pair in sorted(alike) if pair not in found]
-        asked = None if patient is None else survivor(state, patient)
+        requested = None if patient is None else survivor(state, patient)
         return tuple(
-            each for each in (*numbered, *likely) if asked in {None, each.patient, each.other}
+            each for each in (*numbered, *likely) if requested in {None, each.patient, each.other}
         )
 
-    def _numbered(self, state: DecodedState, number: str) -> Iterator[tuple[bytes, Demographics]]:
+    def _with_number(
+        self, state: DecodedState, number: str
+    ) -> Iterator[tuple[bytes, Demographics]]:
         for record, person in self._vault.patients_with_number(number):
             yield survivor(state, owner_of(record)), person
 

@@ -21,6 +21,8 @@ from pathlib import Path
 from threading import RLock
 from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
 from chain.errors import InvalidMessage
 from ledger.access.local_log import EMPTY, LOCAL_ACCESS, local_access, next_head
 from ledger.schema.consent import AccessLog, LocalLogEntry
@@ -88,7 +90,7 @@ class LocalLog:
         self._changing = RLock()
         self._base = EMPTY
         self._lines: list[_Line] = []
-        self._room = FairBudget(FILE_BYTES_MAX)
+        self._quota = FairBudget(FILE_BYTES_MAX)
         """Per-reader quota for space in the file."""
         self._bytes = _HEADER.size
         self._committed = 0
@@ -97,7 +99,7 @@ class LocalLog:
         try:
             self._open()
         except LocalLogBroken as broken:
-            self._break(broken)
+            self._mark_broken(broken)
 
     def append(self, actions: Sequence[AccessLog], accessed_ms: int) -> None:
         """Durably logs accesses that were authorized at `accessed_ms` and are about to happen.
@@ -112,26 +114,26 @@ class LocalLog:
                 lines.append(_line(action, accessed_ms, head))
                 head = lines[-1].head
             raw = b"".join(line.raw for line in lines)
-            self._check_room(lines)
+            self._check_quota(lines)
             self._write(raw)
             for line in lines:
                 self._add(line)
             self._bytes += len(raw)
-            self._raise_mark()
+            self._advance_mark()
 
-    def _check_room(self, lines: Sequence[_Line]) -> None:
+    def _check_quota(self, lines: Sequence[_Line]) -> None:
         more: Counter[bytes] = Counter()
         for line in lines:
             more[line.action.actor] += _size(line)
-        if any(size > self._room.available((reader,)) for reader, size in more.items()):
+        if any(size > self._quota.available((reader,)) for reader, size in more.items()):
             raise LocalLogFull
 
     def _add(self, line: _Line) -> None:
         self._lines.append(line)
-        self._room.take((line.action.actor,), _size(line))
+        self._quota.take((line.action.actor,), _size(line))
 
     def usage(self) -> Usage:
-        return self._room.usage("local log", Producer.CALLERS)
+        return self._quota.usage("local log", Producer.CALLERS)
 
     def pending(self, known: LocalLogEntry) -> tuple[AccessLog, ...]:
         """Returns the lines after `known`, the log's on-chain state. They must be committed
@@ -150,7 +152,7 @@ class LocalLog:
             try:
                 self._follow(known)
             except LocalLogBroken as broken:
-                self._break(broken)
+                self._mark_broken(broken)
 
     def committed(self, head: bytes) -> None:
         """Marks the lines up to `head` as committed. After a crash, `follow` recovers this."""
@@ -158,7 +160,7 @@ class LocalLog:
             for index, line in enumerate(self._lines):
                 if line.head == head:
                     self._committed = max(self._committed, index + 1)
-            self._begin_anew()
+            self._reset_if_committed()
 
     def close(self) -> None:
         if self._mark is not None:
@@ -190,18 +192,18 @@ class LocalLog:
         if head != known.head:
             raise LocalLogBroken(known.entries, "differs from the line committed on the chain")
         self._committed = max(self._committed, position)
-        self._begin_anew()
+        self._reset_if_committed()
 
-    def _begin_anew(self) -> None:
+    def _reset_if_committed(self) -> None:
         """Starts a new file once every line is committed."""
         if self.problem is None and self._lines and self._committed == len(self._lines):
             self._rebase(LocalLogEntry(self._head, self._entries))
 
     def _rebase(self, base: LocalLogEntry) -> None:
         self._write_header(base)
-        self._base, self._lines, self._room = base, [], FairBudget(FILE_BYTES_MAX)
+        self._base, self._lines, self._quota = base, [], FairBudget(FILE_BYTES_MAX)
         self._bytes, self._committed = _HEADER.size, 0
-        self._raise_mark()
+        self._advance_mark()
 
     # File access.
 
@@ -212,7 +214,7 @@ class LocalLog:
         if not self._disk.exists(mark_path):
             if self._disk.exists(self._path):
                 raise LocalLogBroken(1, "the mark file is missing")
-            self._begin_mark(mark_path)
+            self._create_mark(mark_path)
         self._mark = self._open_mark(mark_path)
         if not self._disk.exists(self._path):
             if self._mark.mark.number:
@@ -220,9 +222,9 @@ class LocalLog:
             self._write_header(EMPTY)
         self._read()
 
-    def _begin_mark(self, path: Path) -> None:
+    def _create_mark(self, path: Path) -> None:
         begun = self._folder / _BEGUN
-        HighWaterMark.create(self._disk, begun, Mark(0, self._note(0, EMPTY.head))).close()
+        HighWaterMark.create(self._disk, begun, Mark(0, self._mac(0, EMPTY.head))).close()
         self._disk.replace(begun, path)
         self._disk.sync_directory(self._folder)
 
@@ -234,7 +236,7 @@ class LocalLog:
 
     def _read(self) -> None:
         raw = self._raw_file()
-        durable = self._mark_of().number
+        durable = self._current_mark().number
         if len(raw) < _HEADER.size or raw[: len(_MAGIC)] != _MAGIC:
             raise LocalLogBroken(1, "not a local log, or written by a newer software version")
         _, entries, head = _HEADER.unpack(raw[: _HEADER.size])
@@ -251,12 +253,11 @@ class LocalLog:
         self._check_mark(durable)
         if end < len(raw):
             _LOG.warning(
-                "removed %d bytes of an incomplete write from the local log",
-                len(raw) - end,
+                "removed %d bytes of an incomplete write from the local log", len(raw) - end
             )
-            self._cut(end)
+            self._truncate(end)
         self._bytes = end
-        self._raise_mark()
+        self._advance_mark()
 
     def _check_mark(self, durable: int) -> None:
         """Verifies the hash chain up to the line recorded in the mark."""
@@ -266,7 +267,7 @@ class LocalLog:
         if position < 0:
             raise LocalLogBroken(self._base.entries, "the mark is older than the log")
         head = self._lines[position - 1].head if position else self._base.head
-        if self._mark_of().note != self._note(durable, head):
+        if self._current_mark().note != self._mac(durable, head):
             raise LocalLogBroken(max(durable, 1), "this line or an earlier one was modified")
 
     def _check_file(self) -> None:
@@ -276,15 +277,17 @@ class LocalLog:
         raw = self._raw_file()
         end = _HEADER.size
         if raw[:end] != _HEADER.pack(_MAGIC, self._base.entries, self._base.head):
-            self._break(LocalLogBroken(self._base.entries + 1, "the file header was modified"))
+            self._mark_broken(
+                LocalLogBroken(self._base.entries + 1, "the file header was modified")
+            )
             return
         for number, line in enumerate(self._lines, start=self._base.entries + 1):
             if raw[end : end + len(line.raw)] != line.raw:
-                self._break(LocalLogBroken(number, "modified or missing"))
+                self._mark_broken(LocalLogBroken(number, "modified or missing"))
                 return
             end += len(line.raw)
         if end != len(raw):
-            self._break(LocalLogBroken(self._entries + 1, "not written by this gateway"))
+            self._mark_broken(LocalLogBroken(self._entries + 1, "not written by this gateway"))
 
     def _raw_file(self) -> bytes:
         try:
@@ -307,7 +310,7 @@ class LocalLog:
             try:
                 file.sync()
             except OSError:
-                self._break(LocalLogBroken(self._entries + 1, "could not be synced to disk"))
+                self._mark_broken(LocalLogBroken(self._entries + 1, "could not be synced to disk"))
                 raise
         finally:
             file.close()
@@ -324,7 +327,7 @@ class LocalLog:
         self._disk.replace(fresh, self._path)
         self._disk.sync_directory(self._folder)
 
-    def _cut(self, end: int) -> None:
+    def _truncate(self, end: int) -> None:
         file = self._disk.open(self._path)
         try:
             file.truncate(end)
@@ -332,22 +335,22 @@ class LocalLog:
         finally:
             file.close()
 
-    def _raise_mark(self) -> None:
+    def _advance_mark(self) -> None:
         assert self._mark is not None, "opened"
-        self._mark.advance(Mark(self._entries, self._note(self._entries, self._head)))
+        self._mark.advance(Mark(self._entries, self._mac(self._entries, self._head)))
 
-    def _mark_of(self) -> Mark:
+    def _current_mark(self) -> Mark:
         assert self._mark is not None, "opened"
         return self._mark.mark
 
-    def _note(self, entries: int, head: bytes) -> bytes:
+    def _mac(self, entries: int, head: bytes) -> bytes:
         return blake2b(entries.to_bytes(8, "big") + head, key=self._key, digest_size=32).digest()
 
     def _raise_problem(self) -> None:
         if self.problem is not None:
             raise self.problem
 
-    def _break(self, broken: LocalLogBroken) -> None:
+    def _mark_broken(self, broken: LocalLogBroken) -> None:
         self.problem = broken
         _LOG.error(
             "the local access log was modified, so reads without a quorum are disabled: %s",
@@ -359,17 +362,7 @@ def _line(action: AccessLog, accessed_ms: int, previous: bytes) -> _Line:
     blank = Deferred(accessed_ms, previous, _BLANK)
     head = next_head(action, blank)
     deferred = Deferred(accessed_ms, previous, head)
-    whole = AccessLog(
-        action.access,
-        action.actor,
-        action.category,
-        action.author,
-        action.records,
-        action.purpose,
-        action.basis,
-        action.cited,
-        deferred,
-    )
+    whole = replace(action, deferred=deferred)
     access = LOCAL_ACCESS.encode(local_access(whole, deferred))
     return _Line(whole, head, len(access).to_bytes(_SIZE_BYTES, "big") + access + head)
 

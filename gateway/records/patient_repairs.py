@@ -35,7 +35,7 @@ from ledger.state import DecodedState
 from node.backend import Busy
 
 IDS_KEY: Final = b"moved"
-ANSWERS_MAX: Final = 64
+CACHED_RESULTS_MAX: Final = 64
 """Number of separation results cached for clients that retry after losing the response."""
 RECORDS_MAX: Final = 65_536
 """Maximum number of a patient's records that a separation examines."""
@@ -45,7 +45,7 @@ _CHUNK_VERSIONS: Final = 128
 """Target number of versions moved per transaction. A record is never split."""
 
 
-_Question: TypeAlias = tuple[bytes, bytes | None, tuple[bytes, ...], bytes]
+_Request: TypeAlias = tuple[bytes, bytes | None, tuple[bytes, ...], bytes]
 """The arguments of `PatientRepairs.separate`."""
 
 
@@ -96,16 +96,14 @@ class PatientRepairs:
         self._record_index = record_index
         self._contents = Contents(submitter.backend.attachments, submitter.network.chain_id)
         self._separating = asyncio.Lock()
-        self._asked: OrderedDict[_Question, asyncio.Task[Separation]] = OrderedDict()
+        self._results: OrderedDict[_Request, asyncio.Task[Separation]] = OrderedDict()
 
     async def merge(self, patient: bytes, into: bytes, actor: bytes) -> None:
         """Merges `patient` into `into` on the chain. Raises `Rejected`, `NoQuorum` or `Busy`."""
-        builder = self._submitter.builder()
-        builder.add(PatientMerge(patient, into, actor))
-        await self._submitter.commit(builder)
+        await self._submitter.commit_actions(PatientMerge(patient, into, actor))
         # After a merge, an identical separation request is a new request and not a retry.
-        for question in [each for each in self._asked if {patient, into} & set(each[:2])]:
-            del self._asked[question]
+        for request in [each for each in self._results if {patient, into} & set(each[:2])]:
+            del self._results[request]
 
     async def separate(
         self, patient: bytes, other: bytes | None, chosen: Collection[bytes], actor: bytes
@@ -116,17 +114,17 @@ class PatientRepairs:
         A repeated call returns the cached result instead of registering another patient. Raises
         `Rejected`, `NoQuorum`, `Busy` or `ReadError`, or `UnfinishedSeparation` once committed.
         """
-        question = (patient, other, tuple(sorted(chosen)), actor)
-        if question not in self._asked:
-            while len(self._asked) >= ANSWERS_MAX:
-                self._asked.popitem(last=False)
+        request = (patient, other, tuple(sorted(chosen)), actor)
+        if request not in self._results:
+            while len(self._results) >= CACHED_RESULTS_MAX:
+                self._results.popitem(last=False)
             work = self._separate(patient, other, chosen, actor)
-            self._asked[question] = asyncio.create_task(work)
-        task = self._asked[question]
+            self._results[request] = asyncio.create_task(work)
+        task = self._results[request]
         try:
             return await asyncio.shield(task)
         except Exception:
-            self._asked.pop(question, None)
+            self._results.pop(request, None)
             raise
 
     async def _separate(
@@ -142,7 +140,7 @@ class PatientRepairs:
         records = await in_thread(lambda: self._records(patient, chosen))
         keys = await self._keys(records)
         division = await in_thread(lambda: separate_records(self._held(records, keys), chosen))
-        other = await self._separated(patient, other, actor)
+        other = await self._commit_separation(patient, other, actor)
         ids = {each: self._new_id(other, each) for each in division.moved}
         by_id = {each.id: each for each in records}
         try:
@@ -199,9 +197,8 @@ class PatientRepairs:
     ) -> bytes:
         return self._contents.open(Sealed(record, entry, keys[name_of(record, entry)]))
 
-    async def _separated(self, patient: bytes, other: bytes | None, actor: bytes) -> bytes:
-        """Commits the separation, unless it is already committed, and returns the other
-        pseudonym."""
+    async def _commit_separation(self, patient: bytes, other: bytes | None, actor: bytes) -> bytes:
+        """Commits the separation if necessary and returns the other patient's pseudonym."""
         if other is None:
             new = self._writer.new_patient()
             separation = PatientSeparate(patient, new.principal, actor)
@@ -211,9 +208,7 @@ class PatientRepairs:
             return new.principal
         state = DecodedState(self._submitter.backend.store.state)
         if not are_separated(state, patient, other):
-            builder = self._submitter.builder()
-            builder.add(PatientSeparate(patient, other, actor))
-            await self._submitter.commit(builder)
+            await self._submitter.commit_actions(PatientSeparate(patient, other, actor))
         return other
 
     async def _move(
@@ -223,9 +218,9 @@ class PatientRepairs:
         keys: Mapping[CategoryName, CategoryKey],
     ) -> None:
         """Copies all versions of `records` to their new IDs and erases the originals."""
-        places = await self._submitter.backend.in_thread(
+        destinations = await self._submitter.backend.in_thread(
             lambda: {
-                entry.content.category: self._place(
+                entry.content.category: self._destination(
                     ids[record.id], record.id, entry.content.category
                 )
                 for record in records
@@ -241,22 +236,22 @@ class PatientRepairs:
                     if entry.content is None:
                         draft.retract(new, entry.version)
                         continue
-                    place = places[entry.content.category]
+                    destination = destinations[entry.content.category]
                     content = with_new_ids(self._open(record.id, entry, keys), ids)
                     if entry.version == 1:
-                        draft.put(place, content, new)
+                        draft.put(destination, content, new)
                     else:
-                        draft.amend(place, new, entry.version, content)
+                        draft.amend(destination, new, entry.version, content)
                 draft.builder.add(RecordMove(record.id, record.versions[-1].version, new))
 
-        await self._writer.write(list(dict.fromkeys(places.values())), compose)
+        await self._writer.write(list(dict.fromkeys(destinations.values())), compose)
         await self._record_index.index([ids[each.id] for each in records])
         for each in records:
             await self._submitter.backend.in_thread(
                 lambda record=each.id: self._record_index.forget(owner_of(record), record=record)  # type: ignore[misc]
             )
 
-    def _place(self, new: bytes, old: bytes, category: bytes) -> Destination:
+    def _destination(self, new: bytes, old: bytes, category: bytes) -> Destination:
         """Returns the other patient's category that corresponds to `category`."""
         patient, other = owner_of(old), owner_of(new)
         general = self._vault.current_key(patient)

@@ -38,8 +38,7 @@ AGE_MS_MAX: Final = 3 * 24 * 3_600_000
 
 
 class PatientWebhook:
-    """A block consumer that calls the webhook. It waits for delivery, so it needs its own
-    follower."""
+    """A block consumer that calls the webhook. It awaits delivery, so it has its own follower."""
 
     name = "webhook"
     kinds = frozenset(ALERTING) - {ErasureAttest}
@@ -56,7 +55,9 @@ class PatientWebhook:
 
     async def consume(self, block: FollowedBlock) -> None:
         """Sends one notification for `block`, retrying until it is accepted or too old."""
-        patients = await self._submitter.backend.in_thread(lambda: set(self._concerned(block)))
+        patients = await self._submitter.backend.in_thread(
+            lambda: set(self._affected_patients(block))
+        )
         body = msgspec.json.encode(
             {"height": block.height, "patients": sorted(each.hex() for each in patients)}
         )
@@ -71,11 +72,11 @@ class PatientWebhook:
             await asyncio.sleep(pause_s)
             pause_s = min(2 * pause_s, RETRY_S_MAX)
 
-    def _concerned(self, block: FollowedBlock) -> Iterator[bytes]:
+    def _affected_patients(self, block: FollowedBlock) -> Iterator[bytes]:
         with self._submitter.backend.store.snapshot() as state:
             for each in block.actions:
                 patient = owner_of(subject_of(each.action, block.timestamp_ms))
-                entry = self._ours(state, patient)
+                entry = self._own_principal(state, patient)
                 if entry and entry.kind == "patient" and not self._is_routine(state, each.action):
                     yield patient
 
@@ -85,10 +86,10 @@ class PatientWebhook:
         return (
             isinstance(action, AccessLog)
             and action.basis == "author"
-            and self._ours(state, action.actor) is not None
+            and self._own_principal(state, action.actor) is not None
         )
 
-    def _ours(self, state: StateReader, principal: bytes) -> PrincipalEntry | None:
+    def _own_principal(self, state: StateReader, principal: bytes) -> PrincipalEntry | None:
         entry = queries.principal(state, principal)
         home = None if entry is None else acting_for(decoded(state), entry.organization)
         return entry if home == self._submitter.member else None

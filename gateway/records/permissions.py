@@ -68,7 +68,7 @@ class Basis:
 class ReadPlan:
     """A permitted read of the record version `entry`.
 
-    `basis` is None for an organization's own records, whose reads are not logged. If `at_once` is
+    `basis` is None for an organization's own records, which are not logged. If `whole_group` is
     true, the access is logged for the whole category and author instead of this record.
     """
 
@@ -78,7 +78,7 @@ class ReadPlan:
     author: bytes
     category: bytes
     basis: Basis | None
-    at_once: bool = False
+    whole_group: bool = False
 
 
 class Permissions:
@@ -96,8 +96,7 @@ class Permissions:
     # Groups.
 
     def groups(self, owner: bytes) -> tuple[Group, ...]:
-        """Returns all record groups of `owner`, even denied ones. Raises `Unknown` if none
-        exists."""
+        """Returns all record groups of `owner`, including denied ones. Raises `Unknown`."""
         if owner not in self._groups:
             self._check_known(owner)
             self._groups[owner] = {
@@ -107,8 +106,7 @@ class Permissions:
         return tuple(self._groups[owner].values())
 
     def sees(self, owner: bytes, category: bytes, author: bytes, record: bytes) -> bool:
-        """Returns whether the requester may see `record`, which is in the given group, in
-        searches."""
+        """Returns whether searches may show the requester `record`, of the given group."""
         if owner not in self._groups:
             try:
                 self.groups(owner)
@@ -119,16 +117,16 @@ class Permissions:
             return False
         if is_record_erased(self._state, record):
             return False
-        return group.permit or self._is_permitted_singly(record)
+        return group.permit or self._is_record_permitted(record)
 
-    def _is_permitted_singly(self, record: bytes) -> bool:
+    def _is_record_permitted(self, record: bytes) -> bool:
         target = target_of(self._state, record)
         return target is not None and self._decide(target).permit
 
     def _check_known(self, owner: bytes) -> None:
         principal = queries.principal(self._state, owner)
         is_patient = principal is not None and principal.kind == _PATIENT
-        if not is_patient and not self._is_own(owner):
+        if not is_patient and not self._is_organization(owner):
             raise Unknown("patient.unknown")
 
     def _categories(self, owner: bytes) -> Iterator[tuple[bytes, bytes]]:
@@ -144,16 +142,15 @@ class Permissions:
 
     def _group(self, owner: bytes, category: bytes, author: bytes) -> Group:
         target = Target(owner, category, author, None, None)
-        if self._is_own(owner):
-            return Group(owner, category, author, self._refusal(target), per_record=False)
+        if self._is_organization(owner):
+            return Group(owner, category, author, self._denial(target), per_record=False)
         decision = self._decide(target)
         denied_in_part = any(each.specificity.data_period for each in decision.considered)
-        per_record = not decision.permit and (denied_in_part or self._is_bounded(target))
+        per_record = not decision.permit and (denied_in_part or self._has_data_period(target))
         return Group(owner, category, author, decision, per_record)
 
-    def _is_bounded(self, target: Target) -> bool:
-        """Returns whether an active consent with a data period may permit part of a denied
-        group."""
+    def _has_data_period(self, target: Target) -> bool:
+        """Returns whether an active consent with a data period may permit part of the group."""
         for grantee in (self._actor.principal, organization_owner(self._member)):
             listed = ACTIVE_CONSENTS.get(self._state, target.patient, grantee)
             for consent in listed.consents if listed is not None else ():
@@ -166,8 +163,7 @@ class Permissions:
     # Records.
 
     def plan(self, record: bytes, version: int | None = None) -> ReadPlan:
-        """Plans a read of `version` of `record` (default: current). Raises `ReadError` if
-        denied."""
+        """Plans a read of a record version (default: current). Raises `ReadError` if denied."""
         entry = queries.record(self._state, record)
         if entry is not None and version is not None:
             entry = queries.record_version(self._state, record, version)
@@ -183,7 +179,7 @@ class Permissions:
             # This earlier version was in a different category, which must permit the read too.
             basis = self._basis(Target(target.patient, content.category, target.author, None, None))
         return ReadPlan(
-            record, version, entry, target.author, content.category, basis, at_once=moved
+            record, version, entry, target.author, content.category, basis, whole_group=moved
         )
 
     def plans_of(self, owner: bytes) -> list[ReadPlan]:
@@ -193,7 +189,7 @@ class Permissions:
         """
         groups = {(each.category, each.author): each for each in self.groups(owner)}
         if groups and not any(each.permit or each.per_record for each in groups.values()):
-            raise _refusal_of(groups.values())
+            raise _error_for_groups(groups.values())
         plans = []
         for record, entry in self._records(owner):
             if entry.content is None:
@@ -219,7 +215,9 @@ class Permissions:
             if is_record_erased(self._state, record):
                 return None
             basis = _cited(group.decision)
-            return ReadPlan(record, None, entry, group.author, group.category, basis, at_once=True)
+            return ReadPlan(
+                record, None, entry, group.author, group.category, basis, whole_group=True
+            )
         if not group.per_record:
             return None
         try:
@@ -238,25 +236,27 @@ class Permissions:
         return self._decision(target)
 
     def _decision(self, target: Target) -> Decision | None:
-        return self._refusal(target) if self._is_own(target.patient) else self._decide(target)
+        return (
+            self._denial(target) if self._is_organization(target.patient) else self._decide(target)
+        )
 
     def _basis(self, target: Target) -> Basis | None:
         """Returns the basis that permits reading `target`. Raises `Denied` or `Erased`."""
         decision = self._decision(target)
         if decision is not None and not decision.permit:
-            raise _refused_by(decision)
+            raise _error_for(decision)
         return _cited(decision)
 
     def _decide(self, target: Target) -> Decision:
         purpose = self._requester.purpose
         return patient_queries.decision(self._state, self._actor, target, purpose, self._at_ms)
 
-    def _refusal(self, target: Target) -> Decision | None:
+    def _denial(self, target: Target) -> Decision | None:
         """Returns a denial if the requester may not even read organizations' own records."""
         why = blocking_reason(self._state, self._actor, target)
         return None if why is None else Decision(False, None, None, why, ())
 
-    def _is_own(self, owner: bytes) -> bool:
+    def _is_organization(self, owner: bytes) -> bool:
         return queries.organization_of_owner(self._state, owner) is not None
 
 
@@ -267,12 +267,12 @@ def _cited(decision: Decision | None) -> Basis | None:
     return Basis(decision.basis, decision.cited)
 
 
-def _refusal_of(groups: Collection[Group]) -> ReadError:
+def _error_for_groups(groups: Collection[Group]) -> ReadError:
     """Returns the most informative error for denied groups, preferring one that cites consents."""
     decisions = [each.decision for each in groups if each.decision is not None]
     decisions.sort(key=lambda each: (each.why == "scope.erased", -len(each.considered)))
-    return _refused_by(decisions[0])
+    return _error_for(decisions[0])
 
 
-def _refused_by(decision: Decision) -> ReadError:
+def _error_for(decision: Decision) -> ReadError:
     return Erased() if decision.why == "scope.erased" else Denied(decision)

@@ -33,7 +33,7 @@ from node.backend import Busy
 T = TypeVar("T")
 TRIES_MAX: Final = 3
 """How many times a read is reevaluated when its basis ends before the access is committed."""
-PIECE_BYTES: Final = 1 << 20
+STREAM_CHUNK_BYTES: Final = 1 << 20
 """Approximate size of each decrypted chunk of a stream."""
 
 
@@ -55,21 +55,19 @@ class Opened:
 
 @dataclass(frozen=True, slots=True, repr=False)
 class OpenedStream:
-    """A record version that is decrypted in chunks. It is verified only once `pieces` is
-    exhausted."""
+    """A record version that is decrypted as a stream, and verified when `chunks` is exhausted."""
 
     record: bytes
     entry: RecordEntry
     name: CategoryName
-    pieces: AsyncIterator[bytes]
+    chunks: AsyncIterator[bytes]
     access: bytes | None
     transaction: bytes | None
 
 
 @dataclass(frozen=True, slots=True)
 class _Permitted:
-    """A read that may proceed. `logged` is None if it is in the local log or involves no
-    patient."""
+    """A permitted read. `logged` is None if it is in the local log or involves no patient."""
 
     plan: ReadPlan
     logged: Logged | None
@@ -96,14 +94,13 @@ class AuditedReader:
         self._awaited_keys = AwaitedKeys(submitter, keyring, grant_timeout_s)
         self.access_logger = AccessLogger(submitter, commit_s)
         self._contents = Contents(submitter.backend.attachments, submitter.network.chain_id)
-        local_log.follow(self._known())
+        local_log.follow(self._committed_local_log())
 
     # Access decisions. These decrypt nothing, so they are not logged.
 
     @contextmanager
     def permissions_for(self, requester: Requester) -> Iterator[Permissions]:
-        """Yields the requester's permissions on a state snapshot at the next block time.
-        Blocking."""
+        """Yields the requester's permissions as of the next block's timestamp. Blocking."""
         at_ms = self._submitter.next_block_ms()
         with self._backend.store.snapshot() as state:
             yield Permissions(state, requester, self._submitter.member, at_ms)
@@ -127,8 +124,7 @@ class AuditedReader:
     async def outcomes(
         self, requester: Requester, records: Sequence[bytes]
     ) -> tuple[_Outcome, ...]:
-        """Returns the current version of each record, or the `ReadError` that prevented its
-        read."""
+        """Returns the current version of each record, or a `ReadError` in its place."""
         return await self.versions(requester, [(record, None) for record in records])
 
     async def versions(
@@ -138,19 +134,20 @@ class AuditedReader:
         wanted = tuple(dict.fromkeys(versions))
         plans = await self._evaluate(
             requester,
-            lambda permissions: self._fitting(
-                [_plan_or_refusal(permissions, *each) for each in wanted]
+            lambda permissions: self._apply_size_limit(
+                [_plan_or_error(permissions, *each) for each in wanted]
             ),
         )
-        found = dict(zip(wanted, await self._carry_out(requester, plans), strict=True))
+        found = dict(zip(wanted, await self._execute(requester, plans), strict=True))
         return tuple(found[each] for each in versions)
 
     async def open_version(self, requester: Requester, record: bytes, version: int) -> Opened:
         """Returns one specific version of `record`. Raises `ReadError`."""
         plans = await self._evaluate(
-            requester, lambda permissions: self._fitting([permissions.plan(record, version)])
+            requester,
+            lambda permissions: self._apply_size_limit([permissions.plan(record, version)]),
         )
-        (opened,) = _all_opened(await self._carry_out(requester, plans))
+        (opened,) = _all_opened(await self._execute(requester, plans))
         return opened
 
     async def open_groups(self, requester: Requester, owner: bytes) -> dict[bytes, _Outcome]:
@@ -161,8 +158,8 @@ class AuditedReader:
         `Denied` if there are records but none is permitted.
         """
         plans = await self._evaluate(requester, lambda permissions: permissions.plans_of(owner))
-        fitting = await self._backend.in_thread(lambda: self._fitting(plans))
-        outcomes = await self._carry_out(requester, fitting)
+        fitting = await self._backend.in_thread(lambda: self._apply_size_limit(plans))
+        outcomes = await self._execute(requester, fitting)
         return {plan.record: outcome for plan, outcome in zip(plans, outcomes, strict=True)}
 
     async def stream(
@@ -180,27 +177,27 @@ class AuditedReader:
         if isinstance(key, ReadError):
             raise key
         sealed = Sealed(record, permitted.plan.entry, key)
-        access, transaction = _place(permitted.logged)
+        access, transaction = _access_ids(permitted.logged)
         return OpenedStream(
-            record, permitted.plan.entry, name, self._pieces(sealed), access, transaction
+            record, permitted.plan.entry, name, self._chunks(sealed), access, transaction
         )
 
-    async def _pieces(self, sealed: Sealed) -> AsyncIterator[bytes]:
-        pieces = self._contents.pieces(sealed)
+    async def _chunks(self, sealed: Sealed) -> AsyncIterator[bytes]:
+        chunks = self._contents.chunks(sealed)
         while True:
-            piece = await self._backend.in_thread(lambda: _gathered(pieces))
-            if not piece:
+            plaintext = await self._backend.in_thread(lambda: _join_chunks(chunks))
+            if not plaintext:
                 return
-            yield piece
+            yield plaintext
 
-    async def _evaluate(self, requester: Requester, ask: Callable[[Permissions], T]) -> T:
+    async def _evaluate(self, requester: Requester, query: Callable[[Permissions], T]) -> T:
         def work() -> T:
             with self.permissions_for(requester) as permissions:
-                return ask(permissions)
+                return query(permissions)
 
         return await self._backend.in_thread(work)
 
-    async def _carry_out(
+    async def _execute(
         self, requester: Requester, plans: Sequence[ReadPlan | ReadError]
     ) -> tuple[_Outcome, ...]:
         """Logs the planned reads, then decrypts them."""
@@ -210,25 +207,27 @@ class AuditedReader:
         )
         return await self._backend.in_thread(
             lambda: tuple(
-                each if isinstance(each, ReadError) else self._opened(each, keys) for each in logged
+                each if isinstance(each, ReadError) else self._decrypt(each, keys)
+                for each in logged
             )
         )
 
-    def _fitting(self, plans: Sequence[ReadPlan | ReadError]) -> list[ReadPlan | ReadError]:
-        """Replaces the plans that exceed the read size limit with `TooLarge`, before any
-        logging."""
-        room = WHOLE_BYTES_MAX
+    def _apply_size_limit(
+        self, plans: Sequence[ReadPlan | ReadError]
+    ) -> list[ReadPlan | ReadError]:
+        """Replaces plans that exceed the read size limit with `TooLarge`, before logging."""
+        remaining = WHOLE_BYTES_MAX
         fitting: list[ReadPlan | ReadError] = []
         for plan in plans:
             size = self._contents.size(plan.entry) if isinstance(plan, ReadPlan) else 0
-            if size > room:  # Not counted, so one huge record cannot hide those after it.
+            if size > remaining:  # Not counted, so one huge record cannot hide those after it.
                 fitting.append(TooLarge())
             else:
                 fitting.append(plan)
-                room -= size
+                remaining -= size
         return fitting
 
-    def _opened(
+    def _decrypt(
         self, permitted: _Permitted, keys: dict[CategoryName, CategoryKey | ReadError]
     ) -> _Outcome:
         plan = permitted.plan
@@ -238,17 +237,16 @@ class AuditedReader:
             return key
         try:
             content = self._contents.open(Sealed(plan.record, plan.entry, key))
-        except ReadError as refusal:
-            return refusal
-        return Opened(plan.record, plan.entry, name, content, *_place(permitted.logged))
+        except ReadError as error:
+            return error
+        return Opened(plan.record, plan.entry, name, content, *_access_ids(permitted.logged))
 
     # Access logging, which always precedes decryption.
 
     async def _log(
         self, requester: Requester, plans: Sequence[ReadPlan | ReadError]
     ) -> list[_Permitted | ReadError]:
-        """Logs the planned reads and returns each with its log entry, or an error that blocks
-        it."""
+        """Logs the planned reads and returns each with its log entry, or else an error."""
         outcomes: list[ReadPlan | _Permitted | ReadError] = [
             _Permitted(plan, None) if isinstance(plan, ReadPlan) and plan.basis is None else plan
             for plan in plans
@@ -259,7 +257,7 @@ class AuditedReader:
                 break
             settled = await self._log_once(requester, open_plans)
             again = [plan for plan in open_plans if plan not in settled]
-            settled |= zip(again, await self._decided_anew(requester, again), strict=True)
+            settled |= zip(again, await self._replan(requester, again), strict=True)
             outcomes = [settled[each] if isinstance(each, ReadPlan) else each for each in outcomes]
         unsettled = Unavailable(
             "access.unsettled", "the patient's consents changed during the read; try again"
@@ -278,8 +276,8 @@ class AuditedReader:
         except NoQuorum:
             return await self._defer(claims)
         except Busy as busy:
-            refusal = Unavailable(busy.code, busy.cause, busy.retry_after_s)
-            return dict.fromkeys(plans, refusal)
+            error = Unavailable(busy.code, busy.cause, busy.retry_after_s)
+            return dict.fromkeys(plans, error)
         except InvalidMessage as invalid:
             cause = "the ledger does not accept access log entries from this organization's service"
             return dict.fromkeys(plans, Unavailable(invalid.code, cause))
@@ -289,7 +287,7 @@ class AuditedReader:
                 settled |= {plan: _Permitted(plan, outcome) for plan in covered}
         return settled
 
-    async def _decided_anew(
+    async def _replan(
         self, requester: Requester, plans: Sequence[ReadPlan]
     ) -> list[ReadPlan | ReadError]:
         if not plans:
@@ -297,7 +295,7 @@ class AuditedReader:
         return await self._evaluate(
             requester,
             lambda permissions: [
-                _plan_or_refusal(permissions, plan.record, plan.version) for plan in plans
+                _plan_or_error(permissions, plan.record, plan.version) for plan in plans
             ],
         )
 
@@ -309,19 +307,21 @@ class AuditedReader:
         no_quorum = Unavailable(NO_QUORUM, "too few validators are connected to log the access")
         lines: list[tuple[AccessClaim, Sequence[ReadPlan]]] = []
         for claim, plans in claims:
-            if claim.basis in DEFERRABLE and await self._holds_keys(plans):
+            if claim.basis in DEFERRABLE and await self._has_keys(plans):
                 lines.append((claim, plans))
             else:
                 settled |= dict.fromkeys(plans, no_quorum)
         if not lines:
             return settled
-        refusal = await self._write_lines([claim for claim, _ in lines])
+        error = await self._write_lines([claim for claim, _ in lines])
         for _, plans in lines:
-            settled |= {plan: refusal or _Permitted(plan, None) for plan in plans}
+            settled |= {plan: error or _Permitted(plan, None) for plan in plans}
         return settled
 
-    async def _holds_keys(self, plans: Sequence[ReadPlan]) -> bool:
-        return await self._awaited_keys.holds([name_of(plan.record, plan.entry) for plan in plans])
+    async def _has_keys(self, plans: Sequence[ReadPlan]) -> bool:
+        return await self._awaited_keys.has_all(
+            [name_of(plan.record, plan.entry) for plan in plans]
+        )
 
     async def _write_lines(self, claims: Sequence[AccessClaim]) -> Unavailable | None:
         builder = self._submitter.builder()
@@ -338,10 +338,10 @@ class AuditedReader:
         return None
 
     def _append(self, actions: Sequence[AccessLog], accessed_ms: int) -> None:
-        self._local_log.follow(self._known())
+        self._local_log.follow(self._committed_local_log())
         self._local_log.append(actions, accessed_ms)
 
-    def _known(self) -> LocalLogEntry:
+    def _committed_local_log(self) -> LocalLogEntry:
         """Returns the on-chain state of this organization's local log."""
         return patient_queries.local_log(self._backend.store.state, self._submitter.member)
 
@@ -351,13 +351,13 @@ def _wanted(permitted: _Permitted) -> WantedKey:
     return WantedKey(name_of(plan.record, plan.entry), is_logged=permitted.logged is not None)
 
 
-def _plan_or_refusal(
+def _plan_or_error(
     permissions: Permissions, record: bytes, version: int | None
 ) -> ReadPlan | ReadError:
     try:
         return permissions.plan(record, version)
-    except ReadError as refusal:
-        return refusal
+    except ReadError as error:
+        return error
 
 
 def _claims(
@@ -369,12 +369,12 @@ def _claims(
     for plan in plans:
         assert plan.basis is not None, "only logged reads have claims"
         key: tuple[object, ...] = (owner_of(plan.record), plan.basis)
-        if plan.at_once:
+        if plan.whole_group:
             key += (plan.category, plan.author)
         grouped.setdefault(key, []).append(plan)
     claims: list[tuple[AccessClaim, Sequence[ReadPlan]]] = []
     for group in grouped.values():
-        size = len(group) if group[0].at_once else ACCESSED_RECORDS_MAX
+        size = len(group) if group[0].whole_group else ACCESSED_RECORDS_MAX
         parts = [group[start : start + size] for start in range(0, len(group), size)]
         claims += [(_claim(requester, part), part) for part in parts]
     return claims
@@ -389,23 +389,23 @@ def _claim(requester: Requester, part: Sequence[ReadPlan]) -> AccessClaim:
         requester.purpose,
         first.basis.kind,
         first.basis.cited,
-        () if first.at_once else tuple(plan.record for plan in part),
-        first.category if first.at_once else None,
-        first.author if first.at_once else None,
+        () if first.whole_group else tuple(plan.record for plan in part),
+        first.category if first.whole_group else None,
+        first.author if first.whole_group else None,
     )
 
 
-def _gathered(pieces: Iterator[bytes]) -> bytes:
+def _join_chunks(chunks: Iterator[bytes]) -> bytes:
     """Joins the next chunks into about 1 MiB. Returns empty bytes at the end of the stream."""
     gathered = bytearray()
-    for piece in pieces:
-        gathered += piece
-        if len(gathered) >= PIECE_BYTES:
+    for plaintext in chunks:
+        gathered += plaintext
+        if len(gathered) >= STREAM_CHUNK_BYTES:
             break
     return bytes(gathered)
 
 
-def _place(logged: Logged | None) -> tuple[bytes | None, bytes | None]:
+def _access_ids(logged: Logged | None) -> tuple[bytes | None, bytes | None]:
     return (None, None) if logged is None else (logged.access, logged.transaction)
 
 

@@ -116,7 +116,9 @@ class RecordIndex:
         self._database = vault.database
         self._index = Index(self._database, submitter.owner)
         self._is_prepared = False
-        self.visibility = Visibility(self._database, submitter, self._index.regroup, self._replaced)
+        self.visibility = Visibility(
+            self._database, submitter, self._index.regroup, self._withdraw_replaced
+        )
         self._being_written: set[bytes] = set()
         self._written = asyncio.Condition()
         self.conditional = asyncio.Lock()
@@ -220,11 +222,11 @@ class RecordIndex:
             groups = self.visibility.groups(rows, {each.group for each in listings})
             self._index.add(rows, listings, groups)
             for item, _ in current:
-                self._keep_person(item)
+                self._store_person(item)
                 if item.version > 1:
                     earlier = _history(state, item.record, item.category, item.version - 1)
                     self._index.set_history(rows, item.record, earlier)
-            self._outdate(rows, outdated)
+            self._withdraw_outdated(rows, outdated)
             if height:
                 cursors.advance(rows, CURSOR, height)
 
@@ -232,14 +234,14 @@ class RecordIndex:
         if item.resource is None:
             return None
         entry = extract(item.resource, self._time_zone)
-        return ENTRY.encode(_about_owner(state, entry, owner_of(item.record)))
+        return ENTRY.encode(_without_other_subjects(state, entry, owner_of(item.record)))
 
-    def _keep_person(self, item: IndexItem) -> None:
+    def _store_person(self, item: IndexItem) -> None:
         person = None if item.resource is None else demographics_of(item.resource, item.updated_ms)
         if person is not None or item.version > 1:
             self._vault.store_person(item.record, item.version, item.category, item.author, person)
 
-    def _replaced(self, rows: Rows, records: Sequence[bytes]) -> None:
+    def _withdraw_replaced(self, rows: Rows, records: Sequence[bytes]) -> None:
         """Withdraws replaced versions, except those that this gateway is about to reindex, because
         a search in between would find neither version."""
 
@@ -251,11 +253,10 @@ class RecordIndex:
             content = None if entry is None else entry.content
             return content is not None and known is not None and content.category == known.category
 
-        self._outdate(rows, [each for each in records if not is_being_updated(each)])
+        self._withdraw_outdated(rows, [each for each in records if not is_being_updated(each)])
 
-    def _outdate(self, rows: Rows, records: Sequence[bytes]) -> None:
-        """Withdraws replaced versions, since the new version may be in a category we cannot
-        read."""
+    def _withdraw_outdated(self, rows: Rows, records: Sequence[bytes]) -> None:
+        """Withdraws replaced versions, since the new one may be in a category we cannot read."""
         indexed = self._index.known(rows, records)
         with self._backend.store.snapshot() as snapshot:
             state = DecodedState(snapshot)
@@ -294,9 +295,11 @@ class RecordIndex:
             async with self._written:
                 self._written.notify_all()
 
-    async def index(self, records: Sequence[bytes], height: int = 0, *, anew: bool = False) -> None:
+    async def index(
+        self, records: Sequence[bytes], height: int = 0, *, force: bool = False
+    ) -> None:
         """Decrypts and indexes the eligible `records` and withdraws outdated versions. Records that
-        are already indexed are skipped unless `anew` is true. `height` is passed to `add`.
+        are already indexed are skipped unless `force` is true. `height` is passed to `add`.
 
         Raises `Busy` if this node has not downloaded a record's content or key yet.
         """
@@ -304,7 +307,9 @@ class RecordIndex:
             await self._written.wait_for(lambda: self._being_written.isdisjoint(records))
         for start in range(0, len(records), BATCH_RECORDS_MAX):
             part = records[start : start + BATCH_RECORDS_MAX]
-            wanted, outdated = await self._backend.in_thread(partial(self._wanted, part, anew=anew))
+            wanted, outdated = await self._backend.in_thread(
+                partial(self._select, part, force=force)
+            )
             if wanted or outdated:
                 await self._backend.in_thread(partial(self._open_and_add, wanted, outdated, height))
 
@@ -314,7 +319,7 @@ class RecordIndex:
         after = b""
         while page := await self._backend.in_thread(partial(self._records, after)):
             after = page[-1]
-            for _, error in await failing(partial(self.index, anew=True), page, passing=(Busy,)):
+            for _, error in await failing(partial(self.index, force=True), page, passing=(Busy,)):
                 _LOG.error("cannot index a record: %s", in_short(error))
         return await self._backend.in_thread(self.__len__)
 
@@ -328,8 +333,8 @@ class RecordIndex:
         is_fetched = self._keyring.is_fetched(name)
         try:
             key = self._keyring.search(name)
-        except Tampered as refusal:
-            _LOG.warning("cannot index records: %s", refusal.code)
+        except Tampered as error:
+            _LOG.warning("cannot index records: %s", error.code)
             return None
         if key is None and not is_fetched:
             raise Busy("attachment.missing", "this node has not downloaded a sealed key yet")
@@ -349,17 +354,17 @@ class RecordIndex:
                 continue
             try:
                 content = self._contents.open(Sealed(record, entry, key))
-            except Unavailable as later:
-                raise Busy(later.code, later.cause) from None
-            except ReadError as refusal:
-                _LOG.info("cannot index a record: %s", refusal.code)
+            except Unavailable as unavailable:
+                raise Busy(unavailable.code, unavailable.cause) from None
+            except ReadError as error:
+                _LOG.info("cannot index a record: %s", error.code)
                 continue
             items.append(index_item(record, entry, content))
             size += len(content)
         self.add(items, outdated, height)
 
-    def _wanted(
-        self, records: Sequence[bytes], *, anew: bool
+    def _select(
+        self, records: Sequence[bytes], *, force: bool
     ) -> tuple[list[tuple[bytes, RecordEntry]], list[bytes]]:
         """Returns the records to decrypt and the records that may have an outdated index entry."""
         wanted, outdated, indexed = [], [], self.known(records)
@@ -367,7 +372,7 @@ class RecordIndex:
             state = decoded(snapshot)
             for record in dict.fromkeys(records):
                 entry, known = queries.record(state, record), indexed.get(record)
-                if entry is None or (known and known.version == entry.version and not anew):
+                if entry is None or (known and known.version == entry.version and not force):
                     continue
                 is_ours = self._is_ours(state, record, entry)
                 if known.searchable if known else is_ours and entry.retracted:
@@ -377,8 +382,7 @@ class RecordIndex:
         return wanted, outdated
 
     def _is_ours(self, state: DecodedState, record: bytes, entry: RecordEntry) -> bool:
-        """Returns whether we wrote the record or an organization owns it, so no access is
-        logged."""
+        """Returns whether we wrote the record or an organization owns it (an unlogged read)."""
         if entry.organization == self._submitter.member:
             return True
         return queries.organization_of_owner(state, owner_of(record)) is not None
@@ -395,7 +399,7 @@ def _is_current(state: DecodedState, item: IndexItem) -> bool:
     )
 
 
-def _about_owner(state: DecodedState, entry: Entry, owner: bytes) -> Entry:
+def _without_other_subjects(state: DecodedState, entry: Entry, owner: bytes) -> Entry:
     """Returns `entry` without subject references to patients other than `owner`. Otherwise, an
     author could make a record appear in the lists of a patient who never consented to it."""
 

@@ -23,7 +23,7 @@ LAG_S: Final = 0.05
 """Delay before a new block is indexed. No request waits for records written in other ways."""
 SENDERS_MAX: Final = 65_536
 """Size of the cache that maps senders to their organizations."""
-SHARE: Final = 20
+THROTTLE_FACTOR: Final = 20
 """Indexing of large blocks is throttled to 1/N of the elapsed time."""
 
 Change: TypeAlias = RecordPut | RecordAmend | RecordRetract
@@ -39,8 +39,7 @@ class RecordIndexUpdater:
     def __init__(
         self, record_index: RecordIndex, backend: Backend, member: str, awaited: Callable[[], int]
     ) -> None:
-        """Indexes for the organization `member`, without throttling up to the height
-        `awaited()`."""
+        """Indexes for the organization `member`, at full speed up to the height `awaited()`."""
         self._record_index = record_index
         self._backend = backend
         self._member = member
@@ -56,7 +55,7 @@ class RecordIndexUpdater:
         records = [
             change.record
             for sender, change in _changes(block)
-            if self._may_concern_us(sender, change)
+            if self._may_be_indexable(sender, change)
         ]
         loop = asyncio.get_running_loop()
         for start in range(0, len(records), BATCH_RECORDS):
@@ -64,9 +63,9 @@ class RecordIndexUpdater:
             started_s = loop.time()
             await self._record_index.index(part, block.height - 1)
             if len(records) > BATCH_RECORDS and block.height > self._awaited():
-                await asyncio.sleep((SHARE - 1) * (loop.time() - started_s))
+                await asyncio.sleep((THROTTLE_FACTOR - 1) * (loop.time() - started_s))
 
-    def _may_concern_us(self, sender: bytes, change: Change) -> bool:
+    def _may_be_indexable(self, sender: bytes, change: Change) -> bool:
         """Returns False for another organization's new patient record. Most records on a busy chain
         are of this kind, and each would cost a state read."""
         organization = self._organizations[sender]
@@ -83,10 +82,10 @@ class RecordIndexUpdater:
         if len(self._organizations) + len(unknown) > SENDERS_MAX:
             self._organizations.clear()
             unknown = list(senders)
-        found = await self._backend.in_thread(lambda: self._ask(unknown))
+        found = await self._backend.in_thread(lambda: self._organizations_of(unknown))
         self._organizations.update(found)
 
-    def _ask(self, senders: Sequence[bytes]) -> dict[bytes, str]:
+    def _organizations_of(self, senders: Sequence[bytes]) -> dict[bytes, str]:
         with self._backend.store.snapshot() as state:
             entries = {each: queries.principal(state, each) for each in senders}
         return {each: entry.organization for each, entry in entries.items() if entry is not None}

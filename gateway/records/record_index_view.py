@@ -87,8 +87,7 @@ class View:
         )
 
     def visible_type(self, record: bytes) -> str | None:
-        """Returns a record's type, or None if it is not visible or not indexed at its latest
-        version."""
+        """Returns a record's type, or None unless its current version is indexed and visible."""
         entry = queries.record(self.state, record)
         known = self._known.get(record) or self._index.known(self._rows, [record]).get(record)
         if entry is None or known is None or not known.searchable or known.version != entry.version:

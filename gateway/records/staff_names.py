@@ -18,7 +18,7 @@ from client.crypto.category import Recipient
 from client.files import read_bounded
 from gateway.database.encrypted_map import EncryptedMap
 from gateway.follower import FollowedBlock
-from gateway.keys.resealing import KEY_CHANGES, with_new_keys
+from gateway.keys.resealing import KEY_CHANGES, principals_with_new_keys
 from gateway.submitter import Submitter
 from ledger import queries
 from ledger.access import patient_queries
@@ -131,17 +131,17 @@ class ReaderIntroducer:
 
     async def consume(self, block: FollowedBlock) -> None:
         """Seals the names of this organization's readers to patients who do not have them yet."""
-        due = await self._submitter.backend.in_thread(lambda: self._look(block))
+        due = await self._submitter.backend.in_thread(lambda: self._find_pending(block))
         for start in range(0, len(due), TRANSACTION_NAMES_MAX):
             part = due[start : start + TRANSACTION_NAMES_MAX]
             if not await self._introduce(part):
                 await asyncio.gather(*(self._introduce([each]) for each in part))
 
-    def _look(self, block: FollowedBlock) -> list[_Introduction]:
+    def _find_pending(self, block: FollowedBlock) -> list[_Introduction]:
         with self._submitter.backend.store.snapshot() as snapshot:
-            return list(self._due(decoded(snapshot), block))
+            return list(self._pending(decoded(snapshot), block))
 
-    def _due(self, state: DecodedState, block: FollowedBlock) -> Iterator[_Introduction]:
+    def _pending(self, state: DecodedState, block: FollowedBlock) -> Iterator[_Introduction]:
         seen: set[tuple[bytes, bytes]] = set()
         for access, actor in _accesses(state, block):
             patient = owner_of(access)
@@ -181,9 +181,9 @@ class ReaderIntroducer:
         await self._submitter.backend.in_thread(seal)
         try:
             await self._submitter.commit(builder)
-        except Rejected as refusal:
+        except Rejected as error:
             # The patient's records were erased in the meantime.
-            _LOG.info("the ledger rejected a reader's name: %s", refusal.code)
+            _LOG.info("the ledger rejected a reader's name: %s", error.code)
             return False
         return True
 
@@ -193,6 +193,6 @@ def _accesses(state: DecodedState, block: FollowedBlock) -> Iterator[tuple[bytes
     for each in block.actions:
         if isinstance(each.action, AccessLog):
             yield access_id(each.action.access, block.timestamp_ms), each.action.actor
-    for patient in with_new_keys(block):
+    for patient in principals_with_new_keys(block):
         for key, raw in state.scan(ACCESS.prefix + patient):
             yield key.removeprefix(ACCESS.prefix), ACCESS.decode(raw).actor

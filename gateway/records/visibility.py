@@ -20,7 +20,7 @@ from types import MappingProxyType
 from typing import Any, Final, TypeAlias, get_args
 
 from gateway.database import Database, Rows, Schema, cursors
-from gateway.follower import CHECKPOINT_BLOCKS, RETRY_S_MAX, RETRY_S_MIN, BlockReader
+from gateway.follower import CHECKPOINT_BLOCKS, RETRY_S_MAX, RETRY_S_MIN, BlockReader, tip_height
 from gateway.records.permissions import Requester
 from gateway.records.permitted_periods import (
     ALWAYS,
@@ -164,7 +164,7 @@ class RowFilter:
 
 
 @dataclass(slots=True)
-class _Decided:
+class _Decisions:
     """Access decisions for one patient, as purpose bit masks. `permitted` is keyed by group,
     reader, period start and period end, and `undecided` by reader."""
 
@@ -213,8 +213,7 @@ class Visibility:
     def groups(
         self, rows: Rows, keys: Iterable[tuple[bytes, bytes, bytes]]
     ) -> dict[tuple[bytes, bytes, bytes], int]:
-        """Returns the group number for each (owner, category, author), valid in this
-        transaction."""
+        """Returns the group number of each (owner, category, author) for this transaction."""
         by_owner: defaultdict[bytes, set[GroupKey]] = defaultdict(set)
         for key in keys:
             by_owner[key[0]].add(GroupKey(*key))
@@ -258,7 +257,7 @@ class Visibility:
     ) -> Iterator[tuple[Rows, RowFilter]]:
         """Yields a read transaction and the row filter for `requester` at the current tip. Raises
         `Busy` if the tables cannot catch up in time."""
-        tip, at_ms = self._tip(), self._submitter.next_block_ms()
+        tip, at_ms = tip_height(self._backend), self._submitter.next_block_ms()
         until_s = time.monotonic() + CATCH_UP_S
         while self._step(tip, at_ms):
             if time.monotonic() > until_s:
@@ -266,28 +265,28 @@ class Visibility:
                     "gateway.behind", "the gateway is still applying earlier consent changes"
                 )
         with self._state() as state:
-            refusal = reader_blocking_reason(
+            error = reader_blocking_reason(
                 state, Actor(requester.principal, self._submitter.member)
             )
-        purpose = _BITS[requester.purpose] if refusal is None else 0
+        purpose = _BITS[requester.purpose] if error is None else 0
         reader = self._number(requester.principal)
-        asked = (reader, purpose, reader)
-        self._complete(requester, asked)
+        parameters = (reader, purpose, reader)
+        self._decide_postponed(requester, parameters)
         with self._database.reading(limit_s) as rows:
             named = rows.one("SELECT 1 FROM named_reader WHERE reader = ? LIMIT 1", (reader,))
             withholds = rows.one("SELECT 1 FROM withheld LIMIT 1") is not None
-            incomplete = rows.one(f"{_UNDECIDED} LIMIT 1", asked) is not None
+            incomplete = rows.one(f"{_UNDECIDED} LIMIT 1", parameters) is not None
             yield rows, RowFilter(purpose, reader if named else 0, withholds, incomplete)
 
-    def _complete(self, requester: Requester, asked: tuple[int, int, int]) -> None:
+    def _decide_postponed(self, requester: Requester, parameters: tuple[int, int, int]) -> None:
         """Makes the decisions that earlier updates postponed for this reader and purpose."""
         first = f"{_UNDECIDED} AND u.failed = 0 LIMIT 1"
         with self._database.reading() as rows:
-            if rows.one(first, asked) is None:
+            if rows.one(first, parameters) is None:
                 return
         spent, bit = 0, _BITS[requester.purpose]
         with self._database.writing() as rows, self._state() as state:
-            while spent < SEARCH_COST_MAX and (found := rows.one(first, asked)) is not None:
+            while spent < SEARCH_COST_MAX and (found := rows.one(first, parameters)) is not None:
                 owner, number = found
                 reader = requester.principal if number else ANY_STAFF
                 groups = _groups_of(rows, owner)
@@ -311,20 +310,20 @@ class Visibility:
         """Updates the tables in the background until canceled, so that searches rarely have to."""
         await self._catch_up()
         async for height in self._backend.heights(self.height):
-            if height % CHECKPOINT_BLOCKS and self._passes(height):
+            if height % CHECKPOINT_BLOCKS and self._can_skip(height):
                 self.height = max(self.height, height)
             else:
                 await self._catch_up()
 
-    def _passes(self, height: int) -> bool:
+    def _can_skip(self, height: int) -> bool:
         """Returns whether the block at `height` is known to be irrelevant without any disk read."""
         if height <= self.height:
             return True
         fresh = self._backend.fresh(height) if height == self.height + 1 else None
-        return fresh is not None and not self._blocks.chosen(fresh).actions
+        return fresh is not None and not self._blocks.from_memory(fresh).actions
 
     async def _catch_up(self) -> None:
-        step = partial(self._step, self._tip(), self._submitter.next_block_ms())
+        step = partial(self._step, tip_height(self._backend), self._submitter.next_block_ms())
         pause_s = RETRY_S_MIN
         while True:
             try:
@@ -360,7 +359,7 @@ class Visibility:
 
     def _resume(self) -> None:
         with self._database.writing() as rows:
-            height, tip = cursors.height(rows, self.name), self._tip()
+            height, tip = cursors.height(rows, self.name), tip_height(self._backend)
             # A node that lost its chain is behind the cursor, and an empty index needs no replay.
             if height > tip or rows.one("SELECT 1 FROM grp LIMIT 1") is None:
                 height = tip
@@ -381,7 +380,7 @@ class Visibility:
                 )
                 self._outdate(rows, [each.record for each in changes])
                 actions = [each for each in actions if type(each) in AFFECTED_PATIENTS]
-                if _note(rows, state, actions) or checkpoint:
+                if _schedule_affected(rows, state, actions) or checkpoint:
                     cursors.advance(rows, self.name, last)
                     self._stored = last
         self.height = max(self.height, last)
@@ -391,12 +390,12 @@ class Visibility:
     def _update(self, rows: Rows, state: DecodedState, owner: bytes) -> None:
         """Recomputes all permission rows of one patient."""
 
-        def everybody() -> dict[bytes, int]:
+        def all_readers() -> dict[bytes, int]:
             named = named_staff(state, self._submitter.member, owner)
             return dict.fromkeys((ANY_STAFF, *named), _EVERY_PURPOSE)
 
         groups = _groups_of(rows, owner)
-        decided = self._decide(state, groups, everybody, UPDATE_COST_MAX)
+        decided = self._decide(state, groups, all_readers, UPDATE_COST_MAX)
         _clear(rows, owner)
         rows.many("DELETE FROM permission WHERE grp = ?", [each[:1] for each in groups.values()])
         for key, (number, before) in groups.items():
@@ -419,11 +418,11 @@ class Visibility:
         groups: Collection[GroupKey],
         wanted: Callable[[], dict[bytes, int]],
         cost_max: int,
-    ) -> _Decided:
+    ) -> _Decisions:
         """Decides the `wanted` purposes of each reader, up to `cost_max`. Denies all on error."""
         member, at_ms = self._submitter.member, self._submitter.next_block_ms()
         try:
-            decided = _Decided(wanted())
+            decided = _Decisions(wanted())
             for reader, purposes in decided.undecided.items():
                 permitted = PermittedPeriods(state, member, reader, groups, at_ms)
                 decided.until_ms = min(decided.until_ms, permitted.until_ms)
@@ -439,7 +438,7 @@ class Visibility:
             if is_local(error):
                 raise
             _LOG.error("excluding a patient from searches: %s", in_short(error))
-            return _Decided({ANY_STAFF: _EVERY_PURPOSE}, until_ms=at_ms + RETRY_MS, failed=True)
+            return _Decisions({ANY_STAFF: _EVERY_PURPOSE}, until_ms=at_ms + RETRY_MS, failed=True)
         return decided
 
     def _store(
@@ -447,7 +446,7 @@ class Visibility:
         rows: Rows,
         owner: bytes,
         groups: Mapping[GroupKey, tuple[int, int]],
-        decided: _Decided,
+        decided: _Decisions,
     ) -> None:
         rows.many(
             "INSERT INTO permission VALUES (?, ?, ?, ?, ?)",
@@ -468,13 +467,8 @@ class Visibility:
         with self._backend.store.snapshot() as snapshot:
             yield DecodedState(snapshot)
 
-    def _tip(self) -> int:
-        tip = self._backend.store.tip()
-        assert tip is not None, "a running node has a genesis block"
-        return tip.header.height
 
-
-def _note(rows: Rows, state: DecodedState, actions: Sequence[Action]) -> bool:
+def _schedule_affected(rows: Rows, state: DecodedState, actions: Sequence[Action]) -> bool:
     """Schedules updates for the patients affected by `actions`. Returns whether any is indexed."""
     named = {patient for each in actions for patient in AFFECTED_PATIENTS[type(each)](each)}
     indexed = [

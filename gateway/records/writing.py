@@ -9,23 +9,26 @@ import asyncio
 import logging
 from collections.abc import Callable, Sequence
 from itertools import islice
+from pathlib import Path
 from typing import Final, Generic, NamedTuple, TypeVar
 
 from chain.errors import Rejected
 from client.builder import TransactionBuilder
 from client.crypto.category import CategoryKey, CategoryName, Recipient
-from client.wallets.wallet import Wallet, card, new_wallet, recipient
+from client.crypto.sealing import Random
+from client.files import write_atomically
+from client.wallets.wallet import Wallet, card, encrypt_wallet, new_wallet, recipient
 from gateway.keys.keyring import Keyring
-from gateway.keys.rights import current_name, current_names, is_past
+from gateway.keys.rights import current_name, current_names, has_epoch_ended
 from gateway.keys.rotation import KeyRotator
 from gateway.keys.vault import Vault
-from gateway.records.demo_wallets import DemoWallets
 from gateway.submitter import COMMIT_S, NoQuorum, Submitter
 from ledger import queries
 from ledger.access.decision import target_of
 from ledger.ids import EVENT_CATEGORY, OWNER_BYTES, emergency_summary, organization_owner, owner_of
 from ledger.state import DecodedState, decoded
 from node.backend import Committed
+from node.operator.keys import PASSPHRASE, RANDOM_PASSPHRASE, find_passphrase
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 STALE_KEYS: Final = frozenset({"category.epoch_not_current", "category.already_open"})
@@ -104,6 +107,34 @@ class Draft:
         self.builder.retract(record, version)
 
 
+class DemoWallets:
+    """Patient wallets on a test network, the only place where a hospital generates a patient's keys
+    (ADR 0040). They are encrypted with the folder's `passphrase` file or else the node's."""
+
+    def __init__(self, folder: Path, keys_passphrase: bytes, random: Random) -> None:
+        self._folder = folder
+        self._keys_passphrase = keys_passphrase
+        self._random = random
+
+    def path(self, patient: bytes) -> Path:
+        return self._folder / f"patient-{patient.hex()}.wallet"
+
+    def keep(self, patients: Sequence[Wallet]) -> None:
+        """Durably saves the wallets of new patients. Raises `OperatorError` or `OSError`."""
+        self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        passphrase = self._keys_passphrase
+        if (self._folder / PASSPHRASE).exists():
+            passphrase = find_passphrase(self._folder)
+        for patient in patients:
+            raw = encrypt_wallet(patient, passphrase, RANDOM_PASSPHRASE, self._random)
+            write_atomically(self.path(patient.principal), raw)
+
+    def discard(self, patients: Sequence[Wallet]) -> None:
+        """Deletes the wallets of patients whose registration failed."""
+        for patient in patients:
+            self.path(patient.principal).unlink(missing_ok=True)
+
+
 class RecordWriter:
     """Writes records for the gateway. Supports concurrent callers in the event loop."""
 
@@ -133,7 +164,7 @@ class RecordWriter:
 
     async def last_key(self, destination: Destination) -> CategoryKey | None:
         """Returns the key of the latest epoch of `destination`, or None if it is not available."""
-        found = await self._submitter.backend.in_thread(lambda: self._look(destination))
+        found = await self._submitter.backend.in_thread(lambda: self._resolve(destination))
         name = found if isinstance(found, CategoryName) else found.ended
         return None if name is None else await self._keyring.find(name)
 
@@ -150,10 +181,9 @@ class RecordWriter:
                 await self._open({destination: outdated})
         self._renewed[destination] = members
 
-    def _outdated_epoch(self, destination: Destination) -> "_ToOpen | None":
-        """Returns the next epoch to open if the current one is not sealed to all intended
-        readers."""
-        name = self._look(destination)
+    def _outdated_epoch(self, destination: Destination) -> "_PendingOpen | None":
+        """Returns the next epoch to open if the current one misses an intended reader."""
+        name = self._resolve(destination)
         sealed_to = self._keyring.recipients(name) if isinstance(name, CategoryName) else None
         if not isinstance(name, CategoryName) or sealed_to is None:
             return None
@@ -161,7 +191,7 @@ class RecordWriter:
         recipients = _recipients(state, destination, self._submitter)
         if {each.id for each in recipients} <= sealed_to:
             return None
-        return _ToOpen(name.category, recipients, name)
+        return _PendingOpen(name.category, recipients, name)
 
     async def destination_of(self, record: bytes) -> Destination | None:
         """Returns the owner and current category of `record`, or None if it does not exist."""
@@ -223,8 +253,8 @@ class RecordWriter:
         await backend.in_thread(lambda: folder.keep(wallets))
         try:
             return await self._write(destinations, compose, patients, timeout_s)
-        except NoQuorum as nobody:
-            if not nobody.submitted:
+        except NoQuorum as no_quorum:
+            if not no_quorum.submitted:
                 await backend.in_thread(lambda: folder.discard(wallets))
             raise
         except Exception:
@@ -240,12 +270,10 @@ class RecordWriter:
     ) -> Written[T]:
         try:
             return await self._attempt(destinations, compose, patients, timeout_s)
-        except Rejected as refusal:
-            if refusal.code not in STALE_KEYS:
+        except Rejected as error:
+            if error.code not in STALE_KEYS:
                 raise
-            _LOG.info(
-                "a category key was rotated during a write; encrypting again: %s", refusal.code
-            )
+            _LOG.info("a category key was rotated during a write; encrypting again: %s", error.code)
             return await self._attempt(destinations, compose, patients, timeout_s)
 
     async def _attempt(
@@ -287,24 +315,23 @@ class RecordWriter:
         }
 
     async def _names_of(self, destinations: Sequence[Destination]) -> list[CategoryName]:
-        """Returns the key name for each destination, opening the categories that are not open
-        yet."""
+        """Returns the key name for each destination, opening its category if necessary."""
         in_thread = self._submitter.backend.in_thread
         names: dict[Destination, CategoryName] = {}
 
-        def look() -> dict[Destination, _ToOpen]:
+        def look() -> dict[Destination, _PendingOpen]:
             """Fills `names` and returns the categories to open next. Returns at most one per owner,
             because two destinations may resolve to the same category."""
-            closed: dict[bytes, tuple[Destination, _ToOpen]] = {}
+            closed: dict[bytes, tuple[Destination, _PendingOpen]] = {}
             for each in destinations:
-                found = names.get(each) or self._look(each)
+                found = names.get(each) or self._resolve(each)
                 if isinstance(found, CategoryName):
                     names[each] = found
                 else:
                     closed.setdefault(each.owner, (each, found))
             limits = self._submitter.parameters()
-            most = min(TRANSACTION_CATEGORIES_MAX, limits.actions_max, limits.attachments_max)
-            return dict(islice(closed.values(), most))
+            maximum = min(TRANSACTION_CATEGORIES_MAX, limits.actions_max, limits.attachments_max)
+            return dict(islice(closed.values(), maximum))
 
         if await in_thread(look):
             while len(names) < len(destinations):
@@ -313,7 +340,9 @@ class RecordWriter:
                         names |= await self._open(closed)
         return [names[each] for each in destinations]
 
-    async def _open(self, closed: "dict[Destination, _ToOpen]") -> dict[Destination, CategoryName]:
+    async def _open(
+        self, closed: "dict[Destination, _PendingOpen]"
+    ) -> dict[Destination, CategoryName]:
         in_thread, builder = self._submitter.backend.in_thread, self._submitter.builder()
         keys = await in_thread(
             lambda: {each: how.write_key(builder, each.owner) for each, how in closed.items()}
@@ -328,7 +357,7 @@ class RecordWriter:
         await in_thread(keep)
         return {each: key.name for each, key in keys.items()}
 
-    def _look(self, destination: Destination) -> "CategoryName | _ToOpen":
+    def _resolve(self, destination: Destination) -> "CategoryName | _PendingOpen":
         submitter = self._submitter
         state = decoded(submitter.backend.store.state)
         category = destination.category or self._general(state, destination.owner)
@@ -336,10 +365,12 @@ class RecordWriter:
             name = current_name(state, destination.owner, category, submitter.owner)
             if name is not None:
                 # Patient epochs are left to `KeyRotator`, which knows who may still read them.
-                if name.owner == name.author and is_past(state, name, submitter.next_block_ms()):
-                    return _ToOpen(category, _recipients(state, destination, submitter), name)
+                if name.owner == name.author and has_epoch_ended(
+                    state, name, submitter.next_block_ms()
+                ):
+                    return _PendingOpen(category, _recipients(state, destination, submitter), name)
                 return name
-        return _ToOpen(category, _recipients(state, destination, submitter))
+        return _PendingOpen(category, _recipients(state, destination, submitter))
 
     def _general(self, state: DecodedState, owner: bytes) -> bytes | None:
         """Returns the general category of `owner`, or None if it is ambiguous. Falls back to that
@@ -361,7 +392,7 @@ class RecordWriter:
         return None
 
 
-class _ToOpen(NamedTuple):
+class _PendingOpen(NamedTuple):
     """A category to open (None for a new one), or one of our own whose epoch has `ended`."""
 
     category: bytes | None

@@ -12,9 +12,8 @@ from gateway.failures import Failures
 from gateway.follower import BlockConsumer, Follower
 from gateway.keys.key_grants import KeyGranter
 from gateway.keys.rotation import KeyRotator
-from gateway.records.demo_wallets import DemoWallets
 from gateway.records.erasure import Eraser
-from gateway.records.writing import RecordWriter
+from gateway.records.writing import DemoWallets, RecordWriter
 from ledger.access import patient_queries
 from ledger.ids import access_id
 from tests.gateway.harness import SOON_S, Harness, Hospital

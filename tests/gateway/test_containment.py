@@ -13,7 +13,7 @@ from client.wallets.wallet import card, new_wallet
 from gateway import failures
 from gateway.follower import BlockConsumer, FollowedBlock
 from gateway.gateway import Gateway
-from gateway.records.demo_wallets import DemoWallets
+from gateway.records.writing import DemoWallets
 from ledger import queries
 from ledger.actions import Action
 from ledger.schema.consent import ConsentRevoke

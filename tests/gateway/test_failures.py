@@ -7,7 +7,7 @@ from prometheus_client import generate_latest
 
 from gateway import failures as module
 from gateway import follower
-from gateway.failures import Failures, Place
+from gateway.failures import FailurePosition, Failures
 from gateway.follower import FollowedBlock
 from ledger.schema.consent import ConsentGrant
 from node.backend import Busy
@@ -23,7 +23,7 @@ async def loaded(harness: Harness) -> Failures:
 
 
 async def test_it_outlives_the_process_and_is_due_at_once_then(harness: Harness) -> None:
-    place, timeless = Place("rotation", 7, 0, 3), Place("expiry", 8, None, None)
+    place, timeless = FailurePosition("rotation", 7, 0, 3), FailurePosition("expiry", 8, None, None)
     failures = failures_of(harness.a)
     await failures.add(place, b"sender", "ValueError")
     await failures.add(place, b"sender", "ValueError")
@@ -68,9 +68,9 @@ async def test_whoever_fills_it_loses_their_own(
 ) -> None:
     monkeypatch.setattr(module, "FAILURES_MAX", 8)
     failures = failures_of(harness.a)
-    await failures.add(Place("release", 1, 0, 0), b"quiet", "ValueError")
+    await failures.add(FailurePosition("release", 1, 0, 0), b"quiet", "ValueError")
     for height in range(2, 30):
-        await failures.add(Place("release", height, 0, 0), b"loud", "ValueError")
+        await failures.add(FailurePosition("release", height, 0, 0), b"loud", "ValueError")
 
     def heights(table: Failures) -> list[int]:
         return [each["height"] for each in table.document()["first"]]
@@ -113,7 +113,9 @@ async def test_a_consumer_that_starts_again_gets_a_failed_block_in_its_turn(
     await harness.grant()
     await harness.grant()
     listener, last = Listener(), harness.height()
-    await failures_of(harness.a).add(Place(listener.name, last, 0, 0), b"sender", "ValueError")
+    await failures_of(harness.a).add(
+        FailurePosition(listener.name, last, 0, 0), b"sender", "ValueError"
+    )
     async with following(harness, listener) as running:
         await soon(lambda: running.heights()[listener.name] == last and not len(running._failures))
     assert [each.height for each in listener.seen] == [last - 1, last]

@@ -230,7 +230,7 @@ GROWING = {
     "gateway/records/access_log.py": {
         "_Call.entries": "accesses to log",
         "AccessLogger._waiting": "accesses to log",
-        "AccessLogger._places": "accesses to log",
+        "AccessLogger._quota": "accesses to log",
     },
     "gateway/records/record_index.py": {"RecordIndex._being_written": CHAIN},
     "gateway/records/record_index_view.py": {"View._known": CALL},
@@ -238,13 +238,13 @@ GROWING = {
     "gateway/records/erasure.py": {"Eraser._forget": OWN},
     "gateway/records/local_log.py": {
         "LocalLog._lines": "local log",
-        "LocalLog._room": "local log",
+        "LocalLog._quota": "local log",
     },
     "gateway/records/permissions.py": {"Permissions._groups": CALL},
     "gateway/records/known_patients.py": {"KnownPatients._claimed": CALL},
-    "gateway/records/patient_repairs.py": {"PatientRepairs._asked": "ANSWERS_MAX"},
+    "gateway/records/patient_repairs.py": {"PatientRepairs._results": "CACHED_RESULTS_MAX"},
     "gateway/records/staff_names.py": {"StaffNames._names": SETTINGS},
-    "gateway/records/visibility.py": {"_Decided.permitted": CALL},
+    "gateway/records/visibility.py": {"_Decisions.permitted": CALL},
     "gateway/records/writing.py": {
         "Draft._new": CALL,
         "Draft.fresh": CALL,
@@ -252,16 +252,16 @@ GROWING = {
     },
     "gateway/epcis/service/captures.py": {
         "Captures._caller_locks": "capture jobs",
-        "Captures._begun": "capture jobs",
-        "Captures._room": "capture jobs",
+        "Captures._queue": "capture jobs",
+        "Captures._quota": "capture jobs",
     },
     "gateway/epcis/service/product_keys.py": {"ProductKeys._known": CHAIN},
     "gateway/epcis/service/queries.py": {"Queries._queries": "named queries"},
     "gateway/epcis/service/subscriptions.py": {
-        "Subscriptions._kept": "subscriptions",
+        "Subscriptions._subscriptions": "subscriptions",
         "Subscriptions._delivery_errors": "subscriptions",
         "Subscriptions._tasks": "subscriptions",
-        "Subscriptions._begun": "subscriptions",
+        "Subscriptions._queue": "subscriptions",
         "Subscriptions._connections": "subscriptions",
     },
 }

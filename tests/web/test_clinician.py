@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from playwright.sync_api import Page, expect
 
-from client.wallets.card_code import card_code
+from client.wallets.wallet import card_code
 from tests.web.checks import check
 from tests.web.harness import STORY, Consortium, Devices
 from tests.web.patients import Patient, go, press, shows

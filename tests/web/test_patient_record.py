@@ -13,8 +13,7 @@ from chain.keys import Suite
 from client.crypto.category import CategoryName, new_category_key
 from client.crypto.content import CHUNK_BYTES, HEADER_BYTES, content_id_of, seal_content
 from client.crypto.sealing import new_private_key
-from client.wallets.card_code import card_code
-from client.wallets.wallet import card, recipient
+from client.wallets.wallet import card, card_code, recipient
 from testnet.links import link
 from tests.client.crypto.test_content import AuthorsOwnPlaintext, chunks
 from tests.web.checks import check, loaded, pages_kept

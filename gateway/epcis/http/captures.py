@@ -9,11 +9,10 @@ from aiohttp import web
 from client.event_capture import EVENTS_MAX as TRANSACTION_EVENTS_MAX
 from client.fhir_json import Value
 from gateway.epcis.http import tokens
-from gateway.epcis.http.context import JSON_TYPES, RequestContext, answer
-from gateway.epcis.http.limits import DOCUMENT_BYTES_MAX
+from gateway.epcis.http.context import DOCUMENT_BYTES_MAX, JSON_TYPES, RequestContext, json_response
 from gateway.epcis.http.lists import per_page
 from gateway.epcis.model.documents import single_event
-from gateway.epcis.model.problem import EpcisProblem, no_such
+from gateway.epcis.problem import EpcisProblem, not_found
 from gateway.epcis.service.jobs import JOB_ID_BYTES
 from node.api.server.bodies import read_bounded
 from node.api.server.problems import Problem
@@ -33,13 +32,13 @@ async def capture(context: RequestContext) -> web.Response:
     raw = await _body(context)
     try:
         job = await context.gateway.supply.captures.accept(context.caller, raw, behaviour, options)
-    except EpcisProblem as refusal:
-        if refusal.status == 413:
-            refusal.headers.update(LIMIT_HEADERS)
+    except EpcisProblem as error:
+        if error.status == 413:
+            error.headers.update(LIMIT_HEADERS)
         raise
     location = f"{context.base}/capture/{job.id.hex()}"
     headers = {"Location": location, "GS1-Capture-Error-Behaviour": behaviour, **LIMIT_HEADERS}
-    return answer(context, job.document(), 202, headers)
+    return json_response(context, job.document(), 202, headers)
 
 
 async def jobs(context: RequestContext) -> web.Response:
@@ -52,7 +51,7 @@ async def jobs(context: RequestContext) -> web.Response:
     place = None if last is None else (last.created_ms, *_NAME.unpack(last.id))
     headers = tokens.next_link(context, place)
     documents: list[Value] = [each.document() for each in rest[:page]]
-    return answer(context, documents, headers=headers)
+    return json_response(context, documents, headers=headers)
 
 
 async def job(context: RequestContext) -> web.Response:
@@ -62,13 +61,13 @@ async def job(context: RequestContext) -> web.Response:
     except ValueError:
         name = b""
     if len(name) != JOB_ID_BYTES or name.hex() != text:
-        raise no_such("capture_job", "path.captureID")
+        raise not_found("capture_job", "path.captureID")
     store = context.gateway.supply.jobs
     found = await context.in_thread(lambda: store.get(context.caller, name))
     if found is None:
-        raise no_such("capture_job", "path.captureID")
+        raise not_found("capture_job", "path.captureID")
     headers = {"GS1-Capture-Error-Behaviour": found.behaviour}
-    return answer(context, found.document(), headers=headers)
+    return json_response(context, found.document(), headers=headers)
 
 
 async def capture_event(context: RequestContext) -> web.Response:
@@ -78,16 +77,16 @@ async def capture_event(context: RequestContext) -> web.Response:
     captured = await context.gateway.supply.captures.capture(raw, options)
     location = f"{context.base}/events/{quote(captured.id, safe='')}"
     headers = {"Location": location, "GS1-EPC-Format": "Never_Translates"}
-    return answer(context, single_event(captured), 201, headers)
+    return json_response(context, single_event(captured), 201, headers)
 
 
 async def _body(context: RequestContext) -> bytes:
     try:
         return await read_bounded(context.request, JSON_TYPES, DOCUMENT_BYTES_MAX)
-    except Problem as refusal:
-        if refusal.status == 413:
-            refusal.headers.update(LIMIT_HEADERS)
-            refusal.fix = "send fewer events per request"
+    except Problem as error:
+        if error.status == 413:
+            error.headers.update(LIMIT_HEADERS)
+            error.fix = "send fewer events per request"
         raise
 
 

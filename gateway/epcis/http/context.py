@@ -15,16 +15,10 @@ from aiohttp import web
 
 from client.event_capture import Visibility
 from client.fhir_json import Value, canonical, parse
-from gateway.epcis.http.limits import QUERY_BYTES_MAX
 from gateway.epcis.model import names
-from gateway.epcis.model.documents import (
-    EPC_FORMATS,
-    MEDLOCK_NAMESPACE,
-    MEDLOCK_PREFIX,
-    EpcFormat,
-)
-from gateway.epcis.model.problem import EpcisProblem
+from gateway.epcis.model.documents import EPC_FORMATS, MEDLOCK_NAMESPACE, MEDLOCK_PREFIX, EpcFormat
 from gateway.epcis.model.query import QueryContext
+from gateway.epcis.problem import EpcisProblem
 from gateway.epcis.service.composing import CaptureOptions
 from gateway.epcis.service.jobs import Behaviour
 from gateway.fhir.http.negotiation import accepts
@@ -60,6 +54,13 @@ _FITS: Final[Mapping[str, Callable[[tuple[int, int], tuple[int, int]], bool]]] =
     "Max": operator.ge,
 }
 _VERSION: Final = re.compile(r"(\d{1,4})(?:\.(\d{1,4}))?(?:\.\d{1,4})?\Z")
+DOCUMENT_BYTES_MAX: Final = 4 << 20
+"""Maximum size of a JSON document to capture."""
+QUERY_BYTES_MAX: Final = 1 << 16
+"""Maximum size of a named query or subscription request."""
+PAGE_MAX: Final = 1_000
+"""Maximum number of items per page of a list."""
+PAGE_DEFAULT: Final = 30
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,20 +124,22 @@ class RequestContext:
 
     def behaviour(self) -> Behaviour:
         """Returns the requested way to handle an event that cannot be captured."""
-        asked = self.request.headers.get("GS1-Capture-Error-Behaviour", "rollback").strip()
-        if asked not in get_args(Behaviour):
+        requested = self.request.headers.get("GS1-Capture-Error-Behaviour", "rollback").strip()
+        if requested not in get_args(Behaviour):
             raise _wrong_header("GS1-Capture-Error-Behaviour", "rollback or proceed")
-        return cast("Behaviour", asked)
+        return cast("Behaviour", requested)
 
     def capture_options(self) -> CaptureOptions:
         """Returns the visibility and patient that the request headers set for captured events."""
         return CaptureOptions(self._visibility(), self._patient())
 
     def _visibility(self) -> Visibility:
-        asked = self.request.headers.get(VISIBILITY_HEADER, self.gateway.supply.visibility).strip()
-        if asked not in get_args(Visibility):
+        requested = self.request.headers.get(
+            VISIBILITY_HEADER, self.gateway.supply.visibility
+        ).strip()
+        if requested not in get_args(Visibility):
             raise _wrong_header(VISIBILITY_HEADER, " or ".join(get_args(Visibility)))
-        return cast("Visibility", asked)
+        return cast("Visibility", requested)
 
     def _patient(self) -> str | None:
         """Returns the site's local identifier of the patient in a dispensing event, if given."""
@@ -173,7 +176,7 @@ def served(
     return respond
 
 
-def answer(
+def json_response(
     context: RequestContext,
     document: Value,
     status: int = 200,
@@ -221,12 +224,12 @@ def _version(header: str, text: str) -> tuple[int, int]:
 
 
 def _epc_format(request: web.Request) -> EpcFormat:
-    asked = request.headers.get("GS1-EPC-Format", EPC_FORMAT_DEFAULT).strip()
-    if asked not in EPC_FORMATS:
+    requested = request.headers.get("GS1-EPC-Format", EPC_FORMAT_DEFAULT).strip()
+    if requested not in EPC_FORMATS:
         raise _wrong_header("GS1-EPC-Format", " or ".join(EPC_FORMATS))
-    if asked == "No_Preference":
+    if requested == "No_Preference":
         return "Never_Translates"
-    return cast("EpcFormat", asked)
+    return cast("EpcFormat", requested)
 
 
 def _extensions(request: web.Request) -> dict[str, str]:

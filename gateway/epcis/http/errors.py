@@ -8,16 +8,14 @@ from typing import Final
 from aiohttp import web
 
 from chain.errors import Rejected
-from client.fhir_json import Number, Value, canonical
 from gateway.database import TooCostly
 from gateway.epcis.http.context import VERSION_HEADERS
-from gateway.epcis.model.problem import EpcisException, EpcisProblem, of_rejection
+from gateway.epcis.problem import EpcisException, EpcisProblem, of_rejection
 from gateway.epcis.service.event_index import QUERY_S_MAX
 from gateway.epcis.service.events import too_complex
 from gateway.submitter import NoQuorum
-from ledger.codes import REJECTIONS
 from node.api.server import problems
-from node.api.server.problems import CONTENT_TYPE, Problem
+from node.api.server.problems import Problem
 from node.backend import Busy
 
 RETRY_S: Final = 2
@@ -35,12 +33,9 @@ _OF_STATUS: Final[dict[int, EpcisException]] = {
 
 def respond(error: Exception) -> web.Response:
     """Returns the EPCIS problem response for `error`."""
-    refusal = of(error)
-    return web.Response(
-        status=refusal.status,
-        body=canonical(_value(refusal.document())),
-        headers={**VERSION_HEADERS, **refusal.headers, "Content-Type": CONTENT_TYPE},
-    )
+    response = of(error).response()
+    response.headers.update(VERSION_HEADERS)
+    return response
 
 
 def of(error: Exception) -> EpcisProblem:
@@ -49,16 +44,7 @@ def of(error: Exception) -> EpcisProblem:
         case EpcisProblem():
             return error
         case Rejected():
-            explained = REJECTIONS.get(error.code)
-            status, exception = of_rejection(error.code)
-            return EpcisProblem(
-                status,
-                exception,
-                error.code,
-                explained.rule if explained else "rejected by the ledger's rules",
-                field=error.field,
-                fix=explained.fix if explained else "",
-            )
+            return _convert(problems.of(error), *of_rejection(error.code))
         case TooCostly():
             return too_complex(f"the index search took more than {QUERY_S_MAX:g} s")
         case NoQuorum():
@@ -66,7 +52,9 @@ def of(error: Exception) -> EpcisProblem:
         case Busy():
             return _unavailable(error.code, error.cause, error.retry_after_s)
         case _:
-            return _of_problem(problems.of(error))
+            problem = problems.of(error)
+            exception = _OF_STATUS.get(problem.status, "ImplementationException")
+            return _convert(problem, problem.status, exception)
 
 
 def _unavailable(code: str, cause: str, retry_s: int) -> EpcisProblem:
@@ -80,11 +68,10 @@ def _unavailable(code: str, cause: str, retry_s: int) -> EpcisProblem:
     )
 
 
-def _of_problem(found: Problem) -> EpcisProblem:
-    """Converts a generic API problem to an EPCIS problem."""
+def _convert(found: Problem, status: int, exception: EpcisException) -> EpcisProblem:
     return EpcisProblem(
-        found.status,
-        _OF_STATUS.get(found.status, "ImplementationException"),
+        status,
+        exception,
         found.code,
         found.detail,
         field=found.field,
@@ -92,18 +79,3 @@ def _of_problem(found: Problem) -> EpcisProblem:
         headers=found.headers,
         extra=found.extra,
     )
-
-
-def _value(plain: object) -> Value:
-    """Converts plain Python data to `client.fhir_json` values."""
-    match plain:
-        case dict():
-            return {str(name): _value(each) for name, each in plain.items()}
-        case list():
-            return [_value(each) for each in plain]
-        case bool() | None:
-            return plain
-        case int():
-            return Number(str(plain))
-        case _:
-            return str(plain)

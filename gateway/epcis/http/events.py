@@ -5,13 +5,13 @@ from dataclasses import replace
 from aiohttp import web
 
 from gateway.epcis.http import tokens
-from gateway.epcis.http.context import RequestContext, answer
-from gateway.epcis.http.lists import TopLevel, Work, check_nothing_asked, known, per_page
+from gateway.epcis.http.context import RequestContext, json_response
+from gateway.epcis.http.lists import Handler, TopLevel, check_no_parameters, known, per_page
 from gateway.epcis.model.criteria import OneOf
-from gateway.epcis.model.documents import SIMPLE_EVENT_QUERY, Shown, query_document
-from gateway.epcis.model.names import thing
-from gateway.epcis.model.problem import no_such, parameter_problem
+from gateway.epcis.model.documents import SIMPLE_EVENT_QUERY, ResultEvent, query_document
+from gateway.epcis.model.names import canonical_identifier
 from gateway.epcis.model.query import Query, from_url
+from gateway.epcis.problem import not_found, parameter_problem
 from gateway.epcis.service.event_index import Position
 from gateway.epcis.service.events import SCANNED_EVENTS_MAX
 
@@ -21,7 +21,7 @@ async def search(context: RequestContext) -> web.Response:
     return await found(context, query)
 
 
-def below(top: TopLevel) -> Work:
+def below(top: TopLevel) -> Handler:
     """Returns the handler for a path such as `GET /bizSteps/{bizStep}/events`."""
 
     async def respond(context: RequestContext) -> web.Response:
@@ -39,15 +39,15 @@ def below(top: TopLevel) -> Work:
 
 async def one(context: RequestContext) -> web.Response:
     """Handles `GET /events/{eventID}` by returning the event and its error declarations."""
-    check_nothing_asked(context)
-    name = thing(context.call.arguments["eventID"])
+    check_no_parameters(context)
+    name = canonical_identifier(context.call.arguments["eventID"])
     query = Query((OneOf(("eventID",), frozenset({name})),))
     events = context.gateway.supply.events
     page = await events.page(context.caller, query, None, None, query.per_page)
     if not page.events:
-        raise no_such("event", "path.eventID")
+        raise not_found("event", "path.eventID")
     document = query_document(page.events, context.now_ms, context.epc_format)
-    return answer(context, document)
+    return json_response(context, document)
 
 
 def paged(query: Query, context: RequestContext) -> Query:
@@ -61,17 +61,17 @@ async def found(
 ) -> web.Response:
     """Responds with one page of the results of `query`, reported under the query name `name`."""
     events = context.gateway.supply.events
-    if query.refuse_above is not None and query.token is None:
-        await events.check_count(context.caller, query, query.refuse_above)
+    if query.max_event_count is not None and query.token is None:
+        await events.check_count(context.caller, query, query.max_event_count)
     if query.order_by not in {None, "eventTime", "recordTime"}:
         return await _ordered(context, query, name)
     if query.token is None:
-        place = _Place.first(await context.in_thread(context.gateway.supply.index.bound), query)
+        cursor = _Cursor.first(await context.in_thread(context.gateway.supply.index.bound), query)
     else:
-        place = _Place.of(tokens.read(context, query.token, 4))
-    wanted = query.per_page if place.left is None else min(query.per_page, place.left)
-    page = await events.page(context.caller, query, place.position, place.bound, wanted)
-    following = None if page.next is None else place.after(page.next, len(page.events))
+        cursor = _Cursor.of(tokens.read(context, query.token, 4))
+    wanted = query.per_page if cursor.left is None else min(query.per_page, cursor.left)
+    page = await events.page(context.caller, query, cursor.position, cursor.bound, wanted)
+    following = None if page.next is None else cursor.after(page.next, len(page.events))
     return _page(context, page.events, name, None if following is None else following.numbers())
 
 
@@ -80,23 +80,25 @@ async def _ordered(context: RequestContext, query: Query, name: str) -> web.Resp
     skipped = 0
     if query.token is not None:
         (skipped,) = tokens.read(context, query.token, 1)
-    most = query.limit or SCANNED_EVENTS_MAX
-    everything = await context.gateway.supply.events.ordered(context.caller, query, most)
+    maximum = query.limit or SCANNED_EVENTS_MAX
+    everything = await context.gateway.supply.events.ordered(context.caller, query, maximum)
     end = skipped + query.per_page
     following = (end,) if len(everything) > end else None
     return _page(context, everything[skipped:end], name, following)
 
 
 def _page(
-    context: RequestContext, shown: tuple[Shown, ...], name: str, following: tokens.Numbers | None
+    context: RequestContext,
+    shown: tuple[ResultEvent, ...],
+    name: str,
+    following: tokens.Numbers | None,
 ) -> web.Response:
     document = query_document(shown, context.now_ms, context.epc_format, query=name)
-    return answer(context, document, headers=tokens.next_link(context, following))
+    return json_response(context, document, headers=tokens.next_link(context, following))
 
 
-class _Place:
-    """A pagination cursor: the start `position`, highest event number `bound`, and results
-    `left`."""
+class _Cursor:
+    """A pagination cursor: start `position`, highest event number `bound`, and results `left`."""
 
     def __init__(self, bound: int, position: Position | None, left: int | None) -> None:
         self.bound = bound
@@ -104,17 +106,17 @@ class _Place:
         self.left = left
 
     @staticmethod
-    def first(bound: int, query: Query) -> "_Place":
-        return _Place(bound, None, query.limit)
+    def first(bound: int, query: Query) -> "_Cursor":
+        return _Cursor(bound, None, query.limit)
 
     @staticmethod
-    def of(numbers: tokens.Numbers) -> "_Place":
+    def of(numbers: tokens.Numbers) -> "_Cursor":
         bound, key, number, left = numbers
-        return _Place(bound, Position(key, number), None if left < 0 else left)
+        return _Cursor(bound, Position(key, number), None if left < 0 else left)
 
-    def after(self, position: Position, given: int) -> "_Place | None":
+    def after(self, position: Position, given: int) -> "_Cursor | None":
         left = None if self.left is None else self.left - given
-        return None if left == 0 else _Place(self.bound, position, left)
+        return None if left == 0 else _Cursor(self.bound, position, left)
 
     def numbers(self) -> tokens.Numbers:
         assert self.position is not None, "a next page starts after an event"

@@ -10,15 +10,14 @@ from chain.errors import InvalidMessage
 from client.epcis.events import EventType
 from client.epcis.vocabulary import BIZ_STEPS, DISPOSITIONS
 from gateway.epcis.http import tokens
-from gateway.epcis.http.context import RequestContext, answer
-from gateway.epcis.http.limits import PAGE_DEFAULT, PAGE_MAX
+from gateway.epcis.http.context import PAGE_DEFAULT, PAGE_MAX, RequestContext, json_response
 from gateway.epcis.model import names
 from gateway.epcis.model.criteria import OneOf
-from gateway.epcis.model.documents import collection, spelled
+from gateway.epcis.model.documents import collection, format_identifier
 from gateway.epcis.model.facets import ANY_EPC, VOCABULARIES
-from gateway.epcis.model.problem import no_such, parameter_problem
+from gateway.epcis.problem import not_found, parameter_problem
 
-Work = Callable[[RequestContext], Awaitable[web.StreamResponse]]
+Handler = Callable[[RequestContext], Awaitable[web.StreamResponse]]
 RESOURCES: Final = (
     "capture",
     "events",
@@ -43,7 +42,7 @@ class TopLevel:
     standard: frozenset[str] = frozenset()
 
     @property
-    def has_things(self) -> bool:
+    def has_identifiers(self) -> bool:
         """Whether the members are identifiers of items or locations instead of vocabulary terms."""
         return self.parameter in {"epc", "bizLocation", "readPoint"}
 
@@ -62,16 +61,14 @@ TOP_LEVEL: Final = (
 
 async def discovery(context: RequestContext) -> web.Response:
     """Handles `GET /` by listing the top-level resources."""
-    return answer(context, collection(RESOURCES))
+    return json_response(context, collection(RESOURCES))
 
 
-def listing(top: TopLevel) -> Work:
+def listing(top: TopLevel) -> Handler:
     """Returns the handler that lists a top-level resource such as `GET /bizSteps`."""
 
     async def respond(context: RequestContext) -> web.Response:
-        page, after = per_page(context), 0
-        if (text := dict(context.query).get("nextPageToken")) is not None:
-            (after,) = tokens.read(context, text, 1)
+        page, (after,) = per_page(context), tokens.position(context, 1)
         index, (facet,) = context.gateway.supply.index, top.facets
         found = await context.gateway.search_executor.run(
             context.caller, lambda: index.listed(facet, top.standard, after, page + 1)
@@ -87,33 +84,31 @@ def _listed(
     """Responds with a page of a list, using the client's EPC format and prefixes."""
     shown, used = list[str](), dict[str, str]()
     for each in found:
-        text, prefix = names.shortened(spelled(each, context.epc_format), context.declared_prefixes)
+        text, prefix = names.shortened(
+            format_identifier(each, context.epc_format), context.declared_prefixes
+        )
         shown.append(text)
         if prefix is not None:
             used[prefix] = context.declared_prefixes[prefix]
     headers = tokens.next_link(context, following)
-    return answer(context, collection(shown, used), headers=headers)
+    return json_response(context, collection(shown, used), headers=headers)
 
 
 async def epcs(context: RequestContext) -> web.Response:
     """Handles `GET /epcs` by listing each item that occurs in any event."""
-    page, after = per_page(context), (0, 0)
-    if (text := dict(context.query).get("nextPageToken")) is not None:
-        number, skipped = tokens.read(context, text, 2)
-        after = (number, skipped)
-    found = await context.gateway.supply.events.epcs(context.caller, after, page)
+    page, (number, skipped) = per_page(context), tokens.position(context, 2)
+    found = await context.gateway.supply.events.epcs(context.caller, (number, skipped), page)
     return _listed(context, found.names, found.next)
 
 
-def member(top: TopLevel) -> Work:
+def member(top: TopLevel) -> Handler:
     """Returns the handler that lists the subresources of a path such as `/bizSteps/{bizStep}`."""
 
     async def respond(context: RequestContext) -> web.Response:
         per_page(context)
-        if (text := dict(context.query).get("nextPageToken")) is not None:
-            tokens.read(context, text, 1)
+        tokens.position(context, 1)
         await known(context, top)
-        return answer(context, collection(["events"]))
+        return json_response(context, collection(["events"]))
 
     return respond
 
@@ -125,7 +120,7 @@ async def known(context: RequestContext, top: TopLevel) -> OneOf:
     if name not in top.standard and not await context.in_thread(
         lambda: index.known(top.facets, [name])
     ):
-        raise no_such(top.parameter, f"path.{top.parameter}")
+        raise not_found(top.parameter, f"path.{top.parameter}")
     return OneOf(top.facets, frozenset({name}))
 
 
@@ -133,9 +128,9 @@ def canonical_name(context: RequestContext, top: TopLevel) -> str:
     """Returns the canonical name under which the member in the path is indexed."""
     text: str = context.call.arguments[top.parameter]
     expanded = names.expanded(text, context.prefixes)
-    if top.has_things:
+    if top.has_identifiers:
         try:
-            found = names.asked_identifier(expanded, context.query_context.this_year)
+            found = names.parse_query_identifier(expanded, context.query_context.this_year)
         except InvalidMessage:
             return expanded
         if found.is_class and top.parameter == "epc":
@@ -150,8 +145,7 @@ def canonical_name(context: RequestContext, top: TopLevel) -> str:
 
 
 def per_page(context: RequestContext) -> int:
-    """Returns the requested page size. Raises `EpcisProblem` (400) for non-pagination
-    parameters."""
+    """Returns the requested page size. Raises a 400 for any non-pagination parameter."""
     seen: set[str] = set()
     page = PAGE_DEFAULT
     for index, (name, text) in enumerate(context.query):
@@ -175,7 +169,7 @@ def per_page(context: RequestContext) -> int:
     return page
 
 
-def check_nothing_asked(context: RequestContext) -> None:
+def check_no_parameters(context: RequestContext) -> None:
     """Raises `EpcisProblem` (400) if the URL has any query parameters."""
     if context.query:
         raise parameter_problem(

@@ -6,28 +6,28 @@ from aiohttp import web
 
 from client.fhir_json import Value
 from gateway.epcis.http import events, sockets, tokens
-from gateway.epcis.http.context import RequestContext, answer
-from gateway.epcis.http.lists import check_nothing_asked, per_page
-from gateway.epcis.model.problem import EpcisProblem
+from gateway.epcis.http.context import RequestContext, json_response
+from gateway.epcis.http.lists import check_no_parameters, per_page
+from gateway.epcis.problem import EpcisProblem
 from gateway.epcis.service.stored_queries import SUBSCRIPTION_ID_BYTES, Subscription
 from node.api.auth.access import Scope
 
 
 async def listed(context: RequestContext) -> web.Response:
-    return _page(context, [each.shown() for each in context.gateway.supply.queries.all()])
+    return _page(context, [each.to_json() for each in context.gateway.supply.queries.all()])
 
 
 async def create(context: RequestContext) -> web.Response:
     document = await context.document()
     query = await context.gateway.supply.queries.create(context.caller, document)
     location = f"{context.base}/queries/{query.name}"
-    return answer(context, query.shown(), 201, {"Location": location})
+    return json_response(context, query.to_json(), 201, {"Location": location})
 
 
 async def one(context: RequestContext) -> web.Response:
-    check_nothing_asked(context)
+    check_no_parameters(context)
     query = context.gateway.supply.queries.get(_name(context))
-    return answer(context, query.shown())
+    return json_response(context, query.to_json())
 
 
 async def delete(context: RequestContext) -> web.Response:
@@ -43,7 +43,7 @@ async def found(context: RequestContext) -> web.StreamResponse:
     name = _name(context)
     if context.request.headers.get("Upgrade", "").lower() == "websocket":
         return await sockets.subscribe(context, name)
-    sockets.check_none_asked(context.query)
+    sockets.check_no_controls(context.query)
     query = await context.in_thread(lambda: context.gateway.supply.queries.parsed(name))
     return await events.found(context, events.paged(query, context), name)
 
@@ -55,19 +55,19 @@ async def subscribe(context: RequestContext) -> web.Response:
         context.caller, _name(context), document, context.epc_format
     )
     location = f"{context.base}/queries/{subscription.query}/subscriptions/{subscription.id.hex()}"
-    return answer(context, subscriptions.shown(subscription), 201, {"Location": location})
+    return json_response(context, subscriptions.to_json(subscription), 201, {"Location": location})
 
 
 async def subscriptions(context: RequestContext) -> web.Response:
     query = context.gateway.supply.queries.get(_name(context))
     kept = context.gateway.supply.subscriptions
-    return _page(context, [kept.shown(each) for each in kept.of_query(query.name)])
+    return _page(context, [kept.to_json(each) for each in kept.of_query(query.name)])
 
 
 async def subscription(context: RequestContext) -> web.Response:
-    check_nothing_asked(context)
+    check_no_parameters(context)
     kept = context.gateway.supply.subscriptions
-    return answer(context, kept.shown(_subscription(context)))
+    return json_response(context, kept.to_json(_subscription(context)))
 
 
 async def unsubscribe(context: RequestContext) -> web.Response:
@@ -105,9 +105,7 @@ def _check_owner(context: RequestContext, owner: bytes) -> None:
 
 
 def _page(context: RequestContext, everything: Sequence[dict[str, Value]]) -> web.Response:
-    page, after = per_page(context), 0
-    if (text := dict(context.query).get("nextPageToken")) is not None:
-        (after,) = tokens.read(context, text, 1)
+    page, (after,) = per_page(context), tokens.position(context, 1)
     place = (after + page,) if len(everything) > after + page else None
     shown = list[Value](everything[after : after + page])
-    return answer(context, shown, headers=tokens.next_link(context, place))
+    return json_response(context, shown, headers=tokens.next_link(context, place))

@@ -1,21 +1,28 @@
 """The EPCIS route table (EPCIS 2.0 §12 and its OpenAPI document)."""
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Sequence
 from typing import Any, Final
 
 from aiohttp import web
 
-from gateway.epcis.http import captures, discovery, events, lists, queries, tokens
-from gateway.epcis.http.context import BASE, JSON_TYPES, RequestContext, served
-from gateway.epcis.http.lists import TOP_LEVEL, TopLevel
-from gateway.epcis.model.problem import EpcisProblem
+from gateway.epcis.http import captures, events, lists, queries, tokens
+from gateway.epcis.http.captures import LIMIT_HEADERS
+from gateway.epcis.http.context import (
+    BASE,
+    JSON_TYPES,
+    VERSION,
+    VERSION_HEADERS,
+    RequestContext,
+    served,
+)
+from gateway.epcis.http.lists import TOP_LEVEL, Handler, TopLevel
+from gateway.epcis.problem import EpcisProblem
 from ledger.codes import REJECTIONS
 from node.api.auth.access import Access, Scope, scoped
 from node.api.server.parameters import Parameter
 from node.api.server.routing import Media, ResponseSpec, Route
 
-Work = Callable[[RequestContext], Awaitable[web.StreamResponse]]
-REFUSALS: Final = (400, 404, 405, 406, 409, 413, 414, 422, 503)
+ERROR_STATUSES: Final = (400, 404, 405, 406, 409, 413, 414, 422, 503)
 """The error statuses of EPCIS routes. Their body is always a problem document."""
 _CAPTURE: Final = scoped(Scope.EPCIS_CAPTURE)
 _QUERY: Final = scoped(Scope.EPCIS_QUERY)
@@ -32,17 +39,28 @@ _COLLECTION: Final[dict[str, Any]] = {
     "required": ["@context", "type", "member"],
 }
 _BODY: Final = tuple(Media(each, _OBJECT) for each in JSON_TYPES)
+_DISCOVERY_HEADERS: Final = {
+    **VERSION_HEADERS,
+    "GS1-EPCIS-Min": VERSION,
+    "GS1-EPCIS-Max": VERSION,
+    "GS1-CBV-Min": VERSION,
+    "GS1-CBV-Max": VERSION,
+    "GS1-EPC-Format": "No_Preference",
+    "GS1-CBV-XML-Format": "Never_Translates",
+}
+"""Discovery headers. `No_Preference` is the standard's value for supporting all EPC formats."""
+_CAPTURE_HEADERS: Final = {**LIMIT_HEADERS, "GS1-Capture-Error-Behaviour": "all"}
 
 
-def _answers(
-    status: int, description: str, shape: dict[str, Any] = _OBJECT
+def _responses(
+    status: int, description: str, schema: dict[str, Any] = _OBJECT
 ) -> tuple[ResponseSpec, ...]:
-    return (ResponseSpec(status, description, tuple(Media(each, shape) for each in JSON_TYPES)),)
+    return (ResponseSpec(status, description, tuple(Media(each, schema) for each in JSON_TYPES)),)
 
 
-_FOUND: Final = _answers(200, "the requested resource")
-_LIST: Final = _answers(200, "a page of results", _ARRAY)
-_NAMES: Final = _answers(200, "a collection of names", _COLLECTION)
+_FOUND: Final = _responses(200, "the requested resource")
+_LIST: Final = _responses(200, "a page of results", _ARRAY)
+_NAMES: Final = _responses(200, "a collection of names", _COLLECTION)
 _GONE: Final = (ResponseSpec(204, "removed"),)
 
 
@@ -50,12 +68,14 @@ def _parameters(path: str) -> tuple[Parameter, ...]:
     """Declares the path parameters of a route, which the handlers validate themselves."""
     placed = [part[1:-1] for part in path.split("/") if part.startswith("{")]
     return tuple(
-        Parameter(name, "path", lambda text: text, {"type": "string"}, _SAID[name])
+        Parameter(
+            name, "path", lambda text: text, {"type": "string"}, _PARAMETER_DESCRIPTIONS[name]
+        )
         for name in placed
     )
 
 
-_SAID: Final = {
+_PARAMETER_DESCRIPTIONS: Final = {
     "captureID": "the capture job ID",
     "eventID": "the event ID, percent-encoded",
     "eventType": "an event type",
@@ -70,7 +90,7 @@ _SAID: Final = {
 }
 
 
-def _unless_suspended(work: Work) -> Work:
+def _unless_suspended(work: Handler) -> Handler:
     async def checked(context: RequestContext) -> web.StreamResponse:
         if await context.gateway.supply.events.is_suspended():
             code = "organization.suspended"
@@ -86,7 +106,7 @@ def _route(  # noqa: PLR0913, PLR0917 - one line of a table
     path: str,
     name: str,
     summary: str,
-    work: Work,
+    work: Handler,
     access: Access,
     responses: Sequence[ResponseSpec] = _FOUND,
     body: Sequence[Media] = (),
@@ -101,7 +121,7 @@ def _route(  # noqa: PLR0913, PLR0917 - one line of a table
         responses,
         _parameters(path),
         body,
-        REFUSALS,
+        ERROR_STATUSES,
         interface="epcis",
     )
 
@@ -125,7 +145,7 @@ def _below(top: TopLevel) -> list[Route]:
     ]
 
 
-_ASKED: Final = (
+_ROUTES: Final = (
     _route("GET", "", "getEpcisRoot", "List EPCIS resources", lists.discovery, _EITHER, _NAMES),
     _route(
         "GET",
@@ -140,13 +160,11 @@ _ASKED: Final = (
         "POST",
         "/capture",
         "captureEvents",
-        (
-            "Capture a document as a job (atomic with rollback; Medlock-Visibility sets who can "
-            "read it: consortium or parties)"
-        ),
+        "Capture a document as a job (atomic with rollback; Medlock-Visibility sets who can "
+        "read it: consortium or parties)",
         captures.capture,
         _CAPTURE,
-        _answers(202, "the capture job"),
+        _responses(202, "the capture job"),
         _BODY,
     ),
     _route(
@@ -181,7 +199,7 @@ _ASKED: Final = (
         "Capture one event and return it once committed (accepts Medlock-Visibility)",
         captures.capture_event,
         _CAPTURE,
-        _answers(201, "captured"),
+        _responses(201, "captured"),
         _BODY,
     ),
     _route(
@@ -201,7 +219,7 @@ _ASKED: Final = (
         "Create a named query",
         queries.create,
         _QUERY,
-        _answers(201, "created"),
+        _responses(201, "created"),
         _BODY,
     ),
     _route("GET", "/queries/{queryName}", "getQuery", "Get a named query", queries.one, _QUERY),
@@ -238,7 +256,7 @@ _ASKED: Final = (
         "Subscribe a webhook to a named query, as a stream or on a schedule",
         queries.subscribe,
         _QUERY,
-        _answers(201, "created"),
+        _responses(201, "created"),
         _BODY,
     ),
     _route(
@@ -270,6 +288,19 @@ _ASKED: Final = (
 )
 
 
+def _options_handler(path: str, methods: Sequence[str]) -> Handler:
+    """Returns the `OPTIONS` handler for the resource at `path`."""
+    headers = {"Allow": ", ".join(methods), **_DISCOVERY_HEADERS}
+    if path in {"", "/", "/capture"}:
+        headers |= _CAPTURE_HEADERS
+
+    async def respond(context: RequestContext) -> web.Response:
+        vendor = {"GS1-Vendor-Version": f"medlock-{context.call.backend.version}"}
+        return web.Response(status=204, headers=headers | vendor)
+
+    return respond
+
+
 def _options(routes: Sequence[Route]) -> list[Route]:
     """Returns an OPTIONS route for every resource in `routes` (§12.2)."""
     methods: dict[str, list[str]] = {}
@@ -281,7 +312,7 @@ def _options(routes: Sequence[Route]) -> list[Route]:
             path,
             f"discover{index}",
             f"Get the supported methods, versions and formats of {BASE}{path}",
-            discovery.options(path, ("OPTIONS", *sorted(found))),
+            _options_handler(path, ("OPTIONS", *sorted(found))),
             _EITHER,
             (ResponseSpec(204, "the capabilities are in the response headers"),),
         )
@@ -289,4 +320,4 @@ def _options(routes: Sequence[Route]) -> list[Route]:
     ]
 
 
-EPCIS_ROUTES: Final = (*_ASKED, *_options(_ASKED))
+EPCIS_ROUTES: Final = (*_ROUTES, *_options(_ROUTES))

@@ -15,7 +15,7 @@ from gateway.epcis.http.context import RequestContext
 from gateway.epcis.model.documents import query_document
 from gateway.epcis.model.facets import time_ms
 from gateway.epcis.model.query import Query
-from gateway.epcis.model.schedule import FIELDS, Schedule, refused, schedule_of
+from gateway.epcis.model.schedule import FIELDS, Schedule, invalid_controls, schedule_of
 from gateway.epcis.service.subscriptions import SENT_EVENTS_MAX, WAIT_S_MAX, until
 from node.api.server.limits import CHUNK_S_MAX, EVENT_BEAT_S, EVENT_STREAMS_CALLER_MAX
 from node.api.server.problems import Problem
@@ -26,8 +26,7 @@ MESSAGE_BYTES_MAX: Final = 1 << 12
 
 @dataclass(frozen=True, slots=True)
 class Controls:
-    """The controls of a WebSocket subscription. If `initial_ms` is None, only new events are
-    sent."""
+    """The controls of a WebSocket subscription. Without `initial_ms`, only new events are sent."""
 
     schedule: Schedule | None
     report_if_empty: bool
@@ -37,34 +36,34 @@ class Controls:
 _NAMES: Final = frozenset({*FIELDS, "stream", "reportIfEmpty", "initialRecordTime"})
 
 
-def check_none_asked(pairs: list[tuple[str, str]]) -> None:
+def check_no_controls(pairs: list[tuple[str, str]]) -> None:
     """Raises `EpcisProblem` if a plain HTTP request has WebSocket subscription parameters."""
     for name, _ in pairs:
         if name in _NAMES:
-            raise refused("a WebSocket handshake for this parameter", f"query.{name}")
+            raise invalid_controls("a WebSocket handshake for this parameter", f"query.{name}")
 
 
 def controls_of(pairs: list[tuple[str, str]]) -> Controls:
     """Parses subscription controls from URL parameters. Raises `EpcisProblem`."""
-    asked = dict(pairs)
-    if len(asked) != len(pairs):
-        raise refused("each parameter at most once", "query")
-    fields = {name: text for name, text in asked.items() if name in FIELDS}
+    requested = dict(pairs)
+    if len(requested) != len(pairs):
+        raise invalid_controls("each parameter at most once", "query")
+    fields = {name: text for name, text in requested.items() if name in FIELDS}
     for index, (name, _) in enumerate(pairs):
         if name not in _NAMES:
-            raise refused("only subscription controls", f"query[{index}]")
-    if bool(fields) == ("stream" in asked):
-        raise refused("either schedule fields or stream=true", "query")
-    if asked.get("stream", "true") != "true":
-        raise refused("true", "query.stream")
-    if asked.get("reportIfEmpty", "true") not in {"true", "false"}:
-        raise refused("true or false", "query.reportIfEmpty")
-    initial = asked.get("initialRecordTime")
+            raise invalid_controls("only subscription controls", f"query[{index}]")
+    if bool(fields) == ("stream" in requested):
+        raise invalid_controls("either schedule fields or stream=true", "query")
+    if requested.get("stream", "true") != "true":
+        raise invalid_controls("true", "query.stream")
+    if requested.get("reportIfEmpty", "true") not in {"true", "false"}:
+        raise invalid_controls("true or false", "query.reportIfEmpty")
+    initial = requested.get("initialRecordTime")
     initial_ms = None if initial is None else time_ms(initial.replace(" ", "+"))
     if initial is not None and initial_ms is None:
-        raise refused("a time with a UTC offset", "query.initialRecordTime")
+        raise invalid_controls("a time with a UTC offset", "query.initialRecordTime")
     schedule = schedule_of(fields, "query") if fields else None
-    return Controls(schedule, asked.get("reportIfEmpty") == "true", initial_ms)
+    return Controls(schedule, requested.get("reportIfEmpty") == "true", initial_ms)
 
 
 async def subscribe(context: RequestContext, name: str) -> web.StreamResponse:

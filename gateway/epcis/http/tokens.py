@@ -9,7 +9,7 @@ import msgspec
 from aiohttp import web
 
 from gateway.epcis.http.context import BASE, RequestContext
-from gateway.epcis.model.problem import EpcisProblem, parameter_problem
+from gateway.epcis.problem import EpcisProblem, parameter_problem
 from gateway.page_tokens import open_page, seal_page
 
 Numbers = tuple[int, ...]
@@ -19,16 +19,22 @@ _DOMAIN: Final = b"medlock epcis page"
 def make(context: RequestContext, numbers: Numbers) -> str:
     """Returns a pagination token for the position `numbers` in the requested list."""
     body = msgspec.msgpack.encode(numbers)
-    return seal_page(body, context.gateway.supply.token_key, *_about(context))
+    return seal_page(body, context.gateway.supply.token_key, *_token_context(context))
 
 
 def read(context: RequestContext, text: str, count: int) -> Numbers:
     """Returns the `count` numbers in a token. Raises `EpcisProblem` (400) if it is invalid here."""
-    body = open_page(text, context.gateway.supply.token_key, *_about(context))
+    body = open_page(text, context.gateway.supply.token_key, *_token_context(context))
     numbers = () if body is None else msgspec.msgpack.decode(body, type=Numbers)
     if len(numbers) != count:
-        raise _refused()
+        raise _invalid_token()
     return numbers
+
+
+def position(context: RequestContext, count: int) -> Numbers:
+    """Returns the `count` numbers in the request's token, or zeros for the first page."""
+    text = dict(context.query).get("nextPageToken")
+    return (0,) * count if text is None else read(context, text, count)
 
 
 async def release(context: RequestContext) -> web.Response:
@@ -46,13 +52,13 @@ def next_link(context: RequestContext, numbers: Numbers | None) -> dict[str, str
     return {"Link": f'<{origin}{url.raw_path_qs}>; rel="next"'}
 
 
-def _about(context: RequestContext) -> tuple[bytes, ...]:
-    asked = [pair for pair in context.query if pair[0] not in {"nextPageToken", "perPage"}]
-    named = msgspec.msgpack.encode((context.request.rel_url.raw_path, asked))
+def _token_context(context: RequestContext) -> tuple[bytes, ...]:
+    requested = [pair for pair in context.query if pair[0] not in {"nextPageToken", "perPage"}]
+    named = msgspec.msgpack.encode((context.request.rel_url.raw_path, requested))
     return _DOMAIN, context.caller, named
 
 
-def _refused() -> EpcisProblem:
+def _invalid_token() -> EpcisProblem:
     return parameter_problem(
         "epcis.wrong_token",
         "the token was not issued for this list",

@@ -14,13 +14,7 @@ Term = tuple[str, str]
 """An index term: a facet and one of its values, or an empty value if the facet merely exists."""
 Comparison = Literal["GT", "GE", "LT", "LE", "EQ"]
 _COMPARE: Final[Mapping[str, Callable[[Decimal | int, Decimal | int], bool]]] = MappingProxyType(
-    {
-        "GT": operator.gt,
-        "GE": operator.ge,
-        "LT": operator.lt,
-        "LE": operator.le,
-        "EQ": operator.eq,
-    }
+    {"GT": operator.gt, "GE": operator.ge, "LT": operator.lt, "LE": operator.le, "EQ": operator.eq}
 )
 
 
@@ -117,7 +111,7 @@ class Exists:
     facet: str
 
     def met(self, facets: Facets) -> bool:
-        return self.facet in facets.there
+        return self.facet in facets.present
 
     @property
     def terms(self) -> frozenset[Term] | None:

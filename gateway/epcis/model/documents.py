@@ -45,7 +45,7 @@ _TYPED: Final = {
 
 
 @dataclass(frozen=True, slots=True)
-class Shown:
+class ResultEvent:
     """An event in a response. `differs` is true if its document contradicts the ledger."""
 
     event: Mapping[str, Value]
@@ -65,7 +65,7 @@ def instant(at_ms: int) -> str:
 
 
 def query_document(
-    shown: Sequence[Shown],
+    shown: Sequence[ResultEvent],
     at_ms: int,
     epc_format: EpcFormat = "Never_Translates",
     *,
@@ -74,7 +74,7 @@ def query_document(
 ) -> Document:
     """Returns the EPCISQueryDocument with the results of the query `query`, created at `at_ms`."""
     contexts = _Contexts()
-    events: list[Value] = [contexts.taken(each, epc_format) for each in shown]
+    events: list[Value] = [contexts.add_event(each, epc_format) for each in shown]
     results: Document = {"queryName": query}
     if subscription is not None:
         results["subscriptionID"] = subscription
@@ -93,7 +93,7 @@ def query_document(
     return document
 
 
-def single_event(shown: Shown) -> Document:
+def single_event(shown: ResultEvent) -> Document:
     """Returns one event as a standalone document with its original context."""
     return {**shown.event, "recordTime": instant(shown.recorded_ms)}
 
@@ -111,10 +111,10 @@ class _Contexts:
         self._addresses: dict[str, None] = {CONTEXT: None}
         self._terms: dict[str, Value] = {}
 
-    def declare(self, prefix: str, stands_for: Value) -> None:
-        self._terms[prefix] = stands_for
+    def declare(self, prefix: str, iri: Value) -> None:
+        self._terms[prefix] = iri
 
-    def taken(self, shown: Shown, epc_format: EpcFormat) -> Document:
+    def add_event(self, shown: ResultEvent, epc_format: EpcFormat) -> Document:
         """Returns the event for a response. It keeps its own context only if that conflicts."""
         event: Document = {name: value for name, value in shown.event.items() if name != "@context"}
         event["recordTime"] = instant(shown.recorded_ms)
@@ -147,14 +147,14 @@ def translated(event: Document, epc_format: EpcFormat) -> Document:
     as are keys that cannot become URNs because their company prefix is unknown."""
     match epc_format:
         case "Always_GS1_Digital_Link":
-            return _respelled(event, _link)
+            return _convert_keys(event, _link)
         case "Always_EPC_URN":
-            return _respelled(event, _urn)
+            return _convert_keys(event, _urn)
         case _:
             return event
 
 
-def spelled(text: str, epc_format: EpcFormat) -> str:
+def format_identifier(text: str, epc_format: EpcFormat) -> str:
     """Returns one identifier in the requested EPC format."""
     match epc_format:
         case "Always_GS1_Digital_Link":
@@ -181,44 +181,44 @@ def _urn(text: str) -> str:
         return text
 
 
-def _respelled(event: Document, spell: Callable[[str], str]) -> Document:
+def _convert_keys(event: Document, convert: Callable[[str], str]) -> Document:
     changed = dict(event)
     for name in _SINGLE:
-        changed |= _changed(event, name, spell)
+        changed |= _changed(event, name, convert)
     for name in _LISTS:
         value = event.get(name)
         if isinstance(value, list):
-            changed[name] = [spell(each) if isinstance(each, str) else each for each in value]
+            changed[name] = [convert(each) if isinstance(each, str) else each for each in value]
     for name in _PLACES:
-        changed |= _within(event, name, "id", spell)
+        changed |= _within(event, name, "id", convert)
     for name in _QUANTITIES:
-        changed |= _each_within(event, name, "epcClass", spell)
+        changed |= _each_within(event, name, "epcClass", convert)
     for name, member in _TYPED.items():
-        changed |= _each_within(event, name, member, spell)
+        changed |= _each_within(event, name, member, convert)
     return changed
 
 
-def _changed(part: Mapping[str, Value], name: str, spell: Callable[[str], str]) -> Document:
+def _changed(part: Mapping[str, Value], name: str, convert: Callable[[str], str]) -> Document:
     value = part.get(name)
-    return {name: spell(value)} if isinstance(value, str) else {}
+    return {name: convert(value)} if isinstance(value, str) else {}
 
 
 def _within(
-    part: Mapping[str, Value], name: str, member: str, spell: Callable[[str], str]
+    part: Mapping[str, Value], name: str, member: str, convert: Callable[[str], str]
 ) -> Document:
     value = part.get(name)
-    return {name: {**value, **_changed(value, member, spell)}} if isinstance(value, dict) else {}
+    return {name: {**value, **_changed(value, member, convert)}} if isinstance(value, dict) else {}
 
 
 def _each_within(
-    part: Mapping[str, Value], name: str, member: str, spell: Callable[[str], str]
+    part: Mapping[str, Value], name: str, member: str, convert: Callable[[str], str]
 ) -> Document:
     value = part.get(name)
     if not isinstance(value, list):
         return {}
     return {
         name: [
-            {**each, **_changed(each, member, spell)} if isinstance(each, dict) else each
+            {**each, **_changed(each, member, convert)} if isinstance(each, dict) else each
             for each in value
         ]
     }

@@ -42,7 +42,7 @@ DEPTH_MAX: Final = 32
 _NUMBER: Final = re.compile(r"[+-]?(\d+(\.\d*)?|\.\d+)([eE][+-]?\d{1,3})?\Z")
 _TIME: Final = re.compile(r"\d{4}-\d{2}-\d{2}T\d{2}:\d{2}(:\d{2}(\.\d+)?)?(Z|[+-]\d{2}:?\d{2})\Z")
 
-_THINGS: Final = {
+_IDENTIFIERS: Final = {
     "epcList": "epc",
     "childEPCs": "epc",
     "inputEPCList": "inputEPC",
@@ -54,7 +54,7 @@ _QUANTITIES: Final = {
     "inputQuantityList": "inputEPCClass",
     "outputQuantityList": "outputEPCClass",
 }
-_SENSOR_THINGS: Final = (
+_SENSOR_IDENTIFIERS: Final = (
     "deviceID",
     "deviceMetadata",
     "rawData",
@@ -86,12 +86,12 @@ _SENSOR_TIMES: Final = ("time", "startTime", "endTime")
 @dataclass(slots=True)
 class Facets:
     """The queryable values of an event. `texts` support equality, `numbers` and `times` (Unix
-    milliseconds) support ordering, and `there` lists the fields that exist."""
+    milliseconds) support ordering, and `present` lists the fields that exist."""
 
     texts: dict[str, set[str]] = dataclass_field(default_factory=lambda: defaultdict(set))
     numbers: dict[str, list[Decimal]] = dataclass_field(default_factory=lambda: defaultdict(list))
     times: dict[str, list[int]] = dataclass_field(default_factory=lambda: defaultdict(list))
-    there: set[str] = dataclass_field(default_factory=set)
+    present: set[str] = dataclass_field(default_factory=set)
 
     def pairs(self) -> Iterator[tuple[str, str]]:
         """Yields the (facet, value) terms to index. An empty value means that the field exists."""
@@ -100,7 +100,7 @@ class Facets:
                 yield facet, value
         for facet, numbers in self.numbers.items():
             yield from ((facet, number_text(each)) for each in numbers)
-        for facet in {*self.numbers, *self.times, *self.there}:
+        for facet in {*self.numbers, *self.times, *self.present}:
             yield facet, ""
 
 
@@ -116,7 +116,7 @@ def facets_of(event: Event) -> Facets:
     return found
 
 
-def listed_of(event: Event) -> Iterator[tuple[str, str, str]]:
+def list_members(event: Event) -> Iterator[tuple[str, str, str]]:
     """Yields (facet, canonical name, original text) for each top-level list member in `event`."""
     prefixes = names.prefixes_of(event.get("@context"))
     for facet, member in (
@@ -129,17 +129,17 @@ def listed_of(event: Event) -> Iterator[tuple[str, str, str]]:
             yield facet, name, name
     for facet in ("readPoint", "bizLocation"):
         if (place := _id_of(event.get(facet))) is not None:
-            yield facet, names.thing(place), place
+            yield facet, names.canonical_identifier(place), place
 
 
 def epcs_of(event: Event) -> Iterator[tuple[str, str]]:
     """Yields (canonical name, original text) for each individual item in `event`."""
     parent = event.get("parentID")
     written = [parent] if isinstance(parent, str) else []
-    for member in _THINGS:
+    for member in _IDENTIFIERS:
         written += _texts(event.get(member))
     for each in dict.fromkeys(written):
-        yield names.thing(each), each
+        yield names.canonical_identifier(each), each
 
 
 def time_ms(text: str) -> int | None:
@@ -165,8 +165,7 @@ def number(value: object) -> Decimal | None:
 
 
 def number_text(value: Decimal) -> str:
-    """Returns the canonical index form of a number. Its NUL prefix sets it apart from text
-    values."""
+    """Returns the canonical index form of a number. A NUL prefix sets it apart from text."""
     return f"\0{value.normalize()}"
 
 
@@ -178,8 +177,8 @@ class _Walk:
         self._prefixes = prefixes
 
     def event(self, event: Event) -> None:
-        self._what(event)
-        self._why_and_where(event)
+        self._items(event)
+        self._business_context(event)
         self._error(event.get("errorDeclaration"))
         self._sensors(event.get("sensorElementList"))
         self._fields("", event)
@@ -187,30 +186,30 @@ class _Walk:
         if isinstance(ilmd, dict):
             self._fields("ILMD", ilmd, every=True)
 
-    def _what(self, event: Event) -> None:
-        for member, facet in _THINGS.items():
-            self._things(facet, _texts(event.get(member)))
+    def _items(self, event: Event) -> None:
+        for member, facet in _IDENTIFIERS.items():
+            self._identifiers(facet, _texts(event.get(member)))
         parent = event.get("parentID")
         if isinstance(parent, str):
-            self._things("parentID", [parent])
+            self._identifiers("parentID", [parent])
         for member, facet in _QUANTITIES.items():
             for element in _objects(event.get(member)):
                 self._quantity(facet, element)
 
-    def _things(self, facet: str, written: Iterable[str]) -> None:
+    def _identifiers(self, facet: str, written: Iterable[str]) -> None:
         for each in written:
-            name = names.thing(each)
+            name = names.canonical_identifier(each)
             self._found.texts[facet].add(name)
             self._found.texts[PRODUCT + facet].add(class_of(name))
-            self._found.there.add(facet)
+            self._found.present.add(facet)
 
     def _quantity(self, facet: str, element: Mapping[str, Value]) -> None:
         epc_class = element.get("epcClass")
         if isinstance(epc_class, str):
-            self._things(facet, [epc_class])
+            self._identifiers(facet, [epc_class])
         self._amount("quantity", element.get("quantity"), element.get("uom"))
 
-    def _why_and_where(self, event: Event) -> None:
+    def _business_context(self, event: Event) -> None:
         for facet, member in (
             ("eventType", "type"),
             ("action", "action"),
@@ -219,7 +218,7 @@ class _Walk:
         ):
             self._word(facet, event.get(member))
         for facet, member in (("eventID", "eventID"), ("transformationID", "transformationID")):
-            self._thing(facet, event.get(member))
+            self._identifier(facet, event.get(member))
         persistent = event.get("persistentDisposition")
         if isinstance(persistent, dict):
             for member in ("set", "unset"):
@@ -234,7 +233,7 @@ class _Walk:
     def _place(self, facet: Literal["readPoint", "bizLocation"], place: Value) -> None:
         written = _id_of(place)
         if written is not None:
-            self._things(facet, [names.expanded(written, self._prefixes)])
+            self._identifiers(facet, [names.expanded(written, self._prefixes)])
         if isinstance(place, dict):
             self._fields(facet, place)
 
@@ -243,21 +242,21 @@ class _Walk:
         name = ""
         if isinstance(kind, str):
             name = names.word(VOCABULARIES[stem], kind, self._prefixes)
-        self._thing(f"{stem}_{name}", element.get(stem))
+        self._identifier(f"{stem}_{name}", element.get(stem))
 
     def _error(self, declaration: Value) -> None:
         if not isinstance(declaration, dict):
             return
-        self._found.there.add("errorDeclaration")
+        self._found.present.add("errorDeclaration")
         self._time("errorDeclaration_Time", declaration.get("declarationTime"))
         self._word("errorReason", declaration.get("reason"))
         for each in _texts(declaration.get("correctiveEventIDs")):
-            self._thing("correctiveEventID", each)
+            self._identifier("correctiveEventID", each)
         self._fields("ERROR_DECLARATION", declaration)
 
     def _sensors(self, elements: Value) -> None:
         for element in _objects(elements):
-            self._found.there.add("sensorElementList")
+            self._found.present.add("sensorElementList")
             metadata = element.get("sensorMetadata")
             if isinstance(metadata, dict):
                 self._sensor(metadata)
@@ -271,8 +270,8 @@ class _Walk:
         """Extracts the fields that sensor metadata and sensor reports have in common."""
         for facet in _SENSOR_TIMES:
             self._time(facet, part.get(facet))
-        for facet in _SENSOR_THINGS:
-            self._thing(facet, part.get(facet))
+        for facet in _SENSOR_IDENTIFIERS:
+            self._identifier(facet, part.get(facet))
 
     def _report(self, report: Mapping[str, Value]) -> None:
         self._sensor(report)
@@ -293,9 +292,11 @@ class _Walk:
         if isinstance(unit, str):
             self._found.numbers[f"{facet}_{unit}"].append(amount)
 
-    def _thing(self, facet: str, value: Value) -> None:
+    def _identifier(self, facet: str, value: Value) -> None:
         if isinstance(value, str):
-            self._found.texts[facet].add(names.thing(names.expanded(value, self._prefixes)))
+            self._found.texts[facet].add(
+                names.canonical_identifier(names.expanded(value, self._prefixes))
+            )
 
     def _word(self, facet: str, value: Value) -> None:
         if isinstance(value, str):
@@ -316,9 +317,9 @@ class _Walk:
             self._field(scope, name, value, 0)
 
     def _field(self, scope: Scope, name: str, value: Value, depth: int) -> None:
-        spellings = {names.field(name, self._prefixes), names.field(name, {})}
-        for facet in [extension(scope, depth > 0, each) for each in spellings]:
-            self._found.there.add(facet)
+        forms = {names.field(name, self._prefixes), names.field(name, {})}
+        for facet in [extension(scope, depth > 0, each) for each in forms]:
+            self._found.present.add(facet)
             for leaf in _leaves(value):
                 self._leaf(facet, leaf)
         if depth < DEPTH_MAX:

@@ -33,7 +33,7 @@ _SYMBOL: Final = ("(", "]")
 _FIELD_END: Final = re.compile(r"(.*)[#/:]([^#/:]+)\Z", re.DOTALL)
 
 
-def thing(text: str) -> str:
+def canonical_identifier(text: str) -> str:
     """Returns the canonical name of an item, class, location, party or document."""
     try:
         return parse_identifier(text).text
@@ -41,7 +41,7 @@ def thing(text: str) -> str:
         return text
 
 
-def asked_identifier(text: str, this_year: int) -> Identifier:
+def parse_query_identifier(text: str, this_year: int) -> Identifier:
     """Parses an identifier or barcode in a query. Raises `InvalidMessage` for anything else."""
     if text.startswith(_SYMBOL) or text.isdigit():
         return read_barcode(text, this_year).item
@@ -53,14 +53,13 @@ def word(vocabulary: Vocabulary | None, text: str, prefixes: Prefixes = STANDARD
     if vocabulary is None:
         return _EVENT_TYPE.sub("", text) if _EVENT_TYPE.match(text) else expanded(text, prefixes)
     try:
-        return asked_word(vocabulary, text, prefixes)
+        return parse_query_term(vocabulary, text, prefixes)
     except InvalidMessage:
         return expanded(text, prefixes)
 
 
-def asked_word(vocabulary: Vocabulary, text: str, prefixes: Prefixes) -> str:
-    """Normalizes a term in a query. Raises `InvalidMessage` unless it is standard or a custom
-    URI."""
+def parse_query_term(vocabulary: Vocabulary, text: str, prefixes: Prefixes) -> str:
+    """Normalizes a query term. Raises `InvalidMessage` unless it is standard or a custom URI."""
     return vocabulary.normalize(expanded(vocabulary.normalize(text), prefixes))
 
 
@@ -73,8 +72,7 @@ def expanded(text: str, prefixes: Prefixes) -> str:
 
 
 def shortened(text: str, prefixes: Prefixes) -> tuple[str, str | None]:
-    """Compacts `text` with the longest matching prefix. Returns the result and the prefix or
-    None."""
+    """Returns `text` compacted with the longest matching prefix, and that prefix or None."""
     fitting = [each for each in prefixes if text.startswith(prefixes[each])]
     prefix = max(fitting, key=lambda each: len(prefixes[each]), default=None)
     if prefix is None:
@@ -99,11 +97,11 @@ def prefixes_of(context: object) -> dict[str, str]:
     for each in context if isinstance(context, list) else [context]:
         if not isinstance(each, dict):
             continue
-        for name, said in each.items():
-            stands_for = said.get("@id") if isinstance(said, dict) else said
-            if not isinstance(stands_for, str) or name.startswith("@"):
+        for name, definition in each.items():
+            iri = definition.get("@id") if isinstance(definition, dict) else definition
+            if not isinstance(iri, str) or name.startswith("@"):
                 continue
             # Every use copies the IRI, so a very long one could multiply the size of an event.
-            if len(stands_for) <= URI_CHARS_MAX:
-                declared[name] = stands_for
+            if len(iri) <= URI_CHARS_MAX:
+                declared[name] = iri
     return declared

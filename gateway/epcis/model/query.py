@@ -12,6 +12,7 @@ from types import MappingProxyType
 from typing import Final, Literal, NamedTuple, cast, get_args
 
 from chain.errors import InvalidMessage
+from client.epcis.events import EventType
 from client.epcis.identifiers import Identifier, Kind, is_uri, parse_identifier
 from client.epcis.vocabulary import Vocabulary
 from client.fhir_json import Number, Value
@@ -38,7 +39,7 @@ from gateway.epcis.model.facets import (
     time_ms,
 )
 from gateway.epcis.model.names import Prefixes
-from gateway.epcis.model.problem import EpcisProblem, parameter_problem
+from gateway.epcis.problem import EpcisProblem, parameter_problem
 
 PARAMETERS_MAX: Final = 64
 VALUES_MAX: Final = 1_024
@@ -65,7 +66,7 @@ _WORDS: Final[Mapping[str, str]] = MappingProxyType(
         "EQ_component": "component",
     }
 )
-_THINGS: Final[Mapping[str, str]] = MappingProxyType(
+_IDENTIFIERS: Final[Mapping[str, str]] = MappingProxyType(
     {
         "EQ_readPoint": "readPoint",
         "EQ_bizLocation": "bizLocation",
@@ -147,15 +148,7 @@ _FIELD: Final = re.compile(
     r"(?:(ILMD|ERROR_DECLARATION|SENSORELEMENT|SENSORMETADATA|SENSORREPORT|readPoint|bizLocation)_)?"
     r"(\S+[:#/]\S+)\Z"
 )
-_EVENT_TYPES: Final = frozenset(
-    {
-        "ObjectEvent",
-        "AggregationEvent",
-        "TransactionEvent",
-        "TransformationEvent",
-        "AssociationEvent",
-    }
-)
+_EVENT_TYPES: Final = frozenset(each.value for each in EventType)
 
 
 class Times(NamedTuple):
@@ -164,7 +157,7 @@ class Times(NamedTuple):
     from_ms: int | None = None
     until_ms: int | None = None
 
-    def hold(self, at_ms: int) -> bool:
+    def contains(self, at_ms: int) -> bool:
         return (self.from_ms is None or at_ms >= self.from_ms) and (
             self.until_ms is None or at_ms < self.until_ms
         )
@@ -177,7 +170,7 @@ ANY_TIME: Final = Times()
 class Query:
     """A parsed query, which matches the events that meet all `criteria`. `order_by` is "eventTime",
     "recordTime", a field's facet, or None for chain order. `limit` truncates the results, while
-    exceeding `refuse_above` is an error."""
+    exceeding `max_event_count` is an error."""
 
     criteria: tuple[Criterion, ...] = ()
     event_times: Times = ANY_TIME
@@ -185,7 +178,7 @@ class Query:
     order_by: str | None = None
     descending: bool = True
     limit: int | None = None
-    refuse_above: int | None = None
+    max_event_count: int | None = None
     per_page: int = PER_PAGE_DEFAULT
     token: str | None = None
 
@@ -252,7 +245,7 @@ def is_known(name: str) -> bool:
 _NAMED: Final = frozenset(
     {
         *_WORDS,
-        *_THINGS,
+        *_IDENTIFIERS,
         *_MATCHES,
         *_WITHIN,
         *_TEXTS,
@@ -308,7 +301,7 @@ class _QueryParser:
     """Builds a `Query` from one parameter at a time."""
 
     def __init__(self, query_context: QueryContext) -> None:
-        self._asker = query_context
+        self._context = query_context
         self._criteria: list[Criterion] = []
         self._times: dict[str, int] = {}
         self._controls: dict[str, tuple[str, str]] = {}
@@ -336,8 +329,8 @@ class _QueryParser:
 
     def query(self) -> Query:
         """Returns the query for all parameters added so far."""
-        limit, most = self._count("eventCountLimit"), self._count("maxEventCount")
-        if limit is not None and most is not None:
+        limit, maximum = self._count("eventCountLimit"), self._count("maxEventCount")
+        if limit is not None and maximum is not None:
             raise parameter_problem(
                 "epcis.both_counts",
                 "eventCountLimit and maxEventCount are mutually exclusive",
@@ -350,20 +343,20 @@ class _QueryParser:
             self._order_by(),
             self._direction() == "DESC",
             limit,
-            most,
+            maximum,
             self._count("perPage", PER_PAGE_MAX) or PER_PAGE_DEFAULT,
             self._controls.get("nextPageToken", (None, ""))[0],
         )
 
-    def _count(self, name: str, most: int = EVENTS_MAX) -> int | None:
+    def _count(self, name: str, maximum: int = EVENTS_MAX) -> int | None:
         if name not in self._controls:
             return None
         text, field = self._controls[name]
         if not (text.isascii() and text.isdigit()) or len(text) > 9 or int(text) < 1:
             raise _wrong_value("a positive integer", field)
-        if name != "perPage" and int(text) > most:
-            raise _wrong_value(f"at most {most}", field)
-        return min(int(text), most)
+        if name != "perPage" and int(text) > maximum:
+            raise _wrong_value(f"at most {maximum}", field)
+        return min(int(text), maximum)
 
     def _order_by(self) -> str | None:
         if "orderBy" not in self._controls:
@@ -373,7 +366,7 @@ class _QueryParser:
             return text
         if not re.search(r"[:#]", text):
             raise _wrong_value("eventTime, recordTime or a prefixed field name", field)
-        return extension("", False, names.field(text, self._asker.prefixes))
+        return extension("", False, names.field(text, self._context.prefixes))
 
     def _direction(self) -> Order:
         text, field = self._controls.get("orderDirection", ("DESC", ""))
@@ -384,8 +377,8 @@ class _QueryParser:
     def _criterion(self, name: str, values: list[str], field: str) -> Criterion:
         if name in _WORDS:
             return self._word(name, values, field)
-        if name in {**_THINGS, **_MATCHES, **_WITHIN}:
-            return self._of_things(name, values, field)
+        if name in {**_IDENTIFIERS, **_MATCHES, **_WITHIN}:
+            return self._identifier_criterion(name, values, field)
         if name in _TEXTS:
             return OneOf((_TEXTS[name],), _plain(name, values, field))
         if name in _EXISTS:
@@ -396,19 +389,19 @@ class _QueryParser:
             return Compared(_TIMES[name], comparison, (bound,), timed=True)
         return self._composed(name, values, field)
 
-    def _of_things(self, name: str, values: list[str], field: str) -> Criterion:
+    def _identifier_criterion(self, name: str, values: list[str], field: str) -> Criterion:
         if name in _MATCHES:
             return self._match(_MATCHES[name], values, field)
         if name in _WITHIN:
-            return Within(_WITHIN[name], self._things(values, field))
-        facet = _THINGS[name]
-        return OneOf((facet,), self._things(values, field, any_uri=facet in _ANY_URI))
+            return Within(_WITHIN[name], self._identifiers(values, field))
+        facet = _IDENTIFIERS[name]
+        return OneOf((facet,), self._identifiers(values, field, any_uri=facet in _ANY_URI))
 
     def _composed(self, name: str, values: list[str], field: str) -> Criterion:
         """Parses a parameter that embeds a type, unit or field in its name."""
         if found := _TYPED.match(name):
             kind = self._listed(VOCABULARIES[found[1]], found[2], field)
-            return OneOf((f"{found[1]}_{kind}",), self._things(values, field))
+            return OneOf((f"{found[1]}_{kind}",), self._identifiers(values, field))
         if found := _AMOUNT.match(name):
             facet = f"{found[2]}_{found[3]}" if found[3] else found[2]
             bounds = tuple(_number(each, field) for each in values)
@@ -416,15 +409,12 @@ class _QueryParser:
         if found := _FIELD.match(name):
             return self._field(found, values, field)
         raise parameter_problem(
-            "epcis.unknown_parameter",
-            "unknown query parameter",
-            field,
-            "see docs/epcis.md",
+            "epcis.unknown_parameter", "unknown query parameter", field, "see docs/epcis.md"
         )
 
     def _field(self, found: re.Match[str], values: list[str], field: str) -> Criterion:
         scope = cast("Scope", found[3] or "")
-        name = names.field(found[4], self._asker.prefixes)
+        name = names.field(found[4], self._context.prefixes)
         facet = extension(scope, found[2] is not None, name)
         if found[1] == "EXISTS":
             return Exists(facet)
@@ -455,9 +445,9 @@ class _QueryParser:
     def _listed(self, vocabulary: Vocabulary | None, text: str, field: str) -> str:
         """Normalizes a standard term or custom URI. No event can contain anything else."""
         if vocabulary is None:
-            return names.word(None, text, self._asker.prefixes)
+            return names.word(None, text, self._context.prefixes)
         try:
-            return names.asked_word(vocabulary, text, self._asker.prefixes)
+            return names.parse_query_term(vocabulary, text, self._context.prefixes)
         except InvalidMessage:
             expected = f"a standard {vocabulary.name} or the URI of a custom one"
             raise _wrong_value(expected, field) from None
@@ -486,22 +476,26 @@ class _QueryParser:
             raise _wrong_value(_AN_ITEM, field)
         return found.text
 
-    def _things(
+    def _identifiers(
         self, values: Sequence[str], field: str, *, any_uri: bool = False
     ) -> frozenset[str]:
         found = set()
         for each in values:
-            expanded = names.expanded(each, self._asker.prefixes)
+            expanded = names.expanded(each, self._context.prefixes)
             is_other = any_uri and is_uri(expanded)
-            found.add(names.thing(expanded) if is_other else self._identifier(each, field).text)
+            found.add(
+                names.canonical_identifier(expanded)
+                if is_other
+                else self._identifier(each, field).text
+            )
         return frozenset(found)
 
     def _identifier(self, text: str, field: str) -> Identifier:
-        expanded = names.expanded(text, self._asker.prefixes)
+        expanded = names.expanded(text, self._context.prefixes)
         try:
-            return names.asked_identifier(expanded, self._asker.this_year)
-        except InvalidMessage as refusal:
-            raise _wrong_value(f"a valid identifier: {refusal.cause}", field) from None
+            return names.parse_query_identifier(expanded, self._context.this_year)
+        except InvalidMessage as error:
+            raise _wrong_value(f"a valid identifier: {error.cause}", field) from None
 
 
 _AN_ITEM: Final = "an individual item or a pattern; use MATCH_epcClass for a lot or product"
@@ -539,8 +533,7 @@ _PATTERNS: Final[Mapping[str, tuple[str, str]]] = MappingProxyType(
         "gdti": ("{}", "253"),
     }
 )
-"""Maps each URN scheme to the regex template for its company prefix and its application
-identifier."""
+"""The regex template for the company prefix and the application identifier, by URN scheme."""
 
 
 def _of_product(text: str, field: str) -> Pattern:

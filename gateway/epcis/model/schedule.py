@@ -12,7 +12,7 @@ from datetime import UTC, datetime, timedelta
 from types import MappingProxyType
 from typing import Final
 
-from gateway.epcis.model.problem import EpcisProblem
+from gateway.epcis.problem import EpcisProblem
 
 FIELDS: Final[Mapping[str, range]] = MappingProxyType(
     {
@@ -75,7 +75,7 @@ class Schedule:
 def schedule_of(fields: Mapping[str, object], where: str) -> Schedule:
     """Parses a schedule. Raises `EpcisProblem` with a field below `where` if it is invalid."""
     if not fields or not set(fields) <= set(FIELDS):
-        raise refused(f"one or more of {', '.join(FIELDS)}", where)
+        raise invalid_controls(f"one or more of {', '.join(FIELDS)}", where)
     given = {name: _values(name, fields[name], f"{where}.{name}") for name in fields}
     fits: dict[str, frozenset[int]] = {}
     finer = False
@@ -94,15 +94,15 @@ def _values(name: str, text: object, where: str) -> frozenset[int]:
     allowed = FIELDS[name]
     expected = f"numbers or [ranges] from {allowed[0]} to {allowed[-1]}"
     if not isinstance(text, str) or not 0 < len(text) <= FIELD_CHARACTERS_MAX:
-        raise refused(expected, where)
+        raise invalid_controls(expected, where)
     found: set[int] = set()
     for element in text.split(","):
         match = _ELEMENT.match(element.strip())
         if match is None:
-            raise refused(expected, where)
+            raise invalid_controls(expected, where)
         found |= _element(match, allowed)
     if not found or not found <= set(allowed):
-        raise refused(expected, where)
+        raise invalid_controls(expected, where)
     return frozenset(found)
 
 
@@ -115,7 +115,7 @@ def _element(match: re.Match[str], allowed: range) -> set[int]:
     return set(range(start, allowed.stop, step)) if step else set()
 
 
-def refused(expected: str, where: str) -> EpcisProblem:
+def invalid_controls(expected: str, where: str) -> EpcisProblem:
     """Returns the 400 error for invalid subscription controls."""
     return EpcisProblem(
         400,

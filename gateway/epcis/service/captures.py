@@ -17,14 +17,20 @@ from client.committed_events import comparable, compared
 from client.epcis.identity import event_identity
 from client.event_capture import CapturedEvent
 from gateway.database.retry import run_with_retries
-from gateway.epcis.model.documents import Shown
-from gateway.epcis.model.problem import EVENT_EXISTS, EpcisProblem, of_rejection
+from gateway.epcis.model.documents import ResultEvent
+from gateway.epcis.problem import EVENT_EXISTS, EpcisProblem, of_rejection
 from gateway.epcis.service.composing import CaptureOptions, Composer
 from gateway.epcis.service.event_documents import Committed, Opened
 from gateway.epcis.service.events import Events
 from gateway.epcis.service.indexing import EventIndexer
-from gateway.epcis.service.job_store import JobStore
-from gateway.epcis.service.jobs import JOB_ID_BYTES, Behaviour, Job, JobError, PendingEvent
+from gateway.epcis.service.jobs import (
+    JOB_ID_BYTES,
+    Behaviour,
+    Job,
+    JobError,
+    JobStore,
+    PendingEvent,
+)
 from gateway.records.writing import Destination, Draft, RecordWriter
 from gateway.submitter import NoQuorum, Submitter
 from ledger.codes import REJECTIONS
@@ -62,30 +68,30 @@ class Captures:
         self._storage = storage
         self._indexer = indexer
         self._caller_locks: dict[bytes, asyncio.Lock] = {}
-        self._begun: asyncio.Queue[Job] = asyncio.Queue()
-        self._room = FairBudget(RUNNING_BYTES_MAX)
+        self._queue: asyncio.Queue[Job] = asyncio.Queue()
+        self._quota = FairBudget(RUNNING_BYTES_MAX)
         """Per-caller memory quota for unfinished jobs."""
 
     def resume(self, unfinished: Sequence[Job]) -> None:
         """Queues the jobs that were unfinished at the last shutdown."""
         for job in unfinished:
-            self._room.take((job.caller,), _size(job))
-            self._begun.put_nowait(job)
+            self._quota.take((job.caller,), _size(job))
+            self._queue.put_nowait(job)
 
     # Single events.
 
-    async def capture(self, raw: bytes, options: CaptureOptions) -> Shown:
+    async def capture(self, raw: bytes, options: CaptureOptions) -> ResultEvent:
         """Captures the single event in `raw` and returns it as committed, with its own context.
         Raises `EpcisProblem`, `Rejected`, `InvalidMessage`, `NoQuorum` or `Busy`."""
         (event,) = await self._backend.in_thread(
             lambda: self._composer.read(raw, options, single=True)
         )
         await self._backend.in_thread(lambda: self._composer.check_fits([event]))
-        await self._captured([event])
+        await self._ensure_captured([event])
         (destination,) = await self._destinations([event])
         found = await self._find(event, destination)
         if found is not None:
-            return found.shown(differs=False)
+            return found.as_result(differs=False)
         raise Busy("epcis.not_readable_yet", "the event was captured but is not readable here yet")
 
     # Jobs.
@@ -93,8 +99,7 @@ class Captures:
     async def accept(
         self, caller: bytes, raw: bytes, behaviour: Behaviour, options: CaptureOptions
     ) -> Job:
-        """Durably creates a capture job. Raises `EpcisProblem` for an invalid document, or
-        `Busy`."""
+        """Durably creates a capture job. Raises `EpcisProblem` for invalid input, or `Busy`."""
         events = await self._backend.in_thread(lambda: self._read(raw, behaviour, options))
         job = Job(
             self._submitter.random(JOB_ID_BYTES),
@@ -106,19 +111,19 @@ class Captures:
             0,
             (),
         )
-        if self._room.available((caller,)) < _size(job):
+        if self._quota.available((caller,)) < _size(job):
             raise Busy("epcis.jobs_full", "you have too many unfinished capture jobs")
-        self._room.take((caller,), _size(job))
+        self._quota.take((caller,), _size(job))
         try:
             await self._backend.in_thread(lambda: self._storage.put(job))
         except BaseException:
-            self._room.give_back((job.caller,), _size(job))
+            self._quota.give_back((job.caller,), _size(job))
             raise
-        self._begun.put_nowait(job)
+        self._queue.put_nowait(job)
         return job
 
     def usage(self) -> Usage:
-        return self._room.usage("capture jobs", Producer.CALLERS)
+        return self._quota.usage("capture jobs", Producer.CALLERS)
 
     def _read(
         self, raw: bytes, behaviour: Behaviour, options: CaptureOptions
@@ -132,7 +137,7 @@ class Captures:
         """Runs capture jobs until canceled. An interrupted job resumes at the next start."""
         async with asyncio.TaskGroup() as tasks:
             while True:
-                job = await self._begun.get()
+                job = await self._queue.get()
                 tasks.create_task(self._run_job(job), name="capture job")
 
     async def _run_job(self, job: Job) -> None:
@@ -148,7 +153,7 @@ class Captures:
             captured = len(job.to_do) - refused
             done = job.finished(self._submitter.clock.wall_ms(), captured, tuple(errors))
             await run_with_retries(self._backend, lambda: self._storage.put(done))
-            self._room.give_back((job.caller,), _size(job))
+            self._quota.give_back((job.caller,), _size(job))
 
     async def _capture_all(self, job: Job) -> list[JobError]:
         error = await self._capture_with_retries(job.to_do)
@@ -159,8 +164,8 @@ class Captures:
         for event in job.to_do:
             try:
                 await self._backend.in_thread(partial(self._composer.check_fits, [event]))
-            except EpcisProblem as refusal:
-                errors.append(error_of(refusal, [event]))
+            except EpcisProblem as problem:
+                errors.append(error_of(problem, [event]))
                 continue
             error = await self._capture_with_retries([event])
             if error is not None:
@@ -172,11 +177,11 @@ class Captures:
         pause_s = RETRY_S_MIN
         while True:
             try:
-                await self._captured(events)
-            except (NoQuorum, Busy) as later:
-                _LOG.info("retrying a capture job later: %s", later.code)
-            except (Rejected, InvalidMessage, EpcisProblem) as refusal:
-                return error_of(refusal, events)
+                await self._ensure_captured(events)
+            except (NoQuorum, Busy) as unavailable:
+                _LOG.info("retrying a capture job later: %s", unavailable.code)
+            except (Rejected, InvalidMessage, EpcisProblem) as error:
+                return error_of(error, events)
             else:
                 return None
             await asyncio.sleep(pause_s)
@@ -184,19 +189,19 @@ class Captures:
 
     # Committing events.
 
-    async def _captured(self, events: Sequence[PendingEvent]) -> None:
+    async def _ensure_captured(self, events: Sequence[PendingEvent]) -> None:
         """Commits, in one transaction, those of `events` that are not on the chain yet."""
-        fresh = await self._fresh(events)
+        fresh = await self._uncommitted(events)
         while fresh:
             try:
                 await self._write(fresh)
-            except Rejected as refusal:
+            except Rejected as error:
                 # Another attempt, possibly from before a restart, may have captured some events.
-                before, fresh = fresh, await self._fresh(events)
-                if refusal.code != EVENT_EXISTS or fresh == before:
-                    raise _renumbered(refusal, before) from None
-            except InvalidMessage as refusal:
-                raise _renumbered(refusal, fresh) from None
+                before, fresh = fresh, await self._uncommitted(events)
+                if error.code != EVENT_EXISTS or fresh == before:
+                    raise _renumbered(error, before) from None
+            except InvalidMessage as error:
+                raise _renumbered(error, fresh) from None
             else:
                 return
 
@@ -234,7 +239,7 @@ class Captures:
         """Returns the category to write each event's document to."""
         return await self._backend.in_thread(lambda: list(map(self._composer.destination, events)))
 
-    async def _fresh(self, events: Sequence[PendingEvent]) -> list[PendingEvent]:
+    async def _uncommitted(self, events: Sequence[PendingEvent]) -> list[PendingEvent]:
         """Returns the events that are not on the chain yet. Raises a 409 for a conflicting ID."""
         destinations = await self._destinations(events)
         return [
@@ -289,21 +294,21 @@ def _exists(event: PendingEvent, differs: str) -> EpcisProblem:
 
 
 def error_of(
-    refusal: Rejected | InvalidMessage | EpcisProblem, events: Sequence[PendingEvent]
+    error: Rejected | InvalidMessage | EpcisProblem, events: Sequence[PendingEvent]
 ) -> JobError:
     """Converts an exception from capturing `events` to the error stored in their job."""
-    index, field = _event_at(refusal.field, events)
-    explained = REJECTIONS.get(refusal.code)
+    index, field = _event_at(error.field, events)
+    explained = REJECTIONS.get(error.code)
     fix = explained.fix if explained else ""
-    if isinstance(refusal, EpcisProblem):
-        detail, exception, status = refusal.detail, refusal.exception, refusal.status
-        fix = refusal.fix
-    elif isinstance(refusal, InvalidMessage):
-        detail, exception, status = refusal.cause, "ValidationException", 400
+    if isinstance(error, EpcisProblem):
+        detail, exception, status = error.detail, error.exception, error.status
+        fix = error.fix
+    elif isinstance(error, InvalidMessage):
+        detail, exception, status = error.cause, "ValidationException", 400
     else:
         detail = explained.rule if explained else "rejected by the ledger's rules"
-        status, exception = of_rejection(refusal.code)
-    return JobError(exception, refusal.code, "Event rejected", detail, status, index, field, fix)
+        status, exception = of_rejection(error.code)
+    return JobError(exception, error.code, "Event rejected", detail, status, index, field, fix)
 
 
 _UNEXPECTED: Final = JobError(
@@ -326,14 +331,14 @@ def _event_at(field: str, events: Sequence[PendingEvent]) -> tuple[int | None, s
 
 
 def _renumbered(
-    refusal: Rejected | InvalidMessage, events: Sequence[PendingEvent]
+    error: Rejected | InvalidMessage, events: Sequence[PendingEvent]
 ) -> Rejected | InvalidMessage:
     """Returns the error with its field pointing into the document instead of the transaction."""
-    found = _ACTION.match(refusal.field)
+    found = _ACTION.match(error.field)
     if found is None or int(found[1]) >= len(events):
-        return refusal
-    rest = refusal.field[found.end() :].replace(".", "/").replace("[", "/").replace("]", "")
+        return error
+    rest = error.field[found.end() :].replace(".", "/").replace("[", "/").replace("]", "")
     field = f"/epcisBody/eventList/{events[int(found[1])].index}" + (f"/{rest}" if rest else "")
-    if isinstance(refusal, Rejected):
-        return Rejected(refusal.code, field)
-    return InvalidMessage(refusal.code, field, refusal.cause)
+    if isinstance(error, Rejected):
+        return Rejected(error.code, field)
+    return InvalidMessage(error.code, field, error.cause)

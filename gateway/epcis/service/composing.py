@@ -29,7 +29,7 @@ from client.event_capture import (
     standalone,
 )
 from client.fhir_json import canonical
-from gateway.epcis.model.problem import EpcisProblem
+from gateway.epcis.problem import EpcisProblem
 from gateway.epcis.service.jobs import DOCUMENTS_BYTES_MAX, EVENTS_MAX, PendingEvent
 from gateway.epcis.service.product_keys import ProductKeys
 from gateway.records.writing import Destination
@@ -54,8 +54,7 @@ class CaptureOptions:
 
 
 class Composer:
-    """Builds capture actions. If `binding` is true, events change custody and are not just
-    logged."""
+    """Builds capture actions. Events change custody if `binding`, and are otherwise only logged."""
 
     def __init__(self, submitter: Submitter, products: ProductKeys, *, binding: bool) -> None:
         self._submitter = submitter
@@ -77,7 +76,7 @@ class Composer:
                 (Fault("epcis.no_event", "/epcisBody/eventList", "expected at least one event"),)
             )
         if len(events) > EVENTS_MAX:
-            raise too_many(EVENTS_MAX)
+            raise too_many_events(EVENTS_MAX)
         found: dict[tuple[str, bytes], PendingEvent] = {}
         size = 0
         for index, event in enumerate(events):
@@ -93,34 +92,28 @@ class Composer:
         return tuple(found.values())
 
     def check_fits(self, events: Sequence[PendingEvent]) -> None:
-        """Raises `EpcisProblem` (413) unless `events` fit into one transaction. Also raises the
-        errors of `facts`."""
+        """Raises `EpcisProblem` if `events` exceed one transaction or need a missing key."""
         if len(events) > TRANSACTION_EVENTS_MAX:
-            raise too_many(TRANSACTION_EVENTS_MAX)
+            raise too_many_events(TRANSACTION_EVENTS_MAX)
         weights = [self._weight(each) for each in events]
-        most = self._submitter.parameters().transaction_weight_max
+        maximum = self._submitter.parameters().transaction_weight_max
         for each, weight in zip(events, weights, strict=True):
-            if weight > most:
+            if weight > maximum:
                 raise _too_large(each, "the event exceeds the transaction weight limit")
-        if sum(weights) > most:
-            raise EpcisProblem(
-                413,
-                "CaptureLimitExceededException",
+        if sum(weights) > maximum:
+            raise _limit_exceeded(
                 "epcis.too_heavy",
-                (
-                    f"the events have a total weight of {sum(weights)}, which exceeds "
-                    f"transaction_weight_max ({most})"
-                ),
-                field="/epcisBody/eventList",
+                f"the events have a total weight of {sum(weights)}, which exceeds "
+                f"transaction_weight_max ({maximum})",
                 fix="send fewer events, or use GS1-Capture-Error-Behaviour: proceed",
             )
 
     def _weight(self, event: PendingEvent) -> int:
         try:
             return weight_of(self.facts(event, _NO_KEY, _NO_CONTENT))
-        except InvalidMessage as refusal:
-            if refusal.code == "facts.too_many":
-                raise _too_large(event, refusal.cause) from None
+        except InvalidMessage as error:
+            if error.code == "facts.too_many":
+                raise _too_large(event, error.cause) from None
             # The job reports this error later, as it does ledger rejections.
             return 0
 
@@ -131,8 +124,10 @@ class Composer:
             return Destination(owner, event_category())
         (parsed,) = _parsed(event.document)
         state = self._submitter.backend.store.state
-        makers = manufacturers_of(state, parsed)
-        readers = readers_of(parsed, self._submitter.member, parties_of(state, parsed), makers)
+        manufacturers = manufacturers_of(state, parsed)
+        readers = readers_of(
+            parsed, self._submitter.member, parties_of(state, parsed), manufacturers
+        )
         return Destination(owner, readers_category(event.visibility, readers), readers)
 
     def add(
@@ -155,9 +150,9 @@ class Composer:
             try:
                 event = EventToCapture(each.id, each.document, facts, corrected.get(each))
                 captured.append(add_event(builder, event, key))
-            except InvalidMessage as refusal:
-                field = f"actions[{index}].{refusal.field}"
-                raise InvalidMessage(refusal.code, field, refusal.cause) from None
+            except InvalidMessage as error:
+                field = f"actions[{index}].{error.field}"
+                raise InvalidMessage(error.code, field, error.cause) from None
         return captured
 
     def facts(self, event: PendingEvent, named: bytes, content: EventContent) -> SupplyCapture:
@@ -205,8 +200,8 @@ def manufacturers_of(state: StateReader, event: Event) -> Mapping[str, str]:
 def _parsed(raw: bytes) -> tuple[Event, ...]:
     try:
         return parse_document(raw).events
-    except InvalidDocument as refusal:
-        raise invalid(refusal.faults) from None
+    except InvalidDocument as error:
+        raise invalid(error.faults) from None
 
 
 def _repeated(index: int) -> Fault:
@@ -218,14 +213,14 @@ def _repeated(index: int) -> Fault:
 
 
 def _key_not_ours(index: int, gtin: str) -> EpcisProblem:
-    refusal = not_shared(gtin)
+    error = not_shared(gtin)
     return EpcisProblem(
         422,
         "ValidationException",
-        refusal.code,
-        refusal.cause,
+        error.code,
+        error.cause,
         field=f"/epcisBody/eventList/{index}",
-        fix=refusal.fix,
+        fix=error.fix,
     )
 
 
@@ -246,10 +241,14 @@ def invalid(faults: Sequence[Fault]) -> EpcisProblem:
     )
 
 
+def _limit_exceeded(
+    code: str, detail: str, fix: str, field: str = "/epcisBody/eventList"
+) -> EpcisProblem:
+    return EpcisProblem(413, "CaptureLimitExceededException", code, detail, field=field, fix=fix)
+
+
 def _too_large(event: PendingEvent, detail: str) -> EpcisProblem:
-    return EpcisProblem(
-        413,
-        "CaptureLimitExceededException",
+    return _limit_exceeded(
         "epcis.event_too_large",
         detail,
         field=f"/epcisBody/eventList/{event.index}",
@@ -258,23 +257,17 @@ def _too_large(event: PendingEvent, detail: str) -> EpcisProblem:
 
 
 def _too_large_together() -> EpcisProblem:
-    return EpcisProblem(
-        413,
-        "CaptureLimitExceededException",
+    return _limit_exceeded(
         "epcis.events_too_large",
         f"the events exceed {DOCUMENTS_BYTES_MAX >> 20} MiB when each includes its @context",
-        field="/epcisBody/eventList",
         fix="send fewer events, or use a smaller @context",
     )
 
 
-def too_many(most: int) -> EpcisProblem:
-    """Returns the 413 error for a request with more than `most` events."""
-    return EpcisProblem(
-        413,
-        "CaptureLimitExceededException",
+def too_many_events(maximum: int) -> EpcisProblem:
+    """Returns the 413 error for a request with more than `maximum` events."""
+    return _limit_exceeded(
         "epcis.too_many_events",
-        f"more than {most} events in one request",
-        field="/epcisBody/eventList",
+        f"more than {maximum} events in one request",
         fix="send fewer events, or use GS1-Capture-Error-Behaviour: proceed",
     )

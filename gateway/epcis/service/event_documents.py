@@ -10,7 +10,7 @@ from client.crypto.category import CategoryKey, CategoryName
 from client.epcis_reading import document_name
 from client.errors import Tampered
 from client.fhir_json import Value, parse
-from gateway.epcis.model.documents import Shown
+from gateway.epcis.model.documents import ResultEvent
 from gateway.errors import ReadError, Unavailable
 from gateway.keys.keyring import Keyring
 from gateway.records.contents import Contents
@@ -35,9 +35,9 @@ class Opened:
     document: bytes
     event: dict[str, Value]
 
-    def shown(self, *, differs: bool) -> Shown:
+    def as_result(self, *, differs: bool) -> ResultEvent:
         """Returns the event in the form used for responses."""
-        return Shown(self.event, self.entry.recorded_ms, differs)
+        return ResultEvent(self.event, self.entry.recorded_ms, differs)
 
 
 class Committed(NamedTuple):
@@ -106,9 +106,9 @@ class EventDocuments:
     async def _key(self, name: CategoryName) -> CategoryKey | None:
         try:
             return await self._keyring.find(name)
-        except Tampered as refusal:
+        except Tampered as error:
             _LOG.warning(
-                "cannot decrypt events because their sealed key is corrupt: %s", refusal.code
+                "cannot decrypt events because their sealed key is corrupt: %s", error.code
             )
             return None
 
@@ -118,8 +118,8 @@ class EventDocuments:
             event = parse(raw)
         except Unavailable:
             return Missing(number)
-        except (ReadError, InvalidMessage) as refusal:
-            _LOG.info("cannot read an event: %s", refusal.code)
+        except (ReadError, InvalidMessage) as error:
+            _LOG.info("cannot read an event: %s", error.code)
             return None
         if isinstance(event, dict) and isinstance(event.get("type"), str):
             return Opened(number, entry, key, raw, event)

@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 
 from gateway.database import Database, Rows, Schema
 from gateway.epcis.model.criteria import Term
-from gateway.epcis.model.facets import Event, facets_of, listed_of
+from gateway.epcis.model.facets import Event, facets_of, list_members
 from gateway.epcis.model.query import Query, Times
 
 TERMS_MAX: Final = 65_536
@@ -104,7 +104,7 @@ class EventIndex:
         `differs` is true if the document contradicts the ledger."""
         words = tuple(
             (self._database.keys.number("event word", facet, name), facet, raw)
-            for facet, name, written in listed_of(event)
+            for facet, name, written in list_members(event)
             if len(raw := written.encode(errors="replace")) <= WORD_BYTES_MAX
         )
         keys = frozenset(self._keys(islice(facets_of(event).pairs(), TERMS_MAX)))
@@ -147,9 +147,9 @@ class EventIndex:
 
     def awaited(self, after: int, count_max: int) -> list[int]:
         """Returns the sorted numbers above `after` of the events that cannot be decrypted yet."""
-        asked = "SELECT number FROM event_awaited WHERE number > ? ORDER BY number LIMIT ?"
+        sql = "SELECT number FROM event_awaited WHERE number > ? ORDER BY number LIMIT ?"
         with self._database.reading() as rows:
-            return [number for (number,) in rows.all(asked, (after, count_max))]
+            return [number for (number,) in rows.all(sql, (after, count_max))]
 
     def absent(self, numbers: Sequence[int]) -> list[int]:
         """Returns the event numbers in `numbers` that are not indexed."""
@@ -298,13 +298,13 @@ class _Planner:
     def _with(self, keys: Sequence[int]) -> str:
         return f"event_term WHERE key IN ({_list(keys)}) AND number {self._between}"
 
-    def _count(self, source: str, most: int) -> int:
-        asked = f"SELECT count(*) FROM (SELECT 1 FROM {source} LIMIT {most}) c"
-        return int(self._rows.value(asked))
+    def _count(self, source: str, maximum: int) -> int:
+        sql = f"SELECT count(*) FROM (SELECT 1 FROM {source} LIMIT {maximum}) c"
+        return int(self._rows.value(sql))
 
     def _first_recorded(self, at_ms: int) -> int:
-        asked = f"SELECT number FROM event WHERE recorded_ms >= {at_ms}"
-        return self._rows.value(f"{asked} ORDER BY recorded_ms, number LIMIT 1") or _LAST_NUMBER
+        sql = f"SELECT number FROM event WHERE recorded_ms >= {at_ms}"
+        return self._rows.value(f"{sql} ORDER BY recorded_ms, number LIMIT 1") or _LAST_NUMBER
 
 
 def _in_use(rows: Rows, keys: Sequence[int], numbers: str) -> list[int]:
@@ -313,8 +313,8 @@ def _in_use(rows: Rows, keys: Sequence[int], numbers: str) -> list[int]:
     is_used = _any_term(f"t.key = v.column1 AND t.{numbers}")
     for start in range(0, len(keys), _KEYS_AT_ONCE):
         values = ", ".join(f"({key})" for key in keys[start : start + _KEYS_AT_ONCE])
-        asked = f"SELECT column1 FROM (VALUES {values}) v WHERE {is_used}"
-        found += [key for (key,) in rows.all(asked)]
+        sql = f"SELECT column1 FROM (VALUES {values}) v WHERE {is_used}"
+        found += [key for (key,) in rows.all(sql)]
     return found
 
 

@@ -15,11 +15,11 @@ from typing import Final, NamedTuple
 from client.crypto.category import CategoryKey
 from client.event_capture import event_key as named_under
 from gateway.epcis.model.criteria import OneOf
-from gateway.epcis.model.documents import Shown
+from gateway.epcis.model.documents import ResultEvent
 from gateway.epcis.model.facets import ANY_EPC, Facets, epcs_of, facets_of
-from gateway.epcis.model.names import thing
-from gateway.epcis.model.problem import EpcisProblem
+from gateway.epcis.model.names import canonical_identifier
 from gateway.epcis.model.query import Query
+from gateway.epcis.problem import EpcisProblem
 from gateway.epcis.service.event_documents import Committed, EventDocuments, Opened
 from gateway.epcis.service.event_index import Candidate, EventIndex, Position
 from gateway.fair_executor import FairExecutor
@@ -37,7 +37,7 @@ RETRY_S: Final = 1.0
 class Page(NamedTuple):
     """A page of matching events. `next` is None on the last page."""
 
-    events: tuple[Shown, ...]
+    events: tuple[ResultEvent, ...]
     next: Position | None
 
 
@@ -75,7 +75,7 @@ class Events:
         behind = [Committed(ours, name, binding) for name in names for binding in (True, False)]
 
         def look() -> list[int]:
-            wanted = Query((OneOf(("eventID",), frozenset({thing(event_id)})),))
+            wanted = Query((OneOf(("eventID",), frozenset({canonical_identifier(event_id)})),))
             found = self._index.find(wanted, None, None, SCANNED_EVENTS_MAX, timed=False)
             return [each.position.number for each in found] + self._documents.numbers(behind)
 
@@ -97,22 +97,24 @@ class Events:
         The page is cut short if too many candidates must be decrypted. Events that are not
         downloaded yet are skipped, unless `complete`, which raises `Busy` and has no time limit.
         """
-        found: list[Shown] = []
+        found: list[ResultEvent] = []
         last = position
         # Most candidates match, so the first few usually fill the page.
         few = min(max(events_max + 1, OPEN_BATCH_EVENTS), SCANNED_EVENTS_MAX)
-        for most in (few, SCANNED_EVENTS_MAX - few):
-            find = partial(self._index.find, query, position, bound, most + 1, timed=not complete)
+        for maximum in (few, SCANNED_EVENTS_MAX - few):
+            find = partial(
+                self._index.find, query, position, bound, maximum + 1, timed=not complete
+            )
             candidates = await self._executor.run(caller, find)
-            for start in range(0, min(len(candidates), most), OPEN_BATCH_EVENTS):
-                part = candidates[start : min(start + OPEN_BATCH_EVENTS, most)]
-                for candidate, opened in await self._wanted(query, part, complete=complete):
+            for start in range(0, min(len(candidates), maximum), OPEN_BATCH_EVENTS):
+                part = candidates[start : min(start + OPEN_BATCH_EVENTS, maximum)]
+                for candidate, opened in await self._matching(query, part, complete=complete):
                     if len(found) == events_max:
                         return Page(tuple(found), last)
-                    found.append(opened.shown(differs=candidate.differs))
+                    found.append(opened.as_result(differs=candidate.differs))
                     last = candidate.position
                 position = part[-1].position
-            if len(candidates) <= most:
+            if len(candidates) <= maximum:
                 return Page(tuple(found), None)
         return Page(tuple(found), position)
 
@@ -125,21 +127,23 @@ class Events:
         end = min(bound, sent + SCANNED_EVENTS_MAX)
         query = replace(query, order_by=None)
         # Use a separate quota, so that a caller's requests do not wait for their subscriptions.
-        turn = b"subscriber " + caller
+        quota_key = b"subscriber " + caller
         while True:
             if await self.is_suspended():
                 await asyncio.sleep(RETRY_S)
                 continue
             try:
                 page = await self.page(
-                    turn, query, Position(0, sent), end, events_max, complete=True
+                    quota_key, query, Position(0, sent), end, events_max, complete=True
                 )
             except Busy:
                 await asyncio.sleep(RETRY_S)
             else:
                 return Page(page.events, page.next or (Position(0, end) if end < bound else None))
 
-    async def ordered(self, caller: bytes, query: Query, events_max: int) -> tuple[Shown, ...]:
+    async def ordered(
+        self, caller: bytes, query: Query, events_max: int
+    ) -> tuple[ResultEvent, ...]:
         """Returns up to `events_max` matching events, sorted by a user-defined field.
 
         Raises `EpcisProblem` if there are more candidates than one request may decrypt.
@@ -149,21 +153,21 @@ class Events:
         candidates = await self._find(caller, query, None)
         if len(candidates) > SCANNED_EVENTS_MAX:
             raise too_complex()
-        found: list[tuple[Facets, Shown]] = []
+        found: list[tuple[Facets, ResultEvent]] = []
         for start in range(0, len(candidates), OPEN_BATCH_EVENTS):
             part = candidates[start : start + OPEN_BATCH_EVENTS]
-            for candidate, opened in await self._wanted(query, part):
+            for candidate, opened in await self._matching(query, part):
                 facets = facets_of(opened.event)
-                found.append((facets, opened.shown(differs=candidate.differs)))
+                found.append((facets, opened.as_result(differs=candidate.differs)))
         found.sort(key=lambda each: _rank(each[0], facet), reverse=query.descending)
         return tuple(shown for _, shown in found[:events_max])
 
-    async def check_count(self, caller: bytes, query: Query, most: int) -> None:
-        """Raises `EpcisProblem` if more than `most` events match (`maxEventCount`)."""
-        page = await self.page(caller, query, None, None, most)
+    async def check_count(self, caller: bytes, query: Query, maximum: int) -> None:
+        """Raises `EpcisProblem` if more than `maximum` events match (`maxEventCount`)."""
+        page = await self.page(caller, query, None, None, maximum)
         if page.next is None:
             return
-        if len(page.events) < most:
+        if len(page.events) < maximum:
             raise too_complex()
         raise EpcisProblem(
             413,
@@ -183,7 +187,7 @@ class Events:
         for start in range(0, min(len(numbers), SCANNED_EVENTS_MAX), OPEN_BATCH_EVENTS):
             part = numbers[start : min(start + OPEN_BATCH_EVENTS, SCANNED_EVENTS_MAX)]
             for each in await self.open(part):
-                new = await self._backend.in_thread(partial(self._first_here, each))
+                new = await self._backend.in_thread(partial(self._new_items, each))
                 for at, written in enumerate(new):
                     if each.number == number and at < skipped:
                         continue
@@ -194,7 +198,7 @@ class Events:
             return EpcPage(tuple(found), (numbers[SCANNED_EVENTS_MAX], 0))
         return EpcPage(tuple(found), None)
 
-    def _first_here(self, opened: Opened) -> list[str]:
+    def _new_items(self, opened: Opened) -> list[str]:
         items = list(epcs_of(opened.event))
         earlier = self._index.known(ANY_EPC, (name for name, _ in items), opened.number - 1)
         return [written for name, written in items if name not in earlier]
@@ -205,7 +209,7 @@ class Events:
         find = partial(self._index.find, query, position, None, SCANNED_EVENTS_MAX + 1)
         return await self._executor.run(caller, find)
 
-    async def _wanted(
+    async def _matching(
         self, query: Query, candidates: Sequence[Candidate], *, complete: bool = False
     ) -> list[tuple[Candidate, Opened]]:
         """Decrypts `candidates` and returns those that match `query`."""

@@ -63,8 +63,7 @@ class EventIndexer:
             await self._add_absent(part, seen=part)
 
     async def add(self, committed: Sequence[Committed]) -> None:
-        """Indexes events before their block is consumed, so the capturer can query them right
-        away."""
+        """Indexes just-captured events early, so that the caller can query them immediately."""
         numbers = await self._backend.in_thread(lambda: self._documents.numbers(committed))
         await self._add_absent(numbers, seen=())
 

@@ -94,6 +94,6 @@ class ProductKeys:
         try:
             chain_id = self._submitter.network.chain_id
             return open_product_key(attachment, gtin, chain_id, self._submitter.wallet.keyring())
-        except (NotARecipient, Tampered, InvalidMessage) as refusal:
-            _LOG.warning("cannot decrypt a product key: %s", refusal.code)
+        except (NotARecipient, Tampered, InvalidMessage) as error:
+            _LOG.warning("cannot decrypt a product key: %s", error.code)
             return None

@@ -8,8 +8,8 @@ from typing import Final
 
 from client.fhir_json import Value, canonical
 from gateway.database.encrypted_map import EncryptedMap
-from gateway.epcis.model.problem import EpcisProblem, no_such
 from gateway.epcis.model.query import Query, QueryContext, from_document
+from gateway.epcis.problem import EpcisProblem, not_found
 from gateway.epcis.service.stored_queries import (
     NAME,
     NAMED_QUERY,
@@ -41,9 +41,9 @@ class Queries:
         self._queries = {each.name: each for each in stored}
 
     def usage(self) -> Usage:
-        return self._places().usage("named queries", Producer.CALLERS)
+        return self._quota().usage("named queries", Producer.CALLERS)
 
-    def _places(self) -> FairBudget:
+    def _quota(self) -> FairBudget:
         return FairBudget.among(QUERIES_MAX, (each.caller for each in self._queries.values()))
 
     async def create(self, caller: bytes, document: Mapping[str, Value]) -> NamedQuery:
@@ -80,7 +80,7 @@ class Queries:
                 field="name",
                 fix="choose another name, or delete that query first",
             )
-        if self._places().available((query.caller,)) < 1:
+        if self._quota().available((query.caller,)) < 1:
             raise EpcisProblem(
                 429,
                 "ImplementationException",
@@ -93,7 +93,7 @@ class Queries:
         """Returns the query called `name`. Raises `EpcisProblem` (404) if there is none."""
         found = self._queries.get(name)
         if found is None:
-            raise no_such("query", "path.queryName")
+            raise not_found("query", "path.queryName")
         return found
 
     def find(self, name: str) -> NamedQuery | None:

@@ -41,7 +41,7 @@ class NamedQuery(Redacted, frozen=True):
     def query(self, this_year: int) -> Query:
         return from_document(self.definition(), QueryContext(this_year))
 
-    def shown(self) -> dict[str, Value]:
+    def to_json(self) -> dict[str, Value]:
         """Returns the query's API representation."""
         return {
             "name": self.name,
@@ -73,11 +73,10 @@ class Subscription(Redacted, frozen=True):
         return schedule_of(self.schedule, "schedule") if self.schedule else None
 
     def after(self, sent: int, notified_ms: int | None) -> "Subscription":
-        """Returns a copy of the subscription with events up to number `sent` marked as
-        delivered."""
+        """Returns a copy of the subscription with events up to number `sent` marked delivered."""
         return replace(self, sent=sent, notified_ms=notified_ms)
 
-    def shown(self) -> dict[str, Value]:
+    def to_json(self) -> dict[str, Value]:
         """Returns the subscription's API representation, without its signature token."""
         found: dict[str, Value] = {
             "subscriptionID": self.id.hex(),

@@ -14,7 +14,9 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from functools import partial
 from hashlib import sha256
+from ipaddress import ip_address
 from typing import Final
+from urllib.parse import urlsplit
 
 import aiohttp
 
@@ -22,20 +24,20 @@ from chain.errors import InvalidMessage
 from client.fhir_json import Number, Value, canonical
 from gateway.database.encrypted_map import EncryptedMap
 from gateway.database.retry import run_with_retries
-from gateway.epcis.model.documents import EpcFormat, Shown, instant, query_document
+from gateway.epcis.model.documents import EpcFormat, ResultEvent, instant, query_document
 from gateway.epcis.model.facets import time_ms
-from gateway.epcis.model.problem import EpcisProblem
-from gateway.epcis.model.schedule import refused, schedule_of
+from gateway.epcis.model.schedule import invalid_controls, schedule_of
+from gateway.epcis.problem import EpcisProblem
 from gateway.epcis.service.events import Events
 from gateway.epcis.service.indexing import EventIndexer
 from gateway.epcis.service.queries import Queries
 from gateway.epcis.service.stored_queries import (
     SUBSCRIPTION,
     SUBSCRIPTION_ID_BYTES,
+    TARGET_CHARACTERS_MAX,
     TOKEN_CHARACTERS_MAX,
     Subscription,
 )
-from gateway.epcis.service.targets import check_target
 from gateway.submitter import Submitter
 from ledger import queries as ledger_queries
 from limits.budget import FairBudget
@@ -69,7 +71,7 @@ class DeliveryError:
     since_ms: int
     next_ms: int
 
-    def shown(self) -> dict[str, Value]:
+    def to_json(self) -> dict[str, Value]:
         return {
             "code": self.code,
             "detail": self.detail,
@@ -100,17 +102,16 @@ class Subscriptions:
         self._storage = storage
         self._hosts = hosts
         self._indexer = indexer
-        self._kept: dict[bytes, Subscription] = {}
+        self._subscriptions: dict[bytes, Subscription] = {}
         self._changing = asyncio.Lock()
         self._delivery_errors: dict[bytes, DeliveryError] = {}
         self._tasks: dict[bytes, asyncio.Task[None]] = {}
-        self._begun: asyncio.Queue[bytes] = asyncio.Queue()
+        self._queue: asyncio.Queue[bytes] = asyncio.Queue()
         self._connections = FairBudget(CONNECTIONS_MAX)
         self._disconnected = asyncio.Condition()
 
     async def load(self) -> None:
-        """Loads the stored subscriptions. Call it once, after loading the queries and before
-        use."""
+        """Loads the stored subscriptions. Call it once, right after loading the queries."""
         stored = await self._backend.in_thread(self._storage.items)
         subscriptions = [SUBSCRIPTION.decode(raw) for _, raw in stored]
         for each in subscriptions:
@@ -119,17 +120,19 @@ class Subscriptions:
                 await self.delete(each)
         for each in subscriptions:
             if self._queries.find(each.query) is not None:
-                self._kept[each.id] = each
-                self._begun.put_nowait(each.id)
+                self._subscriptions[each.id] = each
+                self._queue.put_nowait(each.id)
 
     def __len__(self) -> int:
-        return len(self._kept)
+        return len(self._subscriptions)
 
     def usage(self) -> Usage:
-        return self._places().usage("subscriptions", Producer.CALLERS)
+        return self._quota().usage("subscriptions", Producer.CALLERS)
 
-    def _places(self) -> FairBudget:
-        return FairBudget.among(SUBSCRIPTIONS_MAX, (each.caller for each in self._kept.values()))
+    def _quota(self) -> FairBudget:
+        return FairBudget.among(
+            SUBSCRIPTIONS_MAX, (each.caller for each in self._subscriptions.values())
+        )
 
     def failing(self) -> int:
         """Returns the number of subscriptions whose delivery is currently failing."""
@@ -148,12 +151,12 @@ class Subscriptions:
             self._check_capacity(caller)
             raw = SUBSCRIPTION.encode(subscription)
             await self._backend.in_thread(lambda: self._storage.put(subscription.id, raw))
-            self._kept[subscription.id] = subscription
-        self._begun.put_nowait(subscription.id)
+            self._subscriptions[subscription.id] = subscription
+        self._queue.put_nowait(subscription.id)
         return subscription
 
     def _check_capacity(self, caller: bytes) -> None:
-        if self._places().available((caller,)) < 1:
+        if self._quota().available((caller,)) < 1:
             raise EpcisProblem(
                 429,
                 "ImplementationException",
@@ -167,19 +170,19 @@ class Subscriptions:
     ) -> Subscription:
         unknown = set(document) - _FIELDS
         if unknown:
-            raise refused(f"only the fields {', '.join(sorted(_FIELDS))}", "body")
+            raise invalid_controls(f"only the fields {', '.join(sorted(_FIELDS))}", "body")
         target = document.get("dest")
         if not isinstance(target, str):
-            raise refused("the webhook URL", "dest")
+            raise invalid_controls("the webhook URL", "dest")
         check_target(target, self._hosts)
         token = document.get("signatureToken", "")
         if not isinstance(token, str) or len(token) > TOKEN_CHARACTERS_MAX:
-            raise refused(
+            raise invalid_controls(
                 f"a string of at most {TOKEN_CHARACTERS_MAX} characters", "signatureToken"
             )
         report_if_empty = document.get("reportIfEmpty", False)
         if not isinstance(report_if_empty, bool):
-            raise refused("true or false", "reportIfEmpty")
+            raise invalid_controls("true or false", "reportIfEmpty")
         now_ms = self._submitter.clock.wall_ms()
         initial_ms = _initial(document.get("initialRecordTime"), now_ms)
         return Subscription(
@@ -200,7 +203,7 @@ class Subscriptions:
 
     def get(self, query: str, name: bytes) -> Subscription:
         """Returns the subscription `name` to `query`. Raises `EpcisProblem` (404) if unknown."""
-        found = self._kept.get(name)
+        found = self._subscriptions.get(name)
         if found is None or found.query != query:
             raise EpcisProblem(
                 404,
@@ -213,20 +216,20 @@ class Subscriptions:
 
     def of_query(self, query: str) -> list[Subscription]:
         """Returns all subscriptions to a named query, oldest first."""
-        return [each for each in self._kept.values() if each.query == query]
+        return [each for each in self._subscriptions.values() if each.query == query]
 
-    def shown(self, subscription: Subscription) -> dict[str, Value]:
+    def to_json(self, subscription: Subscription) -> dict[str, Value]:
         """Returns the subscription's API representation, including any delivery error."""
         delivery_error = self._delivery_errors.get(subscription.id)
         error: dict[str, Value] = (
-            {} if delivery_error is None else {"deliveryError": delivery_error.shown()}
+            {} if delivery_error is None else {"deliveryError": delivery_error.to_json()}
         )
-        return {**subscription.shown(), **error}
+        return {**subscription.to_json(), **error}
 
     async def delete(self, subscription: Subscription) -> None:
         """Durably deletes a subscription and stops its deliveries."""
         await self._backend.in_thread(lambda: self._storage.remove(subscription.id))
-        self._kept.pop(subscription.id, None)
+        self._subscriptions.pop(subscription.id, None)
         self._delivery_errors.pop(subscription.id, None)
         task = self._tasks.pop(subscription.id, None)
         if task is not None:
@@ -251,17 +254,17 @@ class Subscriptions:
         )
         async with session, asyncio.TaskGroup() as tasks:
             while True:
-                name = await self._begun.get()
-                if name in self._kept:
+                name = await self._queue.get()
+                if name in self._subscriptions:
                     task = tasks.create_task(self._serve(session, name), name="subscription")
                     self._tasks[name] = task
 
     async def _serve(self, session: aiohttp.ClientSession, name: bytes) -> None:
-        schedule = self._kept[name].times()
+        schedule = self._subscriptions[name].times()
         due_ms = self._submitter.clock.wall_ms()
-        while name in self._kept:
+        while name in self._subscriptions:
             if schedule is None:
-                await self._indexer.wait_until_settled_past(self._kept[name].sent)
+                await self._indexer.wait_until_settled_past(self._subscriptions[name].sent)
             else:
                 following = schedule.after(due_ms)
                 if following is None:
@@ -277,43 +280,42 @@ class Subscriptions:
 
     async def _send_new(self, session: aiohttp.ClientSession, name: bytes) -> None:
         """Delivers all of the query's results after the last delivered event."""
-        empty, most = True, SENT_EVENTS_MAX
-        while (subscription := self._kept.get(name)) is not None:
+        empty, maximum = True, SENT_EVENTS_MAX
+        while (subscription := self._subscriptions.get(name)) is not None:
             query = self._queries.find(subscription.query)
             if query is None:
                 return
             wanted = query.query(self._queries.this_year()).since(subscription.initial_ms)
             bound = self._indexer.progress.settled
             page = await self._events.next_for_subscriber(
-                subscription.caller, wanted, subscription.sent, bound, most
+                subscription.caller, wanted, subscription.sent, bound, maximum
             )
             report = empty and page.next is None and subscription.report_if_empty
-            tell = bool(page.events) or (report and bool(subscription.schedule))
+            deliver = bool(page.events) or (report and bool(subscription.schedule))
             notified_ms = subscription.notified_ms
-            if tell:
-                if not await self._sent(session, subscription, page.events):
-                    most = max(1, most // 2)
+            if deliver:
+                if not await self._deliver(session, subscription, page.events):
+                    maximum = max(1, maximum // 2)
                     continue
                 empty, notified_ms = False, self._submitter.clock.wall_ms()
             upto = bound if page.next is None else page.next.number
             done = subscription.after(upto, notified_ms)
-            if name not in self._kept:
+            if name not in self._subscriptions:
                 return
-            self._kept[name] = done
-            if tell:
+            self._subscriptions[name] = done
+            if deliver:
                 keep = partial(self._storage.update, name, SUBSCRIPTION.encode(done))
                 await run_with_retries(self._backend, keep)
             if page.next is None:
                 return
 
-    async def _sent(
+    async def _deliver(
         self,
         session: aiohttp.ClientSession,
         subscription: Subscription,
-        events: tuple[Shown, ...],
+        events: tuple[ResultEvent, ...],
     ) -> bool:
-        """Retries until the receiver confirms. Returns False if it rejects the batch as too
-        large."""
+        """Retries until the receiver confirms. Returns False if the batch is too large for it."""
         document = query_document(
             events,
             self._submitter.clock.wall_ms(),
@@ -343,7 +345,7 @@ class Subscriptions:
         self, session: aiohttp.ClientSession, subscription: Subscription, body: bytes
     ) -> tuple[str, str]:
         """Posts `body` once. Returns an error code and message, or empty strings on success."""
-        if not await self._backend.in_thread(lambda: self._stands(subscription.caller)):
+        if not await self._backend.in_thread(lambda: self._has_valid_key(subscription.caller)):
             return "epcis.caller_ended", "the subscriber no longer has a valid key on the ledger"
         headers = {"Content-Type": "application/json"}
         if subscription.signature_token:
@@ -383,7 +385,7 @@ class Subscriptions:
             async with self._disconnected:
                 self._disconnected.notify_all()
 
-    def _stands(self, caller: bytes) -> bool:
+    def _has_valid_key(self, caller: bytes) -> bool:
         state = self._backend.store.state
         return bool(ledger_queries.sender_keys(state, caller, self._submitter.next_block_ms()))
 
@@ -403,15 +405,15 @@ def controls(document: Mapping[str, Value]) -> dict[str, str]:
     """Returns the requested schedule, which is empty for a stream. Raises `EpcisProblem`."""
     schedule, stream = document.get("schedule"), document.get("stream")
     if (schedule is None) == (stream is None):
-        raise refused("either a schedule or stream: true", "schedule")
+        raise invalid_controls("either a schedule or stream: true", "schedule")
     if schedule is None:
         if stream is not True:
-            raise refused("true", "stream")
+            raise invalid_controls("true", "stream")
         return {}
     if not isinstance(schedule, dict):
-        raise refused("an object", "schedule")
+        raise invalid_controls("an object", "schedule")
     if schedule_of(schedule, "schedule").after(0) is None:
-        raise refused("a schedule that matches some date", "schedule")
+        raise invalid_controls("a schedule that matches some date", "schedule")
     return {name: str(value) for name, value in schedule.items()}
 
 
@@ -420,5 +422,38 @@ def _initial(value: Value, now_ms: int) -> int:
         return now_ms
     at_ms = time_ms(value) if isinstance(value, str) else None
     if at_ms is None or at_ms < 0:
-        raise refused("a time with a UTC offset", "initialRecordTime")
+        raise invalid_controls("a time with a UTC offset", "initialRecordTime")
     return at_ms
+
+
+def check_target(url: str, hosts: Collection[str]) -> None:
+    """Raises `InvalidMessage` unless `url` is on one of `hosts` and uses HTTPS or loopback.
+
+    The node runs inside a hospital network, so a client's URL must not make it connect to internal
+    machines (server-side request forgery). Unlike a denylist, an allowlist cannot be bypassed with
+    another address notation or a DNS name. Redirects are never followed.
+    """
+    if len(url) > TARGET_CHARACTERS_MAX or not url.isascii() or not url.isprintable():
+        raise _invalid_target(f"at most {TARGET_CHARACTERS_MAX} printable characters")
+    try:
+        parts = urlsplit(url)
+        host, port = parts.hostname or "", parts.port
+    except ValueError:
+        raise _invalid_target("a URL") from None
+    if parts.username is not None or parts.password is not None or parts.fragment or port == 0:
+        raise _invalid_target("a URL without a user name, password or fragment")
+    if parts.scheme != "https" and not (parts.scheme == "http" and _is_loopback(host)):
+        raise _invalid_target("an https URL")
+    if host not in hosts:
+        raise _invalid_target("a host listed in [gateway] epcis_hosts")
+
+
+def _is_loopback(host: str) -> bool:
+    try:
+        return ip_address(host).is_loopback
+    except ValueError:
+        return False
+
+
+def _invalid_target(expected: str) -> InvalidMessage:
+    return InvalidMessage("epcis.target", "dest", f"expected {expected}")

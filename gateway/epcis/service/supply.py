@@ -19,7 +19,7 @@ from gateway.epcis.service.event_documents import EventDocuments
 from gateway.epcis.service.event_index import EventIndex
 from gateway.epcis.service.events import Events
 from gateway.epcis.service.indexing import EventIndexer
-from gateway.epcis.service.job_store import JobStore
+from gateway.epcis.service.jobs import JobStore
 from gateway.epcis.service.product_keys import ProductKeys
 from gateway.epcis.service.queries import Queries
 from gateway.epcis.service.subscriptions import Subscriptions

@@ -284,7 +284,7 @@ async def read(context: RequestContext) -> web.StreamResponse:
     headers = version_headers(entry.version, entry.timestamp_ms)
     if entry.version in if_none_match(context.request):
         return web.Response(status=304, headers=headers)
-    parts = BinaryParts(stream.pieces, context.call.backend)
+    parts = BinaryParts(stream.chunks, context.call.backend)
     await parts.open()
     if wants_resource(context.request, parts.media_type):
         pieces = parts.as_fhir(record_id(stream.record), entry.version, entry.timestamp_ms)

@@ -14,7 +14,7 @@ from client.models.consortium import (
     StaffMember,
 )
 from client.models.paging import Page
-from client.wallets.card_code import card_code
+from client.wallets.wallet import card_code
 from ledger import queries
 from ledger.governance import queries as governance_queries
 from ledger.governance.succession import acting_for

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import Final
 from urllib.parse import unquote
 
-from client.epcis.barcode import joined
+from client.epcis.barcode import possible_splits
 from client.epcis.facts import day_after_ms, hidden_name
 from client.models.supply import Finding, FindingCode, StepCode
 from client.scanned import Scanned, scan
@@ -174,7 +174,7 @@ class Examiner:
         """The ledger may know the pack whose serial number the scanner joined with the elements
         after it."""
         says, year = "the ledger does not know this pack", year_of(self.now_ms)
-        for each in joined(label.identifier.serial, year) if label.shows_serial else ():
+        for each in possible_splits(label.identifier.serial, year) if label.shows_serial else ():
             meant = scan(f"01{label.identifier.gtin}21{each.value}", year)
             name = self._ledger_name(meant)
             found = None if name is None else where_is(self.state, name, self.now_ms)
@@ -212,7 +212,7 @@ class Examiner:
         if on_label.casefold() == lot.casefold():
             says += f": only upper and lower case differ, {_SCANNER}"
             return Finding("lot_differs", says, scanner="letter_case")
-        if any(each.value == lot for each in joined(on_label, year_of(self.now_ms))):
+        if any(each.value == lot for each in possible_splits(on_label, year_of(self.now_ms))):
             says += f": {_NO_SEPARATOR.format('lot')}"
             return Finding("lot_differs", says, scanner="separator")
         return Finding("lot_differs", says)

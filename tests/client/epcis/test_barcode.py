@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from chain.errors import InvalidMessage
-from client.epcis.barcode import joined, read_barcode, read_date
+from client.epcis.barcode import possible_splits, read_barcode, read_date
 from tests.support import campaign
 
 BUDGET = campaign.budget(80)
@@ -148,7 +148,7 @@ def test_a_pack_may_have_every_other_element_beside() -> None:
 def test_a_value_is_taken_apart_where_a_separator_is_missing(
     value: str, expected: tuple[str, str, date | None] | None
 ) -> None:
-    found = [(each.value, each.lot, each.expiry) for each in joined(value, 2026)]
+    found = [(each.value, each.lot, each.expiry) for each in possible_splits(value, 2026)]
     assert (expected in found) if expected else not found
 
 

@@ -21,8 +21,8 @@ from gateway.gateway import Gateway, GatewaySettings
 from gateway.http.extension import extension_of
 from gateway.keys.vault import Vault
 from gateway.oidc.provider import OidcSettings
-from gateway.records.demo_wallets import DemoWallets
 from gateway.records.local_log import LocalLog
+from gateway.records.writing import DemoWallets
 from gateway.submitter import Submitter
 from ledger.access import patient_queries
 from ledger.actions import Action

@@ -15,7 +15,7 @@ from gateway import follower
 from gateway.database import Database, DatabaseProblem, retry
 from gateway.epcis.service.indexing import EventIndexer
 from gateway.epcis.service.supply import EpcisSettings
-from gateway.keys import standby
+from gateway.keys import key_grants
 from gateway.records import index_status
 from gateway.records.record_index_follower import RecordIndexUpdater
 from ledger.access import patient_queries
@@ -45,7 +45,7 @@ async def harness(
 ) -> AsyncIterator[Harness]:
     """A harness that also checks that no transaction runs on the event loop."""
     leave_unencrypted(monkeypatch)
-    monkeypatch.setattr(standby, "LOOK_S", 0.01)
+    monkeypatch.setattr(key_grants, "STANDBY_POLL_S", 0.01)
     monkeypatch.setattr(retry, "RETRY_S_MAX", 0.05)
     monkeypatch.setattr(follower, "RETRY_S_MAX", 0.1)
     monkeypatch.setattr(follower, "BUSY_S_MAX", 0.0)

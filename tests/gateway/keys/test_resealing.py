@@ -11,8 +11,7 @@ from client.builder import ProxyScope
 from client.crypto.category import open_category_key
 from client.errors import NotARecipient, Tampered
 from client.wallets.wallet import Wallet, card, new_wallet
-from gateway.keys.recoveries import complete_due
-from gateway.keys.resealing import KeyResealer
+from gateway.keys.resealing import KeyResealer, complete_due_recoveries
 from gateway.records.staff_names import ReaderIntroducer
 from gateway.records.writing import Destination, NewPatient
 from ledger.access import patient_queries
@@ -104,11 +103,11 @@ async def test_after_a_recovery_the_new_device_opens_all_epochs_of_all_authors(
     ]
     phone = new_phone(harness, harness.anna)
     await at_the_desk(harness, RecoveryOpen, phone)
-    await complete_due(harness.a.submitter)
+    await complete_due_recoveries(harness.a.submitter)
     await follow(harness)
     assert not any(can_open(harness, phone, each) for each in earlier)
     harness.clock.now_s += harness.hospitals.genesis.parameters.recovery_wait_ms / 1_000 + 1
-    await complete_due(harness.a.submitter)
+    await complete_due_recoveries(harness.a.submitter)
     later = [await write(harness, harness.a), await write(harness, harness.b)]
     await follow(harness)
     assert all(can_open(harness, phone, each) for each in (*earlier, *later))

@@ -12,8 +12,7 @@ import pytest
 from client.crypto.category import CategoryKey, CategoryName, new_category_key
 from gateway.database import Database
 from gateway.fhir.model.demographics import Demographics
-from gateway.keys.vault import Vault, open_vault
-from gateway.keys.vault_key import VAULT_KEY, open_vault_key
+from gateway.keys.vault import VAULT_KEY, Vault, open_vault, open_vault_key
 from ledger.ids import emergency_summary, owner_of
 from node.operator.errors import OperatorError
 from node.operator.keys import new_organization, save_organization
@@ -191,7 +190,7 @@ def test_the_vaults_key_lies_under_the_nodes_passphrase(tmp_path: Path) -> None:
     vault = open_vault(tmp_path, passphrase, OURS, rng)
     vault.store_write_keys(key_of())
     vault.close()
-    key = open_vault_key(keys, passphrase, rng, may_make=False)
+    key = open_vault_key(keys, passphrase, rng, create=False)
     assert key not in (keys / VAULT_KEY).read_bytes()
     with closing(open_vault(tmp_path, passphrase, OURS, rng)) as again:
         assert again.current_key(ANNA) == key_of()
@@ -208,4 +207,4 @@ def test_the_vaults_key_lies_under_the_nodes_passphrase(tmp_path: Path) -> None:
         open_vault(tmp_path, passphrase, OURS, rng)
     assert missing.value.code == "E009"
     assert not (keys / VAULT_KEY).exists()
-    assert open_vault_key(keys, passphrase, rng, may_make=True) != key
+    assert open_vault_key(keys, passphrase, rng, create=True) != key

@@ -9,7 +9,7 @@ import pytest
 
 from client.builder import AccessClaim
 from gateway.records import deferred as module
-from gateway.records.deferred import DeferredAccesses, Refused
+from gateway.records.deferred import DeferredAccesses, LineRejectedError
 from gateway.records.local_log import LOG_FILE, LocalLogBroken
 from gateway.submitter import NoQuorum
 from ledger.access import patient_queries
@@ -150,7 +150,7 @@ async def test_a_line_that_the_chain_refuses_holds_up_what_follows(
     harness.a.local_log.append([action], harness.clock.now_ms)
     await read_without_quorum(harness, record)
     deferred = committer(harness)
-    with pytest.raises(Refused):
+    with pytest.raises(LineRejectedError):
         await deferred.commit_all()
     assert known(harness) == 1, "what stands before it is committed"
     async with running(deferred):

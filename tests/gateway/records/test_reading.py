@@ -496,7 +496,7 @@ async def test_content_that_does_not_fit_the_chain_is_unreadable(harness: Harnes
     assert unreadable.value.code == "content.wrong_place"
     stream = await harness.a.reader.stream(harness.a.requester(), record)
     with pytest.raises(Unreadable):
-        _ = [piece async for piece in stream.pieces]
+        _ = [piece async for piece in stream.chunks]
 
 
 async def test_a_large_content_is_streamed(
@@ -511,7 +511,7 @@ async def test_a_large_content_is_streamed(
     await harness.a.submitter.commit(builder)
     stream = await harness.a.reader.stream(harness.a.requester(), record)
     assert len(harness.accesses()) == 1
-    pieces = [piece async for piece in stream.pieces]
+    pieces = [piece async for piece in stream.chunks]
     assert b"".join(pieces) == content
     assert len(pieces) > 1
 

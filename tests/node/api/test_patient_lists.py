@@ -11,8 +11,7 @@ from chain.document import from_document
 from client.builder import AccessClaim, Provision, ProxyScope, TransactionBuilder
 from client.crypto.content import HEADER_BYTES
 from client.models.patients import RecordPreview
-from client.wallets.card_code import card_code
-from client.wallets.wallet import Wallet, card, new_wallet, recipient
+from client.wallets.wallet import Wallet, card, card_code, new_wallet, recipient
 from ledger.schema.care import ErasureApprove
 from ledger.schema.consent import ProxyRevoke
 from node.api.routes import records as record_routes

@@ -1,4 +1,4 @@
-/** The code on a patient's card, as in `client/wallets/card_code.py`. */
+/** The code on a patient's card, as in `client.wallets.wallet.py`. */
 
 import { concat, fromBase64url, fromHex, hex, utf8 } from "./bytes.js";
 import { sha256 } from "./crypto.js";

@@ -9,7 +9,6 @@ import pytest
 from client.fhir_json import parse
 from gateway.epcis.model.criteria import Compared, Exists, Matching, OneOf, Within
 from gateway.epcis.model.names import STANDARD_PREFIXES
-from gateway.epcis.model.problem import EpcisProblem
 from gateway.epcis.model.query import (
     PARAMETERS,
     PER_PAGE_DEFAULT,
@@ -21,6 +20,7 @@ from gateway.epcis.model.query import (
     from_document,
     from_url,
 )
+from gateway.epcis.problem import EpcisProblem
 
 ASKER = QueryContext(2026, {**STANDARD_PREFIXES, "own": "https://example.org/own/"})
 
@@ -143,7 +143,7 @@ def test_controls() -> None:
     assert (query.per_page, query.token) == (PER_PAGE_MAX, "abc")
     assert asked().per_page == PER_PAGE_DEFAULT
     assert asked(("orderBy", "own:rank")).order_by == "/top/https://example.org/own#rank"
-    assert asked(("maxEventCount", "3")).refuse_above == 3
+    assert asked(("maxEventCount", "3")).max_event_count == 3
 
 
 @pytest.mark.parametrize("name", PARAMETERS)

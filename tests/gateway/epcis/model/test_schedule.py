@@ -7,8 +7,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gateway.epcis.model.problem import EpcisProblem
 from gateway.epcis.model.schedule import FIELDS, schedule_of
+from gateway.epcis.problem import EpcisProblem
 
 
 def after(at: str, **fields: str) -> str | None:

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from aiohttp import web
 
-from gateway.epcis.service import captures, job_store, queries, subscriptions
+from gateway.epcis.service import captures, jobs, queries, subscriptions
 from gateway.epcis.service.supply import EpcisSettings
 from tests.gateway.epcis.epcis_client import (
     EpcisClient,
@@ -93,7 +93,7 @@ async def test_who_has_their_share_is_told_what_to_do_and_others_are_served(
 async def test_finished_jobs_of_one_caller_displace_none_of_another(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(job_store, "JOBS_KEPT_MAX", LIMIT)
+    monkeypatch.setattr(jobs, "JOBS_KEPT_MAX", LIMIT)
     greedy, other = EpcisClient(harness.a, GREEDY), EpcisClient(harness.a, OTHER)
     await other.captured(event(0))
     for number in range(1, 2 * LIMIT):

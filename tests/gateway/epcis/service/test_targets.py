@@ -3,7 +3,7 @@
 import pytest
 
 from chain.errors import InvalidMessage
-from gateway.epcis.service.targets import check_target
+from gateway.epcis.service.subscriptions import check_target
 
 HOSTS = ("erp.example.org", "10.0.0.7", "2001:db8::7", "127.0.0.1")
 

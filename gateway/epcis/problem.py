@@ -6,6 +6,8 @@ Messages never echo the request. They only point to a parameter or member.
 from collections.abc import Mapping
 from typing import Any, Final, Literal
 
+from node.api.server.problems import Problem
+
 EpcisException = Literal[
     "CaptureLimitExceededException",
     "ImplementationException",
@@ -28,43 +30,18 @@ EVENT_EXISTS: Final = "supply.event_exists"
 """The ledger's rejection code for an event ID that is already taken."""
 
 
-class EpcisProblem(Exception):  # noqa: N818 - RFC 9457's word
+class EpcisProblem(Problem):
     """An API problem that is reported with one of the standard's `exception` types."""
 
-    def __init__(  # noqa: PLR0913 - what a problem document has
-        self,
-        status: int,
-        exception: EpcisException,
-        code: str,
-        detail: str,
-        *,
-        field: str = "",
-        fix: str = "",
-        headers: Mapping[str, str] | None = None,
-        extra: Mapping[str, Any] | None = None,
+    def __init__(
+        self, status: int, exception: EpcisException, code: str, detail: str, **options: Any
     ) -> None:
-        super().__init__(code)
-        self.status = status
+        super().__init__(status, code, detail, **options)
         self.exception = exception
-        self.code = code
-        self.detail = detail
-        self.field = field
-        self.fix = fix
-        self.headers = dict(headers or {})
-        self.extra = dict(extra or {})
 
     def document(self) -> dict[str, Any]:
-        """Returns the problem document, with the EPCIS exception as its type."""
-        return {
-            "type": f"{EXCEPTION}{self.exception}",
-            "title": _TITLES.get(self.exception, "EPCIS exception"),
-            "status": self.status,
-            "code": self.code,
-            "detail": self.detail,
-            "field": self.field,
-            "fix": self.fix,
-            **self.extra,
-        }
+        title = _TITLES[self.exception]
+        return super().document() | {"type": f"{EXCEPTION}{self.exception}", "title": title}
 
 
 _TITLES: Final[Mapping[str, str]] = {
@@ -98,13 +75,8 @@ def parameter_problem(code: str, detail: str, field: str, fix: str = "") -> Epci
     return EpcisProblem(400, "QueryParameterException", code, detail, field=field, fix=fix)
 
 
-def no_such(what: str, field: str) -> EpcisProblem:
-    """Returns a 404 error. `what` is a resource type such as "event", never text from the
-    request."""
+def not_found(what: str, field: str) -> EpcisProblem:
+    """Returns a 404 error. `what` is a resource type such as "event", never request text."""
     return EpcisProblem(
-        404,
-        "NoSuchNameException",
-        f"epcis.no_such_{what}",
-        f"no such {what}",
-        field=field,
+        404, "NoSuchNameException", f"epcis.no_such_{what}", f"no such {what}", field=field
     )
