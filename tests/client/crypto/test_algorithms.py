@@ -18,7 +18,7 @@ from client.crypto.category import CategoryName, new_category_key
 from client.crypto.content import CONTENT_ID, HEADER_BYTES, content_id_of, seal_content
 from client.crypto.sealing import Random, seal
 from client.wallets.encrypted_file import KdfLimits
-from client.wallets.key_replacement import _one_more
+from client.wallets.key_replacement import _with_new_key
 from client.wallets.wallet import new_wallet
 from node.operator.keys import NODE_KEYS, SERVICE_WALLET, new_organization, save_organization
 
@@ -50,7 +50,7 @@ def test_new_keys_use_both_ml_kem_768_and_x25519(rng: Random) -> None:
     suite = hpke.Suite(hpke.KEM.MLKEM768_X25519, hpke.KDF.HKDF_SHA256, hpke.AEAD.AES_256_GCM)
     (person,) = new_wallet("patient", None, rng).encryption_keys
     hospital = new_organization("a", "A", "hospital", rng, with_node=False)
-    (replacement,) = _one_more((), rng)
+    (replacement,) = _with_new_key((), rng)
     for key in (person, hospital.service.organization_keys[0], replacement):
         seed = shake_256(key.secret).digest(96)
         private = hpke.MLKEM768X25519PrivateKey(
