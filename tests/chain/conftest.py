@@ -1,4 +1,4 @@
-"""A small consortium for tests of the formats."""
+"""Fixtures for the tests of the data formats."""
 
 import pytest
 

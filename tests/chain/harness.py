@@ -1,4 +1,4 @@
-"""Four members with keys, and a committed block, made from nothing but the formats."""
+"""A four-member consortium and a committed block, built from the `chain` package alone."""
 
 from chain.block import OK, ZERO_HASH, Header, Result, result_tree
 from chain.certificate import COMMIT, Certificate, Commit, Seal
@@ -15,7 +15,7 @@ ENCRYPTION = EncryptionKey(1, b"e" * 32)
 
 
 class Harness:
-    """`block(...)` certifies a header; `receipt(...)` proves a transaction in it."""
+    """Builds headers, certificates and receipts that verify against its `genesis`."""
 
     def __init__(self) -> None:
         self.keys = {name: SigningKey(name.encode().ljust(32, b".")) for name in NAMES}

@@ -1,4 +1,4 @@
-"""One value, one encoding: everything else is refused, with a pointer."""
+"""The codec accepts exactly one encoding per value, and its errors name the field."""
 
 from typing import Annotated
 
@@ -44,12 +44,12 @@ def test_an_independent_decoder_reads_our_bytes() -> None:
     ]
 
 
-def test_what_is_encoded_is_decoded() -> None:
+def test_encoding_round_trips() -> None:
     assert CODEC.decode(CODEC.encode(TREE)) == TREE
 
 
 @given(st.data())
-def test_many_at_once_are_accepted_exactly_where_each_is(data: st.DataObject) -> None:
+def test_decode_all_agrees_with_decode(data: st.DataObject) -> None:
     good = CODEC.encode(TREE)
     at = data.draw(st.integers(0, len(good)))
     other = good[:at] + data.draw(st.binary(max_size=2)) + good[at + data.draw(st.integers(0, 2)) :]
@@ -60,7 +60,7 @@ def test_many_at_once_are_accepted_exactly_where_each_is(data: st.DataObject) ->
     assert CODEC.decode_all([good, other]) == expected
 
 
-def test_nor_is_one_among_many_too_large_or_in_another_encoding() -> None:
+def test_decode_all_rejects_oversized_and_non_canonical_input() -> None:
     good = CODEC.encode(Leaf(7, ()))
     for bad in (
         CODEC.encode(Leaf(7, ("a" * 1_000,))),
@@ -85,13 +85,13 @@ def test_nor_is_one_among_many_too_large_or_in_another_encoding() -> None:
         (None, "codec.wrong_type", "tree"),
     ],
 )
-def test_wrong_shapes_are_refused(value: object, code: str, field: str) -> None:
+def test_rejects_wrong_types(value: object, code: str, field: str) -> None:
     caught = refusal(b"\x01" + msgpack.packb(value))
     assert caught.code == code
     assert caught.field.startswith(field)
 
 
-def test_the_pointer_names_the_field() -> None:
+def test_error_names_the_field() -> None:
     raw = bytearray(HEADER.encode(header()))
     raw[raw.index(b"hospital-a")] = ord("H")
     with pytest.raises(InvalidMessage) as caught:
@@ -115,40 +115,40 @@ def header() -> Header:
         b"\x93\xa4leaf\x01\xdd\x00\x00\x00\x00",  # array32 of none
     ],
 )
-def test_longer_forms_of_the_same_value_are_refused(body: bytes) -> None:
+def test_rejects_overlong_encodings(body: bytes) -> None:
     assert refusal(b"\x01" + body).code == "codec.not_canonical"
 
 
-def test_a_newer_format_says_what_to_do() -> None:
+def test_newer_format_version_advises_an_upgrade() -> None:
     caught = refusal(b"\x02" + CODEC.encode(TREE)[1:])
     assert caught.code == "codec.version_unsupported"
     assert "upgrade" in caught.cause
 
 
 @pytest.mark.parametrize("raw", [b"", b"\x00", b"\xff", b"\x01", b"\x01\xc1", b"\x90"])
-def test_what_is_not_ours_is_malformed(raw: bytes) -> None:
+def test_foreign_bytes_are_malformed(raw: bytes) -> None:
     assert refusal(raw).code == "codec.malformed"
 
 
-def test_deep_nesting_is_refused_without_descending() -> None:
+def test_rejects_deep_nesting_without_recursing() -> None:
     bomb = b"\x01\x92\xa6branch" + b"\x91" * 900
     assert refusal(bomb).code == "codec.wrong_type"
 
 
-def test_a_claimed_count_allocates_nothing() -> None:
+def test_claimed_array_length_allocates_nothing() -> None:
     assert refusal(b"\x01\x92\xa6branch\xdd\xff\xff\xff\xff").code == "codec.wrong_type"
 
 
-def test_too_many_bytes_are_not_looked_at() -> None:
+def test_rejects_oversized_input_before_parsing() -> None:
     assert refusal(b"\x01" * 1_001).code == "codec.too_large"
 
 
-def test_invalid_utf8_is_refused() -> None:
+def test_rejects_invalid_utf8() -> None:
     assert refusal(b"\x01\x93\xa4leaf\x01\x91\xa2\xc3\x28").code.startswith("codec.")
 
 
 @given(st.binary(max_size=64))
-def test_any_bytes_decode_to_themselves_or_not_at_all(body: bytes) -> None:
+def test_arbitrary_bytes_round_trip_or_are_rejected(body: bytes) -> None:
     raw = b"\x01" + body
     try:
         value = CODEC.decode(raw)
@@ -158,7 +158,7 @@ def test_any_bytes_decode_to_themselves_or_not_at_all(body: bytes) -> None:
 
 
 @given(st.data())
-def test_every_mutation_of_a_transaction_is_itself_or_refused(data: st.DataObject) -> None:
+def test_mutated_transaction_round_trips_or_is_rejected(data: st.DataObject) -> None:
     transaction = Transaction(bytes(16), bytes(16), 10, (b"\x01\x90",), (), ())
     raw = bytearray(BODY.encode(transaction))
     raw[data.draw(st.integers(0, len(raw) - 1))] ^= data.draw(st.integers(1, 255))
@@ -173,7 +173,7 @@ class Optional(Record, frozen=True):
     key: PublicKey | None
 
 
-def test_an_optional_identifier_is_hex_in_a_document_too() -> None:
+def test_optional_identifier_is_hex_in_json() -> None:
     document = to_document(Optional(b"\xfb" * 32))
     assert document == {"key": "fb" * 32}
     assert from_document(Optional, document) == Optional(b"\xfb" * 32)
@@ -183,7 +183,7 @@ class OptionalList(Record, frozen=True):
     keys: tuple[PublicKey, ...] | None
 
 
-def test_identifiers_in_an_optional_list_are_hex_in_a_document_too() -> None:
+def test_identifiers_in_an_optional_list_are_hex_in_json() -> None:
     value = OptionalList((b"\xfb" * 32,))
     document = to_document(value)
     assert document == {"keys": ["fb" * 32]}
@@ -191,7 +191,7 @@ def test_identifiers_in_an_optional_list_are_hex_in_a_document_too() -> None:
 
 
 @pytest.mark.parametrize("value", [["MARISOL", 1, []], ["leaf", 1, ["MARISOL"] * 4], "MARISOL"])
-def test_a_refusal_never_repeats_what_was_sent(value: object) -> None:
+def test_errors_never_echo_the_input(value: object) -> None:
     refused = refusal(bytes([FORMAT_VERSION]) + msgpack.packb(value))
     assert "MARISOL" not in f"{refused} {refused.cause} {refused.field}"
     assert refused.cause

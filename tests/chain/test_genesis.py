@@ -1,4 +1,4 @@
-"""Genesis files: two clothes, one hash; and what no network may start from."""
+"""Genesis files: the JSON and binary forms agree, and invalid ones are rejected."""
 
 import json
 
@@ -12,7 +12,7 @@ from chain.keys import EncryptionKey
 from tests.chain.harness import Harness
 
 
-def test_document_and_bytes_are_the_same_genesis(harness: Harness) -> None:
+def test_json_and_binary_forms_have_the_same_hash(harness: Harness) -> None:
     document = json.loads(json.dumps(to_document(harness.genesis)))
     again = from_document(Genesis, document)
     assert again == harness.genesis
@@ -33,7 +33,7 @@ def test_document_and_bytes_are_the_same_genesis(harness: Harness) -> None:
         (("time_ms",), "1", "document.wrong_value", "time_ms"),
     ],
 )  # fmt: skip
-def test_a_bad_document_is_refused_at_the_field(
+def test_invalid_json_is_rejected_with_the_field_name(
     harness: Harness, path: tuple[str | int, ...], value: object, code: str, field: str
 ) -> None:
     document = json.loads(json.dumps(to_document(harness.genesis)))
@@ -46,7 +46,7 @@ def test_a_bad_document_is_refused_at_the_field(
     assert (caught.value.code, caught.value.field) == (code, field)
 
 
-def test_a_document_is_refused_without_repeating_it(harness: Harness) -> None:
+def test_json_errors_never_echo_the_input(harness: Harness) -> None:
     honest = json.dumps(to_document(harness.genesis))
     for old, new in (
         ('"hospital"', '"MARISOL"'),
@@ -59,7 +59,7 @@ def test_a_document_is_refused_without_repeating_it(harness: Harness) -> None:
         assert caught.value.cause
 
 
-def test_an_unknown_field_is_counted_and_the_known_ones_named(harness: Harness) -> None:
+def test_unknown_field_error_gives_its_position_and_the_known_fields(harness: Harness) -> None:
     document = to_document(harness.genesis.members[0]) | {"colour": 1}
     with pytest.raises(InvalidMessage) as caught:
         from_document(Member, document)
@@ -75,7 +75,7 @@ def replace_member(genesis: Genesis, **changes: object) -> Genesis:
     return msgspec.structs.replace(genesis, members=(first, *genesis.members[1:]))
 
 
-def test_no_network_starts_from_these(harness: Harness) -> None:
+def test_rejects_invalid_genesis(harness: Harness) -> None:
     genesis = harness.genesis
     replace = msgspec.structs.replace
     node = genesis.members[0].node
@@ -112,7 +112,7 @@ def test_no_network_starts_from_these(harness: Harness) -> None:
         assert caught.value.code == code
 
 
-def test_the_schema_describes_the_document(harness: Harness) -> None:
+def test_schema_describes_the_json_form(harness: Harness) -> None:
     described = schema(Genesis)
     assert set(described["properties"]) == set(to_document(harness.genesis))
     assert described["additionalProperties"] is False

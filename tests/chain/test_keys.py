@@ -1,4 +1,4 @@
-"""Signatures count on one chain, as one kind of message, under sound keys only."""
+"""Signatures are bound to a network and a message kind, and weak keys are rejected."""
 
 import pytest
 from cryptography.hazmat.primitives.asymmetric.mlkem import MLKEM768PublicKey
@@ -44,13 +44,13 @@ def test_rfc_8032_vector() -> None:
 
 
 @pytest.mark.parametrize("raw", SMALL_ORDER + NON_CANONICAL)
-def test_keys_that_prove_nothing_are_refused(raw: str) -> None:
+def test_rejects_small_order_and_non_canonical_keys(raw: str) -> None:
     with pytest.raises(InvalidMessage) as caught:
         check_public_key(bytes.fromhex(raw), "signing_key")
     assert (caught.value.code, caught.value.field) == ("key.invalid_point", "signing_key")
 
 
-def test_a_sound_key_passes() -> None:
+def test_accepts_a_valid_key() -> None:
     check_public_key(KEY.public, "signing_key")
 
 
@@ -69,7 +69,7 @@ def test_a_flipped_signature_never_verifies(place: int, flip: int) -> None:
     assert not verify(KEY.public, bytes(signature), payload(GENESIS, Domain.COMMIT, b"x"))
 
 
-def test_the_secret_is_in_no_representation() -> None:
+def test_repr_hides_the_secret_key() -> None:
     assert repr(KEY) == "SigningKey(…)"
     assert KEY.seed == b"k" * 32
 
@@ -82,7 +82,7 @@ def test_the_secret_is_in_no_representation() -> None:
         (EncryptionKey(2, bytes(32)), "k.public"),
     ],
 )
-def test_unusable_encryption_keys_are_refused(key: EncryptionKey, field: str) -> None:
+def test_rejects_unusable_encryption_keys(key: EncryptionKey, field: str) -> None:
     with pytest.raises(InvalidMessage) as caught:
         check_encryption_key(key, "k")
     assert caught.value.field == field
@@ -94,7 +94,7 @@ ORDER_8 = (
     39382357235489614581723060781553021112529911719440698176882885853963445705823,
 )
 ML_KEM = (b"\x00\x0d\xd0" * 384) + bytes(32)
-"""All 768 numbers are 3,328, the largest that there is."""
+"""A valid ML-KEM key in which all 768 coefficients have the maximum value, 3,328."""
 
 
 def x25519(coordinate: int) -> bytes:
@@ -110,8 +110,8 @@ def accepts(key: EncryptionKey) -> bool:
 
 
 @pytest.mark.parametrize("coordinate", [0, 1, PRIME - 1, *ORDER_8])
-def test_x25519_keys_of_small_order_are_refused_in_every_suite(coordinate: int) -> None:
-    """For them OpenSSL fails as well, whatever the private key is."""
+def test_rejects_small_order_x25519_keys_in_every_suite(coordinate: int) -> None:
+    """OpenSSL also fails on these keys, whatever the private key is."""
     public = X25519PublicKey.from_public_bytes(x25519(coordinate))
     with pytest.raises(ValueError, match="computing shared key"):
         X25519PrivateKey.generate().exchange(public)
@@ -119,14 +119,14 @@ def test_x25519_keys_of_small_order_are_refused_in_every_suite(coordinate: int) 
     assert not accepts(EncryptionKey(2, ML_KEM + x25519(coordinate)))
 
 
-def test_x25519_keys_have_one_encoding() -> None:
+def test_rejects_non_canonical_x25519_keys() -> None:
     assert accepts(EncryptionKey(1, x25519(9)))
     for coordinate in (*range(PRIME, 2**255), 2**255 + 9, 2**256 - 1):
         assert not accepts(EncryptionKey(1, x25519(coordinate)))
 
 
 @given(st.integers(0, 767), st.integers(0, 4_095))
-def test_ml_kem_keys_pass_the_check_of_fips_203_and_no_others(place: int, number: int) -> None:
+def test_ml_kem_validation_matches_fips_203(place: int, number: int) -> None:
     bits = int.from_bytes(ML_KEM[:1_152], "little")
     shift = 12 * place
     changed = bits & ~(0xFFF << shift) | number << shift

@@ -1,4 +1,4 @@
-"""Trees against RFC 6962's own recursion and published vectors."""
+"""Merkle trees, checked against the recursive definition in RFC 6962 and published vectors."""
 
 from hashlib import sha256
 
@@ -10,7 +10,7 @@ from chain.merkle import EMPTY_ROOT, MerkleTree, leaf_hash, root_of_equal, verif
 
 
 def by_recursion(leaves: list[bytes]) -> bytes:
-    """MTH as RFC 6962 §2.1 writes it down."""
+    """Returns the Merkle tree hash as defined in RFC 6962 §2.1."""
     if not leaves:
         return sha256(b"").digest()
     if len(leaves) == 1:
@@ -26,12 +26,12 @@ LEAVES = [bytes([i]) * (i % 5) for i in range(40)]
 
 
 @pytest.mark.parametrize("size", range(40))
-def test_the_root_is_the_rfcs(size: int) -> None:
+def test_root_matches_the_rfc_definition(size: int) -> None:
     assert MerkleTree(LEAVES[:size]).root == by_recursion(LEAVES[:size])
 
 
 @pytest.mark.parametrize("size", range(40))
-def test_so_is_that_of_equal_leaves(size: int) -> None:
+def test_root_of_equal_leaves_matches_the_rfc_definition(size: int) -> None:
     assert root_of_equal(b"leaf", size) == by_recursion([b"leaf"] * size)
 
 
@@ -47,7 +47,7 @@ def test_known_vectors() -> None:
 
 
 @pytest.mark.parametrize("size", range(1, 40))
-def test_every_path_verifies_at_its_place_only(size: int) -> None:
+def test_each_path_verifies_only_at_its_own_position(size: int) -> None:
     tree = MerkleTree(LEAVES[:size])
     for index in range(size):
         path, sides = tree.path(index), tree.sides(index)

@@ -1,4 +1,4 @@
-"""A node's word of itself: signed with the key that it names, for one network, as nothing else."""
+"""A readiness statement is signed by the key it names, for one network and one purpose."""
 
 import pytest
 from msgspec.structs import replace
@@ -26,7 +26,7 @@ def refused(signed: SignedReadiness, genesis_hash: bytes = GENESIS) -> tuple[str
     return caught.value.code, caught.value.field
 
 
-def test_what_a_node_says_is_believed_to_have_been_said() -> None:
+def test_signed_statement_verifies_and_round_trips() -> None:
     check_readiness(SIGNED, GENESIS)
     assert SIGNED.readiness == READINESS.decode(READINESS.encode(SAID))
 
@@ -40,12 +40,12 @@ def test_what_a_node_says_is_believed_to_have_been_said() -> None:
         {"at_ms": 1_700_000_000_001},
     ],
 )
-def test_every_part_of_it_is_signed(changed: dict[str, object]) -> None:
+def test_signature_covers_every_field(changed: dict[str, object]) -> None:
     bent = SignedReadiness(replace(SAID, **changed), SIGNED.signature)
     assert refused(bent) == ("readiness.wrong_signature", "signature")
 
 
-def test_it_is_of_one_network_and_of_no_other_kind() -> None:
+def test_signature_is_bound_to_the_network_and_message_kind() -> None:
     assert refused(SIGNED, bytes(32)) == ("readiness.wrong_signature", "signature")
     for domain in Domain:
         signature = KEY.sign(GENESIS, domain, READINESS.encode(SAID))
@@ -53,11 +53,11 @@ def test_it_is_of_one_network_and_of_no_other_kind() -> None:
             assert refused(SignedReadiness(SAID, signature))[0] == "readiness.wrong_signature"
 
 
-def test_nobody_speaks_for_a_key_that_is_not_his() -> None:
+def test_cannot_sign_with_a_different_key_than_the_one_named() -> None:
     with pytest.raises(AssertionError):
         sign_readiness(SAID, OTHER, GENESIS)
 
 
-def test_a_key_under_which_a_signature_proves_nothing_signs_nothing() -> None:
+def test_rejects_a_statement_with_a_small_order_key() -> None:
     nothing = replace(SAID, consensus_key=b"\x01" + bytes(31))
     assert refused(SignedReadiness(nothing, bytes(64)))[0] == "readiness.wrong_signature"

@@ -1,4 +1,4 @@
-"""A receipt convinces a stranger who has the genesis file and nothing else, and cannot be bent."""
+"""A receipt verifies with only the genesis file, and any change to it is detected."""
 
 import msgspec
 import pytest
@@ -16,7 +16,7 @@ def refused(call: object) -> str:
     return caught.value.code
 
 
-def test_a_receipt_verifies_and_says_what_it_proves(harness: Harness) -> None:
+def test_valid_receipt_verifies_and_reports_its_facts(harness: Harness) -> None:
     for index in range(5):
         verified = verify_receipt(harness.receipt(index), harness.genesis)
         assert verified.transaction_id == harness.transactions[index].id
@@ -25,10 +25,10 @@ def test_a_receipt_verifies_and_says_what_it_proves(harness: Harness) -> None:
 
 
 FLIPS = (1, 2, 3, 4, 8, 16, 32, 64, 128, 255)
-"""Every bit alone, two together, all of them."""
+"""Masks that flip each single bit, two bits, and all bits of a byte."""
 
 
-def test_no_byte_can_be_another(harness: Harness) -> None:
+def test_changing_any_byte_invalidates_a_receipt(harness: Harness) -> None:
     raw = RECEIPT.encode(harness.receipt())
     for place in range(len(raw)):
         bent = bytearray(raw)
@@ -38,12 +38,12 @@ def test_no_byte_can_be_another(harness: Harness) -> None:
                 verify_receipt(RECEIPT.decode(bytes(bent)), harness.genesis)
 
 
-def test_too_few_signatures_are_no_certificate(harness: Harness) -> None:
+def test_rejects_a_certificate_without_a_quorum(harness: Harness) -> None:
     receipt = harness.receipt(signers=NAMES[:2])
     assert refused(lambda: verify_receipt(receipt, harness.genesis)) == "certificate.no_quorum"
 
 
-def test_one_bad_signature_among_enough_good_ones_is_refused(harness: Harness) -> None:
+def test_rejects_one_bad_signature_even_with_a_valid_quorum(harness: Harness) -> None:
     receipt = harness.receipt(signers=NAMES)
     seals = list(receipt.certificate.seals)
     seals[3] = msgspec.structs.replace(seals[3], signature=bytes(64))
@@ -53,18 +53,18 @@ def test_one_bad_signature_among_enough_good_ones_is_refused(harness: Harness) -
     assert refused(lambda: verify_receipt(bent, harness.genesis)) == "certificate.wrong_signature"
 
 
-def test_a_signer_counted_twice_is_refused(harness: Harness) -> None:
+def test_rejects_a_duplicate_signer(harness: Harness) -> None:
     receipt = harness.receipt(signers=(NAMES[0], NAMES[0], NAMES[1]))
     assert refused(lambda: verify_receipt(receipt, harness.genesis)) == "certificate.order"
 
 
-def test_another_consortium_is_refused(harness: Harness) -> None:
+def test_rejects_a_receipt_from_another_consortium(harness: Harness) -> None:
     other = msgspec.structs.replace(harness.genesis, time_ms=1_001)
     code = refused(lambda: verify_receipt(harness.receipt(), other))
     assert code == "certificate.wrong_signature"
 
 
-def test_a_trusted_block_decides_between_histories(harness: Harness) -> None:
+def test_trusted_block_rules_out_other_histories(harness: Harness) -> None:
     receipt = harness.receipt()
     block_hash = receipt.header.hash
     assert verify_receipt(receipt, harness.genesis, (7, block_hash)).height == 7
@@ -97,14 +97,14 @@ def test_lineage_carries_trust_to_new_validators(harness: Harness) -> None:
     assert verify_receipt(receipt, harness.genesis).validators == 3  # type: ignore[arg-type]
 
 
-def test_who_left_signs_nothing_any_more(harness: Harness) -> None:
+def test_rejects_a_seal_from_a_removed_validator(harness: Harness) -> None:
     three = ValidatorSet(harness.genesis.validators.validators[:3])
     receipt = with_lineage(harness, three, (NAMES[0], NAMES[1], NAMES[3]))
     code = refused(lambda: verify_receipt(receipt, harness.genesis))  # type: ignore[arg-type]
     assert code == "certificate.unknown_validator"
 
 
-def test_a_receipt_without_its_lineage_is_refused(harness: Harness) -> None:
+def test_rejects_a_receipt_without_its_lineage(harness: Harness) -> None:
     three = ValidatorSet(harness.genesis.validators.validators[:3])
     receipt = msgspec.structs.replace(with_lineage(harness, three, NAMES[:3]), lineage=())  # type: ignore[type-var]
     code = refused(lambda: verify_receipt(receipt, harness.genesis))  # type: ignore[arg-type]

@@ -1,4 +1,4 @@
-"""Texts that people read show all that they contain, under any Unicode version."""
+"""Text that is shown to people cannot hide characters, under any Unicode version."""
 
 import sys
 import unicodedata
@@ -35,13 +35,13 @@ def test_names_in_any_script_are_accepted(text: str) -> None:
     [" ", " a", "a ", "a\nb", "a\tb", "\x1b[2J", "a\0", "gnp\u202egpj", "a\u200bb", "a\u2066b",
      "a\u00a0b", "a\u00adb", "\ufeffa", "\ue000", "\u3164", "Gie\u0308ssen", "A\u030angstrom"],
 )  # fmt: skip
-def test_unclear_texts_are_refused(text: str) -> None:
+def test_rejects_invisible_and_ambiguous_text(text: str) -> None:
     with pytest.raises(InvalidMessage) as refused:
         check_text(text, "members[0].name")
     assert (refused.value.code, refused.value.field) == ("text.unclear", "members[0].name")
 
 
-def test_every_character_that_python_knows_as_invisible_is_refused() -> None:
+def test_rejects_every_character_that_python_classifies_as_invisible() -> None:
     for number in (*range(0xD800), *range(0xE000, sys.maxunicode + 1)):
         character = chr(number)
         category = unicodedata.category(character)

@@ -1,4 +1,4 @@
-"""Certificates and addresses of nodes: one answer for all nodes, whatever TLS library they have."""
+"""Validation of node certificates and addresses, which must not depend on a TLS library."""
 
 import ssl
 
@@ -15,7 +15,7 @@ CERTIFICATE = transport_certificate(SigningKey(b"k" * 32))
 
 
 @given(st.binary(min_size=32, max_size=32))
-def test_the_certificate_of_every_key_is_accepted_here_and_by_tls_libraries(seed: bytes) -> None:
+def test_generated_certificates_are_accepted_by_medlock_and_by_tls_libraries(seed: bytes) -> None:
     key = SigningKey(seed)
     certificate = transport_certificate(key)
     check_transport_certificate(certificate, "certificate")
@@ -26,7 +26,7 @@ def test_the_certificate_of_every_key_is_accepted_here_and_by_tls_libraries(seed
     ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_verify_locations(cadata=certificate)
 
 
-def test_a_certificate_that_differs_in_any_byte_is_refused() -> None:
+def test_rejects_a_certificate_with_any_byte_changed() -> None:
     for place in range(len(CERTIFICATE)):
         changed = bytearray(CERTIFICATE)
         changed[place] ^= 0x01
@@ -37,7 +37,7 @@ def test_a_certificate_that_differs_in_any_byte_is_refused() -> None:
 @pytest.mark.parametrize(
     "certificate", [b"", b"certificate", CERTIFICATE[:-1], CERTIFICATE + b"\0", CERTIFICATE * 2]
 )
-def test_a_certificate_of_another_length_is_refused(certificate: bytes) -> None:
+def test_rejects_a_certificate_of_the_wrong_length(certificate: bytes) -> None:
     with pytest.raises(InvalidMessage) as refused:
         check_transport_certificate(certificate, "node.transport_certificate")
     assert refused.value.code == "certificate.malformed"
@@ -59,7 +59,7 @@ def test_a_certificate_of_another_length_is_refused(certificate: bytes) -> None:
         "a" * 63 + ":7400",
     ],
 )
-def test_addresses_that_peers_can_dial_are_accepted(address: str) -> None:
+def test_accepts_valid_addresses(address: str) -> None:
     check_address(address, "address")
 
 
@@ -105,7 +105,7 @@ def test_addresses_that_peers_can_dial_are_accepted(address: str) -> None:
         "[fe80::1%eth0]:7400",
     ],
 )
-def test_everything_else_is_no_address(address: str) -> None:
+def test_rejects_malformed_addresses(address: str) -> None:
     with pytest.raises(InvalidMessage) as refused:
         check_address(address, "addresses[0]")
     assert (refused.value.code, refused.value.field) == ("address.malformed", "addresses[0]")

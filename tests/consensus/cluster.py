@@ -1,8 +1,7 @@
-"""A cluster of replicas in memory: virtual time, a seeded stream, a crash between any two effects.
+"""An in-memory cluster of replicas with virtual time, seeded faults and crashes between effects.
 
-The shell here is as thin as it can be: it performs effects in order, keeps what was persisted, and
-verifies signatures, which are keyed hashes. Every broken promise is an AssertionError at the step
-that broke it.
+Its minimal engine performs effects in order, keeps what was persisted, and verifies signatures
+(keyed hashes). A violated invariant raises AssertionError at the step that violated it.
 """
 
 import heapq
@@ -66,12 +65,12 @@ def member_of(node: str) -> str:
 
 
 class PowerCutError(Exception):
-    """The node died between two effects."""
+    """The node crashed between two effects."""
 
 
 @dataclass
 class Node:
-    """What survives a crash (`chain`, `record`, `blocks`), and what does not."""
+    """One node's state. Only `chain`, `record` and `blocks` survive a crash."""
 
     name: str
     chain: list[tuple[Block, Certificate]] = field(default_factory=list)
@@ -87,7 +86,7 @@ class Node:
 
 @dataclass
 class Faults:
-    """Chances for each message or effect; `delay_s` is the longest."""
+    """Fault probabilities per message or effect, and the maximum delay."""
 
     loss: float = 0.0
     duplicate: float = 0.0
@@ -96,7 +95,7 @@ class Faults:
 
 
 class Cluster:
-    """`n` nodes, all up and connected. Times are seconds of virtual time."""
+    """A cluster of `n` validators, initially connected. Times are virtual seconds."""
 
     def __init__(
         self,
@@ -109,10 +108,10 @@ class Cluster:
         twins: tuple[str, ...] = (),
         observers: int = 0,
     ) -> None:
-        """`silent` ones are down. After the `n` that vote come `observers`, who have no seat.
+        """Starts all nodes except the `silent` ones. `observers` is the number of non-validators.
 
-        Each of `twins` runs as two honest copies with one key, each seen by some of the others, by
-        turns: a Byzantine member that never has to be invented.
+        Each of `twins` runs as two honest copies that share a key and are seen by different peers,
+        which produces Byzantine behavior without scripting it.
         """
         self.n = n
         self.names = (*NAMES[: n + observers], *(f"{name}{TWIN}" for name in twins))
@@ -127,12 +126,12 @@ class Cluster:
         self.cut: set[tuple[str, str]] = set()
         self.pending: list[bytes] = []
         self.restored: set[str] = set()
-        """Nodes that were put back from an old copy."""
+        """The nodes that were restored from an old backup."""
         self.clock_skew_ms: dict[str, int] = {}
         self.effects_left: dict[str, int] = {}
-        """The node dies when it has performed so many more effects."""
+        """For each node, the number of effects after which it crashes."""
         self.withholding: set[str] = set()
-        """Members that give nobody a block, decided or not."""
+        """The members that never serve a block, whether decided or not."""
         self.faces = self._by_turns
         self.filter: Callable[[str, str, Packet], bool] = lambda source, target, packet: True
         self._queue: list[tuple[float, int, Callable[[], None]]] = []
@@ -143,7 +142,7 @@ class Cluster:
             if name not in silent:
                 self.start(name)
 
-    # Faults, as a story tells them.
+    # Faults.
 
     def crash(self, name: str) -> None:
         self.nodes[name].replica = None
@@ -167,7 +166,7 @@ class Cluster:
             dict(node.blocks),
             abstaining=node.abstaining,
             first_sequence=node.starts << 32,
-            # A liar does not silence itself.
+            # A twin must keep voting when it sees its other copy's votes.
             unrecorded_ms=1 << 62 if member in self.twins else 0,
         )
         node.relay = RelayTable(member)
@@ -192,7 +191,7 @@ class Cluster:
                     self.cut_link(source, target)
 
     def cut_link(self, source: str, target: str, *, one_way: bool = False) -> None:
-        """A link that loses one direction only looks alive to its sender."""
+        """Cuts a link. A one-way cut drops messages but still looks connected."""
         self.cut.add((source, target))
         if not one_way:
             self.cut.add((target, source))
@@ -210,7 +209,8 @@ class Cluster:
         return (source, target) in self.cut or not self.faces(source, target)
 
     def _by_turns(self, source: str, target: str) -> bool:
-        """Which copy of a twin a node sees now."""
+        """Returns whether two nodes see each other now, given that peers alternate between
+        twins."""
         for copy, other in ((source, target), (target, source)):
             if member_of(copy) in self.twins:
                 turn = f"{self.seed} {int(self.now / TWINS_SWAP_S)} {member_of(copy)} {other}"
@@ -236,7 +236,7 @@ class Cluster:
         return self._replica(name)
 
     def height(self, name: str) -> int:
-        """The highest decided height."""
+        """Returns the node's highest decided height."""
         return len(self.nodes[name].chain)
 
     def committed(self, name: str) -> list[bytes]:
@@ -253,7 +253,7 @@ class Cluster:
         return Tip(block.header, certificate, self.validators(name))
 
     def validators(self, name: str) -> ValidatorSet:
-        """Who votes on the next height, by the chain of `name`."""
+        """Returns the validator set of the next height according to the node's chain."""
         return self.nodes[name].validators or self.genesis.validators
 
     def run(self, seconds: float) -> None:
@@ -263,14 +263,14 @@ class Cluster:
         self.now = max(self.now, end)
 
     def run_until(self, condition: Callable[[], bool], *, within: float, why: str = "") -> float:
-        """Runs until `condition` holds and says how long that took."""
+        """Runs until `condition` is true and returns the elapsed time."""
         begun, end = self.now, self.now + within
         while not condition():
             assert self._advance(end), f"not within {within} s: {why or self.report()}"
         return self.now - begun
 
     def run_until_committed(self, *transactions: bytes, within: float) -> float:
-        """Until every honest node that is up has them."""
+        """Runs until every running honest node has committed `transactions`."""
         wanted = set(transactions)
         return self.run_until(
             lambda: all(
@@ -291,12 +291,12 @@ class Cluster:
             )
         return "; ".join(lines) + f" at {self.now:.2f}"
 
-    # A message from outside, as a Byzantine member sends it.
+    # Delivers a forged packet, as a Byzantine member would send it.
 
     def inject(self, target: str, packet: Packet) -> None:
         self._deliver(packet.signed.sender, target, packet)
 
-    # The shell.
+    # The engine.
 
     def _replica(self, name: str) -> Replica:
         replica = self.nodes[name].replica
@@ -324,7 +324,7 @@ class Cluster:
         heapq.heappush(self._queue, (self.now + delay_s, self._order, action))
 
     def _advance(self, end: float) -> bool:
-        """One event, or one time-out, whichever is first; False where neither is before `end`."""
+        """Runs the next event or timeout. Returns False if none is due before `end`."""
         at, name = min(
             (
                 (deadline, name)
@@ -343,7 +343,7 @@ class Cluster:
         self.now = max(self.now, at)
         self._perform(name, self._replica(name).on_timeout(self.now))
         later = self._replica(name).deadline if self.nodes[name].replica is not None else None
-        assert later is None or later > self.now, f"{name} never sleeps"
+        assert later is None or later > self.now, f"{name} has a deadline that never advances"
         return True
 
     def _perform(self, name: str, effects: list[Effect]) -> None:
@@ -409,7 +409,7 @@ class Cluster:
             case Regossip():
                 pass
             case Distrust(vote):
-                assert name in self.restored, f"{name} takes its own {vote} for another's"
+                assert name in self.restored, f"{name} does not recognize its own vote {vote}"
                 node.abstaining = True
 
     def copies(self, member: str) -> list[str]:
@@ -457,14 +457,14 @@ class Cluster:
         self._perform(target, node.replica.receive(packet, self.now, direct=direct))
 
     def _pass_on(self, source: str, name: str, signed: Signed) -> None:
-        """Rule 12 of docs/consensus.md, without the block, which whoever lacks it fetches."""
+        """Relays a message without its block (rule 12 of docs/consensus.md)."""
         relay = self._relay(name)
         for to in relay.targets(signed.sender, member_of(source), signed.signature, self.now):
             for copy in self.copies(to):
                 self._transmit(name, copy, Packet(signed, None))
 
     def _status_holds(self, name: str, status: Status) -> bool:
-        """Certificates of heights whose validators are unknown here pass as hints."""
+        """Verifies a Status's certificate if it is for the current height. Others pass as hints."""
         if status.tip is None or status.tip.height > self._replica(name).height:
             return True
         if status.tip.height < self._replica(name).height:
@@ -505,7 +505,7 @@ class Cluster:
             self._perform(name, node.replica.fetched(block, self.now))
 
     def _synchronise(self, name: str, source: str) -> None:
-        """Ranges of blocks from the source, each verified against its certificate."""
+        """Fetches the missing blocks from `source` and verifies their certificates."""
         if not self._gives(source, name) or self.nodes[source].replica is None:
             return
         for block, certificate in list(self.nodes[source].chain[self.height(name) :]):
@@ -542,7 +542,7 @@ class Cluster:
         self._perform(name, self._replica(name).set_work(waiting, self.now))
 
     def _offer(self, name: str) -> None:
-        """Builds the block that a replica wants, on its tip."""
+        """Builds and proposes a block if the replica has one due."""
         node = self.nodes[name]
         due = node.replica.proposal_due if node.replica is not None else None
         if due is None:
@@ -554,26 +554,26 @@ class Cluster:
             block = block_on(self.tip(name), member_of(name), *transactions, late_ms=late_ms)
             self._perform(name, self._replica(name).propose(block, self.now))
 
-    # Promises.
+    # Invariants.
 
     def _check_said(self, name: str, packet: Packet) -> None:
-        """S4: never two messages for one (height, view, kind); S7: persisted before it is sent.
-        Who has no seat says nothing, and each height hears the key that it knows."""
+        """Checks a sent message: no equivocation (S4), persisted before sending (S7), and signed by
+        a validator with the key of the current height."""
         message = packet.signed.message
         if member_of(name) == packet.signed.sender:
             key = key_name(self.validators(name), member_of(name))
-            assert key, f"{name} speaks without a seat: {message}"
-            assert packet.signed.signature == seal(key, message), f"{name}: another key"
+            assert key, f"{name} signs but is not a validator: {message}"
+            assert packet.signed.signature == seal(key, message), f"{name} uses the wrong key"
         if isinstance(message, Status) or packet.signed.sender != name or name in self.twins:
             return
         slot = (name, type(message), message.height, message.view)
         said = self._spoken.setdefault(slot, packet.signed.signature)
         assert said == packet.signed.signature, f"{name} contradicts itself: {message}"
         raw = self.nodes[name].record
-        assert raw is not None, f"{name} spoke before it persisted anything"
+        assert raw is not None, f"{name} sent a vote before persisting anything"
         record = VOTE_RECORD.decode(raw)
-        assert record.height == message.height, f"{name} spoke of {message}, persisted {record}"
-        assert record.view >= message.view, f"{name} spoke of {message}, persisted {record}"
+        assert record.height == message.height, f"{name} sent {message} but persisted {record}"
+        assert record.view >= message.view, f"{name} sent {message} but persisted {record}"
         if record.view > message.view:
             return
         match message:
@@ -593,7 +593,7 @@ class Cluster:
                 raise AssertionError(message)
 
     def _check_decided(self, name: str, block: Block, certificate: Certificate) -> None:
-        """S1: one block a height; S5: a quorum of distinct seals."""
+        """Checks a decision: one block per height (S1), and a quorum of distinct seals (S5)."""
         assert is_certified(certificate, self.validators(name)), f"{name}: {certificate}"
         assert certificate.block_hash == block.header.hash
         first = self._decided.setdefault(block.header.height, block.header.hash)

@@ -1,6 +1,6 @@
-"""Blocks, votes and their signatures, made by hand: what replicas in tests say to each other.
+"""Builders for the blocks, votes and signatures that replicas exchange in tests.
 
-Signatures are keyed hashes; `is_genuine` and `is_certified` check them as a shell would.
+Signatures are keyed hashes; `is_genuine` and `is_certified` check them as the engine would.
 """
 
 from collections.abc import Mapping
@@ -32,7 +32,7 @@ KEYS = {
     name: nacl.bindings.crypto_sign_seed_keypair(sha256(name.encode()).digest())[0]
     for name in (*NAMES, *map(str.upper, NAMES))
 }
-"""Public keys by name: a member's first one has its name, the one after that the capital."""
+"""Public keys by name. Member "a" starts with key "a" and rotates to key "A"."""
 _KEY_NAMES = {key: name for name, key in KEYS.items()}
 
 
@@ -41,12 +41,12 @@ def validators_of(n: int) -> ValidatorSet:
 
 
 def seats(keys: Mapping[str, str]) -> ValidatorSet:
-    """Validators by name, each with the key of that name."""
+    """Returns a validator set, given each member's key name."""
     return ValidatorSet(tuple(Validator(member, KEYS[name]) for member, name in keys.items()))
 
 
 def key_name(validators: ValidatorSet, member: str) -> str:
-    """The name of the key that a member signs with; none that anybody has, without a seat."""
+    """Returns the name of a member's key, or "" if it is not a validator."""
     key = validators.key(member)
     return _KEY_NAMES.get(key, member) if key is not None else ""
 
@@ -69,7 +69,7 @@ def genesis_tip(n: int) -> Tip:
 
 
 def seal(key: str, message: Message) -> bytes:
-    """The signature with the key of that name."""
+    """Returns the signature of `message` with the named key."""
     digest = sha256(key.encode() + b"\0" + MESSAGE.encode(message)).digest()
     return digest + digest
 
@@ -83,7 +83,8 @@ def state_root(parent: bytes, transactions: tuple[bytes, ...]) -> bytes:
 
 
 def validators_after(before: ValidatorSet, transactions: tuple[bytes, ...]) -> ValidatorSet:
-    """`+e` gives e a seat, `-e` takes it unless it is the last, `~e` puts its second key there."""
+    """Applies transactions to a validator set: `+e` adds e, `-e` removes it unless it is the last,
+    and `~e` rotates its key."""
     changes = [one for one in transactions if one[:1] in {b"+", b"-", b"~"}]
     if not changes:
         return before
@@ -116,13 +117,13 @@ def block_on(tip: Tip, proposer: str, *transactions: bytes, late_ms: int = 1) ->
 
 
 def changing(block: Block, validators: ValidatorSet) -> Block:
-    """`block`, with other validators after it."""
+    """Returns `block` with `validators` as its next validator set."""
     header = replace(block.header, next_validators_hash=validators.hash)
     return Block(header, block.transactions)
 
 
 def is_genuine(packet: Packet, validators: ValidatorSet) -> bool:
-    """What a shell verifies before a replica sees a packet: every signature, and the block."""
+    """Returns whether all signatures and the block in `packet` are valid."""
     outer, block = packet.signed, packet.block
     author = key_name(validators, outer.sender)
     if seal(author, outer.message) != outer.signature:

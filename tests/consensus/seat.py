@@ -1,4 +1,4 @@
-"""One replica alone, and a test that plays everyone else."""
+"""Drives a single replica while the test plays all other validators."""
 
 from collections.abc import Sequence
 from typing import TypeVar
@@ -26,7 +26,8 @@ M = TypeVar("M")
 
 
 class Seat:
-    """Replica `me` of `n` at height 1. `valid` answers each `Validate` at once, None never."""
+    """Runs replica `me` of `n` at height 1. `valid` is the immediate response to each `Validate`;
+    None leaves it unanswered."""
 
     def __init__(
         self,
@@ -59,7 +60,7 @@ class Seat:
         self.perform(self.replica.start(self.now))
 
     def perform(self, effects: list[Effect]) -> list[Effect]:
-        """Notes the effects and, for each `Validate`, those of its answer."""
+        """Records the effects, including those that follow from responding to `Validate`."""
         done: list[Effect] = []
         queue = list(effects)
         while queue:
@@ -83,7 +84,7 @@ class Seat:
         return [effect for member in members for effect in self.hear(member, message, block)]
 
     def sleep(self, seconds: float) -> list[Effect]:
-        """Lets time pass, with each time-out when it is due."""
+        """Advances virtual time and fires each timeout when it is due."""
         end = self.now + seconds
         done: list[Effect] = []
         while (deadline := self.replica.deadline) is not None and deadline <= end:
@@ -95,10 +96,10 @@ class Seat:
     def block(self, proposer: str, *transactions: bytes, late_ms: int = 1) -> Block:
         return block_on(self.replica.tip, proposer, *transactions, late_ms=late_ms)
 
-    # Stories that many tests begin with.
+    # Common setups.
 
     def propose_by(self, primary: str, block: Block) -> list[Effect]:
-        """`primary` proposes `block` in view 0."""
+        """Delivers a proposal of `block` from `primary` in view 0."""
         return self.hear(primary, PrePrepare(self.replica.height, 0, block.header.hash), block)
 
     def prepare_by(self, members: str, block: Block, view: int = 0) -> list[Effect]:
@@ -108,7 +109,7 @@ class Seat:
         return self.hear_all(members, ViewChange(self.replica.height, view, None))
 
     def restart(self, signer: Signer | None = None) -> "Seat":
-        """A new replica that knows what was persisted, and no more; its patience is long."""
+        """Returns a new replica restored from the persisted state, with a long view timeout."""
         blocks = [
             block
             for effect in self.effects
@@ -126,7 +127,7 @@ class Seat:
 
 
 def sent(effects: list[Effect], kind: type[M]) -> list[M]:
-    """What was broadcast, of one kind of message."""
+    """Returns the broadcast messages of one kind."""
     return [
         effect.packet.signed.message
         for effect in effects
@@ -135,17 +136,17 @@ def sent(effects: list[Effect], kind: type[M]) -> list[M]:
 
 
 def of(effects: list[Effect], kind: type[E]) -> list[E]:
-    """The effects of one kind."""
+    """Returns the effects of one kind."""
     return [effect for effect in effects if isinstance(effect, kind)]
 
 
 def finalized(effects: list[Effect]) -> list[bytes]:
-    """Hashes of the blocks that were decided."""
+    """Returns the hashes of the finalized blocks."""
     return [effect.certificate.block_hash for effect in of(effects, Finalize)]
 
 
 def committed(seat: Seat, block: Block, view: int = 0, members: str = "") -> Certificate:
-    """By default others than `seat` have decided: it knows its own votes."""
+    """Returns a commit certificate. By default it omits this replica, which knows its own votes."""
     members = members or "abcd".replace(seat.me, "")[:3]
     commit = Commit(block.header.height, view, block.header.hash)
     seals = tuple(Seal(member, seal(member, commit)) for member in members)
@@ -170,7 +171,7 @@ def adopt(seat: Seat, block: Block, view: int = 0) -> list[Effect]:
 def adopt_change(
     seat: Seat, validators: ValidatorSet, proposer: str = "a", view: int = 0
 ) -> list[Effect]:
-    """The next block, after which these vote."""
+    """Adopts a block that changes the validator set to `validators`."""
     block = changing(seat.block(proposer, b"change"), validators)
     tip = Tip(block.header, committed(seat, block, view), validators)
     return seat.perform(seat.replica.adopt(tip, seat.now))

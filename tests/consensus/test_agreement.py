@@ -1,8 +1,4 @@
-"""Proposing, voting and deciding within a view (rules 1 to 5 of docs/consensus.md), one replica
-at a time.
-
-Each test names the sentence that it holds.
-"""
+"""Proposing, voting and deciding within one view (rules 1 to 5 of docs/consensus.md)."""
 
 import pytest
 from msgspec.structs import replace
@@ -25,11 +21,11 @@ from consensus.replica import ProposalDue
 from tests.consensus.forms import nested, new_view
 from tests.consensus.seat import Seat, finalized, of, sent
 
-# a leads height 1 in view 0, b in view 1, and so on; of four, a quorum is three.
+# The primary of height 1 is a in view 0, b in view 1, and so on. The quorum is three of four.
 
 
 class TestTheNormalCase:
-    def test_a_backup_prepares_what_the_primary_proposes_and_commits_what_a_quorum_prepared(
+    def test_backup_prepares_then_commits_then_finalizes(
         self,
     ) -> None:
         seat = Seat("b")
@@ -41,7 +37,7 @@ class TestTheNormalCase:
         (done,) = of(seat.hear("d", Commit(1, 0, block.header.hash)), Finalize)
         assert [one.validator for one in done.certificate.seals] == ["a", "b", "d"]
 
-    def test_the_primary_sends_a_prepare_like_everyone_else(self) -> None:
+    def test_primary_also_sends_a_prepare(self) -> None:
         seat = Seat("a")
         seat.perform(seat.replica.set_work(True, seat.now))
         assert seat.replica.proposal_due == ProposalDue(1, 0, empty_allowed=False)
@@ -50,26 +46,26 @@ class TestTheNormalCase:
         assert len(sent(effects, PrePrepare)) == len(sent(effects, Prepare)) == 1
         assert of(effects, Validate) == []
 
-    def test_votes_that_came_early_count_once_the_proposal_is_accepted(self) -> None:
+    def test_early_votes_count_once_the_proposal_is_accepted(self) -> None:
         seat = Seat("b")
         block = seat.block("a", b"x")
         assert sent(seat.prepare_by("acd", block), Commit) == []
         assert len(sent(seat.propose_by("a", block), Commit)) == 1
 
-    def test_one_member_one_vote(self) -> None:
+    def test_duplicate_votes_count_once(self) -> None:
         seat = Seat("b")
         block = seat.block("a", b"x")
         seat.propose_by("a", block)
         assert sent(seat.prepare_by("aaaa", block), Commit) == []
         assert finalized(seat.hear_all("aaaa", Commit(1, 0, block.header.hash))) == []
 
-    def test_strangers_have_no_vote(self) -> None:
+    def test_ignores_votes_from_non_validators(self) -> None:
         seat = Seat("b")
         block = seat.block("a", b"x")
         seat.propose_by("a", block)
         assert seat.prepare_by("efg", block) == []
 
-    def test_a_quorum_alone_waits_for_nobody(self) -> None:
+    def test_single_validator_decides_immediately(self) -> None:
         seat = Seat("a", n=1)
         seat.perform(seat.replica.set_work(True, seat.now))
         block = seat.block("a", b"x")
@@ -77,13 +73,13 @@ class TestTheNormalCase:
         assert finalized(effects) == [block.header.hash]
         assert len(of(effects, Persist)) == 1
 
-    def test_a_term_has_an_end(self) -> None:
+    def test_primary_rotates_after_its_term(self) -> None:
         assert Seat("a", term_blocks=1_000).replica.primary == "a"
         assert Seat("a", term_blocks=1).replica.primary == "b"
 
 
 class TestRule1ViewsOnlyRise:
-    def test_who_asked_for_view_1_votes_in_view_0_no_more_not_even_after_a_restart(self) -> None:
+    def test_never_votes_in_view_0_after_requesting_view_1_even_after_a_restart(self) -> None:
         seat = Seat("b")
         seat.sleep(5.1)
         assert seat.replica.view == 1
@@ -93,7 +89,7 @@ class TestRule1ViewsOnlyRise:
             effects = now.propose_by("a", block) + now.prepare_by("acd", block)
             assert sent(effects, Prepare) == sent(effects, Commit) == []
 
-    def test_it_still_decides_on_a_certificate_of_whatever_view(self) -> None:
+    def test_decides_on_a_certificate_from_an_earlier_view(self) -> None:
         seat = Seat("b")
         block = seat.block("a", b"x")
         seat.propose_by("a", block)
@@ -105,7 +101,7 @@ class TestRule1ViewsOnlyRise:
 
 
 class TestRule2Propose:
-    def test_only_the_primary_with_work_and_nothing_in_flight(self) -> None:
+    def test_only_a_primary_with_work_and_no_open_proposal_proposes(self) -> None:
         backup, primary = Seat("b"), Seat("a")
         for seat in (backup, primary):
             assert seat.replica.proposal_due is None
@@ -116,7 +112,7 @@ class TestRule2Propose:
         again = primary.perform(primary.replica.propose(primary.block("a", b"y"), primary.now))
         assert sent(again, PrePrepare) == []
 
-    def test_an_empty_block_without_need_is_our_own_fault(self) -> None:
+    def test_proposing_an_empty_block_in_view_0_is_an_assertion_error(self) -> None:
         seat = Seat("a")
         seat.perform(seat.replica.set_work(True, seat.now))
         with pytest.raises(AssertionError):
@@ -136,7 +132,7 @@ class TestRule3Accept:
             {"proposer": "g"},
         ],
     )
-    def test_a_header_that_does_not_fit_is_refused_unexecuted(self, change: dict) -> None:
+    def test_rejects_a_mismatched_header_without_executing_it(self, change: dict) -> None:
         seat = Seat("b")
         good = seat.block("a", b"x")
         bad = Block(replace(good.header, **change), good.transactions)
@@ -144,28 +140,28 @@ class TestRule3Accept:
         assert of(effects, Validate) == []
         assert sent(effects, Prepare) == []
 
-    def test_only_from_the_primary(self) -> None:
+    def test_ignores_a_proposal_from_a_backup(self) -> None:
         seat = Seat("b")
         assert sent(seat.propose_by("c", seat.block("c", b"x")), Prepare) == []
 
-    def test_an_empty_block_is_refused_in_view_0(self) -> None:
+    def test_rejects_an_empty_block_in_view_0(self) -> None:
         seat = Seat("b")
         assert sent(seat.propose_by("a", seat.block("a")), Prepare) == []
 
-    def test_a_block_that_the_shell_refuses_gets_no_vote(self) -> None:
+    def test_does_not_vote_for_an_invalid_block(self) -> None:
         seat = Seat("b")
         seat.valid = False
         block = seat.block("a", b"x")
         effects = seat.propose_by("a", block) + seat.prepare_by("acd", block)
         assert sent(effects, Prepare) == sent(effects, Commit) == []
 
-    def test_the_first_proposal_of_a_view_is_its_only_one(self) -> None:
+    def test_accepts_only_the_first_proposal_of_a_view(self) -> None:
         seat = Seat("b")
         first, second = seat.block("a", b"x"), seat.block("a", b"y")
         assert len(sent(seat.propose_by("a", first), Prepare)) == 1
         assert sent(seat.propose_by("a", second), Prepare) == []
 
-    def test_after_a_restart_the_persisted_hash_is_the_only_one(self) -> None:
+    def test_accepts_only_the_persisted_proposal_after_a_restart(self) -> None:
         seat = Seat("b")
         first, second = seat.block("a", b"x"), seat.block("a", b"y")
         seat.propose_by("a", first)
@@ -184,7 +180,7 @@ class TestRule3Accept:
         effects = seat.hear("b", PrePrepare(1, 1, block.header.hash), block)
         assert sent(effects, Prepare) == []
 
-    def test_a_stale_answer_changes_nothing(self) -> None:
+    def test_ignores_a_stale_validation_result(self) -> None:
         seat = Seat("b")
         seat.valid = None
         block = seat.block("a", b"x")
@@ -193,14 +189,14 @@ class TestRule3Accept:
         assert seat.perform(seat.replica.validated(block.header.hash, True, seat.now)) == []
         assert seat.perform(seat.replica.validated(bytes(32), True, seat.now)) == []
 
-    def test_a_block_beside_a_proposal_that_names_another_is_not_taken_for_it(self) -> None:
+    def test_ignores_a_block_that_does_not_match_the_proposal(self) -> None:
         seat = Seat("b")
         named, beside = seat.block("a", b"x"), seat.block("a", b"y")
         effects = seat.hear("a", PrePrepare(1, 0, named.header.hash), beside)
         assert [one.block_hash for one in of(effects, FetchBlock)] == [named.header.hash]
         assert len(sent(seat.perform(seat.replica.fetched(named, seat.now)), Prepare)) == 1
 
-    def test_a_block_that_nobody_asked_for_is_not_kept(self) -> None:
+    def test_drops_an_unrequested_block(self) -> None:
         seat = Seat("b")
         block = seat.block("a", b"x")
         assert seat.replica.fetched(block, seat.now) == []
@@ -208,7 +204,7 @@ class TestRule3Accept:
 
 
 class TestRule4Prepared:
-    def test_late_prepares_of_a_view_that_was_left_prepare_nothing(self) -> None:
+    def test_late_prepares_for_an_abandoned_view_are_ignored(self) -> None:
         seat = Seat("b")
         block = seat.block("a", b"x")
         seat.propose_by("a", block)
@@ -217,7 +213,7 @@ class TestRule4Prepared:
         assert seat.record is not None
         assert seat.record.prepared is None
 
-    def test_the_highest_certificate_is_kept_however_the_view_moves(self) -> None:
+    def test_keeps_the_highest_prepared_certificate_across_view_changes(self) -> None:
         seat = Seat("d")
         block = seat.block("a", b"x")
         seat.propose_by("a", block)
@@ -227,8 +223,8 @@ class TestRule4Prepared:
             assert asked.prepared is not None
             assert asked.prepared.block_hash == block.header.hash
 
-    def test_its_block_is_kept_though_another_one_was_accepted_since(self) -> None:
-        """It may have been decided, and nobody else may have it any more."""
+    def test_keeps_the_prepared_block_after_accepting_another(self) -> None:
+        """The block may have been decided, and this replica may have the only copy."""
         seat = Seat("d")
         prepared, fresh = seat.block("a", b"x"), seat.block("b", b"y")
         seat.propose_by("a", prepared)
@@ -243,7 +239,7 @@ class TestRule4Prepared:
 
 
 class TestRule5Decide:
-    def test_a_missing_block_is_fetched_and_asked_for_again_ever_more_rarely(self) -> None:
+    def test_fetches_a_missing_block_with_backoff(self) -> None:
         seat = Seat("d")
         block = seat.block("a", b"x")
         asked = of(seat.hear_all("abc", Commit(1, 0, block.header.hash)), FetchBlock)
@@ -262,7 +258,7 @@ class TestRule5Decide:
         seat.hear_all("ab", Commit(1, 0, block.header.hash))
         assert finalized(seat.hear("c", Commit(1, 1, block.header.hash))) == []
 
-    def test_after_finalize_nothing_new_is_said_at_that_height(self) -> None:
+    def test_casts_no_new_votes_after_finalizing(self) -> None:
         seat = Seat("d")
         block = seat.block("a", b"x")
         seat.propose_by("a", block)
@@ -272,8 +268,8 @@ class TestRule5Decide:
         assert set(sent(later, Prepare)) == {Prepare(1, 0, block.header.hash)}
         assert finalized(later) == []
 
-    def test_a_certified_block_that_was_refused_here_is_left_to_the_shell(self) -> None:
-        """It executes what a quorum has certified, and stops the node where the roots differ."""
+    def test_finalizes_a_certified_block_that_failed_validation(self) -> None:
+        """The engine executes it, and stops the node if the roots differ."""
         seat = Seat("d")
         seat.valid = False
         block = seat.block("a", b"x")
@@ -281,8 +277,8 @@ class TestRule5Decide:
         effects = seat.hear_all("abc", Commit(1, 0, block.header.hash))
         assert finalized(effects) == [block.header.hash]
 
-    def test_a_certified_block_does_not_wait_for_ever_for_a_verdict(self) -> None:
-        """Only votes need the attachments for which a verdict may wait."""
+    def test_certified_block_does_not_wait_forever_for_validation(self) -> None:
+        """Validation may be waiting for attachments, which only a vote needs."""
         seat = Seat("d")
         seat.valid = None
         block = seat.block("a", b"x")
@@ -293,7 +289,7 @@ class TestRule5Decide:
         ]
         assert finalized(seat.sleep(60)) == []
 
-    def test_a_certified_block_is_kept_when_the_view_changes_while_it_is_checked(self) -> None:
+    def test_keeps_a_certified_block_if_the_view_changes_during_validation(self) -> None:
         seat = Seat("d")
         seat.valid = None
         block = seat.block("a", b"x")
@@ -305,7 +301,7 @@ class TestRule5Decide:
         checked = seat.replica.validated(block.header.hash, True, seat.now)
         assert finalized(checked) == [block.header.hash]
 
-    def test_a_refused_timestamp_does_not_matter_once_it_is_certified(self) -> None:
+    def test_skips_the_clock_check_for_a_certified_block(self) -> None:
         seat = Seat("d")
         seat.valid = False
         block = seat.block("a", b"x")

@@ -1,4 +1,4 @@
-"""Why nothing commits, as one replica sees it."""
+"""A replica's explanation of why its height is not decided."""
 
 from chain.certificate import Commit
 from consensus.messages import (
@@ -11,11 +11,11 @@ from tests.consensus.forms import (
 )
 from tests.consensus.seat import Seat
 
-# a leads height 1 in view 0, b in view 1, and so on; of four, a quorum is three.
+# The primary of height 1 is a in view 0, b in view 1, and so on. The quorum is three of four.
 
 
 class TestExplain:
-    def test_who_voted_what_and_who_is_missing(self) -> None:
+    def test_reports_received_and_missing_votes(self) -> None:
         seat = Seat("b")
         for member in "acd":
             seat.perform(seat.replica.connected(member, seat.now))
@@ -35,7 +35,7 @@ class TestExplain:
         }
         assert seen.voters[3].unreachable_since == seat.now + 1
 
-    def test_each_thing_that_can_be_waited_for(self) -> None:
+    def test_reports_each_waiting_state(self) -> None:
         seat = Seat("c")
         waits = [seat.replica.explain().waiting_for]
         seat.perform(seat.replica.set_work(True, seat.now))
@@ -66,6 +66,6 @@ class TestExplain:
         ]
 
 
-def test_a_packet_is_what_was_signed() -> None:
+def test_signed_packet_carries_the_senders_signature() -> None:
     packet = signed("a", Prepare(1, 0, bytes(32)))
     assert packet.signed.signature == seal("a", Prepare(1, 0, bytes(32)))

@@ -1,7 +1,7 @@
-"""Members without a seat, and validators that change from one height to the next.
+"""Observers, and changes to the validator set between heights.
 
-`+e`, `-e` and `~e` are transactions that give e a seat, take it, and turn to its second key. Rule
-numbers are those of docs/consensus.md.
+The transactions `+e`, `-e` and `~e` add e as a validator, remove it and rotate its key. Rule
+numbers refer to docs/consensus.md.
 """
 
 from collections.abc import Callable
@@ -42,7 +42,7 @@ SEEDS_A_BATCH = 12
 
 
 def holding(member: str, *keys: str) -> Callable[[ValidatorSet], Callable[[Message], bytes] | None]:
-    """What signs for a member that holds the keys of these names."""
+    """Returns the signer of a member that has only the named keys."""
 
     def signer(validators: ValidatorSet) -> Callable[[Message], bytes] | None:
         name = key_name(validators, member)
@@ -52,7 +52,7 @@ def holding(member: str, *keys: str) -> Callable[[ValidatorSet], Callable[[Messa
 
 
 def keys_used(effects: list[Effect], *names: str) -> set[str]:
-    """With which of these keys the messages were signed."""
+    """Returns which of the named keys signed the broadcast messages."""
     return {
         name
         for effect in of(effects, Broadcast)
@@ -70,7 +70,7 @@ def is_silent(effects: list[Effect]) -> bool:
 
 
 class TestObserver:
-    def test_it_decides_what_the_validators_decide_and_says_nothing(self) -> None:
+    def test_follows_decisions_without_sending_anything(self) -> None:
         seat = Seat("e")
         seat.perform(seat.replica.connected("a", seat.now))
         block = seat.block("a", b"x")
@@ -84,7 +84,7 @@ class TestObserver:
         assert is_silent(seat.effects)
         assert seat.replica.height == 2
 
-    def test_neither_a_view_change_nor_suspicion_nor_an_old_message_makes_it_speak(self) -> None:
+    def test_stays_silent_on_view_changes_suspicion_and_old_messages(self) -> None:
         seat = Seat("e")
         adopt(seat, seat.block("a", b"x"))
         seat.perform(seat.replica.connected("a", seat.now))
@@ -98,12 +98,12 @@ class TestObserver:
         assert is_silent(spoken)
         assert seat.replica.proposal_due is None
 
-    def test_its_own_vote_would_count_for_nothing(self) -> None:
+    def test_observer_votes_are_not_counted(self) -> None:
         seat = Seat("a", n=4)
         block = seat.block("b", b"x")
         assert finalized(seat.hear_all("efg", Commit(1, 0, block.header.hash))) == []
 
-    def test_it_follows_a_new_view(self) -> None:
+    def test_follows_a_new_view(self) -> None:
         seat = Seat("e")
         block = seat.block("b", b"x")
         asked = [nested(member, ViewChange(1, 1, None)) for member in "acd"]
@@ -112,19 +112,19 @@ class TestObserver:
         seat.hear_all("abc", Commit(1, 1, block.header.hash))
         assert finalized(seat.effects) == [block.header.hash]
 
-    def test_it_catches_up_by_the_proof_of_a_status(self) -> None:
+    def test_catches_up_from_a_certificate_in_a_status(self) -> None:
         seat = Seat("e")
         proof = committed(seat, seat.block("a", b"x"))
         assert of(seat.hear("b", status(2, tip=proof)), CatchUp) == [CatchUp(proof, "b")]
 
-    def test_it_asks_around_by_itself_for_nobody_sees_it_waiting(self) -> None:
+    def test_polls_peers_when_idle(self) -> None:
         seat = Seat("e")
         assert len(of(seat.sleep(16), PollPeers)) == 3
         adopt(seat, seat.block("a", b"x"))
         seat.effects.clear()
         assert of(seat.sleep(4), PollPeers) == []
 
-    def test_it_says_of_itself_that_it_observes_and_what_it_waits_for(self) -> None:
+    def test_explains_that_it_observes_and_what_it_waits_for(self) -> None:
         seat = Seat("e")
         assert (seat.replica.phase, seat.replica.explain().waiting_for) == ("observing", "work")
         block = seat.block("a", b"x")
@@ -133,7 +133,7 @@ class TestObserver:
         said = seat.replica.explain()
         assert (said.waiting_for, said.missing, said.needed) == ("commits", ("c", "d"), 1)
 
-    def test_a_validator_whose_key_is_not_held_here_observes(self) -> None:
+    def test_validator_without_its_key_observes(self) -> None:
         seat = Seat("b", signer=holding("b", "B"))
         block = seat.block("a", b"x")
         seat.propose_by("a", block)
@@ -144,9 +144,9 @@ class TestObserver:
 
 
 class TestOverheard:
-    """What a member says over its own connection, and nobody here can verify."""
+    """Messages that come directly from a member but cannot be verified at this height."""
 
-    def test_one_that_is_behind_is_answered_once_a_second(self) -> None:
+    def test_lagging_sender_gets_the_decided_block_once_a_second(self) -> None:
         seat = Seat("b")
         adopt(seat, seat.block("a", b"x"))
         seat.perform(seat.replica.connected("z", seat.now))
@@ -158,7 +158,7 @@ class TestOverheard:
         assert of(said, SendDecided) == [SendDecided("z", 1)]
         assert receive_unverified(seat, "y", Prepare(1, 0, bytes(32))) == [], "y is not connected"
 
-    def test_one_that_may_be_ahead_is_asked_once_a_second_and_not_believed(self) -> None:
+    def test_sender_that_claims_to_be_ahead_is_polled_once_a_second_but_not_trusted(self) -> None:
         seat = Seat("b")
         far = Certificate(900, 0, bytes(32), ())
         assert receive_unverified(seat, "z", status(901, tip=far)) == [CatchUp(far, "z")]
@@ -169,7 +169,7 @@ class TestOverheard:
         ]
         assert seat.replica.phase == "new"
 
-    def test_its_votes_count_for_nothing(self) -> None:
+    def test_unverified_votes_are_not_counted(self) -> None:
         seat = Seat("b")
         block = seat.block("a", b"x")
         seat.propose_by("a", block)
@@ -181,7 +181,7 @@ class TestOverheard:
 
 
 class TestChange:
-    def test_a_newcomer_takes_part_from_the_very_height_on(self) -> None:
+    def test_new_validator_votes_from_its_first_height(self) -> None:
         seat = Seat("e")
         assert is_silent(seat.effects)
         adopt_change(seat, validators_of(5))
@@ -191,7 +191,7 @@ class TestChange:
         seat.sleep(0.1)
         assert [each.height for each in sent(seat.effects, Status)] == [2]
 
-    def test_who_is_out_is_silent_and_uncounted_from_that_height_on(self) -> None:
+    def test_removed_validator_is_silent_and_not_counted(self) -> None:
         out, rest = Seat("b"), Seat("a")
         for seat in (out, rest):
             adopt_change(seat, seats({name: name for name in "acd"}))
@@ -204,25 +204,27 @@ class TestChange:
         rest.perform(rest.replica.set_work(True, rest.now))
         rest.perform(rest.replica.propose(block, rest.now))
         rest.hear("b", Prepare(2, 0, block.header.hash))
-        assert sent(rest.effects, Commit) == [], "a quorum of three is two, and b is none of them"
+        assert sent(rest.effects, Commit) == [], (
+            "the quorum is two of three, and b is not one of the three"
+        )
         rest.hear("c", Prepare(2, 0, block.header.hash))
         rest.hear("b", Commit(2, 0, block.header.hash))
         assert finalized(rest.effects) == []
         rest.hear("c", Commit(2, 0, block.header.hash))
         assert finalized(rest.effects) == [block.header.hash]
 
-    def test_what_who_is_out_said_early_counts_for_nothing(self) -> None:
+    def test_drops_buffered_votes_of_a_removed_validator(self) -> None:
         seat = Seat("a")
         seat.hear("b", ViewChange(2, 1, None))
         adopt_change(seat, seats({name: name for name in "acd"}))
         seat.hear("c", ViewChange(2, 1, None))
-        assert seat.replica.view == 1, "f is none: one is enough to follow, as it must"
+        assert seat.replica.view == 1, "with f = 0, one validator is enough to trigger a jump"
         again = Seat("a")
         again.hear("b", ViewChange(2, 1, None))
         adopt_change(again, seats({name: name for name in "acd"}))
         assert again.replica.view == 0
 
-    def test_a_primary_that_left_hands_over_to_the_next_in_order(self) -> None:
+    def test_removed_primary_is_replaced_by_its_successor(self) -> None:
         for name, is_primary in (("c", True), ("d", False), ("a", False)):
             seat = Seat(name)
             adopt_change(seat, seats({name: name for name in "acd"}), proposer="b", view=1)
@@ -230,7 +232,7 @@ class TestChange:
             assert (seat.replica.primary, seat.replica.view) == ("c", 0)
             assert (seat.replica.proposal_due is not None) == is_primary
 
-    def test_rule_13_deposes_the_old_proposer_only_where_it_still_leads(self) -> None:
+    def test_rule_13_replaces_the_old_proposer_only_if_it_would_still_lead(self) -> None:
         for after, view in ((FOUR, 1), ({name: name for name in "bcd"}, 0)):
             seat = Seat("c")
             adopt_change(seat, seats(after), proposer="a", view=1)
@@ -238,7 +240,7 @@ class TestChange:
 
 
 class TestRotation:
-    def test_each_height_hears_the_key_that_it_knows(self) -> None:
+    def test_signs_with_the_key_of_each_height(self) -> None:
         seat = Seat("b", signer=holding("b", "b", "B"))
         block = seat.block("a", b"x")
         seat.propose_by("a", block)
@@ -254,7 +256,7 @@ class TestRotation:
         }
         assert keys_used(seat.effects, "b", "B") == {"B"}
 
-    def test_after_a_restart_the_record_of_a_height_is_repeated_with_the_key_of_that_height(
+    def test_restart_repeats_votes_with_the_key_of_their_height(
         self,
     ) -> None:
         before = Seat("b", signer=holding("b", "b", "B"))
@@ -266,7 +268,7 @@ class TestRotation:
         assert votes
         assert votes <= said
 
-    def test_after_a_restart_without_that_key_it_keeps_silent_until_the_next_one_counts(
+    def test_restart_without_the_old_key_is_silent_until_the_new_key_is_active(
         self,
     ) -> None:
         before = Seat("b", signer=holding("b", "b"))
@@ -280,7 +282,7 @@ class TestRotation:
         adopt_change(again, seats({**FOUR, "b": "B"}))
         assert len(sent(again.propose_by("a", again.block("a", b"z")), Prepare)) == 1
 
-    def test_below_its_record_a_readmitted_member_keeps_silent_whatever_its_seat(self) -> None:
+    def test_stays_silent_below_its_vote_record_across_a_key_change(self) -> None:
         before = Seat("b")
         adopt(before, before.block("a", b"x"))
         before.propose_by("a", before.block("a", b"y"))
@@ -289,13 +291,13 @@ class TestRotation:
         wiped.sleep(30)
         assert sent(wiped.effects, Prepare) == sent(wiped.effects, ViewChange) == []
         adopt_change(wiped, seats({**FOUR, "b": "B"}))
-        assert wiped.replica.phase == "accepted", "from its record it goes on"
+        assert wiped.replica.phase == "accepted", "it must resume from its record"
 
 
 class TestAbstention:
-    def test_what_earlier_validators_proved_ends_no_abstention_among_later_ones(self) -> None:
-        """Three of four are at height 1 and were replaced since; the fourth may have voted on with
-        those who came, who are far ahead."""
+    def test_proofs_from_a_previous_validator_set_do_not_end_an_abstention(self) -> None:
+        """Three of four validators reported height 1 and were then replaced. The fourth may have
+        kept voting with the new ones, which are far ahead."""
         seat = Seat("d", abstaining=True)
         seat.hear_all("abc", status(1))
         assert seat.replica.explain().abstains_until == HEIGHTS_BEYOND
@@ -305,7 +307,7 @@ class TestAbstention:
             adopt(seat, seat.block("e", b"x"))
         assert seat.replica.phase == "abstaining"
 
-    def test_an_observer_that_lost_its_record_abstains_until_validators_have_spoken(self) -> None:
+    def test_observer_without_a_record_abstains_until_validators_prove_their_tips(self) -> None:
         seat = Seat("e", abstaining=True)
         assert seat.replica.phase == "abstaining"
         seat.hear_all("abc", status(1))
@@ -321,16 +323,16 @@ class TestInStep:
             proof = committed(seat, seat.block("a", b"x")) if height > 1 else None
             seat.hear(member, status(height, tip=proof))
 
-    def test_validators_that_are_connected_and_no_further_are_in_step(self) -> None:
+    def test_counts_connected_validators_that_are_not_ahead(self) -> None:
         for me, own in (("b", 1), ("e", 0)):
             seat = Seat(me)
             assert seat.replica.validators_in_sync == own
             seat.perform(seat.replica.connected("a", seat.now))
-            assert seat.replica.validators_in_sync == own, "a link without a Status tells nothing"
+            assert seat.replica.validators_in_sync == own, "a peer counts only after its Status"
             self.heard(seat, "ac")
             assert seat.replica.validators_in_sync == own + 2
             self.heard(seat, "d", height=2)
-            assert seat.replica.validators_in_sync == own + 2, "d is further"
+            assert seat.replica.validators_in_sync == own + 2, "d is ahead"
             seat.perform(seat.replica.disconnected("a", seat.now))
             assert seat.replica.validators_in_sync == own + 1
 
@@ -339,7 +341,9 @@ class TestInStep:
     ("n", "change", "after"),
     [(1, b"+b", 2), (4, b"+e", 5), (4, b"-d", 3), (4, b"-a", 3), (2, b"-b", 1), (2, b"-a", 1)],
 )
-def test_a_consortium_goes_on_when_a_seat_comes_or_goes(n: int, change: bytes, after: int) -> None:
+def test_consensus_continues_after_a_validator_is_added_or_removed(
+    n: int, change: bytes, after: int
+) -> None:
     cluster = Cluster(n, observers=1)
     cluster.submit(change)
     cluster.run_until_committed(change, within=5)
@@ -351,7 +355,7 @@ def test_a_consortium_goes_on_when_a_seat_comes_or_goes(n: int, change: bytes, a
     assert len(certificate.seals) >= cluster.validators(name).quorum
 
 
-def test_from_one_to_two_both_have_to_vote() -> None:
+def test_growing_from_one_validator_to_two_requires_both_votes() -> None:
     cluster = Cluster(1, observers=1)
     cluster.submit(b"+b")
     cluster.run_until_committed(b"+b", within=5)
@@ -363,9 +367,9 @@ def test_from_one_to_two_both_have_to_vote() -> None:
     cluster.run_until_committed(b"x", within=40)
 
 
-def test_the_last_one_left_learns_from_observers_what_made_it_so() -> None:
-    """It lags by the block that took the others' seats and turned to its next key: nobody who is
-    further votes any more, and nobody knows the key that it speaks with."""
+def test_last_remaining_validator_catches_up_from_observers() -> None:
+    """It lacks the block that removed the others and rotated its key, so no node that is ahead
+    still votes, and none recognizes the key that it signs with."""
     cluster = Cluster(2)
     cluster.filter = lambda source, target, packet: (
         target != "b" or not isinstance(packet.signed.message, Commit)
@@ -380,7 +384,7 @@ def test_the_last_one_left_learns_from_observers_what_made_it_so() -> None:
     cluster.run_until_committed(b"x", within=20)
 
 
-def test_a_removed_primary_and_a_rotated_key_cost_no_view() -> None:
+def test_removing_the_primary_or_rotating_a_key_needs_no_view_change() -> None:
     cluster = Cluster(4)
     for change in (b"~b", b"-a", b"~c"):
         cluster.submit(change)
@@ -391,8 +395,8 @@ def test_a_removed_primary_and_a_rotated_key_cost_no_view() -> None:
 
 
 def stormed(seed: int, victim: str = "") -> Cluster:
-    """A dozen random events and as many changes of who votes. Where a `victim` is named, it alone
-    loses its chain, and its vote record with it."""
+    """Returns a cluster after twelve random faults and validator changes. If there is a `victim`,
+    only it loses its chain, and it loses its vote record too."""
     rng = Random(f"membership {seed}")
     n = rng.randint(1, 5)
     cluster = Cluster(n, seed=seed, observers=len(NAMES) - n)
@@ -433,7 +437,7 @@ def lose_everything(cluster: Cluster, victim: str) -> None:
 
 
 def recover(cluster: Cluster, seed: int) -> None:
-    """Heals, leaves up to f of those who vote now dead, and waits for every commit."""
+    """Heals the cluster, crashes up to f current validators and waits for all commits."""
     rng = Random(seed)
     cluster.faults = Faults()
     cluster.heal()
@@ -450,7 +454,7 @@ def recover(cluster: Cluster, seed: int) -> None:
 
 
 @pytest.mark.parametrize("batch", range(2))
-def test_validators_that_change_through_crashes_partitions_loss_and_wiped_chains(
+def test_validator_changes_survive_crashes_partitions_loss_and_wiped_chains(
     batch: int,
 ) -> None:
     sizes: set[int] = set()
@@ -465,11 +469,11 @@ def test_validators_that_change_through_crashes_partitions_loss_and_wiped_chains
             if block.header.next_validators_hash != block.header.validators_hash
         }
     assert len(sizes) >= 3
-    assert views >= {0, 1}, "a set that changed in a later view"
+    assert views >= {0, 1}, "some set must change in a later view"
 
 
-def test_who_lost_its_votes_contradicts_itself_never_whoever_votes_meanwhile() -> None:
-    """The cluster remembers what everybody said, and compares."""
+def test_node_that_lost_its_votes_never_equivocates_across_validator_changes() -> None:
+    """The cluster records every signed message and fails on a contradiction."""
     ended = 0
     for seed in range(2 * SEEDS_A_BATCH):
         victim = Random(seed).choice(NAMES)

@@ -1,5 +1,4 @@
-"""Members at other heights, and what is sent again (rules 10 and 11 of docs/consensus.md), one
-replica at a time."""
+"""Peers at other heights, and retransmission (rules 10 and 11 of docs/consensus.md)."""
 
 from chain.certificate import Certificate, Commit
 from consensus.effects import (
@@ -27,7 +26,7 @@ from tests.consensus.forms import (
 )
 from tests.consensus.seat import Seat, adopt, adopt_change, committed, finalized, of, sent, status
 
-# a leads height 1 in view 0, b in view 1, and so on; of four, a quorum is three.
+# The primary of height 1 is a in view 0, b in view 1, and so on. The quorum is three of four.
 
 
 class TestRule10DifferentHeights:
@@ -37,7 +36,7 @@ class TestRule10DifferentHeights:
         seat.sleep(1)
         return seat
 
-    def test_a_vote_that_the_quorum_did_not_need_is_late_and_no_cry_for_help(self) -> None:
+    def test_vote_that_arrives_just_after_the_decision_gets_no_response(self) -> None:
         seat = Seat("b")
         seat.perform(seat.replica.connected("c", seat.now))
         adopt(seat, seat.block("a", b"x"))
@@ -45,7 +44,7 @@ class TestRule10DifferentHeights:
         seat.sleep(1)
         assert of(seat.hear("c", Commit(1, 0, bytes(32))), SendDecided) == [SendDecided("c", 1)]
 
-    def test_an_old_message_is_answered_once_a_second_for_each_height_and_peer(self) -> None:
+    def test_responds_to_an_old_message_once_a_second_per_height_and_peer(self) -> None:
         seat = self.seat_at_2()
         for member in "cd":
             seat.perform(seat.replica.connected(member, seat.now))
@@ -59,16 +58,16 @@ class TestRule10DifferentHeights:
         seat.sleep(0.6)
         assert of(seat.hear("c", old), SendDecided) == [SendDecided("c", 1)]
 
-    def test_only_to_a_directly_connected_author(self) -> None:
+    def test_responds_only_to_a_directly_connected_author(self) -> None:
         seat = self.seat_at_2()
         assert of(seat.hear("c", Prepare(1, 0, bytes(32))), SendDecided) == []
 
-    def test_a_lower_status_is_answered_with_what_it_lacks(self) -> None:
+    def test_lagging_status_gets_the_decided_block(self) -> None:
         seat = self.seat_at_2()
         seat.perform(seat.replica.connected("c", seat.now))
         assert of(seat.hear("c", status(1)), SendDecided) == [SendDecided("c", 1)]
 
-    def test_votes_for_the_next_height_wait_and_their_block_is_fetched(self) -> None:
+    def test_buffers_votes_for_the_next_height_and_fetches_their_block(self) -> None:
         seat = Seat("b")
         first = seat.block("a", b"x")
         second = block_on(Tip(first.header, committed(seat, first), validators_of(4)), "a", b"y")
@@ -82,7 +81,7 @@ class TestRule10DifferentHeights:
         fetched = seat.perform(seat.replica.fetched(second, seat.now))
         assert len(sent(fetched, Prepare)) == len(sent(fetched, Commit)) == 1
 
-    def test_the_block_that_extends_the_one_accepted_may_come_early_and_no_other(self) -> None:
+    def test_buffers_only_the_block_that_extends_the_accepted_one(self) -> None:
         seat = Seat("b")
         first = seat.block("a", b"x")
         second = block_on(Tip(first.header, committed(seat, first), validators_of(4)), "a", b"y")
@@ -101,7 +100,7 @@ class TestRule10DifferentHeights:
 
 
 class TestRule11Retransmit:
-    def test_own_votes_go_out_again_the_same_bytes_without_blocks(self) -> None:
+    def test_retransmits_identical_votes_without_blocks(self) -> None:
         seat = Seat("b")
         seat.perform(seat.replica.set_work(True, seat.now))
         seat.ask_by("acd", 1)
@@ -116,13 +115,13 @@ class TestRule11Retransmit:
         assert all(one.block is None for one in again)
         assert all(one.signed in [packet.signed for packet in first] for one in again)
 
-    def test_on_a_new_link_everything_of_the_current_view_goes_out(self) -> None:
+    def test_sends_the_current_views_messages_on_a_new_connection(self) -> None:
         seat = Seat("b")
         seat.propose_by("a", seat.block("a", b"x"))
         effects = of(seat.perform(seat.replica.connected("c", seat.now)), Send)
         assert [type(one.packet.signed.message) for one in effects] == [Status, Prepare]
 
-    def test_the_block_goes_out_again_only_where_a_status_lacks_it_with_back_off(self) -> None:
+    def test_resends_the_block_with_backoff_only_to_peers_that_lack_it(self) -> None:
         seat = Seat("a")
         for member in "bcd":
             seat.perform(seat.replica.connected(member, seat.now))
@@ -143,13 +142,13 @@ class TestRule11Retransmit:
             ("b", True)
         ]
 
-    def test_a_quorum_alone_repeats_nothing(self) -> None:
+    def test_single_validator_does_not_retransmit(self) -> None:
         seat = Seat("a", n=1)
         assert {type(one) for one in sent(seat.sleep(60), object)} == {Status}
 
 
 class TestRule20SilentPrimary:
-    def test_what_others_repeat_of_a_dead_primary_is_no_sign_of_life(self) -> None:
+    def test_replayed_messages_of_a_dead_primary_are_not_a_sign_of_life(self) -> None:
         seat = Seat("b")
         old = (Prepare(1, 0, bytes(32)), status(1, sequence=7), status(1, sequence=8))
         for message in old:
@@ -160,7 +159,7 @@ class TestRule20SilentPrimary:
             asked += sent(seat.sleep(1), ViewChange)
         assert set(asked) == {ViewChange(1, 1, None)}
 
-    def test_a_new_status_that_others_pass_on_is_one(self) -> None:
+    def test_relayed_newer_status_is_a_sign_of_life(self) -> None:
         seat = Seat("b")
         for tick in range(10):
             seat.take(signed("a", status(1, sequence=tick)), direct=False)
@@ -168,7 +167,7 @@ class TestRule20SilentPrimary:
 
 
 class TestBehind:
-    def test_a_proof_for_this_height_stops_voting_and_asks_to_be_synchronised(self) -> None:
+    def test_certificate_for_this_height_stops_voting_and_starts_catch_up(self) -> None:
         seat = Seat("b")
         block = seat.block("a", b"x")
         effects = seat.hear("c", status(2, tip=committed(seat, block)))
@@ -177,8 +176,9 @@ class TestBehind:
         assert sent(seat.propose_by("a", seat.block("a", b"y")), Prepare) == []
         assert len(of(seat.sleep(4), CatchUp)) == 2
 
-    def test_a_decided_block_that_does_not_come_is_asked_for_by_its_hash(self) -> None:
-        """Its source may keep it back; those who hold it may not have decided it."""
+    def test_fetches_a_withheld_decided_block_by_hash(self) -> None:
+        """The certificate's source may withhold it, and peers that have it may not have decided
+        it."""
         seat = Seat("b")
         block = seat.block("a", b"x")
         effects = seat.hear("c", status(2, tip=committed(seat, block)))
@@ -188,14 +188,14 @@ class TestBehind:
         fetched = seat.perform(seat.replica.fetched(block, seat.now))
         assert finalized(fetched) == [block.header.hash]
 
-    def test_with_the_block_at_hand_the_proof_decides(self) -> None:
+    def test_certificate_decides_immediately_if_the_block_is_present(self) -> None:
         seat = Seat("b")
         block = seat.block("a", b"x")
         seat.propose_by("a", block)
         effects = seat.hear("c", status(2, tip=committed(seat, block)))
         assert finalized(effects) == [block.header.hash]
 
-    def test_r32_certificates_of_far_heights_are_hints_and_voting_goes_on(self) -> None:
+    def test_r32_certificates_of_later_heights_do_not_stop_voting(self) -> None:
         seat = Seat("b")
         far = Certificate(900, 0, bytes(32), ())
         for sequence in range(1, 50):
@@ -203,13 +203,13 @@ class TestBehind:
         assert seat.replica.phase == "new"
         assert len(sent(seat.propose_by("a", seat.block("a", b"x")), Prepare)) == 1
 
-    def test_r23_a_status_whose_height_its_certificate_does_not_show_is_ignored(self) -> None:
+    def test_r23_ignores_a_status_whose_certificate_does_not_match_its_height(self) -> None:
         seat = Seat("b")
         block = seat.block("a", b"x")
         assert seat.hear("c", status(3, tip=committed(seat, block))) == []
         assert seat.hear("c", status(900)) == []
 
-    def test_r22_what_was_learnt_elsewhere_meanwhile_is_decided_once(self) -> None:
+    def test_r22_adopting_the_same_tip_twice_has_no_effect(self) -> None:
         seat = Seat("b")
         block = seat.block("a", b"x")
         adopt(seat, block)
@@ -219,7 +219,7 @@ class TestBehind:
 
 
 class TestFutureVotes:
-    def test_r13_memory_is_bounded_in_heights_and_in_slots(self) -> None:
+    def test_r13_buffer_is_bounded_in_heights_and_slots(self) -> None:
         seat = Seat("b")
         for height in range(2, 500):
             for view in range(5):
@@ -227,8 +227,8 @@ class TestFutureVotes:
                 seat.hear_all("acd", Commit(height, view, bytes(32)))
         assert len(seat.replica._future) == 10 * 3 * 2
 
-    def test_of_a_seat_or_key_that_is_no_more_they_are_dropped(self) -> None:
-        """They were verified by the validators before."""
+    def test_drops_votes_of_removed_validators_and_rotated_keys(self) -> None:
+        """The votes were verified against the previous validator set."""
         same = {"a": "a", "b": "b", "c": "c", "d": "d"}
         for after, view in (
             ({**same, "e": "e"}, 1),
@@ -239,9 +239,9 @@ class TestFutureVotes:
             seat = Seat("b")
             seat.hear_all("acd", ViewChange(2, 1, None))
             adopt_change(seat, seats(after))
-            assert seat.replica.view == view, "two are enough to join, one is not"
+            assert seat.replica.view == view, "two votes trigger a jump, but one does not"
 
-    def test_where_they_carry_others_signatures_they_are_dropped_at_any_change(self) -> None:
+    def test_drops_votes_with_nested_signatures_at_any_validator_change(self) -> None:
         seat = Seat("b")
         asked = [nested(member, ViewChange(2, 1, None)) for member in "acde"]
         seat.take(new_view("c", 2, 2, seat.block("c", b"x"), *asked))

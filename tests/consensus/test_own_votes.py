@@ -1,5 +1,5 @@
-"""Rule 28 of docs/consensus.md: a replica recognises votes under its key that it has not cast, and
-never takes its own ones for such."""
+"""A replica detects votes under its key that it did not cast, and never mistakes its own votes for
+them (rule 28 of docs/consensus.md)."""
 
 from copy import deepcopy
 from random import Random
@@ -64,14 +64,14 @@ VOTED = VoteRecord(
         (VOTED, ViewChange(1, 3, None), True),
     ],
 )
-def test_the_record_rules_out_what_it_would_hold(
+def test_record_rules_out_exactly_the_votes_it_would_contain(
     record: VoteRecord, vote: Message, unknown: bool
 ) -> None:
     assert rules_out(record, vote) is unknown
 
 
 class TestUnknownVotes:
-    """What a replica without any vote at this height is shown of its own."""
+    """A replica that has not voted at this height receives a vote signed with its key."""
 
     def silenced(self, seat: Seat) -> None:
         assert len(of(seat.effects, Distrust)) == 1
@@ -81,29 +81,29 @@ class TestUnknownVotes:
         seat.sleep(60)
         assert sent(seat.effects, Prepare) == sent(seat.effects, ViewChange) == []
 
-    def test_alone(self) -> None:
+    def test_detects_a_relayed_vote(self) -> None:
         seat = Seat("b")
         seat.take(signed("b", Prepare(1, 0, X)), direct=False)
         self.silenced(seat)
 
-    def test_among_the_prepares_of_another(self) -> None:
+    def test_detects_a_vote_inside_a_prepared_certificate(self) -> None:
         seat = Seat("b")
         prepares = tuple(SignedPrepare(member, b"s" * 64) for member in "abc")
         seat.hear("c", ViewChange(1, 1, PreparedCertificate(0, X, prepares)))
         self.silenced(seat)
 
-    def test_in_a_new_view(self) -> None:
+    def test_detects_a_vote_inside_a_new_view(self) -> None:
         seat = Seat("d")
         changes = [nested(member, ViewChange(1, 1, None)) for member in "acd"]
         seat.take(new_view("b", 1, 1, seat.block("b", b"x"), *changes))
         self.silenced(seat)
 
-    def test_among_the_seals_that_decide_the_height(self) -> None:
+    def test_detects_a_vote_inside_a_commit_certificate(self) -> None:
         seat = Seat("b")
         block = seat.block("a", b"x")
         tip_before = seat.replica.tip
         adopt(seat, block)
-        assert of(seat.effects, Distrust) == [], "others have decided"
+        assert of(seat.effects, Distrust) == [], "the certificate has only other validators' seals"
         other = Seat("b", tip=tip_before)
         seals = committed(other, block, members="abc")
         other.perform(
@@ -111,14 +111,14 @@ class TestUnknownVotes:
         )
         self.silenced(other)
 
-    def test_of_another_height_it_is_nothing(self) -> None:
+    def test_ignores_votes_for_other_heights(self) -> None:
         seat = Seat("b")
         adopt(seat, seat.block("a", b"x"))
         for height in (1, 3):
             seat.take(signed("b", Prepare(height, 0, X)), direct=False)
         assert seat.replica.phase == "new"
 
-    def test_before_an_operator_accepted_a_loss_it_is_excused(self) -> None:
+    def test_ignores_votes_from_before_an_accepted_loss(self) -> None:
         seat = Seat("b")
         seat.replica.unrecorded_ms = seat.replica.tip.header.timestamp_ms
         seat.take(signed("b", Prepare(1, 0, X)), direct=False)
@@ -128,7 +128,7 @@ class TestUnknownVotes:
         self.silenced(seat)
 
 
-def test_who_denies_its_votes_is_shown_them() -> None:
+def test_sends_a_peer_the_votes_that_its_status_denies() -> None:
     seat = Seat("b")
     vote = signed("c", Prepare(1, 0, X))
     seat.take(vote)
@@ -139,7 +139,7 @@ def test_who_denies_its_votes_is_shown_them() -> None:
 
 
 class Echoing(Cluster):
-    """Whatever arrives goes back to its author as well, at once or half a minute later."""
+    """A cluster that also echoes some messages back to their author, up to 32 seconds later."""
 
     def _deliver(self, source: str, target: str, packet: Packet) -> None:
         author = packet.signed.sender
@@ -151,8 +151,8 @@ class Echoing(Cluster):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(40))
-def test_no_history_of_an_honest_member_is_taken_for_anothers(seed: int) -> None:
-    """The cluster fails where one distrusts its record."""
+def test_honest_replica_never_distrusts_its_own_replayed_votes(seed: int) -> None:
+    """The cluster raises an assertion error if a replica distrusts its record."""
     rng = Random(seed)
     cluster = Echoing(4, seed=seed)
     cluster.faults = Faults(loss=0.1, duplicate=0.2, crash=0.005, delay_s=0.5)
@@ -169,7 +169,7 @@ def test_no_history_of_an_honest_member_is_taken_for_anothers(seed: int) -> None
 
 
 @pytest.mark.parametrize("votes", [b"before it ever voted", b"after some blocks"])
-def test_a_restored_copy_is_silent_until_that_is_safe(votes: bytes) -> None:
+def test_node_restored_from_a_backup_abstains_until_voting_is_safe(votes: bytes) -> None:
     cluster = Cluster(4)
     if votes.startswith(b"after"):
         cluster.submit(b"1")
@@ -177,7 +177,7 @@ def test_a_restored_copy_is_silent_until_that_is_safe(votes: bytes) -> None:
     copy = deepcopy(
         {k: v for k, v in vars(cluster.nodes["d"]).items() if k not in {"replica", "relay"}}
     )
-    cluster.isolate("a")  # so that the vote of d is in every certificate
+    cluster.isolate("a")  # so that every certificate needs the vote of d
     for number in range(5):
         cluster.submit(b"more %d" % number)
         cluster.run(3)

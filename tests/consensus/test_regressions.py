@@ -1,7 +1,7 @@
-"""Failures that other systems are known for, as stories (n = 4 unless said).
+"""Regression tests for failures known from other BFT systems, with n = 4 unless stated.
 
-The numbers are those of the catalogue of regression scripts. The cluster checks every promise at
-every step; a story says what else has to be true.
+The R numbers match `tests/simulator/regressions`. The cluster checks all invariants at every step;
+each test asserts what else must be true.
 """
 
 from collections.abc import Callable
@@ -30,7 +30,7 @@ Rule = Callable[[str, str, Packet], bool]
 
 
 def begun(n: int = 4, **options: object) -> Cluster:
-    """A cluster that has decided something."""
+    """Returns a cluster that has committed one block."""
     cluster = Cluster(n, **options)  # type: ignore[arg-type]
     cluster.submit(b"first")
     cluster.run_until_committed(b"first", within=5)
@@ -38,7 +38,7 @@ def begun(n: int = 4, **options: object) -> Cluster:
 
 
 def only_to(kind: type, view: int, targets: str) -> Rule:
-    """Messages of `kind` in `view` reach `targets` only."""
+    """Returns a filter that delivers messages of `kind` in `view` only to `targets`."""
 
     def passes(source: str, target: str, packet: Packet) -> bool:
         message = packet.signed.message
@@ -56,7 +56,7 @@ def anything(source: str, target: str, packet: Packet) -> bool:
 
 
 def split_of_six() -> Cluster:
-    """The Byzantine a shows one block to b and c and another to d, e and f, and votes for both."""
+    """Runs six validators while a shows one block to b and c and another to d, e and f."""
     cluster = Cluster(6, twins=("a",), seed=1)
     first_half = {"a", "b", "c"}
     cluster.faces = lambda source, target: (source in first_half) == (target in first_half)
@@ -68,7 +68,7 @@ def split_of_six() -> Cluster:
     return cluster
 
 
-def test_r1_no_double_decision_where_two_f_plus_1_are_half(
+def test_r1_no_fork_at_n_6_where_two_f_plus_1_is_only_half(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     cluster = split_of_six()
@@ -79,7 +79,7 @@ def test_r1_no_double_decision_where_two_f_plus_1_are_half(
         split_of_six()
 
 
-def test_r2_two_prepared_one_block_and_one_is_mute() -> None:
+def test_r2_recovers_when_prepared_validators_are_split_and_one_crashes() -> None:
     cluster = begun(5)
     cluster.filter = both(
         only_to(Prepare, 0, "bc"),
@@ -93,8 +93,8 @@ def test_r2_two_prepared_one_block_and_one_is_mute() -> None:
     cluster.run_until_committed(b"x", within=20)
 
 
-def test_r3_three_prepared_three_different_blocks_at_n_6() -> None:
-    """Each view hides the view changes of whoever prepared, so that it begins afresh."""
+def test_r3_recovers_when_three_validators_prepared_different_blocks_at_n_6() -> None:
+    """Each view hides the ViewChanges of prepared validators, so it proposes a fresh block."""
     cluster = begun(6)
 
     def hidden(source: str, target: str, packet: Packet) -> bool:
@@ -122,7 +122,7 @@ def test_r3_three_prepared_three_different_blocks_at_n_6() -> None:
     cluster.run_until_committed(b"x", within=30)
 
 
-def test_r4_three_prepared_one_of_them_crashes_the_fourth_is_alive() -> None:
+def test_r4_prepared_block_is_decided_after_one_of_its_voters_crashes() -> None:
     cluster = begun()
     cluster.filter = both(only_to(Prepare, 0, "abc"), only_to(Commit, 0, ""))
     cluster.submit(b"x")
@@ -135,7 +135,7 @@ def test_r4_three_prepared_one_of_them_crashes_the_fourth_is_alive() -> None:
     assert cluster.decided("d", 2)[0].header.hash == locked.block_hash
 
 
-def test_r5_view_changes_sent_once_into_a_cut_network_are_sent_again() -> None:
+def test_r5_view_changes_lost_in_a_partition_are_retransmitted() -> None:
     cluster = begun()
     cluster.partition(*[(name,) for name in cluster.names])
     cluster.submit(b"x")
@@ -145,7 +145,7 @@ def test_r5_view_changes_sent_once_into_a_cut_network_are_sent_again() -> None:
     assert cluster.run_until_committed(b"x", within=2) < 2
 
 
-def test_r8_prepared_in_view_1_commits_lost_proposed_again_in_view_2() -> None:
+def test_r8_block_prepared_in_view_1_is_reproposed_in_view_2() -> None:
     cluster = begun()
     cluster.filter = both(only_to(PrePrepare, 0, ""), only_to(Commit, 1, ""))
     cluster.submit(b"x")
@@ -155,7 +155,7 @@ def test_r8_prepared_in_view_1_commits_lost_proposed_again_in_view_2() -> None:
     assert block.header.proposer == "b"
 
 
-def test_r10_two_of_four_lost_their_chains_and_kept_their_vote_records() -> None:
+def test_r10_recovers_when_two_of_four_lose_their_chains_but_not_their_votes() -> None:
     cluster = begun()
     for number in range(5):
         cluster.submit(b"%d" % number)
@@ -169,7 +169,7 @@ def test_r10_two_of_four_lost_their_chains_and_kept_their_vote_records() -> None
     cluster.run_until_committed(b"x", within=20)
 
 
-def test_r10_a_sole_validator_restarts_and_goes_on() -> None:
+def test_r10_single_validator_continues_after_a_restart() -> None:
     cluster = begun(1)
     cluster.restart("a")
     cluster.submit(b"x")
@@ -177,7 +177,7 @@ def test_r10_a_sole_validator_restarts_and_goes_on() -> None:
 
 
 @pytest.mark.parametrize("effects", range(4))
-def test_r10_a_sole_validator_dies_between_any_two_effects(effects: int) -> None:
+def test_r10_single_validator_survives_a_crash_between_any_two_effects(effects: int) -> None:
     cluster = begun(1)
     cluster.effects_left["a"] = effects
     cluster.submit(b"x")
@@ -185,7 +185,7 @@ def test_r10_a_sole_validator_dies_between_any_two_effects(effects: int) -> None
     cluster.run_until_committed(b"x", within=3)
 
 
-def test_r11_nodes_that_come_back_in_different_views_meet() -> None:
+def test_r11_nodes_that_restart_in_different_views_converge() -> None:
     cluster = Cluster(4, silent=("a", "b", "c", "d"))
     for name, view in (("a", 6), ("b", 9), ("c", 10), ("d", 10)):
         asked = ViewChange(1, view, None)
@@ -198,7 +198,7 @@ def test_r11_nodes_that_come_back_in_different_views_meet() -> None:
 
 
 @pytest.mark.parametrize("effects", range(1, 40))
-def test_r15_a_crash_between_any_two_effects_never_makes_a_node_contradict_itself(
+def test_r15_crash_between_any_two_effects_never_causes_equivocation(
     effects: int,
 ) -> None:
     cluster = Cluster(4, seed=effects)
@@ -211,10 +211,10 @@ def test_r15_a_crash_between_any_two_effects_never_makes_a_node_contradict_itsel
     cluster.run_until_committed(b"x", b"y", within=20)
 
 
-def test_r15_a_node_that_forgets_what_it_voted_is_caught(
+def test_r15_checker_catches_a_node_that_forgets_its_votes(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """The checker sees: without the record, a restart lets a node contradict itself."""
+    """Without its vote record, a restarted node contradicts itself, and the cluster notices."""
     cluster = begun()
     cluster.filter = only_to(PrePrepare, 0, "")
     cluster.submit(b"x")
@@ -226,7 +226,7 @@ def test_r15_a_node_that_forgets_what_it_voted_is_caught(
         cluster.start("a")
 
 
-def test_r16_a_quorum_that_timed_out_restarts_in_the_view_persisted() -> None:
+def test_r16_quorum_that_timed_out_restarts_in_the_persisted_view() -> None:
     cluster = begun()
     cluster.filter = lambda source, target, packet: (
         not isinstance(packet.signed.message, PrePrepare | NewView)
@@ -243,7 +243,7 @@ def test_r16_a_quorum_that_timed_out_restarts_in_the_view_persisted() -> None:
     cluster.run_until_committed(b"x", within=20)
 
 
-def test_r17_a_wiped_vote_record_abstains_until_provably_past_it() -> None:
+def test_r17_node_with_a_wiped_vote_record_abstains_until_safe() -> None:
     cluster = begun()
     cluster.crash("d")
     cluster.nodes["d"].record = None
@@ -259,7 +259,7 @@ def test_r17_a_wiped_vote_record_abstains_until_provably_past_it() -> None:
     cluster.run_until_committed(b"x", within=10)
 
 
-def test_r18_twins_are_safe_at_f_and_caught_above_it() -> None:
+def test_r18_twins_are_safe_up_to_f_and_fork_above_it() -> None:
     for seed in range(10):
         cluster = Cluster(4, seed=seed, twins=("a",))
         for number in range(6):
@@ -278,7 +278,7 @@ def run_two_twins(seeds: range) -> None:
             cluster.run(2)
 
 
-def test_r19_what_one_node_alone_saw_decided_is_decided() -> None:
+def test_r19_block_decided_by_only_one_node_is_preserved() -> None:
     cluster = begun()
     cluster.filter = only_to(Commit, 0, "d")
     cluster.submit(b"x")
@@ -290,7 +290,7 @@ def test_r19_what_one_node_alone_saw_decided_is_decided() -> None:
 
 
 @pytest.mark.parametrize("deaf", ["a", "d"])
-def test_r21_one_that_sends_but_cannot_receive_stops_nobody(deaf: str) -> None:
+def test_r21_node_that_sends_but_cannot_receive_does_not_block_progress(deaf: str) -> None:
     cluster = begun()
     for other in cluster.names:
         if other != deaf:
@@ -306,8 +306,8 @@ def test_r21_one_that_sends_but_cannot_receive_stops_nobody(deaf: str) -> None:
         )
 
 
-def test_r28_a_new_view_that_reached_one_backup_which_voted_and_restarted() -> None:
-    """b, the primary of view 1, is Byzantine, and mute after that one message."""
+def test_r28_recovers_when_a_new_view_reached_only_one_backup_that_restarted() -> None:
+    """The primary of view 1, b, is Byzantine and falls silent after that one message."""
     cluster = Cluster(4, silent=("b",))
     cluster.filter = only_to(PrePrepare, 0, "")
     cluster.submit(b"x")
@@ -322,7 +322,7 @@ def test_r28_a_new_view_that_reached_one_backup_which_voted_and_restarted() -> N
     cluster.run_until_committed(b"x", within=10)
 
 
-def test_r29_one_broken_link_and_half_of_the_relayed_copies_lost() -> None:
+def test_r29_progresses_with_a_broken_link_and_lossy_relaying() -> None:
     cluster = begun(3)
     cluster.cut_link("a", "b")
     cluster.run(5)
@@ -334,7 +334,7 @@ def test_r29_one_broken_link_and_half_of_the_relayed_copies_lost() -> None:
         cluster.run_until_committed(b"%d" % number, within=30)
 
 
-def test_r29_a_chain_of_links_is_enough() -> None:
+def test_r29_progresses_when_nodes_are_connected_only_in_a_line() -> None:
     cluster = begun()
     for one, other in (("a", "c"), ("a", "d"), ("b", "d")):
         cluster.cut_link(one, other)
@@ -343,7 +343,7 @@ def test_r29_a_chain_of_links_is_enough() -> None:
     cluster.run_until_committed(b"x", within=20)
 
 
-def test_r30_a_primary_that_shows_its_block_to_two_and_withholds_its_commit() -> None:
+def test_r30_replaces_a_primary_that_withholds_its_block_and_commit() -> None:
     cluster = begun()
 
     def byzantine(source: str, target: str, packet: Packet) -> bool:
@@ -365,7 +365,7 @@ def test_r30_a_primary_that_shows_its_block_to_two_and_withholds_its_commit() ->
     assert "a" not in {block.header.proposer for block, _ in cluster.nodes["d"].chain[2:]}
 
 
-def test_r31_who_learnt_ten_heights_by_catching_up_and_restarts_votes() -> None:
+def test_r31_node_votes_after_catching_up_ten_heights_and_restarting() -> None:
     cluster = begun()
     cluster.submit(b"seen")
     cluster.run_until_committed(b"seen", within=5)
@@ -381,7 +381,7 @@ def test_r31_who_learnt_ten_heights_by_catching_up_and_restarts_votes() -> None:
     assert cluster.run_until_committed(b"x", within=1) < 1
 
 
-def test_r33_a_backlog_of_minutes_under_an_honest_primary_changes_no_view() -> None:
+def test_r33_long_backlog_under_an_honest_primary_causes_no_view_change() -> None:
     cluster = begun()
     cluster.faults.delay_s = 0.3
     cluster.submit(*[b"%d" % number for number in range(600)])
@@ -390,7 +390,7 @@ def test_r33_a_backlog_of_minutes_under_an_honest_primary_changes_no_view() -> N
     assert {certificate.view for _, certificate in cluster.nodes["d"].chain} == {0}
 
 
-def test_r34_isolated_for_ten_minutes_then_two_others_stop_at_n_7() -> None:
+def test_r34_long_isolated_node_completes_the_quorum_at_n_7() -> None:
     cluster = begun(7)
     cluster.isolate("g")
     cluster.run(600)
@@ -402,9 +402,10 @@ def test_r34_isolated_for_ten_minutes_then_two_others_stop_at_n_7() -> None:
     assert cluster.run_until_committed(b"x", within=patience + 1) <= patience
 
 
-@pytest.mark.parametrize("then", ["goes on", "dies", "restarts d"])
-def test_r35_a_certificate_without_its_block_silences_nobody_for_good(then: str) -> None:
-    """a shows its block to b and c and the certificate to d, whose vote b and c need in view 1."""
+@pytest.mark.parametrize("then", ["continues", "dies", "restarts d"])
+def test_r35_certificate_without_its_block_does_not_silence_a_node_forever(then: str) -> None:
+    """Node a sends its block to b and c, and the certificate to d, whose vote they need in view
+    1."""
     cluster = begun()
     cluster.withholding = {"a"}
 
@@ -413,7 +414,7 @@ def test_r35_a_certificate_without_its_block_silences_nobody_for_good(then: str)
         if packet.signed.sender == "a":
             shown = {PrePrepare: "bc", Commit: "", Status: "d"}
             return target in shown.get(type(message), "bcd")
-        # The block reaches d beside no ViewChange: they are lost once, and repeated without it.
+        # Drop the ViewChanges that carry the block to d; their retransmissions omit it.
         return target != "d" or packet.block is None
 
     cluster.filter = byzantine
@@ -436,7 +437,7 @@ def test_a_dead_primary_is_replaced_before_the_next_transaction_arrives() -> Non
     assert cluster.run_until_committed(b"x", within=1) < 0.2
 
 
-def test_after_the_primary_dies_the_base_time_out_is_all_it_costs() -> None:
+def test_primary_crash_costs_only_one_base_timeout() -> None:
     cluster = begun(timing=Timing(base_s=1.0))
     cluster.crash("a")
     cluster.submit(b"x")
@@ -445,7 +446,7 @@ def test_after_the_primary_dies_the_base_time_out_is_all_it_costs() -> None:
     assert cluster.run_until_committed(b"y", within=3) < 0.2
 
 
-def test_two_against_two_nothing_commits_and_after_healing_it_does_within_two_seconds() -> None:
+def test_even_partition_halts_and_recovers_within_two_seconds_of_healing() -> None:
     cluster = begun()
     cluster.partition(("a", "b"), ("c", "d"))
     cluster.submit(b"x")
@@ -458,7 +459,7 @@ def test_two_against_two_nothing_commits_and_after_healing_it_does_within_two_se
     assert cluster.run_until_committed(b"x", within=2) < 2
 
 
-def test_a_primary_whose_clock_is_eleven_seconds_ahead_is_replaced_not_followed() -> None:
+def test_primary_with_a_clock_eleven_seconds_ahead_is_replaced() -> None:
     cluster = begun()
     cluster.clock_skew_ms["a"] = 11_000
     cluster.submit(b"x")
@@ -466,8 +467,8 @@ def test_a_primary_whose_clock_is_eleven_seconds_ahead_is_replaced_not_followed(
     assert cluster.decided("b", 2)[0].header.proposer == "b"
 
 
-def test_an_equivocating_primary_is_followed_by_none_or_by_all() -> None:
-    """Half get one block, half another, everyone gets the votes for both."""
+def test_equivocating_primary_does_not_split_the_cluster() -> None:
+    """Half the nodes get one block and half another, and all get the votes for both."""
     for seed in range(20):
         cluster = begun(seed=seed, twins=("a",))
         cluster.faces = lambda source, target: (
@@ -478,10 +479,10 @@ def test_an_equivocating_primary_is_followed_by_none_or_by_all() -> None:
         cluster.run_until_committed(b"x", within=20)
 
 
-def test_a_prepared_certificate_that_is_forgotten_at_a_jump_would_be_seen(
+def test_checker_catches_a_prepared_certificate_forgotten_at_a_view_change(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """The checker sees: decided by one, dropped by the others' next view, two blocks."""
+    """One node decides a block, the others forget it in the next view, and the cluster forks."""
     ask = Replica._request_view
 
     def forget_and_ask(replica: Replica, view: int) -> None:
@@ -499,7 +500,7 @@ def test_a_prepared_certificate_that_is_forgotten_at_a_jump_would_be_seen(
         cluster.run(10)
 
 
-def test_status_is_relayed_so_that_a_live_primary_is_not_deposed() -> None:
+def test_relayed_status_keeps_a_live_primary_in_place() -> None:
     cluster = begun()
     cluster.cut_link("a", "d")
     cluster.run(60)

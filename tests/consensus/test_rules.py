@@ -1,4 +1,4 @@
-"""Every rule that is cited by its number is in docs/consensus.md, and whoever cites it says so."""
+"""Every rule cited by number exists in docs/consensus.md, and each citing file names that page."""
 
 import re
 from collections.abc import Iterator
@@ -10,7 +10,7 @@ import pytest
 ROOT: Final = Path(__file__).parents[2]
 PAGE: Final = "consensus.md"
 PACKAGES: Final = ("consensus", "node", "storage", "simulator", "testnet", "gateway", "tests")
-"""Where code cites the protocol. `chain`, `ledger` and `p2p` do not know it."""
+"""The packages whose files may cite the protocol's rules."""
 CITING: Final = sorted(
     path.relative_to(ROOT)
     for path in (
@@ -21,7 +21,7 @@ CITING: Final = sorted(
     if path.name not in {PAGE, "CHANGELOG.md", "test_rules.py"}
 )
 _NUMBERS: Final = re.compile(
-    r"\b[Rr]ules?\s(\d+(?:(?:,| to| and|, and)\s\d+)*)"  # in prose, perhaps over the end of a line
+    r"\b[Rr]ules?\s(\d+(?:(?:,| to| and|, and)\s\d+)*)"  # in prose, possibly across a line break
     r"|#rule-(\d+)"
     r"|class TestRule(\d+)"
     r"|def test_\w*rule_(\d+)"
@@ -32,7 +32,7 @@ _STORY: Final = re.compile(r"\bR(\d+)\b")
 
 
 def cited(text: str) -> set[int]:
-    """The numbers of all rules that `text` names."""
+    """Returns the numbers of all rules that `text` cites."""
     return {
         int(number)
         for groups in _NUMBERS.findall(text)
@@ -42,7 +42,7 @@ def cited(text: str) -> set[int]:
 
 
 def sections() -> Iterator[tuple[int, str]]:
-    """Each rule's number with what the page says about it."""
+    """Yields each rule's number and its section of the page."""
     text = (ROOT / "docs" / PAGE).read_text()
     places = [(int(match[1]), match.start()) for match in _HEADING.finditer(text)]
     ends = [start for _, start in places[1:]] + [len(text)]
@@ -50,7 +50,7 @@ def sections() -> Iterator[tuple[int, str]]:
         yield number, text[start:end]
 
 
-def test_rules_are_numbered_without_a_gap_and_their_anchors_are_their_numbers() -> None:
+def test_rules_are_numbered_consecutively_with_matching_anchors() -> None:
     text = (ROOT / "docs" / PAGE).read_text()
     found = _HEADING.findall(text)
     assert [int(number) for _, number in found] == list(range(1, len(found) + 1))
@@ -69,7 +69,7 @@ def test_rules_are_numbered_without_a_gap_and_their_anchors_are_their_numbers() 
         ("the rules of 2 quorums, R12, and a table of 3 rules", set()),
     ],
 )
-def test_a_citation_is_recognised(text: str, numbers: set[int]) -> None:
+def test_recognizes_citations(text: str, numbers: set[int]) -> None:
     assert cited(text) == numbers
 
 
@@ -85,7 +85,7 @@ def test_every_cited_rule_is_on_the_page_and_the_page_is_named() -> None:
     assert not wrong
 
 
-def test_the_bugs_and_stories_that_show_a_rule_exist() -> None:
+def test_seeded_bugs_and_regression_tests_listed_for_each_rule_exist() -> None:
     bank = (ROOT / "docs" / "seeded-bugs.md").read_text()
     regressions = (ROOT / "tests/simulator/regressions").glob("test_*.py")
     stories = {
@@ -96,7 +96,7 @@ def test_the_bugs_and_stories_that_show_a_rule_exist() -> None:
     for rule, text in sections():
         _, _, shown = text.partition("Tested by: ")
         shown = " ".join(shown.partition("\n\n")[0].split())
-        assert shown, f"nothing shows rule {rule}"
+        assert shown, f"no test is listed for rule {rule}"
         for name in _BUG.findall(shown):
             assert f"\n| {name} | rule {rule}: " in bank, f"no bug {name!r} breaks rule {rule}"
         assert {int(number) for number in _STORY.findall(shown)} <= stories

@@ -1,4 +1,4 @@
-"""The parts beside the replica: relaying, evidence, the watch on censorship."""
+"""The replica's helpers: ballots, relaying, evidence and censorship detection."""
 
 from itertools import pairwise
 
@@ -36,7 +36,7 @@ def said(member: str, message: Prepare | PrePrepare | Commit | ViewChange | Stat
     return Signed(member, message, seal(member, message))
 
 
-def test_r1_two_quorums_share_an_honest_member_and_two_f_plus_1_would_not() -> None:
+def test_r1_quorums_intersect_in_an_honest_member_unlike_two_f_plus_1() -> None:
     for n in range(1, 101):
         f = faults_max(n)
         assert 2 * quorum(n) - n >= f + 1
@@ -44,19 +44,19 @@ def test_r1_two_quorums_share_an_honest_member_and_two_f_plus_1_would_not() -> N
     assert 2 * (2 * faults_max(6) + 1) - 6 < faults_max(6) + 1
 
 
-def test_enough_statuses_meet_every_quorum_in_an_honest_member() -> None:
+def test_required_statuses_include_an_honest_member_of_every_quorum() -> None:
     for n in range(2, 8):
         validators = validators_of(n)
         assert statuses_needed(validators) - validators.f + validators.quorum > n
 
 
-def test_a_back_off_doubles_up_to_its_cap() -> None:
+def test_backoff_doubles_up_to_its_cap() -> None:
     backoff = Backoff(next_at=1.0, interval_s=1.0)
     asked = [tick for tick in range(40) if backoff.passed(float(tick), 8.0)]
     assert asked == [1, 3, 7, 15, 23, 31, 39]
 
 
-def test_what_the_record_names_is_kept_even_where_no_copy_is_in_memory() -> None:
+def test_persist_keeps_a_recorded_block_that_is_not_in_memory() -> None:
     state = HeightState("b", genesis_tip(4), 1_000, Timing(), lambda effect: None)
     held, stored = block_on(state.tip, "a", b"x"), block_on(state.tip, "b", b"y")
     prepared = PreparedCertificate(0, stored.header.hash, ())
@@ -71,20 +71,20 @@ class TestBallots:
     def ballots(self) -> Ballots:
         return Ballots(validators_of(4))
 
-    def test_one_slot_for_each_validator_and_kind_its_highest_view(self) -> None:
+    def test_keeps_the_highest_view_per_validator_and_kind(self) -> None:
         ballots = self.ballots()
         for view in (3, 5, 4):
             ballots.add(said("a", Prepare(1, view, X)))
         assert [len(ballots.prepares(view, X)) for view in (3, 4, 5)] == [0, 0, 1]
 
-    def test_of_two_hashes_in_one_view_the_first_stays(self) -> None:
+    def test_keeps_the_first_of_two_votes_in_one_view(self) -> None:
         ballots = self.ballots()
         for block_hash in (X, Y):
             ballots.add(said("a", Prepare(1, 0, block_hash)))
         assert ballots.voters(Prepare, 0, X) == {"a"}
         assert ballots.voters(Prepare, 0, Y) == set()
 
-    def test_a_certificate_is_a_quorum_for_one_view_and_hash_in_order(self) -> None:
+    def test_certificate_is_a_sorted_quorum_for_one_view_and_hash(self) -> None:
         ballots = self.ballots()
         for member, vote in (("d", X), ("c", Y), ("b", X), ("e", X)):
             ballots.add(said(member, Commit(1, 2, vote)))
@@ -104,7 +104,7 @@ class TestBallots:
         assert ballots.views_above(0, "a") == [7]
         assert [ballots.others_at(view, "d") for view in (4, 5, 8)] == [2, 1, 0]
 
-    def test_a_new_view_counts_as_those_inside_who_asked_for_exactly_it(self) -> None:
+    def test_new_view_counts_only_view_changes_for_its_own_view(self) -> None:
         ballots = self.ballots()
         block = block_on(genesis_tip(4), "b", b"x")
         inside = [nested("a", ViewChange(1, 1, None)), nested("c", ViewChange(1, 9, None))]
@@ -116,37 +116,37 @@ class TestBallots:
 
 class TestRelay:
     def table(self) -> RelayTable:
-        """b, among a, c and d; d does not hear a."""
+        """Returns the relay table of b, whose peer d has no link to a."""
         table = RelayTable("b")
         for peer, heard in (("a", "bcd"), ("c", "abd"), ("d", "bc")):
             table.connected(peer)
             table.heard(peer, tuple(heard))
         return table
 
-    def test_to_whoever_does_not_hear_the_author(self) -> None:
+    def test_relays_to_peers_without_a_link_to_the_author(self) -> None:
         assert self.table().targets("a", "a", b"1", 0.0) == ("d",)
         assert self.table().targets("c", "c", b"1", 0.0) == ()
 
-    def test_copies_that_come_by_other_ways_are_passed_on_once(self) -> None:
+    def test_duplicates_from_other_routes_are_relayed_once(self) -> None:
         table = self.table()
         passed = [table.targets("a", "a", b"1", at / 8) for at in range(9)]
         assert [at for at, to in enumerate(passed) if to] == [0, 4, 8]
         assert table.targets("a", "a", b"2", 0.1) == ("d",)
 
-    def test_each_retransmission_is_passed_on_though_it_comes_early(self) -> None:
-        """They leave their author a second apart, and a network delays one more than the next."""
+    def test_relays_a_retransmission_that_arrives_early(self) -> None:
+        """Retransmissions are sent a second apart, but network jitter can shorten the gap."""
         table = self.table()
         at_s = [0.040, 1.001, 2.039, 3.002, 4.000]
         assert min(later - at for at, later in pairwise(at_s)) < Timing().retransmit_s
         assert [table.targets("a", "a", b"1", at) for at in at_s] == [("d",)] * 5
 
-    def test_never_back_to_where_it_came_from_and_never_own_messages(self) -> None:
+    def test_never_relays_to_the_source_or_its_own_messages(self) -> None:
         table = self.table()
         assert table.targets("a", "d", b"1", 0.0) == ()
         table.heard("c", ("d",))
         assert table.targets("b", "a", b"1", 0.0) == ()
 
-    def test_not_to_a_peer_that_has_not_said_whom_it_hears_or_is_gone(self) -> None:
+    def test_does_not_relay_to_disconnected_peers_or_before_their_status(self) -> None:
         table = self.table()
         assert table.targets("a", "a", b"1", 0.0) == ("d",)
         table.disconnected("d")
@@ -155,7 +155,7 @@ class TestRelay:
         table.connected("d")
         assert table.targets("a", "a", b"2", 0.0) == ()
 
-    def test_what_a_peer_says_last_counts(self) -> None:
+    def test_uses_the_latest_status_of_each_peer(self) -> None:
         table = self.table()
         assert table.targets("a", "a", b"1", 0.0) == ("d",)
         table.heard("d", ("a", "b", "c"))
@@ -170,7 +170,7 @@ class TestRelay:
 
 
 class TestEvidence:
-    def test_two_hashes_for_one_height_view_and_kind(self) -> None:
+    def test_two_hashes_for_one_height_view_and_kind_are_evidence(self) -> None:
         for kind in (Prepare, Commit, PrePrepare):
             log = EvidenceLog()
             assert log.observe(said("a", kind(1, 0, X))) is None
@@ -180,13 +180,13 @@ class TestEvidence:
             assert found.author == "a"
             assert {found.first.message, found.second.message} == {kind(1, 0, X), kind(1, 0, Y)}
 
-    def test_the_same_pair_again_is_no_news(self) -> None:
+    def test_reports_the_same_pair_only_once(self) -> None:
         log = EvidenceLog()
         for block_hash in (X, Y, X, Y):
             log.observe(said("a", Prepare(1, 0, block_hash)))
         assert len(log) == 1
 
-    def test_honest_changes_of_mind_are_none(self) -> None:
+    def test_honest_message_sequences_are_not_evidence(self) -> None:
         log = EvidenceLog()
         for signed in (
             said("a", Prepare(1, 0, X)),
@@ -200,7 +200,7 @@ class TestEvidence:
         ):
             assert log.observe(signed) is None
 
-    def test_the_proposal_of_a_new_view_is_one(self) -> None:
+    def test_conflicting_new_view_proposals_are_evidence(self) -> None:
         log = EvidenceLog()
         tip = genesis_tip(4)
         changes = [nested(member, ViewChange(1, 1, None)) for member in "acd"]
@@ -219,7 +219,7 @@ class TestEvidence:
         assert len(log._authors["a"]) == MESSAGES_PER_AUTHOR_MAX
         assert log.observe(said("b", Prepare(1, 0, X))) is None
         assert log.observe(said("b", Prepare(1, 0, Y))) is not None, (
-            "another one is still convicted"
+            "other authors must still be detected"
         )
 
 
@@ -247,7 +247,7 @@ class TestCensorship:
         watch.watch(held(b"mine", lane=lane))
         return watch
 
-    def test_two_blocks_with_room_and_five_seconds(self) -> None:
+    def test_suspects_after_two_blocks_with_spare_capacity_and_five_seconds(self) -> None:
         watch = self.watch()
         watch.committed(block_of(room=100), 1.0)
         assert watch.suspect(7.0) is None
@@ -255,7 +255,7 @@ class TestCensorship:
         assert watch.suspect(5.9) is None
         assert watch.suspect(6.0) == "a"
 
-    def test_one_vote_for_each_transaction_and_primary(self) -> None:
+    def test_suspects_once_per_transaction_and_primary(self) -> None:
         watch = self.watch()
         for at in range(1, 20):
             watch.committed(block_of(room=100), float(at))
@@ -265,7 +265,7 @@ class TestCensorship:
             watch.committed(block_of(room=100, proposer="b"), float(at))
         assert [watch.suspect(40.0), watch.suspect(41.0)] == ["b", None]
 
-    def test_a_later_one_of_no_higher_priority_overtakes(self) -> None:
+    def test_later_transaction_of_no_higher_priority_counts_as_overtaking(self) -> None:
         for lane, overtakes in ((0, False), (1, True), (2, True)):
             watch = self.watch()
             for number in (5, 6):
@@ -273,7 +273,7 @@ class TestCensorship:
                 watch.committed(block_of(b"%d" % number, received_s=young), float(number))
             assert (watch.suspect(10.0) == "a") is overtakes
 
-    def test_r33_what_came_a_moment_later_here_may_have_come_earlier_there(self) -> None:
+    def test_r33_small_differences_in_arrival_order_are_not_censorship(self) -> None:
         watch = self.watch()
         for number in range(100):
             young = {("m", 1): number / 21}
@@ -290,8 +290,8 @@ class TestCensorship:
             watch.committed(block_of(*names[at : at + 5], received_s=young), float(at))
             assert watch.suspect(float(at)) is None
 
-    def test_younger_ones_of_other_members_overtake_nothing(self) -> None:
-        """Members have their turn, however long one of them has waited with many."""
+    def test_later_transactions_of_other_members_do_not_count_as_overtaking(self) -> None:
+        """Members are served fairly, however long one member's backlog has waited."""
         watch = self.watch()
         for number in range(6, 20):
             young = {("other", 1): float(number)}
@@ -299,7 +299,7 @@ class TestCensorship:
             watch.committed(block, float(number))
         assert watch.suspect(30.0) is None
 
-    def test_a_primary_that_gives_a_member_far_less_than_others_censors(self) -> None:
+    def test_giving_a_member_far_less_weight_than_others_is_censorship(self) -> None:
         for own, censors in ((240, False), (40, True), (0, True)):
             watch = self.watch()
             for number in (6, 7):
@@ -307,14 +307,14 @@ class TestCensorship:
                 watch.committed(block_of(b"%d" % number, weights=weights), float(number))
             assert (watch.suspect(12.0) == "a") is censors
 
-    def test_what_is_as_heavy_as_a_block_waits_for_its_turn(self) -> None:
+    def test_transaction_as_heavy_as_a_block_may_wait(self) -> None:
         watch = CensorshipWatch()
         watch.watch(held(b"heavy")._replace(weight=500))
         for number in range(6, 20):
             watch.committed(block_of(b"%d" % number, weights={"other": 500}), float(number))
         assert watch.suspect(30.0) is None
 
-    def test_what_is_too_large_for_the_room_was_not_passed_over(self) -> None:
+    def test_transaction_that_did_not_fit_was_not_skipped(self) -> None:
         watch = self.watch()
         for at in range(1, 20):
             watch.committed(block_of(room=9), float(at))
@@ -326,7 +326,7 @@ class TestCensorship:
             watch.committed(block_of(room=100, proposer="ab"[at % 2]), float(at))
         assert watch.suspect(30.0) is None
 
-    def test_what_is_gone_accuses_nobody(self) -> None:
+    def test_unwatched_transaction_raises_no_suspicion(self) -> None:
         watch = self.watch()
         watch.committed(block_of(room=100), 1.0)
         watch.committed(block_of(room=100), 2.0)

@@ -1,7 +1,7 @@
-"""Many seeds of loss, partitions, crashes between any two effects, and twins.
+"""Randomized runs with message loss, partitions, crashes between effects, and Byzantine twins.
 
-Agreement and *persist before send* are checked at every step by the cluster. Then everything heals,
-a random quorum lives on, and what was submitted has to be committed by all of it.
+The cluster checks agreement and *persist before send* at every step. Then the network heals, and a
+random surviving quorum must commit everything that was submitted.
 """
 
 from random import Random
@@ -18,7 +18,7 @@ SEEDS_A_BATCH = 24
 
 
 def stormed(seed: int, *, twins: bool) -> Cluster:
-    """A cluster after a dozen random events."""
+    """Returns a cluster after twelve random faults."""
     rng = Random(seed)
     n = rng.randint(4 if twins else 1, 7)
     byzantine = tuple(rng.sample(NAMES[:n], faults_max(n))) if twins else ()
@@ -48,7 +48,8 @@ def stormed(seed: int, *, twins: bool) -> Cluster:
 
 
 def recover(cluster: Cluster, seed: int, *, twins: bool) -> float:
-    """Heals, keeps a random quorum (all, where f are Byzantine) and waits for every commit."""
+    """Heals the cluster, keeps a random quorum (all nodes, with twins) and waits for all
+    commits."""
     rng = Random(seed)
     cluster.faults = Faults()
     cluster.heal()
@@ -73,22 +74,22 @@ def views_of(cluster: Cluster) -> set[int]:
 
 @pytest.mark.parametrize("batch", range(8))
 @pytest.mark.long
-def test_crashes_partitions_and_loss(batch: int) -> None:
+def test_survives_crashes_partitions_and_loss(batch: int) -> None:
     goals: set[int] = set()
     for seed in range(batch * SEEDS_A_BATCH, (batch + 1) * SEEDS_A_BATCH):
         cluster = stormed(seed, twins=False)
         recover(cluster, seed, twins=False)
         goals |= views_of(cluster)
-    assert goals >= {0, 1, 2}, "the storms are too mild to show anything"
+    assert goals >= {0, 1, 2}, "the faults are too mild to cause view changes"
 
 
 @pytest.mark.parametrize("batch", range(4))
-def test_byzantine_twins_as_well(batch: int) -> None:
+def test_survives_byzantine_twins(batch: int) -> None:
     for seed in range(batch * SEEDS_A_BATCH // 3, (batch + 1) * SEEDS_A_BATCH // 3):
         recover(stormed(seed, twins=True), seed, twins=True)
 
 
-def test_the_same_seed_is_the_same_story() -> None:
+def test_same_seed_gives_the_same_run() -> None:
     one, other = (stormed(7, twins=False) for _ in range(2))
     assert [node.chain for node in one.nodes.values()] == [
         node.chain for node in other.nodes.values()

@@ -1,5 +1,4 @@
-"""What is on disk before a message goes out, and what a replica without it may send: rules 16 to 18
-of docs/consensus.md."""
+"""Persist before send, restarts and abstention (rules 16 to 18 of docs/consensus.md)."""
 
 from chain.certificate import Certificate, Commit
 from consensus.effects import (
@@ -22,11 +21,11 @@ from tests.consensus.forms import (
 )
 from tests.consensus.seat import Seat, adopt, committed, finalized, of, sent, status
 
-# a leads height 1 in view 0, b in view 1, and so on; of four, a quorum is three.
+# The primary of height 1 is a in view 0, b in view 1, and so on. The quorum is three of four.
 
 
 class TestPersistBeforeSend:
-    def test_several_votes_of_one_input_share_one_record_in_front_of_them(self) -> None:
+    def test_votes_from_one_input_share_a_single_preceding_persist(self) -> None:
         seat = Seat("b")
         block = seat.block("a", b"x")
         seat.valid = None
@@ -50,7 +49,7 @@ class TestPersistBeforeSend:
         assert {type(one.message) for one in votes} == {Prepare, Commit}
         assert votes <= before
 
-    def test_after_a_restart_no_clock_is_asked_about_what_was_accepted(self) -> None:
+    def test_accepted_block_skips_the_clock_check_after_a_restart(self) -> None:
         seat = Seat("b")
         block = seat.block("a", b"x")
         seat.propose_by("a", block)
@@ -59,7 +58,7 @@ class TestPersistBeforeSend:
         assert [one.fresh for one in of(effects, Validate)] == [False]
         assert len(sent(effects, Commit)) == 1
 
-    def test_r16_a_restart_continues_at_the_view_persisted_and_can_vote(self) -> None:
+    def test_r16_restart_continues_in_the_persisted_view_and_can_vote(self) -> None:
         seat = Seat("c")
         seat.sleep(5.1)
         again = seat.restart()
@@ -69,7 +68,7 @@ class TestPersistBeforeSend:
         block = again.block("b", b"x")
         assert len(sent(again.take(new_view("b", 1, 1, block, *changes)), Prepare)) == 1
 
-    def test_a_record_below_the_tip_is_healthy(self) -> None:
+    def test_record_below_the_tip_does_not_prevent_voting(self) -> None:
         old = Seat("b")
         old.sleep(5.1)
         assert old.record is not None
@@ -79,7 +78,7 @@ class TestPersistBeforeSend:
         assert (seat.replica.height, seat.replica.view) == (2, 0)
         assert len(sent(seat.propose_by("a", seat.block("a", b"y")), Prepare)) == 1
 
-    def test_r10_a_record_above_the_tip_keeps_silent_until_its_height_and_then_continues(
+    def test_r10_record_above_the_tip_silences_the_replica_until_its_height(
         self,
     ) -> None:
         ahead = Seat("b")
@@ -96,7 +95,7 @@ class TestPersistBeforeSend:
 
 
 class TestAbstention:
-    def test_it_votes_only_two_heights_above_what_enough_others_proved(self) -> None:
+    def test_abstains_until_two_heights_above_the_proven_tips(self) -> None:
         seat = Seat("b", abstaining=True)
         blocks = []
         for _ in range(3):
@@ -113,14 +112,14 @@ class TestAbstention:
         assert seat.record.height == 4
         assert len(sent(seat.propose_by("a", seat.block("a", b"y")), Prepare)) == 1
 
-    def test_claims_above_what_can_be_verified_end_nothing_early(self) -> None:
+    def test_unverifiable_claims_do_not_end_an_abstention(self) -> None:
         seat = Seat("b", abstaining=True)
         for member in "acd":
             seat.hear(member, status(901, tip=Certificate(900, 0, bytes(32), ())))
         assert seat.replica.explain().abstains_until is None
 
-    def test_what_a_liar_tells_again_of_honest_members_proves_nothing(self) -> None:
-        """Old Statuses of c and d, said at height 2, told by a: b had voted at height 4."""
+    def test_replayed_statuses_prove_nothing(self) -> None:
+        """Node a replays the height 2 Statuses of c and d, although b had voted at height 4."""
         before = Seat("b")
         first = before.block("a", b"x")
         old = [signed(member, status(2, tip=committed(before, first))) for member in "cd"]
@@ -139,7 +138,7 @@ class TestAbstention:
             seat.hear(member, status(4, tip=seat.replica.tip.certificate, sequence=9))
         assert seat.replica.explain().abstains_until == 5
 
-    def test_a_copy_that_came_first_does_not_hide_the_authors_own_word(self) -> None:
+    def test_relayed_copy_does_not_mask_the_direct_status(self) -> None:
         seat = Seat("b", abstaining=True)
         for member in "acd":
             packet = signed(member, status(1, tip=None))
@@ -147,7 +146,7 @@ class TestAbstention:
             seat.take(packet)
         assert seat.replica.explain().abstains_until == 2
 
-    def test_it_decides_by_the_votes_of_the_others(self) -> None:
+    def test_abstaining_replica_still_decides_from_the_others_votes(self) -> None:
         seat = Seat("b", abstaining=True)
         block = seat.block("a", b"x")
         seat.propose_by("a", block)
@@ -155,14 +154,14 @@ class TestAbstention:
             block.header.hash
         ]
 
-    def test_fewer_than_needed_prove_nothing(self) -> None:
+    def test_too_few_statuses_do_not_end_an_abstention(self) -> None:
         seat = Seat("b", abstaining=True)
         for _ in range(6):
             seat.hear_all("ac", status(seat.replica.height, tip=seat.replica.tip.certificate))
             adopt(seat, seat.block("a", b"x"))
         assert seat.replica.phase == "abstaining"
 
-    def test_a_node_that_is_a_quorum_alone_needs_the_operators_word(self) -> None:
+    def test_single_validator_needs_an_operator_override(self) -> None:
         seat = Seat("a", n=1, abstaining=True)
         seat.perform(seat.replica.set_work(True, seat.now))
         assert seat.replica.proposal_due is None

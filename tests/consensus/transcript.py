@@ -1,15 +1,15 @@
-"""Plays the stories of `tests/scenarios/*.txt` on a cluster of replicas, and writes what happens.
+"""Plays the scenarios in `tests/scenarios/*.txt` on a cluster of replicas and records the events.
 
-A file is prose (lines that begin with `#`) and steps. A step is one command or more, a line of four
-dashes, and what followed, which the player writes:
+A file consists of comments (lines that start with `#`) and steps. A step is one or more commands, a
+line of four dashes, and the resulting events, which this module writes:
 
     submit put
     ----
-     0.000  a           proposes #1 "put" at 1/0
-     0.006  b c d       Prepare #1 at 1/0
+      0.000  a           proposes #1 "put" at 1/0
+      0.006  b c d       Prepare #1 at 1/0
 
-`1/0` is height 1, view 0. Every frame takes five milliseconds and judging a block takes one, so
-that what nodes do at the same time stands in one line. What a node says again is left out.
+`1/0` means height 1, view 0. Each message takes five milliseconds and each validation one, so
+simultaneous events share a line. Retransmissions are omitted.
 """
 
 from collections.abc import Callable, Iterator
@@ -32,12 +32,12 @@ KINDS: Final[dict[str, type[Message]]] = {
 
 
 class Unclear(Exception):  # noqa: N818 - a state of the file
-    """A command that cannot be played: which, and why."""
+    """A command in a transcript is invalid."""
 
 
 @dataclass
 class Step:
-    """The `line` it begins at, its commands, and what is written below them."""
+    """A step's first `line` number, comments, commands and recorded output."""
 
     line: int
     prose: list[str]
@@ -50,7 +50,7 @@ class Step:
 
 
 def parse(text: str) -> list[Step]:
-    """The steps, one empty line between them; prose may stand alone."""
+    """Splits a transcript into steps at blank lines. A step may consist only of comments."""
     steps: list[Step] = []
     line = 1
     for paragraph in text.removesuffix("\n").split("\n\n"):
@@ -64,7 +64,7 @@ def parse(text: str) -> list[Step]:
 
 
 def play(text: str) -> str:
-    """`text` with what happens now instead of what it says. `Unclear` names the line."""
+    """Runs a transcript and returns it with fresh output. Raises `TranscriptError`."""
     steps, stage = parse(text), _Stage()
     for step in steps:
         for place, command in enumerate(step.commands):
@@ -78,17 +78,17 @@ def play(text: str) -> str:
 
 
 class _Stage:
-    """One file's cluster, and the commands that work on it."""
+    """Runs the commands of one transcript on its cluster."""
 
     def __init__(self) -> None:
         self._cluster: _Recorder | None = None
 
     def told(self) -> list[str]:
-        """What happened since this was asked last."""
+        """Returns the events since the last call."""
         return self._cluster.told() if self._cluster is not None else []
 
     def do(self, command: str) -> None:
-        """One command."""
+        """Runs one command."""
         name, *words = command.split() or [""]
         deed: Callable[..., None] | None = getattr(self, f"_do_{name.replace('-', '_')}", None)
         if deed is None:
@@ -96,12 +96,12 @@ class _Stage:
         try:
             deed(*words)
         except (TypeError, ValueError, KeyError) as error:
-            raise Unclear(f"not so: {error}") from error
+            raise Unclear(f"invalid arguments: {error}") from error
 
     @property
     def _there(self) -> "_Recorder":
         if self._cluster is None:
-            raise Unclear("first of all: nodes N")
+            raise Unclear("start with: nodes N")
         return self._cluster
 
     def _node(self, name: str) -> str:
@@ -110,7 +110,7 @@ class _Stage:
         return name
 
     def _do_nodes(self, count: str, observers: str = "0") -> None:
-        """nodes N [OBSERVERS]: the first N vote."""
+        """nodes N [OBSERVERS]: creates N validators and some observers."""
         if self._cluster is not None:
             raise Unclear("there are nodes already")
         self._cluster = _Recorder(int(count), observers=int(observers))
@@ -118,7 +118,7 @@ class _Stage:
         self._cluster.told()
 
     def _do_submit(self, *transactions: str) -> None:
-        """submit TRANSACTION…: all nodes hold them, in this order."""
+        """submit TRANSACTION…: gives all nodes these transactions, in order."""
         self._there.submit(*(each.encode() for each in transactions))
 
     def _do_run(self, seconds: str) -> None:
@@ -126,8 +126,7 @@ class _Stage:
         self._there.run(float(seconds))
 
     def _do_until(self, *words: str) -> None:
-        """until TRANSACTION… [by NODE…]: time passes until these nodes, or all that are up, have
-        them."""
+        """until TRANSACTION… [by NODE…]: runs until these, or all running, nodes commit them."""
         transactions, _, names = " ".join(words).partition(" by ")
         wanted = {each.encode() for each in transactions.split()}
         waiting = list(map(self._node, names.split())) or self._there.up()
@@ -141,18 +140,18 @@ class _Stage:
             raise Unclear(str(error)) from error
 
     def _do_crash(self, name: str, effects: str = "") -> None:
-        """crash NODE [EFFECTS]: now, or when it has had so many effects more."""
+        """crash NODE [EFFECTS]: crashes the node now, or after that many more effects."""
         if effects:
             self._there.effects_left[self._node(name)] = int(effects)
         else:
             self._there.crash(self._node(name))
 
     def _do_start(self, name: str) -> None:
-        """start NODE: with what it had persisted."""
+        """start NODE: restarts the node from its persisted state."""
         self._there.start(self._node(name))
 
     def _do_start_without_votes(self, name: str) -> None:
-        """start-without-votes NODE: its vote record is gone, and it knows."""
+        """start-without-votes NODE: restarts the node after losing its vote record."""
         node = self._there.nodes[self._node(name)]
         node.record, node.blocks = None, {}
         self._there.start(name, abstaining=True)
@@ -163,23 +162,23 @@ class _Stage:
         self._there.partition(*groups)
 
     def _do_heal(self) -> None:
-        """heal: links and messages."""
+        """heal: restores all links and stops hiding messages."""
         self._there.hidden.clear()
         self._there.heal()
 
     def _do_hide(self, kind: str, *to: str) -> None:
-        """hide KIND [NODE…]: such messages do not reach these nodes (or any), until heal."""
+        """hide KIND [NODE…]: drops such messages to these, or all, nodes until `heal`."""
         if kind not in KINDS:
             raise Unclear(f"one of {', '.join(KINDS)}")
         self._there.hidden[KINDS[kind]] = tuple(map(self._node, to)) or self._there.names
 
     def _do_state(self) -> None:
-        """state: where every node stands, and what it waits for."""
+        """state: shows each node's height, view and what it is waiting for."""
         self._there.tell_state()
 
 
 class _Recorder(Cluster):
-    """A cluster that writes down what its nodes do."""
+    """A cluster that records what its nodes do."""
 
     def __init__(self, n: int, *, observers: int) -> None:
         self.hidden: dict[type[Message], tuple[str, ...]] = {}
@@ -191,7 +190,7 @@ class _Recorder(Cluster):
         self.filter = self._is_shown
 
     def told(self) -> list[str]:
-        """What was written since, with those together who did the same at the same time."""
+        """Returns the new events, with identical simultaneous ones merged into one line."""
         lines, self._lines = self._lines, []
         together: dict[tuple[float, str], list[str]] = {}
         for at_s, name, deed in lines:
@@ -210,7 +209,7 @@ class _Recorder(Cluster):
         super().start(name, abstaining=abstaining)
 
     def tell_state(self) -> None:
-        """A line for each node that is up."""
+        """Records the state of each running node."""
         for name in self.up():
             seen = self.replica(name).explain()
             missing = f" of {' '.join(seen.missing)}" if seen.missing else ""
@@ -218,7 +217,7 @@ class _Recorder(Cluster):
             self._tell(name, f"is at {seen.height}/{seen.view}, {seen.phase}{waits}")
 
     def _restart_later(self, name: str) -> None:
-        """The story says when."""
+        """Does nothing, because the transcript restarts nodes explicitly."""
 
     def _delay(self) -> float:
         return TRAVEL_S
@@ -270,7 +269,7 @@ class _Recorder(Cluster):
         return self._names.setdefault(block_hash, f"#{len(self._names) + 1}")
 
     def _block(self, block_hash: bytes, block: Block | None) -> str:
-        """Said again, a proposal is sent without the block."""
+        """Returns a block's label, remembered because retransmissions omit the block."""
         if block is not None:
             words = " ".join(each.decode() for each in block.transactions)
             self._contents[block_hash] = f'{self._name(block_hash)} "{words}"'

@@ -1,5 +1,5 @@
-"""Whatever can grow in a node is either reported, with its limit and everyone's share of it, or
-cannot be filled by others."""
+"""Every container that can grow in a node either reports its usage or cannot be filled by
+others."""
 
 import ast
 from collections.abc import Iterator
@@ -16,9 +16,9 @@ PLACES = (
     "gateway/records",
     "gateway/epcis/service",
 )
-"""The rest of the gateway keeps what the chain has, or what lives as long as one request."""
+"""The code to scan. The rest of the gateway stores only chain data or per-request state."""
 METRICS = {"node/metrics.py", "node/api/server/metrics.py"}
-"""Their counters are no containers."""
+"""Modules whose `Counter` is a Prometheus metric, not a container."""
 CONTAINERS = frozenset(
     {
         "dict",
@@ -37,16 +37,16 @@ CONTAINERS = frozenset(
 )
 
 MEMBERS = "a fixed number for each member"
-CHAIN = "what the chain says, or stores"
-OWN = "what this node does by itself"
+CHAIN = "bounded by the chain's content"
+OWN = "filled only by this node"
 CALL = "lives as long as one call"
-SETTINGS = "what the operator says"
-OWNER = "whoever makes one gives it a limit"
+SETTINGS = "bounded by the configuration"
+OWNER = "limited by the code that creates it"
 CONNECTION = "a limit for each connection, shown in `peers`"
-STRANGERS = "a limit for all handshakes, of which the oldest end first"
+STRANGERS = "a limit on all handshakes, which evicts the oldest"
 REASONS = {MEMBERS, CHAIN, OWN, CALL, SETTINGS, OWNER, CONNECTION, STRANGERS}
-"""Why others cannot fill something, or why it is not in the list. A name in capitals is the limit
-of what only makes a node faster: a constant of the module."""
+"""The reasons that a container needs no usage report. Alternatively, an uppercase name is the
+module constant that limits a cache."""
 
 GROWING = {
     "consensus/abstention.py": {"Abstention._proven": MEMBERS},
@@ -265,7 +265,7 @@ GROWING = {
         "Subscriptions._connections": "subscriptions",
     },
 }
-"""What grows, and what ends that: the table as which it is reported, or why others cannot."""
+"""Each growing attribute, with the table that reports it or the reason that none is needed."""
 
 
 def modules() -> Iterator[Path]:
@@ -276,7 +276,7 @@ def modules() -> Iterator[Path]:
 
 
 def is_container(value: ast.expr | None) -> bool:
-    """Whether the value is, or makes, something that can grow."""
+    """Returns whether the expression creates a container that can grow."""
     match value:
         case ast.Dict(keys=items) | ast.List(elts=items) | ast.Set(elts=items):
             return not items
@@ -295,7 +295,7 @@ def is_container_type(value: ast.expr) -> bool:
 
 
 def growing(path: Path) -> set[str]:
-    """The attributes of the classes in `path` that can grow."""
+    """Returns the class attributes in `path` that can grow."""
     found = set()
     for owner in (
         each
@@ -321,12 +321,12 @@ def growing(path: Path) -> set[str]:
 
 
 def reported() -> set[str]:
-    """The names in all functions called `usage`."""
+    """Returns the string literals in all functions named `usage`."""
     names: set[str] = set()
     for path in modules():
         for node in ast.walk(ast.parse(path.read_text("utf-8"))):
             if isinstance(node, ast.FunctionDef) and node.name == "usage":
-                body = node.body[1:]  # without what it says of itself
+                body = node.body[1:]  # skip the docstring
                 names |= {
                     each.value
                     for statement in body
@@ -337,8 +337,8 @@ def reported() -> set[str]:
 
 
 def test_everything_that_grows_is_reported_or_cannot_be_filled_by_others() -> None:
-    """A new attribute that can grow needs a row above. Where others can fill it, it needs a limit,
-    a share for each of them, and a row in its owner's `usage`."""
+    """A new container attribute needs a row in `GROWING`. If others can fill it, it also needs a
+    limit, fair shares, and a row in its owner's `usage`."""
     found = {path.relative_to(ROOT).as_posix(): growing(path) for path in modules()}
     assert {path: set(rows) for path, rows in GROWING.items()} == {
         path: names for path, names in found.items() if names

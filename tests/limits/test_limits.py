@@ -1,4 +1,4 @@
-"""Fair shares: whoever fills a table or a queue harms only themselves."""
+"""Fair sharing: an owner that floods a table, queue or budget affects only itself."""
 
 import ast
 from itertools import count, islice
@@ -12,7 +12,7 @@ from tests.support.cpu_time import cpu_s
 ROOT = Path(__file__).parents[2]
 
 
-def test_whoever_fills_a_table_loses_their_own_oldest_entries() -> None:
+def test_full_table_evicts_the_largest_owners_oldest_entries() -> None:
     table: FairTable[str, int, None] = FairTable(100)
     for number in range(50):
         table.put("honest", number, None)
@@ -23,7 +23,7 @@ def test_whoever_fills_a_table_loses_their_own_oldest_entries() -> None:
     assert [key for key, _ in table.entries("greedy")] == list(range(950, 1_000))
 
 
-def test_an_entry_put_again_is_the_newest_and_counts_once() -> None:
+def test_replaced_entry_becomes_the_newest_and_counts_once() -> None:
     table: FairTable[str, int, str] = FairTable(2)
     table.put("a", 1, "old")
     table.put("a", 2, "")
@@ -36,7 +36,7 @@ def test_an_entry_put_again_is_the_newest_and_counts_once() -> None:
     assert (len(table), table.owners()) == (0, ())
 
 
-def test_a_queue_serves_everyone_in_turn_and_bounds_each() -> None:
+def test_queue_alternates_between_owners_and_limits_each() -> None:
     queue: FairQueue[str, int] = FairQueue(3)
     assert [queue.put("greedy", number) for number in range(5)] == [True] * 3 + [False] * 2
     assert queue.put("honest", 0)
@@ -48,7 +48,7 @@ def test_a_queue_serves_everyone_in_turn_and_bounds_each() -> None:
     assert (len(queue), queue.take()) == (0, None)
 
 
-def test_a_queue_counts_what_is_scarce() -> None:
+def test_queue_accounts_for_item_sizes() -> None:
     queue: FairQueue[str, str] = FairQueue(100)
     assert [queue.put("greedy", "block", 60), queue.put("greedy", "block", 60)] == [True, False]
     assert queue.put("greedy", "vote", 40)
@@ -60,18 +60,18 @@ def test_a_queue_counts_what_is_scarce() -> None:
     assert (queue.size, queue.waiting("greedy"), len(queue)) == (1, 0, 1)
 
 
-def test_of_a_budget_there_is_always_room_for_the_next() -> None:
+def test_budget_always_leaves_capacity_for_a_newcomer() -> None:
     budget = FairBudget(1_200)
     for party, most in (("a", 600), ("b", 300), ("c", 150)):
         assert budget.available((party,)) == most
         budget.take((party,), most)
-    assert budget.available(("a",)) < 0, "others came since"
+    assert budget.available(("a",)) < 0, "other parties have since reduced its share"
     budget.give_back(("a",), 600)
     assert budget.available(("a",)) == (1_200 - 450) // 2
     assert (budget.used, budget.used_by(("b",)), budget.available(())) == (450, 300, 750)
 
 
-def test_who_sends_many_takes_nothing_more_from_other_parties() -> None:
+def test_many_users_of_one_party_take_nothing_from_other_parties() -> None:
     budget = FairBudget(1_000)
     for number in range(1_000):
         path = ("greedy", number)
@@ -82,7 +82,7 @@ def test_who_sends_many_takes_nothing_more_from_other_parties() -> None:
 
 
 def _replacing_s(size: int) -> float:
-    """What 1,000 more entries cost in a full table, half of which has been replaced before."""
+    """Returns the CPU time of 1,000 insertions into a full table that has had many evictions."""
     table: FairTable[str, int, None] = FairTable(size)
     numbers = count()
 
@@ -94,13 +94,13 @@ def _replacing_s(size: int) -> float:
     return cpu_s(put, runs=5)
 
 
-def test_dropping_the_oldest_entry_costs_the_same_however_many_went_before() -> None:
-    """The table has to be large: a small dict is compacted so often that it is fast, too."""
+def test_eviction_takes_constant_time() -> None:
+    """The table must be large, because a small dict is compacted often enough to hide the cost."""
     assert _replacing_s(100_000) < 4 * _replacing_s(100)
 
 
-def test_nowhere_is_the_oldest_entry_of_a_dict_looked_up_to_be_deleted() -> None:
-    """`del d[next(iter(d))]` and `d.pop(next(iter(d)))` skip all entries deleted before: linear."""
+def test_no_code_evicts_from_a_plain_dict_with_next_iter() -> None:
+    """`del d[next(iter(d))]` and `d.pop(next(iter(d)))` take linear time after many deletions."""
     found = []
     packages = [path.parent.name for path in ROOT.glob("*/__init__.py")]
     assert len(packages) > 10

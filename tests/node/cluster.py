@@ -38,7 +38,7 @@ PARAMETERS = Parameters(
 
 
 class Switchboard:
-    """Delivers frames between nodes of one event loop, in order, unless the pair is cut."""
+    """Delivers frames in order between the nodes of one event loop, unless their link is cut."""
 
     def __init__(self) -> None:
         self.events: dict[str, PeerEvents] = {}
@@ -87,7 +87,7 @@ class Switchboard:
 
 
 class Mesh:
-    """`p2p.mesh.Mesh` for one node."""
+    """Implements `p2p.mesh.Mesh` for one node on a `Switchboard`."""
 
     latency_s = 0.0
 
@@ -162,7 +162,7 @@ class Mesh:
 
 @dataclass
 class Running:
-    """One node. `stop` works like a crash: nothing is shut down in order."""
+    """A running node. `Cluster.stop` ends it like a crash, without an orderly shutdown."""
 
     node: MemberNode
     backend: NodeBackend
@@ -171,7 +171,7 @@ class Running:
 
 
 class Cluster:
-    """`async with cluster(tmp_path) as four: …`"""
+    """Four nodes and their keys. Use it through `async with cluster(tmp_path) as four`."""
 
     def __init__(
         self,
@@ -249,7 +249,7 @@ class Cluster:
         running.node.parts.attachments.close()
 
     def transaction(self, sender: str = "hospital-a", *actions: Action) -> bytes:
-        """An encoded transaction; by default one that enrols a principal."""
+        """Returns an encoded transaction, which by default enrolls a principal."""
         self._nonce += 1
         nonce = self._nonce.to_bytes(16, "big")
         return self.sign(
@@ -265,8 +265,8 @@ class Cluster:
         )
 
     def sealed(self, *seals: bytes) -> bytes:
-        """A transaction that opens categories of hospital A's own, with an encrypted key in each of
-        `seals`, which it names as attachments."""
+        """Returns a transaction that opens one category of hospital A for each attachment in
+        `seals`."""
         self._nonce += 1
         owner = organization_owner("hospital-a")
         digests = [sha256(each).digest() for each in seals]
@@ -307,7 +307,7 @@ class Cluster:
             await asyncio.gather(*(reached(name) for name in names))
 
     async def until(self, condition: Callable[[], bool]) -> None:
-        """Waits until `condition` holds."""
+        """Waits until `condition` is true."""
         async with asyncio.timeout(60):
             while True:
                 if condition():
@@ -315,7 +315,7 @@ class Cluster:
                 await asyncio.sleep(0)
 
     def tips(self, names: Sequence[str] = NAMES) -> set[tuple[bytes, bytes]]:
-        """(block hash, state root) of each node's tip."""
+        """Returns the distinct (block hash, state root) pairs of the nodes' tips."""
         headers = [self.nodes[name].node.engine.tip.header for name in names]
         return {(header.hash, header.state_root) for header in headers}
 
@@ -326,7 +326,7 @@ async def cluster(
     offsets: dict[str, int] | None = None,
     next_keys: dict[str, tuple[SigningKey, ...]] | None = None,
 ) -> AsyncIterator[Cluster]:
-    """Starts all four nodes and stops them at the end; fails if one of them failed by itself."""
+    """Runs four nodes for the duration of the context, and fails if any of them crashed."""
     four = Cluster(path, offsets, next_keys)
     for name in NAMES:
         four.start(name)

@@ -1,4 +1,4 @@
-"""One validator of four, alone in a simulated simulation: a test plays the other three."""
+"""One simulated validator out of four, with the test playing the other three."""
 
 from collections.abc import Coroutine
 from contextlib import AbstractContextManager
@@ -26,7 +26,7 @@ from simulator.runtime.machine import Machine
 from simulator.simulation import Simulation
 
 OTHERS: Final = ("a", "b", "c")
-"""A quorum; the first is the primary of the first view."""
+"""The other validators, which form a quorum. The first is the primary of view 0."""
 T = TypeVar("T")
 
 
@@ -35,17 +35,17 @@ class _Blame(Observer):
         self.found: list[tuple[str, str]] = []
 
     def punished(self, machine: Machine, member: str, reason: str) -> None:
-        """See `Observer`."""
+        """Records a penalty."""
         self.found.append((member, reason))
 
 
 class LoneValidator(AbstractContextManager["LoneValidator"]):
-    """`node` is that of member `d`; `punished` are (member, reason)."""
+    """Runs the node of member `d`, and records the (member, reason) of each penalty."""
 
     def __init__(self) -> None:
         blame = _Blame()
         self.punished = blame.found
-        # The invariants would blame the node for punishing those whose words a test forges.
+        # Disable the invariants, which would blame the node for penalizing forged senders.
         self.simulation = Simulation(4, invariants=(), observers=(blame,))
         self.simulation.start("d")
         process = self.simulation.machines["d"].process
@@ -63,21 +63,21 @@ class LoneValidator(AbstractContextManager["LoneValidator"]):
 
     @property
     def now_ms(self) -> int:
-        """By the node's clock, which is right."""
+        """The current time on the node's clock."""
         return self.node.parts.clock.wall_ms()
 
     def result(self, work: Coroutine[Any, Any, T]) -> T:
-        """Of `work`, for which the node takes the time that it needs."""
+        """Runs the simulation until `work` completes, and returns its result."""
         task = self.simulation.loop.create_task(work, context=self._process.context)
         self.simulation.until(task.done)
         return task.result()
 
     def transaction(self, valid_ms: int = VALID_MS) -> bytes:
-        """One that enrols somebody, and is valid for that long from now."""
+        """Returns a transaction that enrolls a principal and is valid for `valid_ms` from now."""
         return self.simulation.consortium.transaction("a", self.now_ms + valid_ms - VALID_MS)
 
     def naming(self, content: bytes) -> bytes:
-        """A transaction that names `content` as its attachment."""
+        """Returns a transaction that names `content` as its attachment."""
         consortium, digest = self.simulation.consortium, sha256(content).digest()
         nonce = consortium._next_nonce()
         opening = CategoryOpen(organization_owner("a"), nonce, digest)
@@ -85,11 +85,11 @@ class LoneValidator(AbstractContextManager["LoneValidator"]):
         return consortium._signed("a", nonce, self.now_ms, (opening,), named)
 
     def hold(self, content: bytes) -> None:
-        """The node has `content` as an attachment."""
+        """Stores `content` as an attachment on the node."""
         self.node.parts.attachments.put(sha256(content).digest(), content)
 
     def pool(self, raw: bytes) -> Entry:
-        """A peer sends `raw`, and the node takes it into its mempool."""
+        """Gossips `raw` to the node and returns its mempool entry."""
         batch = TransactionBatch((TransactionItem(raw, ()),))
         self.node.frame(OTHERS[1], Channel.BULK, *encode(batch))
         self.settle()
@@ -98,7 +98,7 @@ class LoneValidator(AbstractContextManager["LoneValidator"]):
         return entry
 
     def executed(self, *transactions: bytes, time_ms: int | None = None) -> Executed:
-        """What a primary proposes that executes its block as all do, and checks nothing."""
+        """Returns the block that a primary would build by executing without any validation."""
         tip, proposals = self.node.engine.tip, self.node.proposals
         due_ms = next_block_ms(self.now_ms, tip.header) if time_ms is None else time_ms
         context = BlockContext(tip.header.height + 1, due_ms)
@@ -109,7 +109,7 @@ class LoneValidator(AbstractContextManager["LoneValidator"]):
         )
 
     def certificate(self, block: Block) -> Certificate:
-        """By all others."""
+        """Returns a commit certificate signed by the other three validators."""
         height, block_hash = block.header.height, block.header.hash
         word, genesis = COMMIT.encode(Commit(height, 0, block_hash)), self.simulation.genesis.hash
         keys = [(each, self.simulation.consortium.keys[each].newest) for each in OTHERS]
@@ -117,16 +117,17 @@ class LoneValidator(AbstractContextManager["LoneValidator"]):
         return Certificate(height, 0, block_hash, tuple(seals))
 
     def send_decided(self, block: Block, certificate: Certificate, source: str = OTHERS[0]) -> None:
-        """A peer sends a block, and what it says to be the proof that it is decided."""
+        """Delivers a block and a certificate to the node as an unsolicited message from
+        `source`."""
         decided = CertifiedBlock(BLOCK.encode(block), CERTIFICATE.encode(certificate))
         self.node.frame(source, Channel.BULK, *encode(BlockRange(0, (decided,))))
 
     def decide(self, block: Block) -> None:
-        """The others have decided `block`, and the node learns it."""
+        """Makes the node commit `block` as decided by the others."""
         self.send_decided(block, self.certificate(block))
         self.settle()
         assert self.node.engine.tip.hash == block.header.hash
 
     def settle(self) -> None:
-        """The node deals with what it has heard."""
+        """Lets the node process its pending inputs."""
         self.simulation.advance(0.005)

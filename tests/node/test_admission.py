@@ -1,4 +1,4 @@
-"""What a node refuses from a client, who listens, and takes from a peer, who only passes it on."""
+"""Admission, which is strict for API clients and lenient for gossip."""
 
 from hashlib import sha256
 
@@ -25,7 +25,7 @@ def refusal(outcome: Outcome) -> tuple[str, str]:
     return outcome.code, outcome.field
 
 
-def test_a_client_hears_at_once_what_the_ledger_would_reject() -> None:
+def test_client_gets_a_ledger_rejection_immediately() -> None:
     with LoneValidator() as one:
         first, second = (
             one.simulation.consortium.transaction("a", one.now_ms, enroll_action(bytes(16)))
@@ -37,7 +37,7 @@ def test_a_client_hears_at_once_what_the_ledger_would_reject() -> None:
         assert isinstance(admitted(one, first), OnChain)
 
 
-def test_a_client_hears_at_once_which_attachment_is_missing() -> None:
+def test_client_is_told_which_attachment_is_missing() -> None:
     with LoneValidator() as one:
         raw = one.naming(b"sealed")
         missing = ("transaction.attachment_missing", "attachments[0]")
@@ -47,7 +47,7 @@ def test_a_client_hears_at_once_which_attachment_is_missing() -> None:
 
 
 @pytest.mark.parametrize("strict", [True, False])
-def test_only_what_a_transaction_names_comes_along_and_not_too_much_of_it(strict: bool) -> None:
+def test_inline_attachments_must_be_named_and_within_the_size_limit(strict: bool) -> None:
     with LoneValidator() as one:
         raw = one.naming(b"sealed")
         unnamed = ("transaction.attachment_wrong", "attachments")
@@ -60,10 +60,10 @@ def test_only_what_a_transaction_names_comes_along_and_not_too_much_of_it(strict
         if strict:
             assert refusal(outcome) == too_large
         else:
-            assert isinstance(outcome, Admitted), "a peer may have taken it under a higher limit"
+            assert isinstance(outcome, Admitted), "a peer may have admitted it under a higher limit"
 
 
-def test_an_attachment_has_the_size_that_its_transaction_names() -> None:
+def test_attachment_must_have_the_declared_size() -> None:
     with LoneValidator() as one:
         digest, consortium = sha256(b"sealed").digest(), one.simulation.consortium
         opening = CategoryOpen(organization_owner("a"), bytes(16), digest)
@@ -72,7 +72,7 @@ def test_an_attachment_has_the_size_that_its_transaction_names() -> None:
         assert refusal(admitted(one, raw, b"sealed"))[0] == "transaction.attachment_wrong"
 
 
-def test_what_has_expired_is_refused_unless_it_is_on_the_chain() -> None:
+def test_rejects_an_expired_transaction_unless_it_is_committed() -> None:
     with LoneValidator() as one:
         kept, late = one.transaction(valid_ms=1_000), one.transaction(valid_ms=1_000)
         one.decide(one.executed(kept).block)

@@ -1,4 +1,4 @@
-"""What a node does when parameters and rules change under it, in virtual time."""
+"""A node's behavior when the parameters or rules change, in virtual time."""
 
 from collections.abc import Iterator
 
@@ -39,7 +39,7 @@ DEVICE = PrincipalEnroll(person("sensor"), "device", key("sensor").public, ENCRY
 
 
 class Voted(LoneValidator):
-    """The other three decide proposals."""
+    """A lone validator whose three peers can pass governance proposals."""
 
     def signed(self, *actions: Action, sender: str = "a", valid_ms: int = VALID_MS) -> bytes:
         consortium = self.simulation.consortium
@@ -63,13 +63,13 @@ class Voted(LoneValidator):
         self.enact(ParametersChange(tuple(ParameterValue(*it) for it in sorted(values.items()))))
 
     def gossiped(self, raw: bytes) -> bool:
-        """True if the node takes what a peer sends."""
+        """Gossips a transaction to the node and returns whether it was admitted."""
         self.node.frame("b", Channel.BULK, *encode(TransactionBatch((TransactionItem(raw, ()),))))
         self.settle()
         return self.node.parts.mempool.find(raw) is not None
 
     def awaited(self, raw: bytes):
-        """Submits a transaction; the task of the client that waits for it."""
+        """Submits a transaction and returns the task that waits for its commit."""
         backend = NodeBackend(self.node)
         waiting = backend.committed(self.result(backend.submit(raw, ())), 60)
         task = self.simulation.loop.create_task(waiting, context=self._process.context)
@@ -87,13 +87,13 @@ def enrolments(count: int) -> list[Action]:
     return [enroll_action(bytes([number]) * 16) for number in range(count)]
 
 
-def test_time_outs_and_terms_are_those_of_the_state(one: Voted) -> None:
+def test_timeouts_and_terms_follow_the_parameters(one: Voted) -> None:
     one.set(timeout_base_ms=7_000, term_blocks=2, censorship_ms=9_000)
     replica = one.node.engine.replica
-    assert (replica.height, replica.primary) == (2, "b"), "the term of the first primary is over"
+    assert (replica.height, replica.primary) == (2, "b"), "the first primary's term is over"
     one.pool(one.transaction())
     one.simulation.advance(4)
-    assert replica.view == 0, "it would have left the view after a second"
+    assert replica.view == 0, "the old timeout would have ended the view after one second"
     assert one.node._censorship.timeout_s == 9
 
 
@@ -108,7 +108,7 @@ def test_time_outs_and_terms_are_those_of_the_state(one: Voted) -> None:
         ),
     ],
 )
-def test_what_waits_and_no_longer_fits_is_refused_with_a_code(
+def test_pending_transaction_that_no_longer_fits_is_rejected_with_a_code(
     one: Voted, before, after, code
 ) -> None:
     if before:
@@ -121,14 +121,14 @@ def test_what_waits_and_no_longer_fits_is_refused_with_a_code(
     assert [entry.id for entry in one.node.parts.mempool] == [fitting.id]
 
 
-def test_what_a_thread_admitted_before_a_change_is_checked_again(one: Voted) -> None:
+def test_transaction_admitted_before_a_change_is_rechecked(one: Voted) -> None:
     entry = one.pool(one.signed(*enrolments(65)))
     one.set(actions_max=64)
     with pytest.raises(InvalidMessage, match="too_many_actions"):
         one.node.parts.mempool.add(entry)
 
 
-def test_a_transaction_is_not_repeated_after_its_validity_was_raised_and_lowered(
+def test_no_replay_after_the_validity_limit_is_raised_and_lowered(
     one: Voted,
 ) -> None:
     one.set(validity_ms_max=12 * HOUR_MS)
@@ -150,7 +150,7 @@ def test_larger_attachments_of_earlier_blocks_are_still_fetched(one: Voted) -> N
     assert one.node.replication._bytes_max() == 1 << 30
 
 
-def test_a_peer_with_other_parameters_or_rules_is_not_punished(one: Voted) -> None:
+def test_peer_with_other_parameters_or_rules_is_not_penalized(one: Voted) -> None:
     one.set(actions_max=64)
     for raw in (one.signed(*enrolments(65)), one.signed(NoticePost(digest("notice")))):
         assert not one.gossiped(raw)
@@ -162,7 +162,7 @@ def test_a_peer_with_other_parameters_or_rules_is_not_punished(one: Voted) -> No
     assert codes == ["transaction.wrong_signature", "readiness.wrong_signature"]
 
 
-def test_what_waits_at_an_activation_is_judged_by_the_new_rules(one: Voted) -> None:
+def test_pending_transactions_are_rechecked_under_newly_active_rules(one: Voted) -> None:
     usual, strict = one.awaited(one.transaction()), one.awaited(one.signed(DEVICE))
     one.enact(RulesActivate(2, NEW.name, 1, forced=True))
     assert strict.exception().code == next_version.STRICTER
@@ -171,7 +171,7 @@ def test_what_waits_at_an_activation_is_judged_by_the_new_rules(one: Voted) -> N
     assert usual.result().result.ok
 
 
-def test_a_client_whose_transaction_meets_the_activation_is_told_to_try_again(one: Voted) -> None:
+def test_client_is_told_to_retry_if_the_rules_change_during_admission(one: Voted) -> None:
     before = one.node.parameters
     one.enact(RulesActivate(2, NEW.name, 1, forced=True))
     one.node.parameters = before
@@ -179,7 +179,7 @@ def test_a_client_whose_transaction_meets_the_activation_is_told_to_try_again(on
         one.result(NodeBackend(one.node).submit(one.transaction(), ()))
 
 
-def test_a_proposal_that_was_overtaken_by_the_activation_drops_no_transaction(one: Voted) -> None:
+def test_build_overtaken_by_an_activation_drops_no_transaction(one: Voted) -> None:
     entry, tip = one.pool(one.transaction()), one.node.engine.tip
     one.enact(RulesActivate(2, NEW.name, 1, forced=True))
     executor = one.node.proposals._executor
@@ -187,7 +187,7 @@ def test_a_proposal_that_was_overtaken_by_the_activation_drops_no_transaction(on
     assert (executed.prepared, stale) == ([], [])
 
 
-def test_an_older_release_warns_from_the_vote_on_and_does_not_begin_the_new_rules(
+def test_old_software_warns_after_the_vote_and_stops_at_the_activation(
     one: Voted,
 ) -> None:
     store = one.node.parts.store
@@ -201,7 +201,7 @@ def test_an_older_release_warns_from_the_vote_on_and_does_not_begin_the_new_rule
         ActiveParameters(store, OLD)
 
 
-def test_a_node_that_stops_waits_for_what_it_has_accepted_and_accepts_no_more(one: Voted) -> None:
+def test_stopping_node_waits_for_accepted_transactions_and_takes_no_more(one: Voted) -> None:
     raw = one.transaction()
     client = one.awaited(raw)
     draining = one.simulation.loop.create_task(one.node.drain(), context=one._process.context)
@@ -214,7 +214,7 @@ def test_a_node_that_stops_waits_for_what_it_has_accepted_and_accepts_no_more(on
     assert client.result().result.ok
 
 
-def test_a_list_of_members_that_claims_any_height_counts_only_until_the_node_is_level() -> None:
+def test_later_member_list_applies_only_until_the_node_has_caught_up() -> None:
     with Simulation(4) as simulation:
         simulation.start()
         node = simulation.machines["d"].process.node
@@ -227,7 +227,7 @@ def test_a_list_of_members_that_claims_any_height_counts_only_until_the_node_is_
 
 
 @pytest.mark.parametrize(("ours", "older"), [(OLD, "this node"), (FAR_AHEAD, "b")])
-def test_releases_too_far_apart_are_a_warning_that_names_the_older(ours, older: str) -> None:
+def test_incompatible_versions_cause_a_warning_that_names_the_older_node(ours, older: str) -> None:
     theirs = FAR_AHEAD if ours is OLD else OLD
     peer = PeerView("b", (), None, None, 0, None, False, 0, 0, 0, None, None, None, theirs, b"g")
     (warning,) = warnings_of(ours, b"g", None, [peer])

@@ -1,5 +1,5 @@
-"""An attachment belongs to the transaction that committed it: naming another's attachment in one's
-own record gives no way to have it erased."""
+"""An attachment belongs to the transaction that committed it, so a member cannot get someone else's
+attachment erased by naming it in its own record."""
 
 from collections.abc import Sequence
 from hashlib import sha256
@@ -26,7 +26,7 @@ DIGEST = sha256(SEALS).digest()
 
 
 def naming(four: Cluster, sender: str, nonce: int, *seals: bytes) -> bytes:
-    """A transaction of `sender` that names `seals`, whoever made them."""
+    """Returns a transaction of `sender` that names `seals` as attachments."""
     digests = [sha256(each).digest() for each in seals]
     owner, category = organization_owner(sender), nonce.to_bytes(16, "little")
     actions: Sequence[Action] = [
@@ -55,7 +55,7 @@ async def committed(four: Cluster, node: str, raw: bytes, *attachments: bytes) -
     return place.result
 
 
-async def test_what_one_transaction_committed_no_other_may_name(tmp_path: Path) -> None:
+async def test_committed_attachment_cannot_be_named_again(tmp_path: Path) -> None:
     async with cluster(tmp_path) as four:
         raw = four.sealed(SEALS)
         assert (await committed(four, "hospital-a", raw, SEALS)).ok
@@ -69,7 +69,7 @@ async def test_what_one_transaction_committed_no_other_may_name(tmp_path: Path) 
                 assert refused.value.code == "attachment.committed_already"
                 assert refused.value.field == "attachments[0].hash"
         again = await four.nodes["wholesaler"].backend.submit(raw, (SEALS,))
-        assert again == SIGNED.decode(raw).id, "the same transaction again is no error"
+        assert again == SIGNED.decode(raw).id, "resubmitting the same transaction is not an error"
         four.nodes["manufacturer"].node.parts.attachments.erase([DIGEST])
         with pytest.raises(InvalidMessage) as refused:
             await four.nodes["manufacturer"].backend.submit(
@@ -78,8 +78,8 @@ async def test_what_one_transaction_committed_no_other_may_name(tmp_path: Path) 
         assert refused.value.code == "attachment.committed_already"
 
 
-async def test_a_block_that_names_it_again_gets_no_vote(tmp_path: Path) -> None:
-    """By a validator that admits it to its own mempool and proposes it."""
+async def test_block_that_reuses_an_attachment_gets_no_vote(tmp_path: Path) -> None:
+    """The block comes from a Byzantine primary that skips admission."""
     async with cluster(tmp_path) as four:
         assert (await committed(four, "hospital-a", four.sealed(SEALS), SEALS)).ok
         voter = four.nodes["hospital-b"].node
@@ -96,7 +96,9 @@ async def test_a_block_that_names_it_again_gets_no_vote(tmp_path: Path) -> None:
                 "block.attachment_committed" if in_its_pool else "block.bad_transaction"
             )
         replayed = await voter.validate(executed.block, fresh=False, certified=True)
-        assert replayed.block_hash == executed.block_hash, "what a quorum certified is history"
+        assert replayed.block_hash == executed.block_hash, (
+            "a certified block is replayed without this check"
+        )
 
 
 def entry(four: Cluster, raw: bytes) -> Entry:
@@ -106,7 +108,7 @@ def entry(four: Cluster, raw: bytes) -> Entry:
 
 
 async def proposal(node: MemberNode, *raws: bytes) -> Executed:
-    """A block of exactly these transactions, as an executor builds it."""
+    """Builds a block of exactly these transactions, without admission."""
     tip = node.engine.tip
     executor = node.proposals._executor
     entries = []
@@ -125,7 +127,7 @@ async def proposal(node: MemberNode, *raws: bytes) -> Executed:
     return executed
 
 
-async def test_two_that_name_it_in_one_block_get_no_vote(tmp_path: Path) -> None:
+async def test_block_that_names_an_attachment_twice_gets_no_vote(tmp_path: Path) -> None:
     async with cluster(tmp_path) as four:
         four.nodes["hospital-b"].node.parts.attachments.put(DIGEST, SEALS)
         both = (four.sealed(SEALS), naming(four, "wholesaler", 3, SEALS))
@@ -136,9 +138,10 @@ async def test_two_that_name_it_in_one_block_get_no_vote(tmp_path: Path) -> None
             )
 
 
-async def test_of_two_that_wait_the_first_is_carried_and_the_other_goes(tmp_path: Path) -> None:
-    """It must leave every mempool: a node that keeps it and never sees it in a block would report
-    censorship."""
+async def test_first_of_two_pending_transactions_commits_and_the_other_is_dropped(
+    tmp_path: Path,
+) -> None:
+    """The second must leave every mempool, or nodes would suspect the primary of censoring it."""
     async with cluster(tmp_path) as four:
         both = four.sealed(SEALS), naming(four, "hospital-b", 4, SEALS)
         for each in four.nodes.values():
@@ -158,9 +161,10 @@ async def test_of_two_that_wait_the_first_is_carried_and_the_other_goes(tmp_path
         assert backend.store.find_transaction(SIGNED.decode(both[1]).id) is None
 
 
-async def test_a_rejected_transaction_leaves_its_attachments_to_the_next(tmp_path: Path) -> None:
-    """Also if the next one was waiting at the same time and the attachments of both were
-    dropped."""
+async def test_attachments_of_a_rejected_transaction_can_be_used_by_the_next(
+    tmp_path: Path,
+) -> None:
+    """This works even if the next was already pending and the attachments were dropped."""
     async with cluster(tmp_path) as four:
         opened = four.sealed(b"other")
         assert (await committed(four, "hospital-a", opened, b"other")).ok
@@ -199,7 +203,7 @@ async def test_a_rejected_transaction_leaves_its_attachments_to_the_next(tmp_pat
         ]
 
 
-async def test_a_crash_before_the_mark_is_made_good_at_the_next_start(
+async def test_restart_repairs_a_crash_before_attachments_were_marked_committed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with cluster(tmp_path) as four:
@@ -213,8 +217,8 @@ async def test_a_crash_before_the_mark_is_made_good_at_the_next_start(
         assert restarted.committed([DIGEST]) == {DIGEST}
 
 
-async def test_the_pool_takes_nothing_that_a_block_has_just_overtaken(tmp_path: Path) -> None:
-    """Verified before the block, added to the mempool after it."""
+async def test_mempool_rejects_an_attachment_that_a_block_just_committed(tmp_path: Path) -> None:
+    """The transaction was verified before the block and reaches the mempool after it."""
     async with cluster(tmp_path) as four:
         raw = naming(four, "hospital-b", 6, SEALS)
         pool = Mempool(MempoolLimits())

@@ -1,4 +1,5 @@
-"""Which timestamps of a new block a validator accepts: rule 22 of docs/consensus.md, ADR 0034."""
+"""The timestamps that a validator accepts in a fresh block (rule 22 of docs/consensus.md, ADR
+0034)."""
 
 from collections.abc import Iterator
 from contextlib import nullcontext
@@ -27,27 +28,27 @@ def member() -> Iterator[MemberNode]:
 @pytest.mark.parametrize(
     ("parent_ms", "block_ms", "is_taken"),
     [
-        # From the member's clock. Nearly always the parent is older than it.
+        # Times are relative to the node's clock. The parent is usually in the past.
         (-5_000, 0, True),
         (-5_000, LIMIT_MS, True),
         (-5_000, LIMIT_MS + 1, False),
         (-5_000, -4_999, True),
         (-HOUR_MS, -LIMIT_MS, True),
         (-HOUR_MS, -LIMIT_MS - 1, False),
-        # The least above an old parent would stop time.
+        # Staying one millisecond above an old parent would freeze block time.
         (-HOUR_MS, -HOUR_MS + 1, False),
-        # A parent that is a little ahead, and one that is further ahead than a block may be.
+        # Parents that are slightly ahead, and further ahead than the drift limit.
         (LIMIT_MS - 1, LIMIT_MS, True),
         (LIMIT_MS, LIMIT_MS + 1, True),
         (HOUR_MS, HOUR_MS + 1, True),
-        # More than the least would drive it on.
+        # Any larger step would push block time further ahead.
         (HOUR_MS, HOUR_MS + 2, False),
         (HOUR_MS, HOUR_MS + LIMIT_MS, False),
         (HOUR_MS, HOUR_MS, False),
         (HOUR_MS, HOUR_MS - 1, False),
     ],
 )
-def test_a_fresh_block_is_of_this_moment_or_the_least_above_a_parent_that_is_ahead(
+def test_fresh_block_is_near_the_clock_or_just_after_a_future_parent(
     member: MemberNode, parent_ms: int, block_ms: int, is_taken: bool
 ) -> None:
     wall_ms = member.parts.clock.wall_ms()

@@ -1,5 +1,4 @@
-"""Blocks that change the validators, end to end: verified, executed by two nodes, stored, and
-proven to someone who has only the genesis file."""
+"""Blocks that change the validator set, from admission and execution to offline verification."""
 
 import io
 from collections.abc import Sequence
@@ -50,7 +49,7 @@ BUCKETS = GENESIS.parameters.state_buckets
 
 
 class Chain:
-    """A proposer and a follower, each with a store; validators sign whatever both agree on."""
+    """A proposer and a follower with their own stores. Validators sign whatever both agree on."""
 
     def __init__(self, path: Path) -> None:
         self.stores = [memory_store(BUCKETS), memory_store(BUCKETS)]
@@ -116,8 +115,7 @@ class Chain:
         return executed, entries
 
     def commit(self, *transactions: bytes, seals: Sequence[str] | None = None) -> Executed:
-        """Commits one block, executed by both nodes and certified by `seals` (by default a
-        quorum)."""
+        """Executes and commits a block on both stores, certified by `seals` or else by a quorum."""
         executed, entries = self.built(*transactions)
         voting = self.validators
         tip = self.stores[1].tip()
@@ -174,7 +172,7 @@ def chain(tmp_path: Path) -> Chain:
 
 
 def admit_regulator(chain: Chain) -> Executed:
-    """Announces, proposes and admits the regulator; returns the block of the deciding vote."""
+    """Announces, proposes and admits the regulator. Returns the block with the deciding vote."""
     chain.commit(chain.signed("admin-r", announcement(chain, "regulator")))
     chain.commit(chain.signed("admin-a", admission("in", "regulator"), vote("in")))
     chain.commit(chain.signed("admin-b", vote("in")))
@@ -182,11 +180,11 @@ def admit_regulator(chain: Chain) -> Executed:
 
 
 def plain(chain: Chain) -> bytes:
-    """Any transaction."""
+    """Returns an arbitrary valid transaction."""
     return chain.signed("admin-a", removal(f"{chain.height}", "wholesaler"))
 
 
-def test_the_block_that_admits_is_the_old_validators_and_the_next_one_the_new_ones(
+def test_new_validator_set_applies_from_the_block_after_the_admission(
     chain: Chain,
 ) -> None:
     change = admit_regulator(chain)
@@ -206,7 +204,7 @@ def test_the_block_that_admits_is_the_old_validators_and_the_next_one_the_new_on
         assert [each.next_validators for each in served if each] == [None, step.validators, None]
 
 
-def test_a_receipt_from_after_a_change_convinces_who_has_the_genesis_file(chain: Chain) -> None:
+def test_receipt_after_a_change_verifies_against_genesis(chain: Chain) -> None:
     admit_regulator(chain)
     sent = plain(chain)
     chain.commit(sent, seals=("hospital-b", "regulator", "wholesaler"))
@@ -214,7 +212,7 @@ def test_a_receipt_from_after_a_change_convinces_who_has_the_genesis_file(chain:
     assert (verified.signatures, verified.validators) == (3, 4)
 
 
-def test_a_receipt_of_the_change_itself_is_certified_by_those_before_it(chain: Chain) -> None:
+def test_receipt_of_the_change_is_certified_by_the_old_validators(chain: Chain) -> None:
     chain.commit(chain.signed("admin-r", announcement(chain, "regulator")))
     chain.commit(chain.signed("admin-a", admission("in", "regulator"), vote("in")))
     chain.commit(chain.signed("admin-b", vote("in")))
@@ -231,7 +229,7 @@ def refusal(receipt: bytes) -> str:
     return refused.value.code
 
 
-def test_after_a_rotation_the_new_key_counts_and_the_old_one_no_more(chain: Chain) -> None:
+def test_only_the_new_key_counts_after_a_rotation(chain: Chain) -> None:
     chain.commit(chain.signed("admin-a", announcement(chain, "hospital-a", 1)))
     by_the_old_key = plain(chain)
     chain.commit(by_the_old_key, seals=FIRST)
@@ -243,7 +241,7 @@ def test_after_a_rotation_the_new_key_counts_and_the_old_one_no_more(chain: Chai
     assert (verified.signatures, verified.validators) == (3, 3)
 
 
-def test_who_was_removed_certifies_nothing_any_more(chain: Chain) -> None:
+def test_removed_validator_cannot_certify(chain: Chain) -> None:
     for voter, more in (("admin-a", [removal("out", "wholesaler", forced=True)]), ("admin-b", [])):
         chain.commit(chain.signed(voter, *more, vote("out")))
     chain.commit(chain.signed("admin-r", vote("out")))
@@ -260,7 +258,7 @@ def plain_of_two(chain: Chain) -> bytes:
     return chain.signed("admin-a", removal(f"{chain.height}", "hospital-b"))
 
 
-def test_validators_that_change_and_change_back_within_a_block_do_not_change(chain: Chain) -> None:
+def test_change_reverted_within_a_block_is_not_recorded(chain: Chain) -> None:
     there = chain.signed("admin-a", announcement(chain, "hospital-a", 1))
     back = chain.signed("admin-a", announcement(chain, "hospital-a"))
     executed = chain.commit(there, back)
@@ -273,7 +271,7 @@ def test_validators_that_change_and_change_back_within_a_block_do_not_change(cha
     assert verify_receipt(RECEIPT.decode(chain.receipt(sent)), GENESIS).validators == 3
 
 
-def test_a_proposal_that_names_other_validators_for_the_next_height_is_invalid(
+def test_rejects_a_proposal_with_the_wrong_next_validators(
     chain: Chain,
 ) -> None:
     executed, entries = chain.built(chain.signed("admin-a", announcement(chain, "hospital-a", 1)))
@@ -286,7 +284,7 @@ def test_a_proposal_that_names_other_validators_for_the_next_height_is_invalid(
     assert (refused.value.code, refused.value.cause) == ("block.other_root", "next_validators_hash")
 
 
-def test_an_export_with_changes_verifies(chain: Chain) -> None:
+def test_export_with_validator_changes_verifies(chain: Chain) -> None:
     admit_regulator(chain)
     chain.commit(
         chain.signed("admin-b", announcement(chain, "hospital-b", 1)),
@@ -298,7 +296,7 @@ def test_an_export_with_changes_verifies(chain: Chain) -> None:
     assert (verified.height, verified.rejected) == (6, 0)
 
 
-def test_an_export_in_which_the_old_validators_go_on_does_not(chain: Chain) -> None:
+def test_export_certified_by_the_old_validators_does_not_verify(chain: Chain) -> None:
     admit_regulator(chain)
     chain.commit(plain(chain), seals=FIRST[:2])
     with pytest.raises(OperatorError) as refused:
@@ -307,12 +305,12 @@ def test_an_export_in_which_the_old_validators_go_on_does_not(chain: Chain) -> N
 
 
 def forged(chain: Chain) -> bytes:
-    """The administrator's valid signature around a readiness message that nobody signed."""
+    """Returns a validly signed transaction that contains a forged readiness statement."""
     said = SignedReadiness(ready(chain, "regulator").readiness, bytes(64))
     return chain.signed("admin-r", NodeAnnounce(node_of("regulator"), said))
 
 
-def test_an_export_with_readiness_that_nobody_signed_does_not_verify(
+def test_export_with_a_forged_readiness_statement_does_not_verify(
     chain: Chain, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def credulous(raw: bytes) -> Entry:
@@ -326,7 +324,7 @@ def test_an_export_with_readiness_that_nobody_signed_does_not_verify(
 
 
 @pytest.mark.parametrize("strict", [True, False])
-def test_no_node_takes_readiness_that_nobody_signed(chain: Chain, strict: bool) -> None:
+def test_admission_rejects_a_forged_readiness_statement(chain: Chain, strict: bool) -> None:
     outcome = chain.offered(forged(chain), strict=strict)
     assert isinstance(outcome, InvalidMessage)
     assert (outcome.code, outcome.field) == (

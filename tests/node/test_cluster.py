@@ -38,7 +38,7 @@ async def test_four_nodes_commit_one_block(tmp_path: Path) -> None:
         assert verify_receipt(RECEIPT.decode(receipt), four.genesis).height == place.height
 
 
-async def test_the_same_transaction_at_three_nodes_commits_once(tmp_path: Path) -> None:
+async def test_transaction_submitted_to_three_nodes_commits_once(tmp_path: Path) -> None:
     async with cluster(tmp_path) as four:
         raw = four.transaction()
         desks = [four.nodes[name].backend for name in NAMES[:3]]
@@ -48,7 +48,7 @@ async def test_the_same_transaction_at_three_nodes_commits_once(tmp_path: Path) 
         assert places[0] is not None
         assert places[0] == places[1] == places[2]
         await four.height(places[0].height)
-        assert await desks[0].submit(raw, ()) == ids[0], "known for ever, and no error"
+        assert await desks[0].submit(raw, ()) == ids[0], "resubmitting is not an error"
         receipts = [RECEIPT.decode(await backend.receipt(ids[0]) or b"") for backend in desks]
         assert len({receipt.header.hash for receipt in receipts}) == 1
         assert len({receipt.transaction_path for receipt in receipts}) == 1
@@ -65,7 +65,7 @@ async def test_a_dead_primary_is_replaced_and_catches_up(tmp_path: Path) -> None
         backend = four.nodes[others[1]].backend
         second = await backend.submit(four.transaction(), ())
         place = await backend.committed(second, 10)
-        assert place is not None, "the others go on"
+        assert place is not None, "the others must continue"
         four.start(primary)
         await four.height(place.height)
         third = await four.nodes[primary].backend.submit(four.transaction(), ())
@@ -75,7 +75,7 @@ async def test_a_dead_primary_is_replaced_and_catches_up(tmp_path: Path) -> None
         assert len(four.tips()) == 1
 
 
-async def test_half_a_network_commits_nothing_and_says_why(tmp_path: Path) -> None:
+async def test_half_of_a_network_commits_nothing_and_explains_why(tmp_path: Path) -> None:
     async with cluster(tmp_path) as four:
         await four.height(0)
         for one in NAMES[:2]:
@@ -100,7 +100,7 @@ async def test_half_a_network_commits_nothing_and_says_why(tmp_path: Path) -> No
         assert len(four.tips()) == 1
 
 
-async def test_three_go_on_and_the_fourth_catches_up(tmp_path: Path) -> None:
+async def test_three_nodes_continue_and_the_fourth_catches_up(tmp_path: Path) -> None:
     async with cluster(tmp_path) as four:
         for other in NAMES[:3]:
             four.board.sever("wholesaler", other)
@@ -115,7 +115,7 @@ async def test_three_go_on_and_the_fourth_catches_up(tmp_path: Path) -> None:
         assert len(four.tips()) == 1
 
 
-async def test_all_restart_and_nothing_acknowledged_is_lost(tmp_path: Path) -> None:
+async def test_full_restart_loses_nothing_acknowledged(tmp_path: Path) -> None:
     async with cluster(tmp_path) as four:
         backend = four.nodes["hospital-b"].backend
         ids = [await backend.submit(four.transaction(), ()) for _ in range(20)]
@@ -146,7 +146,7 @@ async def test_a_node_without_its_vote_record_abstains_and_then_votes(tmp_path: 
         assert wholesaler.phase != "abstaining"
         await four.stop("hospital-b")
         place = await backend.committed(await backend.submit(four.transaction(), ()), 10)
-        assert place is not None, "its vote counts again: without it there is no quorum"
+        assert place is not None, "it must vote again, or there is no quorum"
 
 
 async def test_a_block_that_the_vote_record_still_names_is_not_deleted(tmp_path: Path) -> None:
@@ -164,7 +164,7 @@ async def test_a_block_that_the_vote_record_still_names_is_not_deleted(tmp_path:
         assert not VoteStore(path).load().blocks
 
 
-async def test_where_too_few_vote_the_operators_override_is_the_way_out(tmp_path: Path) -> None:
+async def test_operator_override_restores_a_quorum_after_lost_vote_records(tmp_path: Path) -> None:
     async with cluster(tmp_path) as four:
         backend = four.nodes["hospital-a"].backend
         place = await backend.committed(await backend.submit(four.transaction(), ()), 10)
@@ -203,7 +203,7 @@ async def test_where_too_few_vote_the_operators_override_is_the_way_out(tmp_path
             assert place is not None
             await four.height(place.height)
         manufacturer = four.nodes["manufacturer"].node.engine.replica
-        assert manufacturer.phase != "abstaining", "it got past its loss by itself"
+        assert manufacturer.phase != "abstaining", "its abstention must end without an override"
         assert override.sentence() not in overridden.consensus()["explanation"]
 
 
@@ -217,7 +217,7 @@ async def test_a_primary_with_a_wrong_clock_is_replaced(tmp_path: Path) -> None:
         assert header.proposer != "hospital-a"
 
 
-async def test_what_is_not_a_transaction_is_refused_exactly(tmp_path: Path) -> None:
+async def test_invalid_submissions_are_rejected_with_specific_codes(tmp_path: Path) -> None:
     async with cluster(tmp_path) as four:
         backend = four.nodes["hospital-a"].backend
         raw = four.transaction()
@@ -239,7 +239,7 @@ async def test_what_is_not_a_transaction_is_refused_exactly(tmp_path: Path) -> N
         assert caught.value.code == "transaction.attachment_wrong"
 
 
-async def test_another_body_under_a_certified_header_costs_its_sender_and_stops_nobody(
+async def test_wrong_body_under_a_certified_header_penalizes_only_its_sender(
     tmp_path: Path,
 ) -> None:
     async with cluster(tmp_path) as four:
@@ -262,7 +262,7 @@ async def test_another_body_under_a_certified_header_costs_its_sender_and_stops_
         await four.height(place.height)
 
 
-async def test_no_room_for_attachments_is_the_nodes_own_affair(tmp_path: Path) -> None:
+async def test_full_attachment_quota_affects_only_that_node(tmp_path: Path) -> None:
     async with cluster(tmp_path) as four:
         full = four.nodes["wholesaler"]
         full.node.parts.attachments._pending.budget.total = 10
@@ -278,8 +278,8 @@ async def test_no_room_for_attachments_is_the_nodes_own_affair(tmp_path: Path) -
         await four.until(lambda: full.node.parts.attachments.has(digest))
 
 
-async def test_a_node_without_room_votes_where_its_vote_is_needed(tmp_path: Path) -> None:
-    """For a block whose attachments travel with it, and for one whose attachment is fetched."""
+async def test_node_with_a_full_quota_still_votes_when_needed(tmp_path: Path) -> None:
+    """This covers both inline and fetched attachments."""
     async with cluster(tmp_path) as four:
         await four.stop("manufacturer")
         full, desk = (
@@ -295,8 +295,10 @@ async def test_a_node_without_room_votes_where_its_vote_is_needed(tmp_path: Path
             await four.until(lambda content=content: full.has(sha256(content).digest()))  # type: ignore[misc]
 
 
-async def test_a_proposal_that_needs_room_has_been_decided_meanwhile(tmp_path: Path) -> None:
-    """While its height is open, it needs none: what it names is claimed."""
+async def test_proposal_is_exempt_from_the_quota_only_until_its_height_is_decided(
+    tmp_path: Path,
+) -> None:
+    """While the height is open, the proposal's attachments are claimed and need no quota."""
     async with cluster(tmp_path) as four:
         for one, other in combinations(NAMES, 2):
             four.board.sever(one, other)
@@ -316,7 +318,7 @@ async def test_a_proposal_that_needs_room_has_been_decided_meanwhile(tmp_path: P
         assert judged.block_hash == built.block_hash
 
 
-async def test_what_was_erased_is_refused_and_harms_nobody(tmp_path: Path) -> None:
+async def test_erased_attachment_is_rejected_without_side_effects(tmp_path: Path) -> None:
     async with cluster(tmp_path) as four:
         digest = sha256(b"gone" * 25).digest()
         four.nodes["hospital-a"].node.parts.attachments.erase([digest])
@@ -334,7 +336,7 @@ async def test_what_was_erased_is_refused_and_harms_nobody(tmp_path: Path) -> No
 async def test_a_transaction_committed_during_its_verification_is_not_proposed_again(
     tmp_path: Path,
 ) -> None:
-    """The verification finishes after the block, when the transaction is on the chain already."""
+    """Admission finishes after the block, when the transaction is already on the chain."""
     async with cluster(tmp_path) as four:
         raw = four.transaction()
         backend = four.nodes["hospital-a"].backend

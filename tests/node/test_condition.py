@@ -1,4 +1,4 @@
-"""Why a node cannot do its work: each reason, and what is none."""
+"""The reasons that a node is not ready, and the situations that are not reasons."""
 
 import ast
 from collections.abc import Collection
@@ -50,7 +50,7 @@ TABLE: Final[dict[str, tuple[Facts, str, str]]] = {
     "stalled": (replace(WELL, stalled_s=20.0), "transactions.stalled", "for 20 s"),
     "clock behind": (replace(WELL, clock_ms=10_001), "clock.differs", "10 s behind the others'"),
     "clock ahead": (replace(WELL, clock_ms=-3_600_000), "clock.differs", "3600 s ahead of"),
-    "refused what was decided": (
+    "rejected a decided block": (
         replace(WELL, refused=Refused(7, "block.time_off", 1.0)),
         "proposal.refused",
         "height 7 (block.time_off)",
@@ -61,18 +61,18 @@ TABLE: Final[dict[str, tuple[Facts, str, str]]] = {
 }
 HARMLESS: Final[dict[str, Facts]] = {
     "nothing": WELL,
-    "a block behind for a moment": replace(WELL, behind_s=BEHIND_S / 2),
-    "some changes of the view": replace(WELL, stalled_s=15.0),
-    "a long patience": replace(WELL, stalled_s=100.0, timeout_s=6.0),
+    "briefly one block behind": replace(WELL, behind_s=BEHIND_S / 2),
+    "a few view changes": replace(WELL, stalled_s=15.0),
+    "a long timeout": replace(WELL, stalled_s=100.0, timeout_s=6.0),
     "a clock within the limit": replace(WELL, clock_ms=-10_000),
-    "an old refusal": replace(WELL, refused=Refused(7, "block.time_off", RECENT_S)),
+    "an old rejection": replace(WELL, refused=Refused(7, "block.time_off", RECENT_S)),
     "one proposal lost": replace(WELL, unaccepted=Unaccepted(1, 1.0)),
     "proposals lost long ago": replace(WELL, unaccepted=Unaccepted(5, RECENT_S)),
 }
 
 
 @pytest.mark.parametrize("name", TABLE)
-def test_each_reason_has_its_code_its_cause_and_a_way_out(name: str) -> None:
+def test_each_reason_has_a_code_a_cause_and_a_fix(name: str) -> None:
     facts, code, words = TABLE[name]
     (reason,) = reasons(facts)
     assert reason.code == code
@@ -90,7 +90,7 @@ def test_every_code_is_explained_to_operators() -> None:
 
 
 @pytest.mark.parametrize("name", HARMLESS)
-def test_what_is_usual_is_no_reason(name: str) -> None:
+def test_normal_situations_are_not_reasons(name: str) -> None:
     assert reasons(HARMLESS[name]) == ()
 
 
@@ -99,7 +99,7 @@ def test_what_is_usual_is_no_reason(name: str) -> None:
     [
         ((), 0, 0),
         ((5,), 0, 5),
-        ((5,), 1, 0),  # it may be the liar
+        ((5,), 1, 0),  # the only sample could be Byzantine
         ((0, 0, 9_999_999), 1, 0),
         ((60_000, 60_001, 0), 1, 60_000),
         ((60_000, -9_999_999), 1, 0),
@@ -108,21 +108,21 @@ def test_what_is_usual_is_no_reason(name: str) -> None:
         ((0, 1, 2, 9_999_999, 9_999_999), 2, 2),
     ],
 )
-def test_liars_do_not_move_the_common_time(
+def test_byzantine_nodes_cannot_skew_the_clock_offset(
     offsets_ms: Collection[int], faulty_max: int, common_ms: int
 ) -> None:
     assert common_offset(offsets_ms, faulty_max) == common_ms
 
 
 class TestObservations:
-    def test_a_node_is_behind_until_it_has_heard_where_the_others_are(self) -> None:
+    def test_node_counts_as_behind_until_it_hears_from_its_peers(self) -> None:
         observed = Observations(0.0)
         assert observed.behind_s(1.0, is_behind=True) == float("inf")
         assert observed.behind_s(2.0, is_behind=False) is None
         assert observed.behind_s(3.0, is_behind=True) == 0.0
         assert observed.behind_s(5.0, is_behind=True) == 2.0
 
-    def test_own_proposals_that_others_replace_are_counted_until_one_is_decided(self) -> None:
+    def test_counts_failed_proposals_until_one_is_decided(self) -> None:
         observed = Observations(0.0)
         for height, count in ((1, 1), (2, 2)):
             observed.proposed(b"own")
@@ -133,42 +133,44 @@ class TestObservations:
         observed.decided(3, b"own", (), 30.0)
         assert observed.unaccepted(30.0) is None
 
-    def test_a_refusal_counts_until_this_node_agrees_again(self) -> None:
+    def test_rejection_is_reported_until_the_node_agrees_again(self) -> None:
         observed = Observations(0.0)
         observed.record_verdict(b"x", "block.time_off")
-        assert observed.refused(0.0) is None, "nobody has decided it"
+        assert observed.refused(0.0) is None, "the block is not decided yet"
         observed.decided(1, b"x", (), 0.0)
         observed.decided(2, b"learnt without a verdict", (), 1.0)
         assert observed.refused(2.0) == Refused(1, "block.time_off", 2.0)
         observed.record_verdict(b"y", "block.time_off")
-        observed.record_verdict(b"y", None)  # proposed again, its time is not asked for
+        observed.record_verdict(b"y", None)  # re-proposed, so the clock is not checked
         observed.decided(3, b"y", (), 3.0)
         assert observed.refused(3.0) is None
 
-    def test_attachments_of_the_latest_blocks_have_a_moment(self) -> None:
+    def test_recent_attachments_get_a_grace_period(self) -> None:
         observed = Observations(0.0)
         observed.decided(1, b"x", [b"a", b"b"], 100.0)
         awaited = {b"a", b"b"}
         assert observed.late(2, awaited.__contains__, 101.0) == 0
-        assert observed.late(3, awaited.__contains__, 101.0) == 1, "from before the start"
+        assert observed.late(3, awaited.__contains__, 101.0) == 1, (
+            "one was already missing at startup"
+        )
         awaited.remove(b"a")
         assert observed.late(1, awaited.__contains__, 101.0) == 0
         assert observed.late(1, awaited.__contains__, 101.0 + ATTACHMENT_GRACE_S) == 1
 
 
 def refusal_codes() -> set[str]:
-    """The code of every `InvalidBlock` that a node can raise."""
+    """Returns the code of every `InvalidBlock` that a node can raise."""
     found = set()
     for path in (Path(__file__).parents[2] / "node").rglob("*.py"):
         for each in ast.walk(ast.parse(path.read_text())):
             if isinstance(each, ast.Call) and getattr(each.func, "id", "") == "InvalidBlock":
-                assert isinstance(each.args[0], ast.Constant), f"{path}: a code is a literal"
+                assert isinstance(each.args[0], ast.Constant), f"{path}: the code must be a literal"
                 found.add(each.args[0].value)
     return found
 
 
 def refuse(four: Cluster, name: str, code: str, proposer: str | None = None) -> None:
-    """Lets `name` refuse what `proposer`, or anybody else, proposes."""
+    """Makes node `name` reject the proposals of `proposer`, or of every member."""
     proposals = four.nodes[name].node.proposals
     validate = type(proposals).validate
 
@@ -192,7 +194,7 @@ def codes(four: Cluster, name: str) -> list[str]:
     return [reason.code for reason in four.nodes[name].backend.reasons()]
 
 
-async def test_who_refuses_what_a_quorum_decides_is_told_whatever_the_refusal(
+async def test_node_that_rejects_a_decided_block_reports_it_for_every_code(
     tmp_path: Path,
 ) -> None:
     found = refusal_codes()
@@ -211,7 +213,7 @@ async def test_who_refuses_what_a_quorum_decides_is_told_whatever_the_refusal(
             await four.until(lambda: "proposal.refused" not in codes(four, "wholesaler"))
 
 
-async def test_who_proposes_what_the_others_refuse_is_told(
+async def test_node_reports_that_its_proposals_are_rejected(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(clusters, "PARAMETERS", changed(clusters.PARAMETERS, term_blocks=2))
@@ -222,10 +224,10 @@ async def test_who_proposes_what_the_others_refuse_is_told(
             await commit(four, "hospital-b")
             if "proposals.not_accepted" in codes(four, "hospital-a"):
                 return
-        pytest.fail("nobody told hospital A")
+        pytest.fail("hospital A never reported its failed proposals")
 
 
-async def test_a_clock_that_differs_from_the_others_is_named_on_its_own_node(
+async def test_only_the_node_with_the_skewed_clock_reports_it(
     tmp_path: Path,
 ) -> None:
     async with cluster(tmp_path, {"hospital-a": 11_000}) as four:

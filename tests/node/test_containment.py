@@ -1,4 +1,4 @@
-"""A defect that one peer's message meets fails this message, and never the node."""
+"""A bug triggered by a peer's message fails only that message, not the node."""
 
 from collections.abc import Sequence
 from pathlib import Path
@@ -23,7 +23,7 @@ from tests.node.cluster import cluster
 
 
 class Damaged(StoreProblem):
-    """Any problem of the store."""
+    """A stand-in for any storage fault."""
 
     def __init__(self) -> None:
         Exception.__init__(self)
@@ -39,7 +39,7 @@ def failed(node: MemberNode) -> float:
     return sample.value
 
 
-async def test_a_frame_that_meets_a_defect_is_counted(
+async def test_failed_frame_is_counted_and_local_faults_propagate(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     fault: Exception = ValueError("a defect")
@@ -63,7 +63,7 @@ async def test_a_frame_that_meets_a_defect_is_counted(
             events.frame("hospital-b", Channel.CONSENSUS, Kind.PACKET, b"")
 
 
-async def test_a_transaction_that_meets_a_defect_takes_none_with_it(
+async def test_failing_transaction_does_not_affect_its_batch(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with cluster(tmp_path) as four:
@@ -81,10 +81,10 @@ async def test_a_transaction_that_meets_a_defect_takes_none_with_it(
         node.gossip.offered("hospital-b", TransactionBatch(items))
         await four.until(lambda: failed(node) == 1)
         await four.height(1)
-        assert await backend.submit(good, ()), "it was committed"
+        assert await backend.submit(good, ()), "the good transaction must be committed"
 
 
-async def test_a_request_that_meets_a_defect_leaves_the_others_their_answers(
+async def test_failing_request_does_not_block_other_requests(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     answered = 0
@@ -101,7 +101,7 @@ async def test_a_request_that_meets_a_defect_leaves_the_others_their_answers(
         events.node = node = four.nodes["hospital-a"].node
         monkeypatch.setattr(node.sync, "serve_range", defect)
         monkeypatch.setattr(node.sync, "serve_by_hash", answer)
-        for number in range(8):  # more than there are workers
+        for number in range(8):  # more than there are server tasks
             events.frame("hospital-b", Channel.BULK, *encode(BlockRequest(number, 1, 1)))
         events.frame("hospital-b", Channel.BULK, *encode(BlockByHashRequest(9, bytes(32))))
         await four.until(lambda: answered == 1)

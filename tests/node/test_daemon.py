@@ -1,4 +1,4 @@
-"""What `medlock run` opens, and how."""
+"""How `medlock run` opens the attachment store."""
 
 from pathlib import Path
 from typing import Any
@@ -12,7 +12,7 @@ from node.operator.errors import OperatorError
 
 
 @pytest.mark.parametrize(("setting", "passed"), [("none", None), ("snappy", "snappy")])
-def test_the_index_of_attachments_is_compressed_as_configured(
+def test_attachment_index_uses_the_configured_compression(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, setting: str, passed: str | None
 ) -> None:
     seen: list[Any] = []
@@ -28,10 +28,10 @@ def test_the_index_of_attachments_is_compressed_as_configured(
         _open_attachments(
             tmp_path / "attachments", NodeConfig(leveldb_compression=setting), 0
         ).close()
-    assert seen == [passed] * 3, "made once, opened twice"
+    assert seen == [passed] * 3, "created once and opened twice"
 
 
-def test_attachments_that_are_gone_are_not_taken_for_new_ones(tmp_path: Path) -> None:
-    with pytest.raises(OperatorError, match="is gone"):
+def test_missing_attachment_store_is_not_recreated_for_a_non_empty_chain(tmp_path: Path) -> None:
+    with pytest.raises(OperatorError, match="is missing"):
         _open_attachments(tmp_path / "attachments", NodeConfig(), 7)
     assert not (tmp_path / "attachments").exists()

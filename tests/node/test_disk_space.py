@@ -1,4 +1,4 @@
-"""When a node warns that its disk is filling up."""
+"""The warning that a node's disk is filling up."""
 
 import shutil
 from pathlib import Path
@@ -41,7 +41,7 @@ def disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Disk:
     return made
 
 
-def test_a_node_warns_thirty_days_before_it_would_refuse_writes(
+def test_warns_thirty_days_before_it_would_reject_writes(
     disk: Disk, caplog: pytest.LogCaptureFixture
 ) -> None:
     assert disk.after(15 * 24, 1) == DiskReport("enough", 35, 30)
@@ -50,7 +50,7 @@ def test_a_node_warns_thirty_days_before_it_would_refuse_writes(
     assert caplog.messages == ["the disk is filling up"]
 
 
-def test_a_busy_hour_is_not_taken_for_the_trend(disk: Disk) -> None:
+def test_busy_hour_is_not_mistaken_for_a_trend(disk: Disk) -> None:
     assert disk.after(1, 24) == DiskReport("enough", 49, None)
     assert disk.after(23, 0) == DiskReport("enough", 49, 44)
 

@@ -1,4 +1,4 @@
-"""What the engine does not believe, beside wrong signatures, and what it does not propose."""
+"""The engine's handling of malformed, unverifiable and duplicate input, and of expired work."""
 
 import pytest
 from msgspec.structs import replace
@@ -26,17 +26,15 @@ from simulator.cluster import Violation
 from tests.node.lone_validator import LoneValidator
 
 
-def test_a_frame_that_is_no_packet_costs_its_sender() -> None:
+def test_malformed_frame_penalizes_its_sender() -> None:
     with LoneValidator() as one:
         one.node.engine.receive("b", b"\xff")
         assert one.punished == [("b", "codec.malformed")]
 
 
 @pytest.mark.parametrize(("told_by", "is_heard"), [("e", True), ("b", False)])
-def test_who_has_no_seat_is_heard_over_its_own_connection_only(
-    told_by: str, is_heard: bool
-) -> None:
-    """TLS knows who speaks there; what others pass on, nobody can check."""
+def test_non_validator_is_heard_only_over_its_own_connection(told_by: str, is_heard: bool) -> None:
+    """TLS authenticates a direct sender; a relayed message cannot be verified."""
     with LoneValidator() as one:
         status = Status(10, 0, "new", Certificate(9, 0, bytes(32), ()), (), 1)
         key = SigningKey(b"e".ljust(32, b"."))
@@ -49,8 +47,8 @@ def test_who_has_no_seat_is_heard_over_its_own_connection_only(
         assert one.punished == []
 
 
-def test_the_largest_packets_find_room() -> None:
-    """Dropped ones would be sent again, and dropped again: nothing would be decided any more."""
+def test_largest_packets_fit_in_the_queue() -> None:
+    """Otherwise they would be dropped at every retransmission, and consensus would halt."""
     signature = bytes(64)
     prepares = (SignedPrepare("b", signature),) * VALIDATORS_MAX
     asked = ViewChange(1, 1, PreparedCertificate(0, bytes(32), prepares))
@@ -67,7 +65,7 @@ def test_the_largest_packets_find_room() -> None:
             one.settle()
 
 
-def test_a_decided_block_that_comes_twice_is_committed_once_and_nobodys_fault() -> None:
+def test_duplicate_decided_block_is_committed_once_without_a_penalty() -> None:
     with LoneValidator() as one:
         block = one.executed(one.transaction()).block
         for source in ("a", "b"):
@@ -77,7 +75,7 @@ def test_a_decided_block_that_comes_twice_is_committed_once_and_nobodys_fault() 
         assert one.punished == []
 
 
-def test_a_certified_block_that_gives_other_roots_here_ends_the_node() -> None:
+def test_certified_block_with_different_roots_stops_the_node() -> None:
     with LoneValidator() as one:
         block = one.executed(one.transaction()).block
         header = replace(block.header, state_root=b"\7" * 32)
@@ -87,7 +85,7 @@ def test_a_certified_block_that_gives_other_roots_here_ends_the_node() -> None:
             one.decide(Block(header, block.transactions))
 
 
-def test_nothing_is_proposed_where_all_that_waits_has_expired() -> None:
+def test_proposes_nothing_if_all_pending_transactions_have_expired() -> None:
     with LoneValidator() as one:
         one.pool(one.transaction(valid_ms=1_000))
         one.simulation.advance(1)

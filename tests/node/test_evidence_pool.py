@@ -1,4 +1,4 @@
-"""Evidence of equivocation: every member comes to know it, and none forgets it."""
+"""Evidence of equivocation reaches every member and survives restarts."""
 
 from pathlib import Path
 
@@ -25,7 +25,7 @@ def signed(four: Cluster, message: Prepare, by: str = LIAR, key: str = LIAR) -> 
 
 
 def twice(four: Cluster, height: int = 1, view: int = 0, key: str = LIAR) -> Evidence:
-    """`LIAR` has prepared two blocks in one view."""
+    """Returns two conflicting Prepares from `BYZANTINE` in one view."""
     first, second = (signed(four, Prepare(height, view, each), key=key) for each in (X, Y))
     return Evidence(first, second)
 
@@ -39,7 +39,7 @@ def accused(four: Cluster, name: str) -> list[str]:
     return found
 
 
-async def test_who_signs_twice_is_known_to_all_for_good(tmp_path: Path) -> None:
+async def test_equivocation_is_shared_with_all_nodes_and_persisted(tmp_path: Path) -> None:
     async with cluster(tmp_path) as four:
         await four.stop("hospital-b")
         for each in (twice(four).first, twice(four).second):
@@ -51,7 +51,7 @@ async def test_who_signs_twice_is_known_to_all_for_good(tmp_path: Path) -> None:
         for name in there:
             await four.stop(name)
         four.start("hospital-a")
-        assert accused(four, "hospital-a") == [LIAR], "a restart forgets nothing"
+        assert accused(four, "hospital-a") == [LIAR], "the evidence must survive a restart"
         four.start("hospital-b")
         await four.until(lambda: accused(four, "hospital-b") == [LIAR])
         (verified,) = four.nodes["hospital-b"].backend.list_evidence()
@@ -59,7 +59,7 @@ async def test_who_signs_twice_is_known_to_all_for_good(tmp_path: Path) -> None:
         assert verified.evidence.slot == twice(four).slot
 
 
-async def test_the_member_concerned_stops_voting_where_it_was_not_itself(tmp_path: Path) -> None:
+async def test_accused_node_abstains_if_it_did_not_cast_the_votes(tmp_path: Path) -> None:
     async with cluster(tmp_path) as four:
         tell(four, LIAR, twice(four))
         await four.until(lambda: four.nodes[LIAR].node.engine.replica.phase == "abstaining")
@@ -69,7 +69,7 @@ async def test_the_member_concerned_stops_voting_where_it_was_not_itself(tmp_pat
         await four.until(lambda: all(backend.reasons() == () for backend in others))
 
 
-async def test_votes_from_before_an_accepted_loss_silence_nobody(tmp_path: Path) -> None:
+async def test_votes_from_before_an_accepted_loss_cause_no_abstention(tmp_path: Path) -> None:
     async with cluster(tmp_path) as four:
         await four.stop(LIAR)
         path = tmp_path / LIAR / "votes"
@@ -86,7 +86,7 @@ async def test_votes_from_before_an_accepted_loss_silence_nobody(tmp_path: Path)
         assert engine.replica.phase == "new"
 
 
-async def test_what_is_no_evidence_is_refused_and_convicts_nobody(tmp_path: Path) -> None:
+async def test_rejects_bogus_evidence(tmp_path: Path) -> None:
     async with cluster(tmp_path) as four:
         real = twice(four)
         forged = {
@@ -95,7 +95,7 @@ async def test_what_is_no_evidence_is_refused_and_convicts_nobody(tmp_path: Path
             "two heights": Evidence(real.first, twice(four, height=0).second),
             "two authors": Evidence(real.first, signed(four, Prepare(1, 0, Y), "hospital-b")),
             "another's signatures": twice(four, key="manufacturer"),
-            "of nobody": Evidence(
+            "an unknown author": Evidence(
                 *(signed(four, Prepare(1, 0, each), "nobody") for each in (X, Y))
             ),
         }
@@ -105,7 +105,7 @@ async def test_what_is_no_evidence_is_refused_and_convicts_nobody(tmp_path: Path
             assert accused(four, "hospital-a") == [], name
 
 
-async def test_of_heights_to_come_it_waits_until_their_validators_are_known(tmp_path: Path) -> None:
+async def test_evidence_for_a_future_height_waits_for_its_validator_set(tmp_path: Path) -> None:
     async with cluster(tmp_path) as four:
         tell(four, "hospital-a", twice(four, height=2))
         tell(four, "hospital-a", twice(four, height=2, view=1, key="manufacturer"))
@@ -116,7 +116,7 @@ async def test_of_heights_to_come_it_waits_until_their_validators_are_known(tmp_
         assert len(four.nodes["hospital-a"].node.evidence_pool) == 1, "the forged one is dropped"
 
 
-async def test_each_author_has_a_share_of_what_is_kept(tmp_path: Path) -> None:
+async def test_stored_evidence_is_limited_per_author(tmp_path: Path) -> None:
     async with cluster(tmp_path) as four:
         pool: EvidencePool = four.nodes["hospital-a"].node.evidence_pool
         for view in range(2 * EVIDENCE_AUTHOR_MAX):

@@ -1,4 +1,4 @@
-"""Nodes that join, leave or replace their key, and the readiness that they announce before."""
+"""Readiness statements and key rotation on complete nodes."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -22,7 +22,7 @@ NEXT = SigningKey(b"n" * 32)
 
 
 async def commit(four: Cluster, via: str, raw: bytes) -> int:
-    """Commits on all nodes; returns the height."""
+    """Commits a transaction on all nodes and returns its height."""
     backend = four.nodes[via].backend
     place = await backend.committed(await backend.submit(raw, ()), 10)
     assert place is not None
@@ -32,14 +32,14 @@ async def commit(four: Cluster, via: str, raw: bytes) -> int:
 
 
 async def readiness(four: Cluster, name: str) -> tuple[SignedReadiness, ...]:
-    """The readiness message of the node, once it is ready."""
+    """Waits until the node is ready and returns its readiness statements."""
     replica = four.nodes[name].node.engine.replica
     await four.until(lambda: replica.validators_in_sync >= replica.tip.validators.quorum)
     return four.nodes[name].backend.readiness()
 
 
 async def rotate(four: Cluster, name: str) -> int:
-    """Hospital A's node announces its next key."""
+    """Announces the node's next key and returns the height of that block."""
     (*_, word) = await readiness(four, name)
     entry = NodeEntry(NEXT.public, transport_certificate(NEXT), ("127.0.0.1:1",))
     return await commit(four, name, four.transaction(name, NodeAnnounce(entry, word)))
@@ -56,7 +56,7 @@ class TestReadiness:
                 check_readiness(each, four.genesis.hash)
                 assert (each.readiness.member, each.readiness.height) == ("hospital-a", height)
 
-    async def test_without_a_quorum_it_is_not_ready(self, tmp_path: Path) -> None:
+    async def test_not_ready_without_a_quorum(self, tmp_path: Path) -> None:
         async with cluster(tmp_path) as four:
             await commit(four, "hospital-b", four.transaction())
             backend = four.nodes["hospital-a"].backend
@@ -67,7 +67,7 @@ class TestReadiness:
             with pytest.raises(NotReady, match="3 are needed"):
                 backend.readiness()
 
-    async def test_who_lost_its_votes_is_not_ready(self, tmp_path: Path) -> None:
+    async def test_not_ready_after_losing_the_vote_record(self, tmp_path: Path) -> None:
         async with cluster(tmp_path) as four:
             await four.stop("wholesaler")
             for name in ("slot-0", "slot-1"):
@@ -89,7 +89,7 @@ class TestRotation:
             assert "hospital-a" in [seal.validator for seal in certificate.seals]
             assert four.board.punished == []
 
-    async def test_without_it_the_node_observes_and_says_so(self, tmp_path: Path) -> None:
+    async def test_node_without_the_new_key_observes_and_reports_it(self, tmp_path: Path) -> None:
         async with cluster(tmp_path, next_keys={"hospital-a": (NEXT,)}) as four:
             await rotate(four, "hospital-a")
             await four.stop("hospital-a")
@@ -116,9 +116,10 @@ class TestRotation:
             await four.stop("wholesaler")
             await four.until(lambda: not running.backend.can_commit())
 
-    async def test_votes_of_heights_with_other_keys_are_nobodys_fault(self, tmp_path: Path) -> None:
-        """A validator that is one height behind or ahead signs with the key of that height. At this
-        height the key is wrong, but that is not an offence."""
+    async def test_votes_signed_with_the_key_of_another_height_are_not_penalized(
+        self, tmp_path: Path
+    ) -> None:
+        """A validator that is one height behind or ahead signs with the key of that height."""
         async with cluster(tmp_path, next_keys={"hospital-a": (NEXT,)}) as four:
             height = await rotate(four, "hospital-a")
             engine = four.nodes["hospital-b"].node.engine
@@ -160,7 +161,7 @@ class TestRotation:
             await four.until(lambda: node.engine.waiting_inputs == 0)
             assert told[1] not in sent
 
-    async def test_what_the_old_key_said_early_convicts_nobody(self, tmp_path: Path) -> None:
+    async def test_early_votes_with_the_old_key_are_not_evidence(self, tmp_path: Path) -> None:
         async with cluster(tmp_path, next_keys={"hospital-a": (NEXT,)}) as four:
             engine = four.nodes["hospital-b"].node.engine
             heights = range(2, 6)
@@ -187,7 +188,7 @@ async def test_only_validators_count_as_holders_of_an_attachment(tmp_path: Path)
         assert replication.holders(bytes(32), seats) == 2
 
 
-async def test_the_peers_are_those_that_the_state_names_from_the_next_block_on(
+async def test_peers_are_updated_when_a_block_changes_the_members(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with cluster(tmp_path, next_keys={"hospital-a": (NEXT,)}) as four:

@@ -1,4 +1,4 @@
-"""The mempool serves everyone in turn, and drops transactions that have expired."""
+"""The mempool's fairness, limits and expiry."""
 
 import math
 from collections.abc import Container
@@ -44,7 +44,7 @@ def chosen(pool: Mempool, count: int, ready: Container[bytes] = frozenset()) -> 
     return [int(each.id) for each in found]
 
 
-def test_an_attachment_is_named_until_the_last_that_names_it_has_left() -> None:
+def test_attachment_stays_named_until_its_last_transaction_leaves() -> None:
     for order in permutations((b"1", b"2", b"3")):
         pool = Mempool(MempoolLimits())
         for number in (1, 2, 3):
@@ -56,7 +56,7 @@ def test_an_attachment_is_named_until_the_last_that_names_it_has_left() -> None:
         assert b"shared" not in pool.named
 
 
-def test_the_latest_committed_attachments_are_remembered_and_older_ones_forgotten() -> None:
+def test_remembers_only_recently_committed_attachments() -> None:
     pool = Mempool(MempoolLimits())
     hashes = [b"%d" % number for number in range(2 * SETTLED_MAX)]
     for start in range(0, len(hashes), 1_000):
@@ -66,7 +66,7 @@ def test_the_latest_committed_attachments_are_remembered_and_older_ones_forgotte
     pool.add(entry(2, attachments=(hashes[-SETTLED_MAX - 1_000],)))
 
 
-def test_exactly_what_has_expired_leaves_whatever_came_and_went_before() -> None:
+def test_expires_exactly_the_expired_transactions() -> None:
     pool = Mempool(MempoolLimits())
     for number, valid_until_ms in enumerate((500, 300, 900, 300, 700)):
         pool.add(entry(number, valid_until_ms))
@@ -82,7 +82,7 @@ def test_exactly_what_has_expired_leaves_whatever_came_and_went_before() -> None
     assert [each.id for each in pool.expire(10_000)] == [b"6"]
 
 
-def test_a_block_ends_at_the_weight_it_aims_at_and_is_never_empty_for_it() -> None:
+def test_block_stops_at_the_target_weight_but_is_never_empty() -> None:
     pool = Mempool(MempoolLimits())
     for number in range(4):
         pool.add(entry(number, 900))
@@ -97,7 +97,7 @@ def test_a_block_ends_at_the_weight_it_aims_at_and_is_never_empty_for_it() -> No
     assert aiming_at(0.1) == [b"0"]
 
 
-def test_a_heavy_transaction_takes_nothing_from_older_ones_and_comes_before_younger_ones() -> None:
+def test_heavy_transaction_comes_after_older_ones_and_before_newer_ones() -> None:
     pool = Mempool(MempoolLimits())
     for number in (*range(20), *range(200, 220)):
         pool.add(entry(number))
@@ -118,7 +118,7 @@ def test_a_heavy_transaction_takes_nothing_from_older_ones_and_comes_before_youn
     ]
 
 
-def test_a_member_with_many_delays_nobody_else() -> None:
+def test_members_backlog_does_not_delay_other_members() -> None:
     pool = Mempool(MempoolLimits())
     for number in range(1_000):
         pool.add(entry(number, member="greedy", sender=number))
@@ -127,8 +127,8 @@ def test_a_member_with_many_delays_nobody_else() -> None:
     assert chosen(pool, 4) == [1_001, 0, 1, 1_000]
 
 
-def test_of_a_block_members_get_the_same_weight() -> None:
-    """However heavy the transactions of one of them are."""
+def test_members_get_equal_weight_in_a_block() -> None:
+    """This is true however heavy one member's transactions are."""
     pool = Mempool(MempoolLimits())
     for number in range(100):
         pool.add(entry(number, member="greedy", weight=10))
@@ -137,7 +137,7 @@ def test_of_a_block_members_get_the_same_weight() -> None:
     assert len([number for number in block if number < 1_000]) == 3
 
 
-def test_the_senders_of_a_member_have_their_turn_also_from_block_to_block() -> None:
+def test_senders_of_a_member_alternate_across_blocks() -> None:
     pool = Mempool(MempoolLimits())
     for number in range(100):
         pool.add(entry(number))
@@ -150,7 +150,7 @@ def test_the_senders_of_a_member_have_their_turn_also_from_block_to_block() -> N
     assert blocks == [[0, 200], [1, 300], [2, 3]]
 
 
-def test_nobody_fills_the_pool_for_others() -> None:
+def test_one_member_cannot_fill_the_pool() -> None:
     pool = Mempool(MempoolLimits(bytes_max=100_000, transactions_max=1_000))
     numbers = count()
     for member, share in (("greedy", 500), ("greedier", 250), ("honest", 125)):
@@ -162,16 +162,16 @@ def test_nobody_fills_the_pool_for_others() -> None:
                 refused += 1
         assert 0.8 * share <= 1_000 - refused <= 1.1 * share
     pool.add(entry(next(numbers), member="honest", sender=7, lane=0))
-    assert sum(each.member == "greedy" for each in pool) >= 400, "it makes room among its own"
+    assert sum(each.member == "greedy" for each in pool) >= 400, "only its own are evicted"
 
 
-def test_what_too_few_hold_waits_beside_the_queue_until_something_is_heard_of_it() -> None:
+def test_unreplicated_transaction_is_parked_until_its_attachments_gain_a_replica() -> None:
     pool = Mempool(MempoolLimits())
     pool.add(entry(0, attachments=(b"x", b"y")))
     pool.add(entry(1, attachments=(b"z",)))
     pool.add(entry(2))
     assert chosen(pool, 9, {b"x", b"z"}) == [2, 1]
-    assert chosen(pool, 9, {b"x", b"y", b"z"}) == [2, 1], "nothing was heard"
+    assert chosen(pool, 9, {b"x", b"y", b"z"}) == [2, 1], "no replica was reported"
     assert not pool.attachments_replicated([b"z", b"?"])
     assert pool.attachments_replicated([b"y"])
     assert chosen(pool, 9, {b"x", b"y", b"z"}) == [2, 1, 0]

@@ -1,4 +1,4 @@
-"""How much a block may carry, learnt from how long blocks took."""
+"""The target block weight, which is estimated from the duration of recent blocks."""
 
 import math
 from itertools import cycle, islice
@@ -15,30 +15,30 @@ def learnt(*blocks: tuple[int, float], count: int = 30) -> Pace:
     return pace
 
 
-def test_nothing_is_known_of_a_new_node_nor_from_empty_blocks():
+def test_no_limit_without_measurements_or_from_empty_blocks():
     assert Pace().weight_in(0.5) == math.inf
     assert learnt((0, 2.0)).weight_in(0.5) == math.inf
 
 
-def test_after_one_block_that_took_too_long_the_next_one_is_in_time():
+def test_one_slow_block_shrinks_the_next():
     assert learnt((1_000, 2.0), count=1).weight_in(0.5) == pytest.approx(250)
 
 
-def test_what_smaller_blocks_do_not_save_does_not_make_them_small():
-    """Links with 300 ms of delay: a block takes 0.9 s whatever it carries."""
+def test_fixed_latency_does_not_shrink_blocks():
+    """With 300 ms links, a block takes 0.9 s whatever it contains."""
     pace = learnt((1_000, 0.9), count=5)
     assert pace.weight_in(0.5) < 1_000
     pace.decided(500, 0.9)
     assert pace.weight_in(0.5) > 1_000_000
 
 
-def test_the_fixed_part_is_told_from_the_part_in_proportion():
+def test_separates_fixed_cost_from_cost_per_weight():
     blocks = [(weight, 0.1 + weight * 0.002) for weight in (50, 100, 400)]
     assert learnt(*blocks).weight_in(0.5) == pytest.approx(200)
-    assert learnt(*blocks).weight_in(0.11) == pytest.approx(27.5), "half of it at least"
+    assert learnt(*blocks).weight_in(0.11) == pytest.approx(27.5), "at least half of the time"
 
 
-def test_a_node_that_was_slow_for_a_while_recovers():
+def test_recovers_after_a_slow_period():
     pace = learnt((100, 2.0))
     for _ in range(30):
         weight = min(1_000, pace.weight_in(0.5))

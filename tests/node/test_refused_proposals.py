@@ -1,7 +1,6 @@
-"""Every code with which a validator refuses a proposal, each for a primary with exactly that fault.
+"""Every code with which a validator rejects a proposal.
 
-A primary that executes its block as all do, and makes one mistake, is refused as the code says; the
-same block without the mistake is taken.
+For each code, a block with exactly that fault is rejected, and the same block without it passes.
 """
 
 import ast
@@ -21,7 +20,7 @@ from tests.node.lone_validator import LoneValidator
 
 NODE: Final = Path(__file__).parents[2] / "node"
 Proposal = Callable[[LoneValidator, bool], Executed]
-"""Has the validator judge a block, which has the fault where the second argument is true."""
+"""Has the validator check a block, which is faulty if the second argument is true."""
 OTHER_HASH: Final = b"\7" * 32
 PROPOSALS: Final[list[tuple[str, Proposal]]] = []
 
@@ -39,11 +38,11 @@ def judged(one: LoneValidator, block: Block, *, certified: bool = False) -> Exec
     return one.result(work)
 
 
-# What one header says, and execution does not give.
+# Header fields.
 
 
 def with_header(name: str, value: object, *, certified: bool = False) -> Proposal:
-    """Of a block whose header has another `value` than it should."""
+    """Returns a case in which the header field `name` has the wrong `value`."""
 
     def proposal(one: LoneValidator, faulty: bool) -> Executed:
         block = one.executed(one.transaction()).block
@@ -83,7 +82,7 @@ def later_than_clocks_may_differ(one: LoneValidator, faulty: bool) -> Executed:
 
 
 def above(limit: str, size: Callable[[Executed], int]) -> Proposal:
-    """Of a block whose `size` is one above the parameter `limit`."""
+    """Returns a case in which the block's `size` exceeds the parameter `limit` by one."""
 
     def proposal(one: LoneValidator, faulty: bool) -> Executed:
         built = one.executed(one.transaction(), one.transaction())
@@ -137,7 +136,7 @@ def expired_in_the_mempool(one: LoneValidator, faulty: bool) -> Executed:
 
 @refused_as("block.inadmissible")
 def decided_before_and_again_in_the_mempool(one: LoneValidator, faulty: bool) -> Executed:
-    """As where its verification ended after the block that carried it."""
+    """This happens if admission finishes after the block that committed the transaction."""
     entry = one.pool(one.transaction())
     one.decide(one.executed(entry.prepared.raw if faulty else one.transaction()).block)
     one.node.parts.mempool.add(entry)
@@ -180,7 +179,7 @@ def one_attachment_of_two_transactions(one: LoneValidator, faulty: bool) -> Exec
 
 @refused_as("block.attachment_committed")
 def an_attachment_of_an_earlier_block(one: LoneValidator, faulty: bool) -> Executed:
-    """Named by a transaction that the node verified before that block."""
+    """The node admitted the transaction before that block was committed."""
     raw = one.naming(b"sealed")
     one.hold(b"sealed")
     one.pool(raw)
@@ -191,7 +190,7 @@ def an_attachment_of_an_earlier_block(one: LoneValidator, faulty: bool) -> Execu
 
 @refused_as("block.attachment_missing")
 def an_attachment_that_nobody_has(one: LoneValidator, faulty: bool) -> Executed:
-    """The node waits for it until the height is decided."""
+    """The node waits for the attachment until the height is decided."""
     if not faulty:
         one.hold(b"sealed")
     block = one.executed(one.naming(b"sealed")).block
@@ -203,7 +202,7 @@ def an_attachment_that_nobody_has(one: LoneValidator, faulty: bool) -> Executed:
 def an_attachment_without_room_when_the_height_is_decided(
     one: LoneValidator, faulty: bool
 ) -> Executed:
-    """Until then, what a block names needs no room."""
+    """Until the height is decided, the attachment is exempt from the quota."""
     one.node.parts.attachments._pending.budget.total = 0
     raw = one.naming(b"sealed")
     one.node.gossip.offered("a", TransactionBatch((TransactionItem(raw, (b"sealed",)),)))
@@ -213,7 +212,7 @@ def an_attachment_without_room_when_the_height_is_decided(
     return judged(one, block)
 
 
-def test_every_code_has_a_proposal_that_is_refused_with_it() -> None:
+def test_every_rejection_code_has_a_test_case() -> None:
     calls = [
         call
         for path in NODE.rglob("*.py")
@@ -230,7 +229,7 @@ def test_every_code_has_a_proposal_that_is_refused_with_it() -> None:
     ("code", "proposal"),
     [pytest.param(*each, id=f"{each[0]}-{each[1].__name__}") for each in PROPOSALS],
 )
-def test_one_fault_is_refused_as_what_it_is_and_nothing_else_is(
+def test_block_is_rejected_only_with_the_fault_and_with_the_right_code(
     code: str, proposal: Proposal
 ) -> None:
     with LoneValidator() as one:

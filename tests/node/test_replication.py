@@ -15,14 +15,14 @@ from storage.attachments import AttachmentStore
 from tests.node.cluster import NAMES, Cluster, cluster
 
 LARGE = bytes(range(256)) * 1_200
-"""Larger than what is sent together with a transaction (256 KiB)."""
+"""An attachment above the 256 KiB inline limit."""
 
 
 def store(four: Cluster, name: str) -> AttachmentStore:
     return four.nodes[name].node.parts.attachments
 
 
-async def test_an_upload_is_on_every_node_before_a_transaction_names_it(tmp_path: Path) -> None:
+async def test_upload_replicates_before_a_transaction_names_it(tmp_path: Path) -> None:
     async with cluster(tmp_path) as four:
         digest = sha256(LARGE).digest()
         store(four, "hospital-b").put(digest, LARGE)
@@ -39,7 +39,7 @@ async def test_an_upload_is_on_every_node_before_a_transaction_names_it(tmp_path
             assert store(four, name).read(digest) == LARGE
 
 
-async def test_a_large_attachment_is_not_proposed_before_a_quorum_holds_it(tmp_path: Path) -> None:
+async def test_large_attachment_is_not_proposed_until_a_quorum_has_it(tmp_path: Path) -> None:
     async with cluster(tmp_path) as four:
         for name in ("wholesaler", "manufacturer"):
             await four.stop(name)
@@ -74,7 +74,7 @@ async def test_old_announcements_expire_unless_a_proposal_may_need_them(
         assert [here.holders(each, NAMES) for each in hashes] == [1, 1, 0]
 
 
-async def test_who_was_away_hears_who_holds_what_when_it_comes_back(tmp_path: Path) -> None:
+async def test_reconnecting_node_learns_who_has_pending_attachments(tmp_path: Path) -> None:
     async with cluster(tmp_path) as four:
         digest = sha256(LARGE).digest()
         await four.stop("wholesaler")
@@ -85,7 +85,7 @@ async def test_who_was_away_hears_who_holds_what_when_it_comes_back(tmp_path: Pa
         await four.until(lambda: holders(digest, NAMES) == 3)
 
 
-async def test_offers_take_a_part_of_the_room_and_leave_the_rest_to_transactions(
+async def test_offers_use_only_part_of_the_quota(
     tmp_path: Path,
 ) -> None:
     async with cluster(tmp_path) as four:
@@ -106,7 +106,7 @@ async def test_offers_take_a_part_of_the_room_and_leave_the_rest_to_transactions
         await four.until(lambda: kept.has(left_out))
 
 
-async def test_an_offer_that_lies_about_its_size_or_is_too_large_is_not_kept(
+async def test_offer_with_a_wrong_or_excessive_size_is_not_stored(
     tmp_path: Path,
 ) -> None:
     async with cluster(tmp_path) as four:
@@ -124,7 +124,7 @@ async def test_an_offer_that_lies_about_its_size_or_is_too_large_is_not_kept(
         assert not node.parts.attachments.has(digest)
 
 
-async def test_a_peer_that_states_an_impossible_size_is_not_read_and_another_one_is(
+async def test_peer_with_an_impossible_size_is_penalized_and_another_is_used(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with cluster(tmp_path) as four:
@@ -154,14 +154,13 @@ async def test_offers_of_one_peer_are_limited(
             node.frame("hospital-a", Channel.BULK, *encode(offer))
         assert offers() == 3
         node.frame("hospital-b", Channel.BULK, *encode(AttachmentOffer(bytes(32), 1)))
-        assert offers() == 4, "another peer is heard all the same"
+        assert offers() == 4, "another peer's offer must still be queued"
 
 
-async def test_a_vote_waits_for_its_attachments_though_the_list_of_wanted_ones_is_full(
+async def test_vote_fetches_its_attachments_even_if_the_wanted_list_is_full(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """With one node down, every other vote is needed: this node's too, and it must not vote
-    blind."""
+    """With one node down, this node's vote is needed, and it must not vote without the data."""
     monkeypatch.setattr(replication, "WANTED_OWNER_MAX", 2)
     async with cluster(tmp_path) as four:
         await four.stop("manufacturer")
@@ -182,7 +181,7 @@ async def test_a_vote_waits_for_its_attachments_though_the_list_of_wanted_ones_i
 
 
 @pytest.mark.parametrize("blocks", [2, 3, 4, 5])
-async def test_a_node_catches_up_across_the_limit_of_a_range(
+async def test_catches_up_across_several_ranges(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, blocks: int
 ) -> None:
     monkeypatch.setattr(sync, "RANGE_BLOCKS", 2)
@@ -198,7 +197,7 @@ async def test_a_node_catches_up_across_the_limit_of_a_range(
         assert len(four.tips()) == 1
 
 
-async def test_a_node_catches_up_where_every_block_fills_a_range(
+async def test_catches_up_when_every_block_fills_a_range(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(sync, "RANGE_BYTES", 1)
@@ -214,8 +213,7 @@ async def test_a_node_catches_up_where_every_block_fills_a_range(
 
 
 async def test_erased_attachments_are_not_fetched_again(tmp_path: Path) -> None:
-    """A node that catches up learns first that a block names an attachment, and only later that it
-    was erased."""
+    """A node that is catching up sees an attachment's commit before its erasure."""
     async with cluster(tmp_path) as four:
         digests = [sha256(each).digest() for each in (b"erased here", b"erased on the chain")]
         for raw, digest in zip((b"erased here", b"erased on the chain"), digests, strict=True):
@@ -228,10 +226,10 @@ async def test_erased_attachments_are_not_fetched_again(tmp_path: Path) -> None:
         assert not any(map(node.parts.attachments.has, digests))
 
 
-async def test_more_than_memory_lists_arrives_without_a_restart_in_few_exchanges(
+async def test_fetches_more_attachments_than_fit_in_memory_in_few_requests(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """As after catching up on a long chain: the store's list is what counts."""
+    """This happens after catching up on a long chain, when the store has the full list."""
     monkeypatch.setattr(replication, "WANTED_OWNER_MAX", 300)
     contents = {sha256(each).digest(): each for each in map(str.encode, map(str, range(2_000)))}
     async with cluster(tmp_path) as four:
@@ -250,13 +248,13 @@ async def test_more_than_memory_lists_arrives_without_a_restart_in_few_exchanges
         await four.until(lambda: late.backend.status()["attachments_missing"] == 0)
         assert all(map(late.backend.attachments.has, contents))
         assert sum(asked.values()) < 100
-        assert min(asked.values()) > 0, "each peer has its share"
+        assert min(asked.values()) > 0, "every peer must be asked"
 
 
 def counted(
     four: Cluster, name: str, asked: dict[str, int]
 ) -> Callable[[str, AttachmentRequest], Awaitable[None]]:
-    """Serves as the node does, and counts the requests."""
+    """Returns the node's `serve` wrapped with a request counter."""
     serve = four.nodes[name].node.replication.serve
 
     async def serving(member: str, request: AttachmentRequest) -> None:
@@ -266,8 +264,8 @@ def counted(
     return serving
 
 
-async def test_an_attachment_larger_than_an_answer_comes_in_pieces(tmp_path: Path) -> None:
-    """Beside small ones that are asked for in the same exchange."""
+async def test_large_attachment_is_fetched_in_chunks(tmp_path: Path) -> None:
+    """Small attachments are part of the same request."""
     huge = bytes(range(256)) * 40_000
     contents = {sha256(each).digest(): each for each in (b"before", huge, b"after")}
     async with cluster(tmp_path) as four:
@@ -280,7 +278,7 @@ async def test_an_attachment_larger_than_an_answer_comes_in_pieces(tmp_path: Pat
         await four.until(lambda: not late.parts.attachments._unsynced)
 
 
-async def test_a_peer_that_announces_without_end_is_not_listened_to_and_punished(
+async def test_flooding_peer_is_ignored_and_penalized(
     tmp_path: Path,
 ) -> None:
     async with cluster(tmp_path) as four:
@@ -296,7 +294,7 @@ async def test_a_peer_that_announces_without_end_is_not_listened_to_and_punished
 
 
 async def test_a_vote_waits_for_an_attachment_until_its_height_is_decided(tmp_path: Path) -> None:
-    """A proposal may name what does not exist."""
+    """A Byzantine proposal can name an attachment that does not exist."""
     async with cluster(tmp_path) as four:
         node = four.nodes["wholesaler"].node
         waiting = asyncio.create_task(node.replication.fetch_for_vote([b"?" * 32]))

@@ -1,7 +1,7 @@
-"""Every signature in what nodes send each other, forged one at a time: nothing of it is believed.
+"""Forges each signature in each peer message, one at a time, and checks that none is accepted.
 
-A message is made anew for each forgery, so that all its other signatures are right, also those that
-cover the forged one. Where a message gets one more signature, the examples here must have it too.
+The message is rebuilt for each forgery, so all other signatures are valid, including those that
+cover the forged one. A new kind of signature needs an example here.
 """
 
 from collections.abc import Callable, Iterator, Mapping
@@ -53,10 +53,10 @@ from tests.ledger.harness import ENCRYPTION
 from tests.node.lone_validator import OTHERS, LoneValidator
 
 STRANGER: Final = "e"
-"""Has a key, and no seat."""
+"""A member that has a key but is not a validator."""
 NOT_FROM_OTHERS: Final = {"entry", "message", "proposal", "receipt", "vote_record"}
-"""Codecs of what has signatures and comes to no node by itself: files, receipts, entries of the
-state, and messages (they are in packets)."""
+"""Codecs with signatures that peers never send directly: files, receipts, state entries, and
+messages (which arrive inside packets)."""
 FROM_OTHERS: Final = [
     inspect.type_info(codec.shape)
     for codec in all_codecs().values()
@@ -66,19 +66,20 @@ T = TypeVar("T")
 
 
 class Forgery:
-    """Makes one thing wrong, that of this number, where `choose` is asked for many."""
+    """Makes exactly one wrong choice, the `number`-th of all the alternatives passed to
+    `choose`."""
 
     def __init__(self, number: int) -> None:
         self._number = self._left = number
         self.what = ""
-        """What is wrong; nothing where the number is above all that can be."""
+        """A description of the wrong choice, or "" once all have been exhausted."""
 
     def next(self) -> "Forgery":
-        """Of the next thing."""
+        """Returns the forgery that makes the next wrong choice."""
         return Forgery(self._number + 1)
 
     def choose(self, right: T, wrong: Mapping[str, T]) -> T:
-        """`right`, or one of `wrong`."""
+        """Returns `right`, unless this forgery's choice is one of `wrong`."""
         if 0 <= self._left < len(wrong):
             self.what, right = list(wrong.items())[self._left]
         self._left -= len(wrong)
@@ -86,7 +87,7 @@ class Forgery:
 
 
 class ForgingKey(SigningKey):
-    """Signs as it should, or something else, or as somebody else."""
+    """A key that signs correctly except for the one signature that its forgery selects."""
 
     __slots__ = ("_forgery",)
 
@@ -95,23 +96,21 @@ class ForgingKey(SigningKey):
         self._forgery = forgery
 
     def sign(self, genesis_hash: bytes, domain: Domain, canonical: bytes) -> bytes:
-        """See `SigningKey.sign`."""
         sign, place = super().sign, f"{domain.name}, {len(canonical)} bytes"
         other_domain = next(each for each in Domain if each != domain)
         wrong = {
-            f"{place}: nobody's": bytes(64),
-            f"{place}: another's": SigningKey(bytes(32)).sign(genesis_hash, domain, canonical),
-            f"{place}: of another network": sign(b"n" * 32, domain, canonical),
-            f"{place}: of another kind": sign(genesis_hash, other_domain, canonical),
+            f"{place}: all zeros": bytes(64),
+            f"{place}: wrong key": SigningKey(bytes(32)).sign(genesis_hash, domain, canonical),
+            f"{place}: wrong network": sign(b"n" * 32, domain, canonical),
+            f"{place}: wrong domain": sign(genesis_hash, other_domain, canonical),
         }
         for index, changed in enumerate(with_one_change(canonical)):
-            wrong[f"{place}: over another field {index}"] = sign(genesis_hash, domain, changed)
+            wrong[f"{place}: wrong field {index}"] = sign(genesis_hash, domain, changed)
         return self._forgery.choose(sign(genesis_hash, domain, canonical), wrong)
 
 
 def with_one_change(canonical: bytes) -> Iterator[bytes]:
-    """The bytes that are signed, with another value in each field in turn: another height, another
-    view, another block."""
+    """Yields `canonical` with each field, such as height, view or block, changed in turn."""
     version = canonical[: canonical[0] == 1]
     fields = msgpack.decode(canonical[len(version) :])
     for index, value in enumerate(fields):
@@ -120,7 +119,7 @@ def with_one_change(canonical: bytes) -> Iterator[bytes]:
 
 
 class Peers:
-    """The other validators, who speak to `one`."""
+    """The other validators, which send messages to `one`."""
 
     def __init__(self, one: LoneValidator) -> None:
         self.one = one
@@ -137,18 +136,18 @@ class Peers:
         return self.key(member).sign(self.genesis_hash, DOMAINS[type(message)], canonical)
 
     def quorum(self) -> tuple[str, ...]:
-        """Who signs together."""
+        """Returns the signers of a certificate."""
         *some, last = OTHERS
         wrong = {
             "one fewer than a quorum": (*some,),
-            "one of a quorum twice": (*some, some[-1]),
-            "a quorum, and one of it twice": (*some, last, last),
-            "one of a quorum without a seat": (*some, STRANGER),
+            "a duplicate to complete a quorum": (*some, some[-1]),
+            "a quorum plus a duplicate": (*some, last, last),
+            "a non-validator to complete a quorum": (*some, STRANGER),
         }
         return self.forgery.choose(OTHERS, wrong)
 
     def _block(self) -> Block:
-        """What comes along; its hash is the header's."""
+        """Returns the block to send. A forged one has the right header but the wrong body."""
         other = Block(self.block.header, (*self.block.transactions, self.one.transaction()))
         return self.forgery.choose(self.block, {"other transactions than the header's": other})
 
@@ -158,7 +157,7 @@ class Peers:
         self.one.node.engine.receive(member, PACKET.encode(packet))
         return packet
 
-    # Examples, of each kind of message the fullest.
+    # The most complete example of each kind of message.
 
     def pre_prepare(self) -> Packet:
         return self.say("a", PrePrepare(1, 0, self.block_hash), with_block=True)
@@ -202,12 +201,12 @@ class Peers:
 
     def decided_block(self) -> Certificate:
         certificate, other = self._certificate(), self.one.executed(self.one.transaction()).block
-        block = self.forgery.choose(self._block(), {"of another block": other})
+        block = self.forgery.choose(self._block(), {"a different block": other})
         self.one.send_decided(block, certificate)
         return certificate
 
     def evidence(self) -> Evidence:
-        """Of b, passed on by a."""
+        """Sends evidence against b, relayed by a."""
         votes = [Prepare(1, 0, self.block_hash), Prepare(1, 0, bytes(32))]
         found = Evidence(*(SignedVote("b", each, self.sign("b", each)) for each in votes))
         share = wire.EvidenceShare((EVIDENCE.encode(found),))
@@ -216,7 +215,7 @@ class Peers:
         return found
 
     def transaction(self) -> tuple[Record, ...]:
-        """With every action that has signatures of its own, and a co-signature."""
+        """Sends a transaction with a co-signature and every action that contains signatures."""
         consensus_key = self.key("a")
         readiness = Readiness("a", consensus_key.public, 0, self.one.now_ms, 1)
         ready = [sign_readiness(readiness, consensus_key, self.genesis_hash) for _ in range(2)]
@@ -261,7 +260,7 @@ EXAMPLES: Final[tuple[Callable[[Peers], Any], ...]] = (
 
 
 def believed(one: LoneValidator) -> object:
-    """All that a node can have from others: blocks, a proposal, a proof, votes, transactions."""
+    """Returns a snapshot of all the state that peers' messages can change."""
     here = one.node.engine.replica._state
     votes = [
         here.ballots.vote(kind, each) for kind in (Prepare, Commit, ViewChange) for each in OTHERS
@@ -270,9 +269,9 @@ def believed(one: LoneValidator) -> object:
     return here.height, here.proposal, here.certificate, votes, *known
 
 
-@pytest.mark.parametrize("in_place", [True, False], ids=["in place", "in a thread"])
+@pytest.mark.parametrize("in_place", [True, False], ids=["inline", "in a thread"])
 @pytest.mark.parametrize("example", EXAMPLES, ids=lambda example: example.__name__)
-def test_nothing_is_believed_in_which_one_signature_is_wrong(
+def test_message_with_any_forged_signature_is_ignored(
     example: Callable[[Peers], Any], in_place: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("node.blocks.engine.INLINE_CHECKS_MAX", 1_000 if in_place else 0)
@@ -285,11 +284,11 @@ def test_nothing_is_believed_in_which_one_signature_is_wrong(
             peers.forgery = peers.forgery.next()
             example(peers)
             one.settle()
-        assert believed(one) != nothing, "where all is right, it is believed"
+        assert believed(one) != nothing, "the unforged message must be accepted"
 
 
 def signed_in(shape: inspect.Type, place: str = "") -> Iterator[str]:
-    """Where values of this shape hold a signature, as the types lead there."""
+    """Yields the path of every signature field in the type `shape`."""
     match shape:
         case inspect.BytesType(min_length=64, max_length=64):
             yield place
@@ -306,7 +305,7 @@ def signed_in(shape: inspect.Type, place: str = "") -> Iterator[str]:
 
 
 def signatures(value: object, place: str = "") -> Iterator[str]:
-    """The same of one value, each as often as it has one there."""
+    """Yields the path of every signature in `value`, once per occurrence."""
     if isinstance(value, bytes) and len(value) == 64:
         yield place
     elif isinstance(value, tuple):
@@ -325,8 +324,8 @@ def test_there_is_an_example_of_every_signature() -> None:
     assert len(places) > 10
 
 
-def test_the_work_of_a_packet_is_its_signatures_and_transactions() -> None:
-    """It tells whether the event loop has the time to check them."""
+def test_packet_cost_counts_its_signatures_and_transactions() -> None:
+    """The count decides whether verification runs on the event loop or in a thread."""
     with LoneValidator() as one:
         packets = [packet for each in EXAMPLES if isinstance(packet := each(Peers(one)), Packet)]
     assert {type(each.signed.message) for each in packets} == set(get_args(Message))

@@ -30,7 +30,7 @@ def link(member: str, *, up: bool = True, cut: bool = False, error: str | None =
 
 
 def idle(*connected: str) -> Explanation:
-    """The explanation of the idle replica "a", which is connected to `connected`."""
+    """Returns the explanation of the idle replica "a", which has these peers connected."""
     return Explanation(
         me="a",
         height=7,
@@ -66,13 +66,13 @@ def sentences(said: Explanation, *links: PeerView) -> list[str]:
     return [each.sentence for each in explain_stall(said, links, NOW_S, None).statements]
 
 
-def test_an_idle_network_in_which_all_hear_each_other_has_nothing_to_explain() -> None:
+def test_healthy_idle_network_has_nothing_to_explain() -> None:
     assert sentences(idle("b", "c", "d"), link("b"), link("c"), link("d")) == [
         "No transactions are waiting to be committed."
     ]
 
 
-def test_an_idle_half_of_a_network_says_that_what_comes_will_wait_and_for_whom() -> None:
+def test_idle_node_without_a_quorum_names_the_unreachable_validators() -> None:
     said = idle("b")
     gone = link("d", up=False, error="connection refused")
     assert sentences(said, link("b"), link("c", cut=True), gone) == [
@@ -84,7 +84,7 @@ def test_an_idle_half_of_a_network_says_that_what_comes_will_wait_and_for_whom()
     ]
 
 
-def test_one_of_four_that_is_away_is_named_and_stops_nothing() -> None:
+def test_one_unreachable_validator_is_named_but_is_not_a_stall() -> None:
     said = idle("b", "c")
     assert sentences(said, link("b"), link("c"), link("d", up=False)) == [
         "No transactions are waiting to be committed.",
@@ -93,7 +93,7 @@ def test_one_of_four_that_is_away_is_named_and_stops_nothing() -> None:
     assert not explain_stall(said, [link("d", up=False)], NOW_S, None).stalled
 
 
-def test_a_node_that_abstains_says_until_when_and_what_an_operator_may_do() -> None:
+def test_abstaining_node_explains_when_it_ends_and_how_to_override_it() -> None:
     said = replace(idle("b", "c", "d"), waiting_for="abstention", phase="abstaining")
     links = link("b"), link("c"), link("d")
     assert sentences(said, *links) == [
@@ -108,7 +108,7 @@ def test_a_node_that_abstains_says_until_when_and_what_an_operator_may_do() -> N
     )
 
 
-def test_an_observer_says_that_it_observes_and_that_the_validators_decide() -> None:
+def test_observer_explains_that_it_waits_for_the_validators() -> None:
     said = replace(
         idle("b", "c", "d"), me="e", phase="observing", waiting_for="commits", missing=("d",)
     )
@@ -118,7 +118,7 @@ def test_an_observer_says_that_it_observes_and_that_the_validators_decide() -> N
     assert told[-1] == "It will continue when the validators do."
 
 
-def test_a_seat_whose_key_is_not_held_here_is_named_as_what_is_missing() -> None:
+def test_explains_a_missing_key_and_an_unknown_peer() -> None:
     said = replace(idle("b", "c"), phase="observing", waiting_for="commits", missing=("a", "d"))
     told = sentences(said, link("b"), link("c"), link("d", up=False))
     assert "a: this node, which lacks its current consensus key." in told
@@ -126,11 +126,11 @@ def test_a_seat_whose_key_is_not_held_here_is_named_as_what_is_missing() -> None
     assert "d: not a known peer yet." in sentences(new, link("b"), link("c"))
 
 
-def test_whatever_a_replica_waits_for_has_a_sentence() -> None:
+def test_every_waiting_state_has_a_message() -> None:
     assert set(get_args(Waiting)) <= SENTENCES.keys()
 
 
-def test_sentences_come_with_codes_and_values_for_translation() -> None:
+def test_messages_have_codes_and_values_for_translation() -> None:
     stall = explain_stall(idle("b", "c"), [link("d", up=False)], NOW_S, None)
     assert stall.document(NOW_S)["statements"] == [
         {"code": "work", "values": {}},

@@ -1,4 +1,4 @@
-"""Who is asked for which attachment: in turn, and always somebody."""
+"""The scheduling of attachment requests is fair and never loses a wanted hash."""
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -14,7 +14,7 @@ def digest(number: int) -> bytes:
     return number.to_bytes(32, "big")
 
 
-def test_whoever_wants_much_delays_nobody_else() -> None:
+def test_owner_with_many_hashes_does_not_delay_others() -> None:
     wanted = Wanted(1_000)
     wanted.peers = PEERS
     for number in range(5_000):
@@ -25,7 +25,7 @@ def test_whoever_wants_much_delays_nobody_else() -> None:
     assert honest in wanted.choose("a", 0.0, 2)
 
 
-def test_what_the_latest_proposal_names_comes_before_what_earlier_ones_named() -> None:
+def test_latest_proposal_is_served_before_earlier_ones() -> None:
     wanted = Wanted(1_000)
     wanted.peers = PEERS
     for number in range(5_000):
@@ -35,7 +35,7 @@ def test_what_the_latest_proposal_names_comes_before_what_earlier_ones_named() -
     assert len(wanted) == 0
 
 
-def test_a_vote_asks_an_honest_peer_at_once_and_others_where_there_is_no_progress() -> None:
+def test_urgent_hash_goes_to_enough_peers_and_then_to_others_if_overdue() -> None:
     wanted = Wanted(10)
     wanted.peers = PEERS
     wanted.prioritize(digest(1), NOBODY)
@@ -48,7 +48,7 @@ def test_a_vote_asks_an_honest_peer_at_once_and_others_where_there_is_no_progres
     assert wanted.choose_urgent("c", late_s, 1) == [digest(1)]
 
 
-def test_what_no_transaction_names_any_more_is_given_up_unless_a_vote_waits_for_it() -> None:
+def test_drops_unnamed_hashes_unless_a_vote_needs_them() -> None:
     wanted = Wanted(10)
     for number in range(3):
         wanted.add(digest(number), "wholesaler", NOBODY)
@@ -94,10 +94,10 @@ def perform(wanted: Wanted, now_s: float, name: str, how: tuple) -> None:
 
 @settings(max_examples=300)
 @given(st.lists(STEP, max_size=60), st.sampled_from(PEERS))
-def test_whatever_happened_the_one_peer_that_is_left_is_asked_for_everything(
+def test_last_remaining_peer_is_eventually_asked_for_everything(
     steps: list[tuple], last: str
 ) -> None:
-    """What blocks name may be dropped from here: the store has the list of it."""
+    """Committed hashes may be dropped here, because the store lists them too."""
     wanted, now_s = Wanted(8), 0.0
     for name, *how in steps:
         now_s += how[0] if name == "wait" else 0.0

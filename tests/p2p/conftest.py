@@ -34,7 +34,7 @@ LIMITS = Limits(
 
 
 def identity_of(name: str) -> Identity:
-    """The same in every test."""
+    """Returns a deterministic identity for `name`."""
     return Identity(SigningKey(name.encode().ljust(32, b".")))
 
 
@@ -46,7 +46,7 @@ async def until(condition: Callable[[], object], within_s: float = 10.0) -> None
 
 
 class Recorder:
-    """Records events in order. `answer` replaces the node's handling of a frame."""
+    """Records mesh events in order. Set `answer` to control how frames are handled."""
 
     def __init__(self) -> None:
         self.frames: list[tuple[str, Channel, int, bytes]] = []
@@ -68,7 +68,7 @@ class Recorder:
 
 
 class Node:
-    """One network under test, with its events and its running task."""
+    """One network under test, with its recorded events and its task."""
 
     def __init__(self, name: str, **how: object) -> None:
         self.name = name
@@ -137,8 +137,8 @@ class Harness:
         return await node.start()
 
     async def mesh(self, *names: str, **how) -> list[Node]:
-        """Connected nodes. In each pair only the smaller id knows the other's address, so that no
-        simultaneous dial replaces a connection, and loses its frames, during a test."""
+        """Returns connected nodes. In each pair only the smaller ID dials, so that no crossing dial
+        replaces a connection and loses its frames during a test."""
         nodes = [await self.node(name, **how) for name in names]
         for node in nodes:
             node.network.set_members(
@@ -158,7 +158,7 @@ class Harness:
             node.network.set_members(cards)
 
     async def node_that_knows(self, *members: str, **how) -> Node:
-        """A node "hospital", with `members` as members that do not listen."""
+        """Returns a node named "hospital" that trusts `members` but has no address for them."""
         node = await self.node("hospital", **how)
         node.network.set_members(
             [PeerAddress(name, identity_of(name).certificate_der, ()) for name in members]
@@ -182,7 +182,7 @@ def connected(nodes: list[Node]) -> bool:
 
 
 class RawPeer:
-    """TLS, HTTP and WebSocket written by hand, so that each can be done wrongly."""
+    """A handwritten TLS, HTTP and WebSocket client that can violate each protocol."""
 
     def __init__(self, node: Node, identity: Identity) -> None:
         self._node = node
@@ -228,7 +228,7 @@ class RawPeer:
         return HANDSHAKE.decode(await self.read_message())
 
     def message(self, payload: bytes, opcode: int = 2) -> None:
-        """One masked WebSocket frame (the mask is zero)."""
+        """Sends one WebSocket frame with an all-zero mask."""
         if len(payload) < 126:
             size = struct.pack(">B", 0x80 | len(payload))
         else:
@@ -254,7 +254,7 @@ class RawPeer:
         return payload
 
     async def hung_up(self, within_s: float = 5.0) -> None:
-        """Waits for the other side to close."""
+        """Waits for the other side to close the connection."""
         async with asyncio.timeout(within_s):
             with suppress(OSError, ssl.SSLError):
                 while await self.reader.read(1 << 16):
@@ -268,7 +268,7 @@ class RawPeer:
 
 
 def pytest_asyncio_loop_factories() -> dict[str, Callable[[], asyncio.AbstractEventLoop]]:
-    """asyncio's own loop and the one that a node uses, because their transports differ."""
+    """Runs each test on asyncio's loop and on uvloop, because their transports differ."""
     return {"asyncio": asyncio.new_event_loop, "uvloop": uvloop.new_event_loop}
 
 

@@ -1,5 +1,4 @@
-"""Gossip without I/O: what is announced to whom, in which batches, and requested again from
-whom."""
+"""The gossip protocol without I/O: announcements, batches and requests."""
 
 from p2p import wire
 from p2p.gossip import Gossip, GossipLimits, Reminders, Seen
@@ -9,7 +8,7 @@ A, B, C = (bytes([letter]) * 32 for letter in b"ABC")
 
 
 class GossipNode:
-    """One node's gossip, its mempool, and what it sent."""
+    """One node's gossip state, its mempool and the frames that it sent."""
 
     def __init__(self, members: int, peers: tuple[str, ...], **limits: object) -> None:
         self.pool: dict[bytes, TransactionItem] = {}
@@ -43,7 +42,7 @@ def batch(node: GossipNode, *ids: bytes) -> TransactionBatch:
     return TransactionBatch(tuple(node.pool[i] for i in ids))
 
 
-def test_a_small_mesh_pushes_in_full_with_attachments_to_all_in_one_batch():
+def test_small_mesh_pushes_transactions_to_all_peers_in_one_batch():
     node = GossipNode(4, ("b", "c", "d"))
     node.submit(A)
     node.submit(B)
@@ -60,7 +59,7 @@ def test_eight_nodes_push_and_nine_announce():
         assert isinstance(message, told)
 
 
-def test_a_received_transaction_goes_only_to_who_does_not_hear_its_source():
+def test_forwards_only_to_peers_not_connected_to_the_source():
     node = GossipNode(4, ("b", "c", "d"))
     node.submit(A, source="b", direct=("c",))
     assert node.flush() == [("d", batch(node, A))]
@@ -79,7 +78,7 @@ def test_batches_are_bounded_by_bytes_and_by_count():
     assert sent == [batch(node, A), batch(node, B), batch(node, C)]
 
 
-def test_what_a_full_queue_refuses_waits_and_what_left_the_pool_does_not():
+def test_unsent_transactions_stay_queued_unless_they_left_the_pool():
     node = GossipNode(3, ("b", "c"))
     node.full.add("b")
     node.submit(A)
@@ -91,7 +90,7 @@ def test_what_a_full_queue_refuses_waits_and_what_left_the_pool_does_not():
     assert node.gossip.waiting_ids == 0
 
 
-def test_who_asks_for_everything_again_and_again_gets_so_much_a_second():
+def test_repeated_requests_are_rate_limited_per_peer():
     node = GossipNode(9, ("b", "c"), batch_items_max=1, bytes_per_s=1_000)
     ids = [bytes([number]) * 32 for number in range(30)]
     for each in ids:
@@ -105,11 +104,11 @@ def test_who_asks_for_everything_again_and_again_gets_so_much_a_second():
     assert 9 <= len(answered(0.0)) <= 12
     assert answered(0.0) == []
     node.gossip.requested("c", ids[:1])
-    assert answered(0.01) == ["c"], "others need not wait"
+    assert answered(0.01) == ["c"], "other peers are unaffected"
     assert 4 <= len(answered(0.5)) <= 6
 
 
-def test_what_waits_for_one_peer_is_bounded_and_the_oldest_goes_first():
+def test_peer_queue_is_bounded_and_drops_the_oldest():
     node = GossipNode(2, ("b",), waiting_ids_max=2)
     for identifier in (A, B, C):
         node.submit(identifier)
@@ -117,20 +116,20 @@ def test_what_waits_for_one_peer_is_bounded_and_the_oldest_goes_first():
     assert node.flush() == [("b", batch(node, B, C))]
 
 
-def test_a_new_peer_is_offered_what_is_held():
+def test_new_peer_is_offered_the_pending_transactions():
     node = GossipNode(4, ())
     node.submit(A)
     node.gossip.connected("b", node.pool)
     assert node.flush() == [("b", Announce((A,)))]
 
 
-def test_what_is_offered_again_goes_out_as_ids_in_a_small_mesh_too():
+def test_repeated_offers_send_only_ids_even_in_a_small_mesh():
     node = GossipNode(4, ("b", "c"))
     node.gossip.offer([A, B])
     assert node.flush() == [(peer, Announce((A, B))) for peer in "bc"]
 
 
-def test_what_is_held_falls_due_again_and_again_the_oldest_first_and_some_at_a_time():
+def test_reminders_repeat_oldest_first_in_limited_batches():
     held = {A, B, C}
     reminders = Reminders(5.0)
     reminders.add([A, B], 0.0)
@@ -142,10 +141,10 @@ def test_what_is_held_falls_due_again_and_again_the_oldest_first_and_some_at_a_t
     assert reminders.due(20.0, 9, held) == [A, C]
     held.clear()
     assert reminders.due(60.0, 9, held) == []
-    assert not reminders._rows, "what is gone is forgotten"
+    assert not reminders._rows, "removed transactions must be forgotten"
 
 
-def test_of_those_who_announced_an_id_whoever_answers_is_asked_before_who_does_not():
+def test_prefers_the_announcer_with_the_fewest_open_requests():
     node = GossipNode(13, ("b", "c", "d"), response_s=2.0)
     for peer in "bcd":
         node.gossip.announced(peer, [A], 1.0)
@@ -154,19 +153,19 @@ def test_of_those_who_announced_an_id_whoever_answers_is_asked_before_who_does_n
     assert node.flush(3.0)[0] == ("d", Request((A,)))
 
 
-def test_what_came_and_is_still_to_be_checked_is_asked_of_nobody_else():
+def test_transaction_being_validated_is_not_requested_again():
     node = GossipNode(9, ("b", "c"), response_s=2.0)
     for peer in "bc":
         node.gossip.announced(peer, [A], 0.0)
     node.flush(0.0)
     node.arriving.add(A)
     assert node.flush(2.0) == node.flush(3.0) == []
-    node.arriving.remove(A)  # it was refused: a signature was wrong
+    node.arriving.remove(A)  # it was rejected for a bad signature
     assert node.flush(4.0) == [("c", Request((A,)))]
 
 
-def test_an_id_is_asked_of_everyone_who_announced_it():
-    """Four who never answer could keep it away from this node, were more forgotten."""
+def test_eventually_asks_every_announcer():
+    """If some were forgotten, four silent peers could keep the transaction from this node."""
     peers = tuple("bcdefghijklm")
     node = GossipNode(13, peers, response_s=2.0)
     for peer in peers:
@@ -175,7 +174,7 @@ def test_an_id_is_asked_of_everyone_who_announced_it():
     assert asked == set(peers)
 
 
-def test_an_announced_id_is_asked_of_one_and_sent_on_request():
+def test_announced_id_is_requested_from_one_peer_and_served():
     node = GossipNode(9, ("b", "c"))
     node.gossip.announced("b", [A, B], 0.0)
     node.gossip.announced("c", [B, C], 0.0)
@@ -186,7 +185,7 @@ def test_an_announced_id_is_asked_of_one_and_sent_on_request():
     assert holder.flush() == [("x", batch(holder, A))]
 
 
-def test_who_does_not_answer_is_passed_over_for_the_next_announcer():
+def test_silent_announcer_is_replaced_by_the_next():
     node = GossipNode(9, ("b", "c", "d"), response_s=2.0)
     for peer in "bcd":
         node.gossip.announced(peer, [A], 0.0)
@@ -200,7 +199,7 @@ def test_who_does_not_answer_is_passed_over_for_the_next_announcer():
     assert not any(isinstance(message, Request) for _, message in node.flush(9.0))
 
 
-def test_an_id_that_nobody_delivers_is_given_up_and_can_be_announced_again():
+def test_undelivered_id_is_dropped_and_can_be_announced_again():
     node = GossipNode(9, ("b",))
     node.gossip.announced("b", [A], 0.0)
     node.flush(0.0)
@@ -210,7 +209,7 @@ def test_an_id_that_nobody_delivers_is_given_up_and_can_be_announced_again():
     assert node.flush(3.0) == [("b", Request((A,)))]
 
 
-def test_a_peer_that_announces_without_end_is_asked_for_a_bounded_number():
+def test_requests_to_a_flooding_announcer_are_bounded():
     node = GossipNode(9, ("b", "c"), asked_ids_max=3)
     node.gossip.announced("b", [bytes([i]) * 32 for i in range(200)], 0.0)
     assert node.gossip.wanted_ids == 3
@@ -218,14 +217,14 @@ def test_a_peer_that_announces_without_end_is_asked_for_a_bounded_number():
     assert ("c", Request((A,))) in node.flush()
 
 
-def test_announcements_from_who_is_not_connected_are_ignored():
+def test_ignores_messages_from_disconnected_peers():
     node = GossipNode(9, ())
     node.gossip.announced("b", [A], 0.0)
     node.gossip.requested("b", [A])
     assert node.flush() == []
 
 
-def test_seen_remembers_the_last_ids_and_no_more():
+def test_seen_remembers_only_the_last_ids():
     seen = Seen(2)
     assert seen.add(A)
     assert not seen.add(A)

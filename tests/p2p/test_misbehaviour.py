@@ -1,5 +1,4 @@
-"""Members that misbehave: each offence costs points and the connection, and enough points lead to a
-ban."""
+"""Each protocol violation costs a peer points and its connection, and enough points ban it."""
 
 import asyncio
 import struct
@@ -40,7 +39,7 @@ GARBAGE = {
 
 
 @pytest.mark.parametrize("what", GARBAGE)
-async def test_garbage_costs_points_and_the_connection(harness, wait_until, what):
+async def test_malformed_frame_is_penalized_and_disconnects(harness, wait_until, what):
     raw, code = GARBAGE[what]
     node = await harness.node_that_knows("mallory", limits=SMALL)
     peer = await harness.raw_peer(node)
@@ -87,7 +86,7 @@ async def _offend(peer, how: str) -> None:
         "a compressed frame",
     ],
 )
-async def test_a_breach_of_websocket_costs_points_and_the_connection(harness, wait_until, how):
+async def test_websocket_violation_is_penalized_and_disconnects(harness, wait_until, how):
     node = await harness.node_that_knows("mallory", limits=SMALL)
     peer = await harness.raw_peer(node)
     await peer.handshake()
@@ -99,7 +98,7 @@ async def test_a_breach_of_websocket_costs_points_and_the_connection(harness, wa
     assert node.events.frames == []
 
 
-async def test_what_the_node_finds_invalid_is_its_senders_fault(harness, wait_until):
+async def test_invalid_message_from_the_handler_penalizes_the_sender(harness, wait_until):
     node = await harness.node_that_knows("mallory", clock="fake")
 
     def refuse(kind, payload):
@@ -114,7 +113,7 @@ async def test_what_the_node_finds_invalid_is_its_senders_fault(harness, wait_un
     assert "announce.malformed" in node.view("mallory").last_error
 
 
-async def test_a_ban_ends_both_connections_and_ends_itself_by_the_clock(harness, wait_until):
+async def test_ban_closes_both_connections_and_then_expires(harness, wait_until):
     node = await harness.node_that_knows("mallory", clock="fake", limits={"ban_s": 60.0})
     both = [await harness.raw_peer(node) for _ in Channel]
     for peer, channel in zip(both, Channel, strict=True):
@@ -136,7 +135,7 @@ async def test_a_ban_ends_both_connections_and_ends_itself_by_the_clock(harness,
     assert node.view("mallory").banned_until is None
 
 
-async def test_a_banned_peer_is_dialled_again_when_the_ban_is_over(harness, wait_until):
+async def test_banned_peer_is_redialed_after_the_ban(harness, wait_until):
     alice = await harness.node("alice", clock="fake")
     bob = await harness.node("bob")
     harness.introduce([alice, bob])
@@ -147,7 +146,7 @@ async def test_a_banned_peer_is_dialled_again_when_the_ban_is_over(harness, wait
     await wait_until(lambda: len(alice.sees("bob")) == len(bob.sees("alice")) == 2)
 
 
-async def test_a_full_consensus_queue_ends_the_connection(harness, wait_until):
+async def test_full_consensus_queue_closes_the_connection(harness, wait_until):
     node = await harness.node_that_knows("mallory", limits={"consensus_queue_bytes_max": 1 << 20})
     peer = await harness.raw_peer(node)
     await peer.handshake(Channel.CONSENSUS)
@@ -165,7 +164,7 @@ async def test_a_full_consensus_queue_ends_the_connection(harness, wait_until):
     assert node.view("mallory").score == 0
 
 
-async def test_a_full_bulk_queue_refuses_and_goes_on_once_it_drains(harness, wait_until):
+async def test_full_bulk_queue_rejects_frames_until_it_drains(harness, wait_until):
     node = await harness.node_that_knows("mallory", limits={"bulk_queue_bytes_max": 1 << 20})
     peer = await harness.raw_peer(node)
     await peer.handshake()
@@ -186,7 +185,7 @@ async def test_a_full_bulk_queue_refuses_and_goes_on_once_it_drains(harness, wai
     assert node.send("mallory", payload)
 
 
-async def test_a_peer_that_takes_no_bytes_or_says_nothing_is_dropped(harness, wait_until):
+async def test_stalled_or_silent_peer_is_dropped(harness, wait_until):
     node = await harness.node_that_knows("mallory", clock="fake")
     stuck = await harness.raw_peer(node)
     await stuck.handshake()
@@ -209,7 +208,7 @@ async def test_a_peer_that_takes_no_bytes_or_says_nothing_is_dropped(harness, wa
     assert node.view("mallory").last_error == "silent"
 
 
-async def test_reading_is_slowed_down_to_the_rate_limit(harness, wait_until):
+async def test_reading_is_throttled_to_the_rate_limit(harness, wait_until):
     loop = asyncio.get_running_loop()
     node = await harness.node_that_knows("mallory", limits={"bulk_receive_bytes_per_s": 1_000_000})
     peer = await harness.raw_peer(node)
@@ -218,12 +217,12 @@ async def test_reading_is_slowed_down_to_the_rate_limit(harness, wait_until):
     for _ in range(15):
         peer.message(b"\x01\x20" + bytes(100_000))
     await wait_until(lambda: len(node.payloads) == 15)
-    assert loop.time() - began >= 0.3, "a second's worth at once, the rest at the rate"
+    assert loop.time() - began >= 0.3, "only one second's worth may arrive unthrottled"
     assert node.view("mallory").score == 0
 
 
-async def test_frames_that_take_long_leave_the_event_loop_to_others(harness, wait_until):
-    """However few bytes they have."""
+async def test_slow_frames_do_not_monopolize_the_event_loop(harness, wait_until):
+    """The frames are tiny, so only their processing time can throttle them."""
     node = await harness.node_that_knows("mallory", limits={"work_share": 0.2})
     node.events.answer = lambda kind, payload: time.sleep(0.01)
     peer = await harness.raw_peer(node)
@@ -233,6 +232,6 @@ async def test_frames_that_take_long_leave_the_event_loop_to_others(harness, wai
     while len(node.payloads) < 50:
         await asyncio.sleep(0)
         turns += 1
-    assert time.monotonic() - began_s >= 1.0, "half a second of work, at a fifth of the time"
+    assert time.monotonic() - began_s >= 1.0, "half a second of work at a 20% share"
     assert turns >= 50
     assert node.view("mallory").score == 0

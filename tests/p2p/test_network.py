@@ -31,7 +31,7 @@ async def test_many_small_frames_share_a_message(harness, wait_until):
     assert alice.view("bob").bytes_out - before <= 100 * 15 + 2
 
 
-async def test_frames_of_the_limit_arrive_whole(harness, wait_until):
+async def test_frames_of_the_maximum_size_arrive_intact(harness, wait_until):
     alice, bob = await harness.mesh("alice", "bob", limits={"bulk_frame_bytes_max": 1 << 20})
     assert alice.send("bob", bytes((1 << 20) - 2))
     await wait_until(lambda: bob.payloads)
@@ -40,13 +40,13 @@ async def test_frames_of_the_limit_arrive_whole(harness, wait_until):
         alice.send("bob", bytes((1 << 20) - 1))
 
 
-async def test_of_two_crossing_dials_both_sides_keep_the_same(harness, wait_until):
+async def test_both_sides_keep_the_same_of_two_crossing_dials(harness, wait_until):
     def diallers(node, other):
         links = node.network._peers[other].links.values()
         return {link.connection.dialer for link in links if link.connection}
 
     async def delivered(sender, receiver, payload, channel):
-        """Sends it until it arrives: a frame on a connection that is being replaced is lost."""
+        """Resends until the frame arrives, as one sent on a superseded connection is lost."""
         entry = (sender.name, channel, 32, payload)
 
         def heard():
@@ -70,16 +70,15 @@ async def test_of_two_crossing_dials_both_sides_keep_the_same(harness, wait_unti
             await delivered(alice, bob, b"%d" % round_, channel)
             await delivered(bob, alice, b"%d" % round_, channel)
         crossed += len(alice.events.downs) - ended
-    assert crossed, "some dials of this test cross"
+    assert crossed, "some dials must cross"
     await wait_until(lambda: diallers(alice, "bob") == diallers(bob, "alice") != set())
     for node, other in ((alice, bob), (bob, alice)):
-        assert len(node.events.ups) - len(node.events.downs) == 2, "one a channel"
+        assert len(node.events.ups) - len(node.events.downs) == 2, "one connection per channel"
         assert node.view(other.name).score == 0
 
 
-async def test_a_settled_connection_refuses_the_larger_ids_second_dial(harness, wait_until):
-    """The smaller id dialled. A later dial by the other, from the same instance, is refused as a
-    duplicate."""
+async def test_second_dial_from_the_larger_id_is_rejected_as_a_duplicate(harness, wait_until):
+    """The smaller ID dialed first, so the other may replace the connection only by restarting."""
     node = await harness.node_that_knows("mallory")
     first = await harness.raw_peer(node)
     await first.handshake(instance=b"1" * 16)
@@ -95,7 +94,7 @@ async def test_a_settled_connection_refuses_the_larger_ids_second_dial(harness, 
     assert node.sees("mallory") == (Channel.BULK,)
 
 
-async def test_a_dead_connection_gives_way_soon_after_its_peer_dials_again(harness, wait_until):
+async def test_dead_connection_is_probed_and_dropped_when_its_peer_redials(harness, wait_until):
     node = await harness.node_that_knows("mallory", limits={"probe_s": 0.1, "silence_s": 60.0})
     dead = await harness.raw_peer(node)
     await dead.handshake(instance=b"1" * 16)
@@ -107,7 +106,7 @@ async def test_a_dead_connection_gives_way_soon_after_its_peer_dials_again(harne
     assert node.view("mallory").last_error == "no response to a probe"
 
 
-async def test_a_restarted_peer_is_connected_again(harness, wait_until):
+async def test_restarted_peer_reconnects(harness, wait_until):
     alice, bob = await harness.mesh("alice", "bob")
     port = bob.port
     await bob.stop()
@@ -121,7 +120,7 @@ async def test_a_restarted_peer_is_connected_again(harness, wait_until):
     await wait_until(lambda: again.payloads == [b"hello again"])
 
 
-async def test_a_peer_that_comes_up_late_is_found_without_its_dialling(harness, wait_until):
+async def test_late_peer_is_found_by_redialing(harness, wait_until):
     alice, bob = await harness.mesh("alice", "bob")
     card, port = bob.card, bob.port
     await bob.stop()
@@ -132,7 +131,7 @@ async def test_a_peer_that_comes_up_late_is_found_without_its_dialling(harness, 
     await wait_until(lambda: alice.sees("bob") == BOTH)
 
 
-async def test_a_cut_drops_and_refuses_until_healed_on_both_sides(harness, wait_until):
+async def test_cut_blocks_both_directions_until_healed(harness, wait_until):
     alice, bob, carol = await harness.mesh("alice", "bob", "carol")
     harness.introduce([alice, bob, carol])
     alice.network.cut({"bob"})
@@ -147,7 +146,7 @@ async def test_a_cut_drops_and_refuses_until_healed_on_both_sides(harness, wait_
     assert not alice.view("bob").cut
 
 
-async def test_a_member_that_left_is_disconnected_and_trusted_no_more(harness, wait_until):
+async def test_removed_member_is_disconnected_and_untrusted(harness, wait_until):
     alice, bob, carol = await harness.mesh("alice", "bob", "carol")
     harness.introduce([alice, bob, carol])
     alice.network.set_members([alice.card, carol.card])
@@ -160,7 +159,7 @@ async def test_a_member_that_left_is_disconnected_and_trusted_no_more(harness, w
     await wait_until(lambda: alice.sees("bob") == BOTH)
 
 
-async def test_a_changed_certificate_counts_at_once(harness, wait_until, identity):
+async def test_changed_certificate_applies_immediately(harness, wait_until, identity):
     alice, bob = await harness.mesh("alice", "bob")
     fresh = identity("the next of bob")
     await bob.stop()
@@ -174,12 +173,12 @@ async def test_a_changed_certificate_counts_at_once(harness, wait_until, identit
     await wait_until(lambda: alice.sees("bob") == BOTH)
 
 
-async def test_a_member_with_an_impossible_certificate_harms_nobody_else(harness, wait_until):
+async def test_unusable_certificate_does_not_affect_other_peers(harness, wait_until):
     alice, bob = await harness.mesh("alice", "bob")
     broken = PeerAddress("carol", b"no certificate", ("127.0.0.1:1",))
     alice.network.set_members([bob.card, broken, replace(alice.card, member="dora")])
-    assert alice.view("carol").last_error == "the certificate is refused: certificate.malformed"
-    assert alice.view("dora").last_error == "the certificate is our own"
+    assert alice.view("carol").last_error == "the certificate is invalid: certificate.malformed"
+    assert alice.view("dora").last_error == "the certificate is the same as this node's"
     assert alice.sees("bob") == BOTH
     assert alice.send("bob", b"still here")
     await wait_until(lambda: bob.payloads)
@@ -188,7 +187,7 @@ async def test_a_member_with_an_impossible_certificate_harms_nobody_else(harness
 ODD_ADDRESSES = ("3\0\0", "", ":", "a:b", "[::1:7", "\u202e:1", "x" * 70 + ":1", "%00:1", "/?#@:1")
 
 
-async def test_a_member_with_an_impossible_address_harms_nobody_else(harness, wait_until, identity):
+async def test_invalid_address_does_not_affect_other_peers(harness, wait_until, identity):
     alice, bob = await harness.mesh("alice", "bob")
     odd = [
         PeerAddress(f"odd-{number}", identity(f"odd {number}").certificate_der, (address,))
@@ -203,7 +202,7 @@ async def test_a_member_with_an_impossible_address_harms_nobody_else(harness, wa
     await wait_until(lambda: bob.payloads)
 
 
-async def test_addresses_are_tried_in_turn(harness, wait_until):
+async def test_addresses_are_tried_in_order(harness, wait_until):
     alice, bob = await harness.node("alice"), await harness.node("bob")
     bad = ("127.0.0.1:1", "not an address", "127.0.0.1:99999")
     alice.network.set_members([replace(bob.card, addresses=(*bad, *bob.card.addresses))])
@@ -211,7 +210,7 @@ async def test_addresses_are_tried_in_turn(harness, wait_until):
     await wait_until(lambda: alice.sees("bob") == BOTH)
 
 
-async def test_pings_measure_the_round_trip_and_keep_a_quiet_connection(harness, wait_until):
+async def test_pings_measure_the_round_trip_and_keep_an_idle_connection_open(harness, wait_until):
     alice, _bob = await harness.mesh("alice", "bob", limits={"ping_s": 0.05, "silence_s": 1.0})
     await wait_until(lambda: alice.view("bob").rtt_s is not None)
     since = alice.view("bob").since
@@ -221,7 +220,7 @@ async def test_pings_measure_the_round_trip_and_keep_a_quiet_connection(harness,
     assert 0 < alice.view("bob").rtt_s < 1
 
 
-async def test_pongs_tell_how_far_the_clocks_are_apart(harness, wait_until):
+async def test_pongs_report_the_clock_offset(harness, wait_until):
     ahead = await harness.node("ahead", ahead_ms=3_600_000, limits={"ping_s": 0.05})
     right = await harness.node("right", limits={"ping_s": 0.05})
     harness.introduce([ahead, right])
@@ -241,7 +240,7 @@ async def test_latency_delays_frames_and_keeps_their_order(harness, wait_until):
     assert loop.time() - began >= 0.15
 
 
-async def test_reading_waits_for_what_the_node_returns(harness, wait_until):
+async def test_reading_pauses_until_the_handlers_awaitable_completes(harness, wait_until):
     alice, bob = await harness.mesh("alice", "bob")
     gate = asyncio.Event()
 
@@ -258,7 +257,7 @@ async def test_reading_waits_for_what_the_node_returns(harness, wait_until):
     await wait_until(lambda: b"next" in bob.payloads)
 
 
-async def test_a_fault_of_ours_ends_the_network_with_its_cause(harness, wait_until):
+async def test_internal_error_stops_the_network_with_its_cause(harness, wait_until):
     alice, bob = await harness.mesh("alice", "bob")
 
     def broken(kind, payload):
@@ -272,7 +271,7 @@ async def test_a_fault_of_ours_ends_the_network_with_its_cause(harness, wait_unt
     assert caught.group_contains(ZeroDivisionError)
 
 
-async def test_cancelling_run_closes_every_connection(harness, wait_until):
+async def test_canceling_run_closes_every_connection(harness, wait_until):
     alice, bob = await harness.mesh("alice", "bob")
     bob.task.cancel()
     with pytest.raises(asyncio.CancelledError):
@@ -282,10 +281,8 @@ async def test_cancelling_run_closes_every_connection(harness, wait_until):
     await wait_until(lambda: alice.sees("bob") == ())
 
 
-async def test_cancelled_in_the_step_in_which_its_peer_hangs_up_a_network_still_stops(
-    harness, wait_until
-):
-    """The connection ends in the same step in which its task is cancelled; both must be handled."""
+async def test_network_stops_if_canceled_while_a_connection_closes(harness, wait_until):
+    """The connection ends in the same loop iteration in which the task is canceled."""
     alice, _bob = await harness.mesh("alice", "bob")
     for link in alice.network._peers["bob"].links.values():
         link.connection.close("lost")
@@ -297,7 +294,7 @@ async def test_cancelled_in_the_step_in_which_its_peer_hangs_up_a_network_still_
     alice.task = None
 
 
-async def test_stopping_twice_and_before_running_is_harmless(harness, wait_until):
+async def test_stopping_repeatedly_is_harmless(harness, wait_until):
     alice, bob = await harness.mesh("alice", "bob")
     await asyncio.gather(alice.network.stop(), alice.network.stop())
     await alice.network.stop()

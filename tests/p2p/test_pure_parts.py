@@ -1,4 +1,4 @@
-"""Frames, wire messages, outbox, scores, rate and back-off, without a socket."""
+"""Frames, wire messages, the outbox, scores, rate limits and backoff, without sockets."""
 
 from random import Random
 
@@ -39,12 +39,12 @@ MESSAGES = [
 
 
 @given(FRAMES)
-def test_frames_survive_their_message(sent):
+def test_frames_round_trip(sent):
     assert frames.decode(frames.encode(sent, 1), 8, 1) == sent
 
 
 @given(st.binary(max_size=200) | st.binary(max_size=200).map(lambda raw: b"\x01\x02" + raw))
-def test_any_bytes_are_frames_or_refused(raw):
+def test_arbitrary_bytes_are_frames_or_rejected(raw):
     try:
         received = frames.decode(raw, 1_000, 1)
     except InvalidMessage:
@@ -53,13 +53,13 @@ def test_any_bytes_are_frames_or_refused(raw):
 
 
 @pytest.mark.parametrize("message", MESSAGES, ids=lambda m: type(m).__name__)
-def test_messages_survive_the_wire_and_fit_their_limits(message):
+def test_messages_round_trip_within_their_limits(message):
     kind, payload = wire.encode(message)
     assert wire.decode(kind, payload) == message
 
 
 @given(st.integers(0, 255), st.binary(max_size=100))
-def test_any_payload_is_a_message_or_refused(kind, payload):
+def test_arbitrary_payload_is_a_message_or_rejected(kind, payload):
     try:
         message = wire.decode(kind, payload)
     except InvalidMessage:
@@ -68,7 +68,7 @@ def test_any_payload_is_a_message_or_refused(kind, payload):
 
 
 @given(st.binary(max_size=100))
-def test_any_bytes_are_a_greeting_or_refused(raw):
+def test_arbitrary_bytes_are_a_handshake_message_or_rejected(raw):
     try:
         hello = HANDSHAKE.decode(raw)
     except InvalidMessage:
@@ -90,21 +90,21 @@ def test_any_bytes_are_a_greeting_or_refused(raw):
         (wire.Kind.ATTACHMENT_REQUEST, wire.AttachmentRequest(0, (HASH,), 0, 1 << 30)),
     ],
 )
-def test_messages_beyond_their_limits_are_refused(kind, message):
+def test_rejects_messages_beyond_their_limits(kind, message):
     with pytest.raises(InvalidMessage):
         wire.decode(kind, wire.CODECS[kind].encode(message))
 
 
-def test_a_consensus_packet_is_no_bulk_message():
+def test_rejects_non_bulk_kinds_on_the_bulk_channel():
     for kind in (wire.Kind.PACKET, 200):
         with pytest.raises(InvalidMessage, match=r"frame\.unknown_kind"):
             wire.decode(kind, b"\x01\x90")
 
 
 class TestOutbox:
-    """Bytes are bounded; droppable frames make room; order is kept."""
+    """The outbox is bounded in bytes, evicts droppable frames and preserves order."""
 
-    def test_small_frames_leave_together_and_large_ones_alone(self):
+    def test_batches_small_frames_and_sends_large_ones_alone(self):
         outbox = Outbox(10_000)
         for size in (10, 10, 500, 10):
             assert outbox.put((32, bytes(size)), 0.0)
@@ -112,19 +112,19 @@ class TestOutbox:
         assert [[len(p) for _, p in some] for some in taken] == [[10, 10], [500], [10], []]
         assert outbox.bytes == 0
 
-    def test_it_is_bounded_in_bytes_and_counts_what_a_frame_costs(self):
+    def test_limit_includes_the_per_frame_overhead(self):
         outbox = Outbox(3 * ENTRY_BYTES)
         assert [outbox.put((32, b""), 0.0) for _ in range(4)] == [True, True, True, False]
         assert len(outbox) == 3
 
-    def test_the_oldest_droppable_frames_make_room_and_nothing_else_does(self):
+    def test_evicts_only_droppable_frames_oldest_first(self):
         outbox = Outbox(4 * ENTRY_BYTES)
         for kind, droppable in ((33, True), (32, False), (34, True), (35, True)):
             assert outbox.put((kind, b""), 0.0, droppable=droppable)
         assert outbox.put((36, b""), 0.0)
         assert outbox.dropped == 1
         assert not outbox.put((37, bytes(4 * ENTRY_BYTES)), 0.0)
-        assert outbox.dropped == 1, "what would not fit anyway drops nothing"
+        assert outbox.dropped == 1, "a frame that cannot fit evicts nothing"
         assert [kind for kind, _ in outbox.take(0.0, 10_000, 10)] == [32, 34, 35, 36]
 
     def test_control_frames_go_first_and_alone(self):
@@ -134,7 +134,7 @@ class TestOutbox:
         assert outbox.take(0.0, 10_000, 10) == [(0, bytes(8))]
         assert outbox.take(0.0, 10_000, 10) == [(32, b"a")]
 
-    def test_delayed_frames_wait_for_their_time(self):
+    def test_delayed_frames_wait_until_due(self):
         outbox = Outbox(10_000)
         outbox.put((32, b"a"), 1.0)
         outbox.put((32, b"b"), 2.0)
@@ -143,7 +143,7 @@ class TestOutbox:
         assert outbox.take(1.0, 10_000, 10) == [(32, b"a")]
 
     @given(st.lists(st.tuples(st.integers(0, 300), st.booleans(), st.booleans()), max_size=60))
-    def test_its_count_of_bytes_is_what_it_holds(self, steps):
+    def test_byte_count_matches_the_contents(self, steps):
         outbox = Outbox(2_000)
         for size, droppable, take in steps:
             outbox.put((32, bytes(size)), 0.0, droppable=droppable)
@@ -154,7 +154,7 @@ class TestOutbox:
             assert outbox._droppable_bytes == sum(e.size for e in outbox._droppable)
 
 
-def test_points_fade_ban_and_start_again():
+def test_points_decay_cause_a_ban_and_reset():
     scores = Scores(ban_points=100, ban_s=60.0, forgiven_points_per_s=1.0)
     assert not scores.add("b", 60, 0.0)
     assert scores.score("b", 20.0) == 40.0
@@ -176,7 +176,7 @@ def test_points_during_a_ban_do_not_shorten_it():
     assert scores.banned_until_s("b", 30.0) == 60.0
 
 
-def test_the_bucket_lets_a_second_through_at_once_and_then_the_rate():
+def test_bucket_allows_a_one_second_burst_and_then_the_rate():
     bucket = Bucket(100.0, 0.0)
     assert bucket.take(100, 0.0) == 0.0
     assert bucket.take(50, 0.0) == 0.5
@@ -184,7 +184,7 @@ def test_the_bucket_lets_a_second_through_at_once_and_then_the_rate():
     assert bucket.take(100, 1_000.0) == 0.0
 
 
-def test_back_off_doubles_to_its_cap_with_jitter_from_its_own_stream():
+def test_backoff_doubles_to_its_cap_with_seeded_jitter():
     backoff = Backoff(0.1, 1.0, Random(1))
     delays = [backoff.next_s() for _ in range(8)]
     for delay, ceiling in zip(delays, (0.1, 0.2, 0.4, 0.8, 1.0, 1.0, 1.0, 1.0), strict=True):

@@ -1,5 +1,4 @@
-"""Connections that are refused: unknown certificates, other chains, old TLS versions, slow or
-invalid handshakes."""
+"""Rejected connections: unknown certificates, other chains, old TLS, slow or invalid handshakes."""
 
 import asyncio
 import gc
@@ -21,7 +20,7 @@ from p2p.tls import Identity
 from p2p.versions import SoftwareVersion
 
 
-async def test_another_genesis_is_refused_by_name_and_without_points(harness, wait_until):
+async def test_different_genesis_is_rejected_by_name_without_a_penalty(harness, wait_until):
     alice = await harness.node("alice")
     bob = await harness.node("bob", genesis=b"h" * 32)
     harness.introduce([alice, bob])
@@ -38,11 +37,11 @@ async def test_an_unknown_certificate_fails_inside_the_tls_handshake(harness, wa
     with pytest.raises((OSError, asyncio.IncompleteReadError)):
         await peer.upgrade()
     await wait_until(lambda: node.network.refused_count == 1)
-    assert node.network._listener._web.requests_count == 0, "TLS let it through to HTTP"
+    assert node.network._listener._web.requests_count == 0, "the request must not reach HTTP"
     assert node.events.ups == []
 
 
-async def test_a_node_that_trusts_nobody_lets_nobody_in(harness, wait_until):
+async def test_node_without_members_rejects_everyone(harness, wait_until):
     node = await harness.node("hospital")
     peer = await harness.raw_peer(node)
     with pytest.raises((OSError, asyncio.IncompleteReadError)):
@@ -62,10 +61,10 @@ async def test_a_client_without_a_certificate_fails_in_the_handshake(harness, wa
     assert answer == b""
     writer.transport.abort()
     await wait_until(lambda: node.network.refused_count == 1)
-    assert node.network._listener._web.requests_count == 0, "TLS let it through to HTTP"
+    assert node.network._listener._web.requests_count == 0, "the request must not reach HTTP"
 
 
-async def test_tls_1_2_is_refused_even_from_a_member(harness, wait_until):
+async def test_rejects_tls_1_2_even_from_a_member(harness, wait_until):
     node = await harness.node_that_knows("mallory")
     with pytest.raises(OSError):
         await harness.raw_peer(node, maximum=ssl.TLSVersion.TLSv1_2)
@@ -73,9 +72,7 @@ async def test_tls_1_2_is_refused_even_from_a_member(harness, wait_until):
     assert isinstance(await modern.handshake(), Hello)
 
 
-async def test_a_dialler_refuses_an_address_where_somebody_else_answers(
-    harness, wait_until, identity
-):
+async def test_dialer_rejects_a_different_member_at_the_address(harness, wait_until, identity):
     alice, bob, carol = [await harness.node(name) for name in ("alice", "bob", "carol")]
     alice.network.set_members([replace(bob.card, addresses=carol.card.addresses), carol.card])
     for node in (bob, carol):
@@ -85,7 +82,7 @@ async def test_a_dialler_refuses_an_address_where_somebody_else_answers(
 
 
 def issued_by(identity: Identity, member: str) -> Identity:
-    """A certificate that `identity`'s key signed for another key."""
+    """Returns an identity whose certificate was issued by the key of `identity`."""
     issuer_key = Ed25519PrivateKey.from_private_bytes(identity.key.seed)
     issuer = x509.load_der_x509_certificate(identity.certificate_der)
     forged = Identity(SigningKey(b"f" * 32))
@@ -103,7 +100,7 @@ def issued_by(identity: Identity, member: str) -> Identity:
     return forged
 
 
-async def test_what_a_member_issued_for_somebody_else_leads_nowhere(harness, wait_until, identity):
+async def test_rejects_a_certificate_issued_by_a_member(harness, wait_until, identity):
     node = await harness.node_that_knows("mallory")
     peer = await harness.raw_peer(node, issued_by(identity("mallory"), "mallory"))
     with pytest.raises((OSError, asyncio.IncompleteReadError, AssertionError)):
@@ -123,15 +120,15 @@ HELLOS = {
         ),
         "hello.wrong_channel",
     ),
-    "no MessagePack": (b"\x01\xc1", "codec.malformed"),
-    "unknown shape": (b"\x01\x91\xa3foo", "codec.wrong_type"),
+    "not MessagePack": (b"\x01\xc1", "codec.malformed"),
+    "unknown type": (b"\x01\x91\xa3foo", "codec.wrong_type"),
     "too long": (bytes(2_000), "codec.too_large"),
     "nothing": (b"", "codec.malformed"),
 }
 
 
 @pytest.mark.parametrize("what", HELLOS)
-async def test_a_false_hello_is_answered_with_its_code_and_points(harness, wait_until, what):
+async def test_invalid_hello_is_rejected_with_its_code_and_penalized(harness, wait_until, what):
     hello, code = HELLOS[what]
     node = await harness.node_that_knows("mallory", "bob")
     peer = await harness.raw_peer(node)
@@ -144,7 +141,7 @@ async def test_a_false_hello_is_answered_with_its_code_and_points(harness, wait_
     assert node.events.ups == []
 
 
-async def test_a_newer_format_is_refused_with_what_to_upgrade_and_no_points(harness, wait_until):
+async def test_newer_format_is_rejected_with_upgrade_advice_and_no_penalty(harness, wait_until):
     node = await harness.node_that_knows("mallory")
     peer = await harness.raw_peer(node)
     await peer.upgrade()
@@ -154,7 +151,7 @@ async def test_a_newer_format_is_refused_with_what_to_upgrade_and_no_points(harn
     assert node.view("mallory").score == 0
 
 
-async def test_text_instead_of_a_hello_is_refused(harness, wait_until):
+async def test_rejects_text_instead_of_a_hello(harness, wait_until):
     node = await harness.node_that_knows("mallory")
     peer = await harness.raw_peer(node)
     await peer.upgrade()
@@ -164,7 +161,7 @@ async def test_text_instead_of_a_hello_is_refused(harness, wait_until):
 
 
 @pytest.mark.parametrize("request_", [b"GET / HTTP/1.1\r\nHost: x\r\n\r\n", b"\0\1\2\r\n\r\n"])
-async def test_http_that_asks_for_no_peer_channel_gets_nothing(harness, wait_until, request_):
+async def test_rejects_http_requests_for_other_paths(harness, wait_until, request_):
     node = await harness.node_that_knows("mallory", limits={"handshake_s": 0.2})
     peer = await harness.raw_peer(node)
     peer.write(request_)
@@ -181,7 +178,7 @@ class TestSlowLoris:
         # The stages before the one under test must fit in, also on a busy machine.
         return await harness.node_that_knows("mallory", limits={"handshake_s": 1.0})
 
-    async def test_a_socket_that_says_nothing_is_dropped(self, node, wait_until):
+    async def test_silent_socket_is_dropped(self, node, wait_until):
         reader, writer = await asyncio.open_connection("127.0.0.1", node.port)
         assert await reader.read() == b""
         writer.close()
@@ -203,9 +200,7 @@ class TestSlowLoris:
         peer.write(b"\x82\xa0\0\0\0\0\1")
         await peer.hung_up()
 
-    async def test_too_many_at_once_push_out_the_oldest_and_not_the_members(
-        self, harness, wait_until
-    ):
+    async def test_handshake_flood_evicts_the_oldest_and_admits_members(self, harness, wait_until):
         crowd_limits = {"handshakes_max": 4, "handshake_s": 30.0}
         node = await harness.node_that_knows("mallory", limits=crowd_limits)
         crowd = [await asyncio.open_connection("127.0.0.1", node.port) for _ in range(12)]
@@ -216,9 +211,7 @@ class TestSlowLoris:
         for _, writer in crowd:
             writer.close()
 
-    async def test_a_dialled_host_that_says_nothing_is_given_up(
-        self, harness, wait_until, identity
-    ):
+    async def test_dial_to_a_silent_host_times_out(self, harness, wait_until, identity):
         async def silent(reader, writer):
             await reader.read()
             writer.close()
@@ -235,9 +228,8 @@ class TestSlowLoris:
         await server.wait_closed()
 
     @pytest.mark.long
-    async def test_stopping_in_the_middle_of_a_rush_leaks_no_socket(self, harness, wait_until):
-        """Sockets that are accepted in the same step in which the network is cancelled are
-        closed."""
+    async def test_stopping_during_a_connection_flood_leaks_no_socket(self, harness, wait_until):
+        """Sockets that are accepted just as the network is canceled must be closed."""
         for _ in range(5):
             node = await harness.node_that_knows("mallory", limits={"handshakes_max": 2})
             rush = [await asyncio.open_connection("127.0.0.1", node.port) for _ in range(8)]

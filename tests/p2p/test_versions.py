@@ -1,4 +1,4 @@
-"""Nodes of different releases on real sockets."""
+"""Nodes with different software versions, on real sockets."""
 
 import msgspec
 import pytest
@@ -16,9 +16,7 @@ _, BATCH = encode(TransactionBatch((TransactionItem(b"transaction", ()),)))
 @pytest.mark.parametrize(
     ("releases", "version"), [((OLD, OLD), 1), ((OLD, NEW), 1), ((NEW, OLD), 1), ((NEW, NEW), 2)]
 )
-async def test_two_nodes_speak_the_highest_version_that_both_have(
-    harness, wait_until, releases, version
-):
+async def test_nodes_use_the_highest_common_wire_version(harness, wait_until, releases, version):
     with next_version.installed():
         alice = await harness.node("alice", release=releases[0])
         bob = await harness.node("bob", release=releases[1])
@@ -32,7 +30,7 @@ async def test_two_nodes_speak_the_highest_version_that_both_have(
         assert (alice.view("bob").software, bob.view("alice").software) == releases[::-1]
 
 
-async def test_releases_too_far_apart_do_not_connect_and_both_know_why(harness, wait_until):
+async def test_incompatible_versions_do_not_connect_and_both_report_why(harness, wait_until):
     later = SoftwareVersion("0.3.0", 3, 2, 3)
     alice, bob = await harness.node("alice", release=OLD), await harness.node("bob", release=later)
     alice.network.set_members([bob.card])
@@ -44,7 +42,7 @@ async def test_releases_too_far_apart_do_not_connect_and_both_know_why(harness, 
     assert (alice.view("bob").software, bob.view("alice").software) == (later, OLD)
 
 
-async def test_a_hello_with_fields_of_a_later_release_is_understood(harness, wait_until):
+async def test_accepts_a_hello_with_extra_fields_from_a_later_version(harness, wait_until):
     node = await harness.node_that_knows("mallory")
     peer = await harness.raw_peer(node)
     await peer.upgrade()

@@ -1,9 +1,9 @@
-# ruff: noqa: T201 - printing is all it is for
-"""What storage costs, printed; nothing is asserted.
+# ruff: noqa: T201 - this script exists to print
+"""Prints storage benchmarks. It asserts nothing.
 
     python tests/storage/benchmark.py [KEYS] [BUCKETS]
 
-Fills a store with KEYS keys, then commits blocks of 1,000 one-key transactions on top of it.
+Fills a store with KEYS keys, then commits blocks of 1,000 single-key transactions.
 """
 
 import os
@@ -36,7 +36,7 @@ def header(height: int, parent: bytes, state_root: bytes) -> Header:
 
 
 def commit(store: LedgerStore, writes: dict[bytes, bytes], bodies: list[bytes]) -> list[float]:
-    """Seconds to stage and to commit."""
+    """Commits a block and returns the seconds spent staging and committing it."""
     tip = store.tip()
     assert tip is not None
     transactions = tuple(SIGNED.encode(SignedTransaction(each, bytes(64))) for each in bodies)
@@ -57,7 +57,7 @@ def key(number: int) -> bytes:
 
 
 def resident_bytes() -> int:
-    """Private memory only: LevelDB maps its tables."""
+    """Returns the private resident memory, which excludes LevelDB's mapped tables."""
     for line in Path("/proc/self/status").read_text().splitlines():
         if line.startswith("RssAnon"):
             return int(line.split()[1]) * 1024
@@ -65,7 +65,7 @@ def resident_bytes() -> int:
 
 
 def reopen(directory: Path) -> LedgerStore:
-    """As a start does it, without the checks."""
+    """Opens the store as a node does at startup, without the integrity checks."""
     return LedgerStore.open(
         LevelKeyValues.open(directory), None, BucketFolder(RealDisk(), directory)
     )
@@ -91,8 +91,8 @@ def bench_store(directory: Path, keys: int, buckets: int) -> None:
         stage_us, commit_us = (each / BLOCKS / TRANSACTIONS * 1e6 for each in spent)
         cpu_us = (time.process_time() - cpu) / BLOCKS / TRANSACTIONS * 1e6
         print(
-            f"{kind} keys: stage {stage_us:.1f} µs, commit {commit_us:.1f} µs a transaction; "
-            f"{cpu_us:.1f} µs of processor with compaction and making the input"
+            f"{kind} keys: stage {stage_us:.1f} µs, commit {commit_us:.1f} µs per transaction; "
+            f"{cpu_us:.1f} µs of CPU time including compaction and input generation"
         )
     sizes = [
         len(STATE_PROOF.encode(store.prove(key(each)).proof))

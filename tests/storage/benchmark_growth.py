@@ -1,11 +1,11 @@
-# ruff: noqa: T201 - printing is all it is for
-"""What storage costs one node as its chain grows, printed; nothing is asserted.
+# ruff: noqa: T201 - this script exists to print
+"""Prints how storage costs change as a node's chain grows. It asserts nothing.
 
     python tests/storage/benchmark_growth.py [TRANSACTIONS] [STEP]
 
-Commits blocks of 500 one-record transactions with an attachment each, with all reads and writes of
-a node on the way. `total` is processor time without making the input, LevelDB's own threads
-included; the other figures are this thread's. All in µs a transaction of the step that ends there.
+Commits blocks of 500 transactions, each with one record and one attachment, using the same reads
+and writes as a node. `total` is CPU time including LevelDB's threads but not input generation; the
+other figures cover only this thread. All are µs per transaction in that step.
 """
 
 import os
@@ -53,7 +53,7 @@ class Growth:
         self.spent_s[what] += time.thread_time() - begun
 
     def grow(self) -> None:
-        """One block, from the admission of its transactions to its commit."""
+        """Processes one block, from admitting its transactions to committing it."""
         begun = time.thread_time()
         bodies = [os.urandom(330) for _ in range(BLOCK_TRANSACTIONS)]
         ids = [sha256(each).digest() for each in bodies]
@@ -86,7 +86,7 @@ class Growth:
         self.count += len(ids)
 
     def grow_to(self, count: int) -> None:
-        """Prints what the transactions up to `count` cost."""
+        """Grows the chain to `count` transactions and prints the cost."""
         before, begun_s = self.count, time.process_time()
         self.spent_s.clear()
         while self.count < count:

@@ -22,7 +22,7 @@ BUCKETS = 256
 
 
 class Chain:
-    """Grows a store as a node would, and can open it again."""
+    """Appends blocks to a store as a node would, and can reopen the store."""
 
     def __init__(self, store: LedgerStore, reopen: Callable[[], LedgerStore]) -> None:
         self.store = store
@@ -64,7 +64,7 @@ class Chain:
 
 
 def header(height: int, parent: bytes, state: bytes, transactions: bytes, results: bytes) -> Header:
-    """One second a block, beginning at 1,000,000 ms."""
+    """Returns a header. Timestamps start at 1,000,000 ms and advance one second per block."""
     return Header(
         "test",
         height,
@@ -88,8 +88,8 @@ def transaction_id(body: bytes) -> bytes:
 
 
 class FailingDisk(RealDisk):
-    """Counts the operations that change something, and fails from the one numbered `fail_at` on:
-    what a power cut leaves, if nothing before it were synced late."""
+    """A disk that counts its mutating operations and fails all from number `fail_at` on. This
+    models a power loss in which every earlier write reached the disk."""
 
     def __init__(self, fail_at: int | None = None) -> None:
         self.operations = 0
@@ -119,7 +119,7 @@ class FailingDisk(RealDisk):
 
 
 class _FailingFile:
-    """Writes the first half of what it cannot write."""
+    """A file whose failing write is torn: only the first half is written."""
 
     def __init__(self, file: DiskFile, disk: FailingDisk) -> None:
         self._file = file
@@ -147,7 +147,7 @@ class _FailingFile:
 
 @pytest.fixture(params=["leveldb", "memory"])
 def chain(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Chain]:
-    """A begun chain on either backend."""
+    """A chain with a genesis block, once on each backend."""
     if request.param == "memory":
         pairs = MemoryKeyValues()
         made = Chain(memory_store(BUCKETS, pairs), lambda: memory_store(pairs=pairs))
@@ -160,7 +160,7 @@ def chain(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Chain]:
 
 @pytest.fixture
 def on_disk(tmp_path: Path) -> Iterator[Chain]:
-    """A begun chain in LevelDB."""
+    """A chain with a genesis block, in LevelDB."""
     made = level_chain(tmp_path / "data")
     made.begin()
     yield made

@@ -1,11 +1,11 @@
-"""Buckets for a state tree that has no store."""
+"""In-memory buckets for testing a state tree without a store."""
 
 from storage.buckets import Pairs, with_changes
 from storage.state import StagedTree
 
 
 class HeldBuckets(dict[int, bytes]):
-    """By their numbers, in memory."""
+    """Implements `BucketReader` with a dict of buckets by index."""
 
     def after(self, index: int, changes: Pairs) -> bytes:
         return with_changes(self.get(index, b""), changes)

@@ -1,4 +1,4 @@
-"""Attachments: durable when synced, erased when erased, damaged never unnoticed."""
+"""The attachment store: durability, quotas, erasure and the detection of damage."""
 
 import shutil
 from collections.abc import Callable, Iterator
@@ -33,7 +33,7 @@ def name(raw: bytes) -> bytes:
 
 
 class Harness:
-    """An attachment store that can be stopped, crashed and started again, with a clock."""
+    """An attachment store with a manual clock that can be restarted or crashed."""
 
     def __init__(self, directory: Path, pairs: MemoryKeyValues | None) -> None:
         self.directory = directory
@@ -62,7 +62,7 @@ class Harness:
         self.store = AttachmentStore.open(self.directory, self.clock, **self.options())
 
     def crash(self, disk: Any = None) -> None:
-        """Ends the process: what the store holds in memory is gone, files are as they are."""
+        """Simulates a process crash: memory is lost, and the files stay as they are."""
         self.store._files.close()
         self.store._index.close()
         options = {**self.options(), "disk": disk}
@@ -89,7 +89,7 @@ def raw(request: pytest.FixtureRequest) -> bytes:
     return content
 
 
-def test_what_was_put_can_be_read(harness: Harness, raw: bytes) -> None:
+def test_stored_attachment_can_be_read(harness: Harness, raw: bytes) -> None:
     digest = harness.put(raw)
     for _ in range(2):
         assert harness.store.has(digest)
@@ -102,7 +102,7 @@ def test_what_was_put_can_be_read(harness: Harness, raw: bytes) -> None:
         harness.restart()
 
 
-def test_many_are_put_at_once_and_again(harness: Harness) -> None:
+def test_put_many_skips_existing_attachments(harness: Harness) -> None:
     items = [(name(raw), raw) for raw in (b"1", LARGE, b"3")]
     harness.store.put_many(items)
     harness.store.sync()
@@ -112,14 +112,14 @@ def test_many_are_put_at_once_and_again(harness: Harness) -> None:
     assert [harness.store.read(digest) for digest, _ in items] == [b"1", LARGE, b"3"]
 
 
-def test_what_is_not_there_is_missing(harness: Harness) -> None:
+def test_unknown_attachment_is_missing(harness: Harness) -> None:
     for ask in (harness.store.read, harness.store.size, lambda d: list(harness.store.stream(d))):
         with pytest.raises(AttachmentMissing):
             ask(bytes(32))
     assert not harness.store.has(bytes(32))
 
 
-def test_a_stream_is_kept_only_whole(harness: Harness, raw: bytes) -> None:
+def test_stream_is_stored_only_if_size_and_hash_match(harness: Harness, raw: bytes) -> None:
     digest = name(raw)
     short = harness.store.writer(digest, len(raw) + 1)
     short.write(raw)
@@ -146,7 +146,7 @@ def test_a_stream_is_kept_only_whole(harness: Harness, raw: bytes) -> None:
     assert not list((harness.directory / "incoming").iterdir())
 
 
-def test_two_streams_of_one_attachment_meet(harness: Harness) -> None:
+def test_concurrent_streams_of_one_attachment_store_it_once(harness: Harness) -> None:
     writers = [harness.store.writer(name(LARGE), len(LARGE)) for _ in range(2)]
     for writer in writers:
         writer.write(LARGE)
@@ -157,7 +157,7 @@ def test_two_streams_of_one_attachment_meet(harness: Harness) -> None:
     assert harness.store.pending_bytes == len(LARGE)
 
 
-def test_pending_ones_count_until_a_block_names_them(harness: Harness) -> None:
+def test_attachments_are_pending_until_committed(harness: Harness) -> None:
     first = harness.put(SMALL)
     harness.now_ms = 2_000
     second = harness.put(LARGE)
@@ -173,7 +173,7 @@ def test_pending_ones_count_until_a_block_names_them(harness: Harness) -> None:
     assert harness.store.pending_bytes == len(LARGE)
 
 
-def test_a_mark_tells_what_is_not_here(harness: Harness) -> None:
+def test_mark_committed_returns_the_missing_hashes(harness: Harness) -> None:
     here, erased = harness.put(SMALL), name(b"erased")
     harness.store.erase([erased])
     missing = [name(b"missing"), name(b"missing too")]
@@ -181,7 +181,7 @@ def test_a_mark_tells_what_is_not_here(harness: Harness) -> None:
     assert harness.store.mark_committed([here, *missing]) == missing
 
 
-def test_a_mark_on_something_unsynced_survives_a_crash(harness: Harness) -> None:
+def test_marking_an_unsynced_attachment_committed_survives_a_crash(harness: Harness) -> None:
     digest = harness.put(SMALL)
     harness.store.mark_committed([digest])
     harness.crash()
@@ -189,7 +189,7 @@ def test_a_mark_on_something_unsynced_survives_a_crash(harness: Harness) -> None
     assert harness.store.read(digest) == SMALL
 
 
-def test_the_quota_bounds_what_no_block_names(harness: Harness) -> None:
+def test_quota_limits_pending_attachments(harness: Harness) -> None:
     harness.quota = len(LARGE) + 10
     harness.restart()
     kept = harness.put(LARGE)
@@ -206,7 +206,7 @@ def owner(party: bytes, who: bytes = b"") -> bytes:
     return party.ljust(16, b".") + who.ljust(16, b".")
 
 
-def test_one_party_fills_half_of_the_room_however_many_belong_to_it(harness: Harness) -> None:
+def test_one_party_gets_at_most_half_the_quota_however_many_users_it_has(harness: Harness) -> None:
     harness.quota = 800
     harness.restart()
     kept = 0
@@ -232,7 +232,7 @@ def test_one_party_fills_half_of_the_room_however_many_belong_to_it(harness: Har
     harness.store.put(name(b"?" * 20), b"?" * 20, owner(b"ana"))
 
 
-def test_of_a_batch_nothing_is_kept_where_one_share_is_exceeded(harness: Harness) -> None:
+def test_batch_over_the_quota_stores_nothing(harness: Harness) -> None:
     harness.quota = 200
     harness.restart()
     items = [(name(each), each) for each in (b"a" * 30, b"b" * 30)]
@@ -253,9 +253,8 @@ def test_a_stream_reserves_its_quota(harness: Harness) -> None:
     harness.store.writer(bytes(32), 60).close()
 
 
-def test_what_a_proposed_block_names_needs_no_room(harness: Harness) -> None:
-    """However full the store is: without it there is no vote, and while nothing is decided no room
-    comes."""
+def test_claimed_attachments_are_exempt_from_the_quota(harness: Harness) -> None:
+    """Without them the node cannot vote, and without a decision no quota is freed."""
     harness.quota = 100
     harness.restart()
     mallory = owner(b"mallory")
@@ -273,7 +272,7 @@ def test_what_a_proposed_block_names_needs_no_room(harness: Harness) -> None:
         harness.store.put(name(b"later"), b"later")
 
 
-def test_what_is_old_expires_unless_something_needs_it(harness: Harness) -> None:
+def test_old_attachments_expire_unless_claimed_named_or_committed(harness: Harness) -> None:
     abandoned, claimed, named = (harness.put(each) for each in (b"one", b"two", b"three"))
     committed = harness.committed(b"four")
     harness.now_ms += 1
@@ -289,7 +288,9 @@ def test_what_is_old_expires_unless_something_needs_it(harness: Harness) -> None
     assert not harness.store.has(claimed)
 
 
-def test_what_a_block_names_is_awaited_and_then_never_pending(harness: Harness, raw: bytes) -> None:
+def test_committed_attachment_is_awaited_and_never_becomes_pending(
+    harness: Harness, raw: bytes
+) -> None:
     harness.quota = 0
     harness.restart()
     digest = name(raw)
@@ -304,8 +305,8 @@ def test_what_a_block_names_is_awaited_and_then_never_pending(harness: Harness, 
     assert harness.store.read(digest) == raw
 
 
-def test_what_a_block_named_is_known_for_ever(harness: Harness, raw: bytes) -> None:
-    """Held, awaited, come since, erased, damaged: it belongs to that block's transaction."""
+def test_committed_status_is_permanent(harness: Harness, raw: bytes) -> None:
+    """An attachment stays committed whether it is awaited, stored or erased."""
     digest, other, absent = name(raw), harness.put(b"waits"), name(b"never")
     for arrive in (lambda: None, lambda: harness.put(raw), harness.store.sync, harness.restart):
         arrive()
@@ -319,7 +320,7 @@ def test_what_a_block_named_is_known_for_ever(harness: Harness, raw: bytes) -> N
     assert harness.store.committed([digest]) == {digest}
 
 
-def test_drop_forgets_pending_ones_only(harness: Harness, raw: bytes) -> None:
+def test_drop_removes_only_pending_attachments(harness: Harness, raw: bytes) -> None:
     dropped, kept = harness.put(raw), harness.committed(b"committed")
     harness.store.drop([dropped, kept, bytes(32)])
     for _ in range(2):
@@ -364,7 +365,7 @@ def test_erasing_leaves_no_bytes(harness: Harness, commit: bool, sync: bool) -> 
         harness.crash()
 
 
-def test_what_never_came_can_be_erased(harness: Harness) -> None:
+def test_can_erase_an_attachment_that_never_arrived(harness: Harness) -> None:
     digest = name(SMALL)
     harness.store.mark_committed([digest])
     harness.store.erase([digest])
@@ -373,14 +374,14 @@ def test_what_never_came_can_be_erased(harness: Harness) -> None:
         harness.put(SMALL)
 
 
-def test_dropping_leaves_no_bytes_either(harness: Harness) -> None:
+def test_dropping_leaves_no_bytes(harness: Harness) -> None:
     harness.put(b"ciphertext of a rejected transaction")
     harness.store.drop([name(b"ciphertext of a rejected transaction")])
     assert b"ciphertext of a rejected" not in harness.everything_on_disk()
 
 
-def test_damage_is_noticed_and_the_attachment_awaited_again(harness: Harness) -> None:
-    """One corrupt store never yields a wrong read."""
+def test_damage_is_detected_and_the_attachment_is_awaited_again(harness: Harness) -> None:
+    """A corrupt store never returns wrong content."""
     for content in (b"small and committed", LARGE):
         digest = harness.committed(content)
         path = harness.directory / "large" / digest.hex() if content is LARGE else harness.pack()
@@ -393,7 +394,7 @@ def test_damage_is_noticed_and_the_attachment_awaited_again(harness: Harness) ->
         assert harness.store.read(digest) == content
 
 
-def test_a_damaged_stream_comes_out_short(harness: Harness) -> None:
+def test_damaged_stream_ends_short(harness: Harness) -> None:
     digest = harness.committed(LARGE)
     path = harness.directory / "large" / digest.hex()
     path.write_bytes(b"x" + LARGE[1:])
@@ -403,15 +404,15 @@ def test_a_damaged_stream_comes_out_short(harness: Harness) -> None:
     assert sum(map(len, got)) < len(LARGE)
 
 
-def test_a_lost_file_is_damage(harness: Harness) -> None:
+def test_lost_file_is_reported_as_damage(harness: Harness) -> None:
     digest = harness.committed(LARGE)
     (harness.directory / "large" / digest.hex()).unlink()
     with pytest.raises(AttachmentDamaged):
         harness.store.read(digest)
 
 
-def test_a_torn_tail_is_cut_and_whole_records_are_kept(tmp_path: Path) -> None:
-    """The pack ends anywhere: what was synced is there, of the rest every whole record."""
+def test_torn_tail_is_truncated_and_complete_records_are_kept(tmp_path: Path) -> None:
+    """Wherever the pack is cut, synced records survive, as do complete unsynced ones."""
     harness = Harness(tmp_path / "a", None)
     synced = harness.put(b"durable")
     harness.store.sync()
@@ -439,7 +440,7 @@ def test_a_torn_tail_is_cut_and_whole_records_are_kept(tmp_path: Path) -> None:
         store.close()
 
 
-def test_rubbish_in_the_tail_is_cut(harness: Harness) -> None:
+def test_garbage_in_the_tail_is_truncated(harness: Harness) -> None:
     harness.put(b"durable")
     harness.store.sync()
     size = harness.pack().stat().st_size
@@ -450,7 +451,7 @@ def test_rubbish_in_the_tail_is_cut(harness: Harness) -> None:
     assert harness.store.read(name(b"durable")) == b"durable"
 
 
-def test_a_pack_that_lost_durable_bytes_is_refused(harness: Harness) -> None:
+def test_pack_that_lost_synced_bytes_fails_to_open(harness: Harness) -> None:
     harness.put(b"durable")
     harness.store.close()
     with harness.pack().open("r+b") as pack:
@@ -463,7 +464,7 @@ def test_a_pack_that_lost_durable_bytes_is_refused(harness: Harness) -> None:
         AttachmentStore.open(harness.directory, harness.clock, pairs=pairs)
 
 
-def test_files_that_the_index_never_knew_are_removed(harness: Harness) -> None:
+def test_unindexed_files_are_removed(harness: Harness) -> None:
     digest = harness.put(LARGE)
     (harness.directory / "incoming" / "00000009").write_bytes(b"half")
     harness.crash()
@@ -473,7 +474,7 @@ def test_files_that_the_index_never_knew_are_removed(harness: Harness) -> None:
 
 
 @pytest.mark.parametrize("action", ["erase", "drop"])
-def test_overwriting_that_a_crash_ended_is_finished_at_the_next_start(
+def test_interrupted_overwrite_is_finished_at_the_next_start(
     harness: Harness, action: str, failing_disk: Callable[..., Any]
 ) -> None:
     secret = b"ciphertext that has to go, entirely"
@@ -503,10 +504,10 @@ def test_overwriting_that_a_crash_ended_is_finished_at_the_next_start(
     assert crashes > 3
 
 
-def test_after_a_failed_sync_nothing_is_durable_any_more(
+def test_every_sync_fails_after_one_has_failed(
     harness: Harness, failing_disk: Callable[..., Any]
 ) -> None:
-    """A second fsync would succeed on pages that the first one lost."""
+    """A second fsync could falsely succeed after the first one lost its pages."""
     harness.crash(failing_disk())
     harness.put(b"never durable")
     harness.store._disk.fail_at = 0
@@ -517,7 +518,7 @@ def test_after_a_failed_sync_nothing_is_durable_any_more(
         harness.store.sync()
 
 
-def test_packs_roll_over_and_go_when_nothing_lives_in_them(
+def test_packs_roll_over_and_are_deleted_when_empty(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("storage.attachments.PACK_BYTES_MAX", 200)
@@ -532,7 +533,7 @@ def test_packs_roll_over_and_go_when_nothing_lives_in_them(
     assert harness.store.read(digests[5]) == b"5" * 100
 
 
-def test_much_unsynced_is_synced_by_itself(
+def test_syncs_automatically_above_the_unsynced_limit(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("storage.attachments.UNSYNCED_BYTES_MAX", 100)
@@ -540,7 +541,7 @@ def test_much_unsynced_is_synced_by_itself(
     assert not harness.store._unsynced
 
 
-def test_a_store_is_made_by_create_alone_and_opened_once(tmp_path: Path) -> None:
+def test_open_neither_creates_nor_shares_a_store(tmp_path: Path) -> None:
     with pytest.raises(StoreMissing):
         AttachmentStore.open(tmp_path / "none", lambda: 0)
     store = AttachmentStore.create(tmp_path / "a", lambda: 0)
@@ -549,8 +550,8 @@ def test_a_store_is_made_by_create_alone_and_opened_once(tmp_path: Path) -> None
     store.close()
 
 
-def test_a_record_whose_bytes_never_arrived_is_cut(harness: Harness) -> None:
-    """The length of a file can reach the disk before its content: zeros under a whole head."""
+def test_record_with_lost_content_is_truncated(harness: Harness) -> None:
+    """A file's length can reach the disk before its data, leaving zeros after a valid header."""
     harness.put(b"durable")
     harness.store.sync()
     size = harness.pack().stat().st_size
@@ -563,7 +564,7 @@ def test_a_record_whose_bytes_never_arrived_is_cut(harness: Harness) -> None:
 
 
 @pytest.mark.parametrize("content", [SMALL, LARGE], ids=["small", "large"])
-def test_zeros_are_synced_before_the_index_forgets_the_place(
+def test_zeros_are_synced_before_the_index_forgets_the_location(
     harness: Harness, content: bytes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     digest = harness.committed(content)

@@ -1,5 +1,4 @@
-"""Buckets that reach their file later than they change: nothing of them depends on when, and no
-crash shows."""
+"""Bucket files: the state does not depend on when they are written, or on crashes."""
 
 import itertools
 from array import array
@@ -34,8 +33,7 @@ Writes = Mapping[bytes, bytes | None]
 
 
 class Twin:
-    """A tree whose buckets lie in files, on a disk that can lose its power, beside one that has
-    them all in memory."""
+    """A tree with file-backed buckets on a simulated disk, and an in-memory model of it."""
 
     def __init__(self, cycle_changes: int) -> None:
         self.cycle_changes = cycle_changes
@@ -47,7 +45,7 @@ class Twin:
         self.start()
 
     def start(self) -> None:
-        """What a process finds that has only what is on the disk."""
+        """Reloads the tree from the disk and checks its root against the model."""
         self.power = Power(lambda: None)
         self.disk = MachineDisk(self.device, self.power)
         self.pairs = MachineKeyValues(self.tables, self.power)
@@ -60,14 +58,14 @@ class Twin:
         assert self.tree.root == self.roots[self.height]
 
     def expect(self, writes: Writes) -> None:
-        """Makes the block in the other tree alone."""
+        """Applies a block to the model only."""
         staged = self.other.stage(self.model, writes)
         self.model.apply(staged)
         self.other.apply(staged)
         self.roots.append(self.other.root)
 
     def commit(self, writes: Writes) -> None:
-        """Makes the block as a store does."""
+        """Commits a block to the file-backed tree as a store would."""
         staged = self.tree.stage(self.buckets, writes)
         step = self.buckets.step(self.height + 1, staged.changes)
         tip = (keyspace.TIP, (self.height + 1).to_bytes(8, "big"))
@@ -82,17 +80,17 @@ class Twin:
         self.commit(writes)
 
     def journal(self) -> int:
-        """How many heights are in it."""
+        """Returns the number of heights in the journal."""
         found = self.pairs.scan(keyspace.JOURNAL, keyspace.after_prefix(keyspace.JOURNAL))
         return len(list(found))
 
     def file_number(self) -> int:
-        """Of the file that the store names; 0 where none is whole yet."""
+        """Returns the number of the current bucket file, or 0 if none is complete."""
         return int.from_bytes(self.pairs.get(keyspace.BUCKET_FILE) or b"", "big")
 
 
 def blocks(count: int) -> list[dict[bytes, bytes | None]]:
-    """Of four changes each, some of which take a key away."""
+    """Returns `count` blocks of four changes each, some of which are deletions."""
     return [
         {
             b"key %d" % (number * each % 41): None if (number + each) % 7 == 0 else b"%d" % number
@@ -108,7 +106,7 @@ def blocks(count: int) -> list[dict[bytes, bytes | None]]:
     cycle_changes=st.sampled_from([1, 5, 30, 1 << 20]),
     restarts=st.sets(st.integers(0, 11)),
 )
-def test_whatever_is_written_when_a_restart_finds_the_tip(
+def test_restart_always_recovers_the_tip(
     chain: list[dict[bytes, bytes | None]],
     cycle_changes: int,
     restarts: set[int],
@@ -125,7 +123,7 @@ def test_whatever_is_written_when_a_restart_finds_the_tip(
 
 
 @pytest.mark.parametrize("loss", ["kept", "lost", "torn"])
-def test_a_crash_at_any_effect_leaves_the_block_before_or_the_new_one(loss: Loss) -> None:
+def test_crash_at_any_step_leaves_the_previous_or_the_new_block(loss: Loss) -> None:
     chain = blocks(10)
     crashes = named = 0
     for effects in itertools.count():
@@ -155,7 +153,7 @@ def test_a_crash_at_any_effect_leaves_the_block_before_or_the_new_one(loss: Loss
     assert named > 30
 
 
-def test_a_file_takes_its_cycle_and_not_every_block() -> None:
+def test_file_is_written_once_per_cycle_not_per_block() -> None:
     twin = Twin(200)
     for number in range(49):
         twin.write({b"key %d" % each: b"%d" % number for each in range(4)})
@@ -166,7 +164,7 @@ def test_a_file_takes_its_cycle_and_not_every_block() -> None:
     assert twin.journal() < 52
 
 
-def test_journal_memory_and_files_are_bounded_whenever_a_node_restarts() -> None:
+def test_journal_memory_and_files_stay_bounded_across_restarts() -> None:
     for pause in (1, 7, 11, 1_000):
         twin = Twin(40)
         for number in range(200):
@@ -182,7 +180,7 @@ def test_journal_memory_and_files_are_bounded_whenever_a_node_restarts() -> None
         assert twin.file_number() > 5
 
 
-def test_a_key_that_always_changes_waits_a_few_times_only() -> None:
+def test_pending_changes_of_a_hot_key_are_compacted() -> None:
     twin = Twin(1 << 20)
     others = {b"key %d" % each: b"value" for each in range(20)}
     twin.write(others)
@@ -197,7 +195,7 @@ def index_of(twin: Twin, key: bytes) -> int:
     return twin.tree.bucket_index(sha256(key).digest())
 
 
-def test_a_full_disk_refuses_a_block_and_takes_it_later() -> None:
+def test_block_that_fails_on_a_full_disk_can_be_retried() -> None:
     chain = blocks(40)
     twin = Twin(8)
     refused = 0
@@ -214,7 +212,7 @@ def test_a_full_disk_refuses_a_block_and_takes_it_later() -> None:
     twin.start()
 
 
-def test_a_device_that_refuses_to_sync_costs_no_block_that_was_told() -> None:
+def test_failed_sync_loses_no_acknowledged_block() -> None:
     chain = blocks(30)
     for broken_at in range(0, 30, 3):
         twin = Twin(8)
@@ -234,7 +232,7 @@ def test_a_device_that_refuses_to_sync_costs_no_block_that_was_told() -> None:
         twin.start()
 
 
-def test_what_a_crash_left_of_a_file_is_no_part_of_the_next() -> None:
+def test_leftover_file_from_a_crash_does_not_corrupt_the_next() -> None:
     twin = Twin(8)
     for number, writes in enumerate(blocks(30)):
         stray = DATA / f"buckets-{twin.file_number() + 1:06}"
@@ -248,7 +246,7 @@ def test_what_a_crash_left_of_a_file_is_no_part_of_the_next() -> None:
     twin.start()
 
 
-def test_a_file_that_is_not_the_one_named_is_refused() -> None:
+def test_rejects_a_damaged_or_missing_bucket_file() -> None:
     twin = Twin(8)
     for writes in blocks(20):
         twin.write(writes)
@@ -270,7 +268,7 @@ def test_a_file_that_is_not_the_one_named_is_refused() -> None:
         twin.start()
 
 
-def test_rot_under_a_running_node_is_noticed_by_whoever_reads_it() -> None:
+def test_corruption_at_runtime_is_detected_on_read() -> None:
     twin = Twin(8)
     for writes in blocks(20):
         twin.write(writes)
@@ -285,14 +283,14 @@ def test_rot_under_a_running_node_is_noticed_by_whoever_reads_it() -> None:
         twin.buckets.get(found)
 
 
-def test_what_is_written_can_be_read_while_more_is_appended() -> None:
-    """As threads do that execute one block while another is committed."""
+def test_buckets_can_be_read_during_an_append() -> None:
+    """A thread may execute one block while another is being committed."""
     file = BucketFolder(MachineDisk(SimulatedDisk(), Power(lambda: None)), DATA).create(0)
     file.append([b"first"])
     read: list[bytes] = []
 
     class ReadWhileGrowing(array):  # type: ignore[type-arg]
-        """A table of the file, with a reader that comes just before it grows."""
+        """An array that performs a read just before it grows."""
 
         def extend(self, more: Iterable[int]) -> None:
             read.append(file.read(file.written - 1))
@@ -305,7 +303,7 @@ def test_what_is_written_can_be_read_while_more_is_appended() -> None:
     assert file.read(1) == b"second"
 
 
-def test_a_bucket_without_pairs_is_gone() -> None:
+def test_bucket_is_empty_after_its_last_key_is_deleted() -> None:
     twin = Twin(1)
     twin.write({b"key 1": b"value"})
     twin.write({b"key 1": None})

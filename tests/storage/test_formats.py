@@ -1,4 +1,4 @@
-"""Conversions of a store in place."""
+"""In-place conversions of the store format."""
 
 import pytest
 
@@ -16,7 +16,7 @@ def pairs() -> MemoryKeyValues:
     return made
 
 
-def test_the_previous_release_reads_a_store_until_the_new_rules_are_active(pairs) -> None:
+def test_previous_version_reads_the_store_until_the_new_rules_are_active(pairs) -> None:
     with next_version.installed():
         LedgerStore.open(pairs).convert(1)
     assert pairs.get(next_version.CONVERTED) is None
@@ -29,7 +29,7 @@ def test_the_previous_release_reads_a_store_until_the_new_rules_are_active(pairs
         LedgerStore.open(pairs)
 
 
-def test_a_conversion_that_was_interrupted_is_taken_up_again(pairs, monkeypatch) -> None:
+def test_interrupted_conversion_is_resumed(pairs, monkeypatch) -> None:
     calls = []
 
     def batches(_):

@@ -1,5 +1,4 @@
-"""Damage to a store on disk: refused at start with a reason, or without any effect. Never a wrong
-read, never a shorter chain."""
+"""Damage to a store is either reported at startup or harmless; it never causes a wrong read."""
 
 import multiprocessing
 import shutil
@@ -34,8 +33,8 @@ GENESIS_HASH = sha256(b"a genesis").digest()
 
 @pytest.fixture
 def grown(on_disk: Chain) -> Chain:
-    """Six blocks, some of them in tables and some in the log; of the buckets, some in a file and
-    some in the journal only."""
+    """A chain of six blocks, spread over LevelDB's tables and log, a bucket file and the
+    journal."""
     on_disk.store._buckets._folder.cycle_changes = 40
     for height in range(1, 7):
         on_disk.grow({b"key %d" % i: b"%d" % height * 40 for i in range(20)}, (b"%d" % height,))
@@ -55,7 +54,7 @@ def contents(store: LedgerStore) -> Any:
 
 
 def altered(chain: Chain, key: bytes, value: bytes | None) -> LedgerStore:
-    """The store with one pair changed behind its back, opened again without the checks."""
+    """Changes one raw pair and reopens the store without the integrity checks."""
     chain.store._all.write_batch([(key, value)])
     directory = directory_of(chain)
     chain.store.close()
@@ -64,7 +63,7 @@ def altered(chain: Chain, key: bytes, value: bytes | None) -> LedgerStore:
     return chain.store
 
 
-def test_a_whole_store_passes(grown: Chain) -> None:
+def test_intact_store_passes(grown: Chain) -> None:
     before = contents(grown.store)
     grown.restart()
     assert contents(grown.store) == before
@@ -82,14 +81,14 @@ def test_a_whole_store_passes(grown: Chain) -> None:
         (keyspace.at_height(keyspace.TRANSACTION_IDS, 6), "store.block_damaged"),
     ],
 )
-def test_what_is_gone_is_named(grown: Chain, key: bytes, code: str) -> None:
+def test_missing_key_is_reported_with_its_code(grown: Chain, key: bytes, code: str) -> None:
     with pytest.raises(StoreDamaged) as refusal:
         check_store(altered(grown, key, None), GENESIS_HASH)
     assert refusal.value.code == code
     assert refusal.value.what
 
 
-def test_a_journal_that_is_gone_or_another_changes_the_state_root(grown: Chain) -> None:
+def test_missing_or_altered_journal_is_detected(grown: Chain) -> None:
     key, raw = list(grown.store._all.scan(keyspace.JOURNAL, b"k"))[-1]
     for value in (None, b"", raw[:-64], raw[:-1] + bytes([raw[-1] ^ 1])):
         with pytest.raises(StoreDamaged, match="state_root"):
@@ -101,7 +100,7 @@ def test_a_journal_that_is_gone_or_another_changes_the_state_root(grown: Chain) 
     grown.store = memory_store()
 
 
-def test_a_value_that_the_root_does_not_cover_is_not_proven(grown: Chain) -> None:
+def test_altered_state_value_cannot_be_proven(grown: Chain) -> None:
     store = altered(grown, keyspace.STATE + b"key 1", b"another value")
     with pytest.raises(StoreDamaged, match="value_damaged"):
         store.prove(b"key 1")
@@ -119,12 +118,12 @@ def _fields(header: Any) -> list[Any]:
     return [getattr(header, field) for field in header.__struct_fields__]
 
 
-def test_another_genesis_is_refused(grown: Chain) -> None:
+def test_rejects_a_different_genesis(grown: Chain) -> None:
     with pytest.raises(StoreDamaged, match="other_genesis"):
         check_store(grown.store, bytes(32))
 
 
-def test_an_older_store_beside_the_mark_is_refused(grown: Chain) -> None:
+def test_rejects_a_store_that_is_behind_its_mark(grown: Chain) -> None:
     directory = directory_of(grown)
     grown.store.close()
     backup = shutil.copytree(directory, directory.with_name("backup"))
@@ -146,7 +145,7 @@ def test_an_older_store_beside_the_mark_is_refused(grown: Chain) -> None:
     grown.begin()
 
 
-def test_another_history_beside_the_mark_is_refused(
+def test_rejects_a_history_that_differs_from_the_mark(
     grown: Chain, make_chain: Callable[[Path], Chain]
 ) -> None:
     directory = directory_of(grown)
@@ -166,13 +165,13 @@ def test_another_history_beside_the_mark_is_refused(
     grown.store = open_store(directory, GENESIS_HASH)
 
 
-def test_a_log_cut_anywhere_is_refused_or_whole(grown: Chain) -> None:
-    """LevelDB reports no cut tail; the mark does."""
+def test_truncated_log_is_rejected_or_harmless(grown: Chain) -> None:
+    """LevelDB does not report a truncated log, but the mark reveals it."""
     _damage_everywhere(grown, "*.log", lambda raw, place: raw[:place], step=149)
 
 
 @pytest.mark.parametrize("files", ["*.log", "*.ldb", "MANIFEST-*", "CURRENT", "buckets-*"])
-def test_a_flipped_bit_anywhere_is_refused_or_without_effect(grown: Chain, files: str) -> None:
+def test_flipped_bit_is_rejected_or_harmless(grown: Chain, files: str) -> None:
     def flip(raw: bytes, place: int) -> bytes:
         return raw[:place] + bytes([raw[place] ^ 1 << place % 8]) + raw[place + 1 :]
 
@@ -204,7 +203,7 @@ def _damage_everywhere(
         finally:
             if store is not None:
                 store.close()
-    assert refused, "some damage is noticed"
+    assert refused, "some damage must be detected"
     shutil.rmtree(directory)
     shutil.copytree(whole, directory)
     grown.store = open_store(directory, GENESIS_HASH)
@@ -233,13 +232,13 @@ def test_opening_creates_nothing(tmp_path: Path) -> None:
     assert not list(tmp_path.iterdir())
 
 
-def test_a_store_without_a_chain_is_missing_one(tmp_path: Path) -> None:
+def test_store_without_blocks_is_reported_as_missing(tmp_path: Path) -> None:
     create_store(tmp_path / "data", 16).close()
     with pytest.raises(StoreMissing, match="no_chain"):
         open_store(tmp_path / "data", GENESIS_HASH)
 
 
-def test_a_deleted_store_starts_from_nothing_again(grown: Chain) -> None:
+def test_deleted_store_can_be_recreated(grown: Chain) -> None:
     directory = directory_of(grown)
     grown.store.close()
     shutil.rmtree(directory)
@@ -249,19 +248,19 @@ def test_a_deleted_store_starts_from_nothing_again(grown: Chain) -> None:
     assert grown.store.tip().header.height == 0
 
 
-def test_a_newer_format_is_refused(grown: Chain) -> None:
+def test_rejects_a_newer_format(grown: Chain) -> None:
     grown.store._all.write_batch([(keyspace.FORMAT, bytes([keyspace.FORMAT_VERSION + 1]))])
     with pytest.raises(StoreTooNew, match="this software reads only up to"):
         LedgerStore.open(grown.store._all)
 
 
-def test_a_format_from_before_the_first_release_is_refused(grown: Chain) -> None:
+def test_rejects_a_pre_release_format(grown: Chain) -> None:
     grown.store._all.write_batch([(keyspace.FORMAT, bytes([1]))])
     with pytest.raises(StoreTooOld, match="a development version"):
         LedgerStore.open(grown.store._all)
 
 
-def test_who_holds_the_lock_is_named(grown: Chain) -> None:
+def test_busy_error_names_the_lock_holder(grown: Chain) -> None:
     directory = directory_of(grown)
     with pytest.raises(StoreBusy, match="this process"):
         open_store(directory, GENESIS_HASH)
@@ -279,7 +278,7 @@ def _refusal(directory: Path) -> str:
     return "opened"
 
 
-def test_both_compressions_read_each_other(tmp_path: Path) -> None:
+def test_compression_can_be_changed_on_an_existing_database(tmp_path: Path) -> None:
     pairs = LevelKeyValues.create(tmp_path / "data", None)
     pairs.write_batch([(b"k", b"v" * 100)])
     pairs.close()

@@ -1,4 +1,4 @@
-"""A bit map that may say "perhaps", and never "no" about what the state holds."""
+"""The state key filter may give false positives but never false negatives."""
 
 from hashlib import sha256
 from typing import Any
@@ -13,7 +13,7 @@ Chain = Any
 
 
 @given(held=st.sets(st.binary(max_size=9), max_size=40), asked=st.binary(max_size=9))
-def test_what_is_held_is_never_denied(held: set[bytes], asked: bytes) -> None:
+def test_no_false_negatives(held: set[bytes], asked: bytes) -> None:
     known = KnownKeys(bits=8)
     known.add(b"".join(sha256(key).digest() + bytes(32) for key in held))
     assert all(map(known.may_contain, held))
@@ -21,14 +21,14 @@ def test_what_is_held_is_never_denied(held: set[bytes], asked: bytes) -> None:
         assert not known.may_contain(asked)
 
 
-def test_what_is_new_is_mostly_denied() -> None:
+def test_few_false_positives() -> None:
     known = KnownKeys(bits=16)
     known.add(b"".join(sha256(b"held %d" % i).digest() + bytes(32) for i in range(2_000)))
     perhaps = sum(known.may_contain(b"new %d" % i) for i in range(2_000))
     assert 0 < perhaps < 200
 
 
-def test_a_small_tree_has_a_small_map() -> None:
+def test_small_tree_has_a_small_bitmap() -> None:
     assert [len(KnownKeys.for_tree(count)._map) for count in (16, 65_536, 16**6)] == [
         1 << 10,
         1 << 22,
@@ -36,7 +36,7 @@ def test_a_small_tree_has_a_small_map() -> None:
     ]
 
 
-def test_an_absent_key_costs_no_read_of_the_store(chain: Chain) -> None:
+def test_absent_key_needs_no_database_read(chain: Chain) -> None:
     chain.grow({b"here": b"value", b"gone": b"value"})
     chain.grow({b"gone": None})
     for _ in range(2):
@@ -51,10 +51,10 @@ def test_an_absent_key_costs_no_read_of_the_store(chain: Chain) -> None:
         chain.restart()
 
 
-def test_a_key_is_found_from_the_moment_on_at_which_it_is_written(
+def test_key_is_readable_as_soon_as_its_batch_is_written(
     chain: Chain, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Threads read while a block is committed: to miss a revocation then would be to grant."""
+    """Threads read during a commit, and missing a revocation would grant access."""
     read: list[bytes | None] = []
     write = chain.store._all.write_batch
 
@@ -67,7 +67,7 @@ def test_a_key_is_found_from_the_moment_on_at_which_it_is_written(
     assert read == [b"value"]
 
 
-def test_a_snapshot_knows_what_was_deleted_since(chain: Chain) -> None:
+def test_snapshot_still_finds_a_key_deleted_later(chain: Chain) -> None:
     chain.grow({b"key": b"value"})
     with chain.store.snapshot() as before:
         chain.grow({b"key": None, b"other": b"value"})

@@ -1,4 +1,4 @@
-"""LevelDB as it is opened here: damage below every check of ours is still not read as truth."""
+"""With Medlock's options, LevelDB reports corruption instead of returning wrong data."""
 
 import errno
 import resource
@@ -21,7 +21,7 @@ def damaged(directory: Path, files: str) -> None:
 
 
 def test_a_flipped_bit_in_the_log_does_not_lose_keys_silently(tmp_path: Path) -> None:
-    """By default LevelDB drops what it cannot read and opens (`paranoid_checks`)."""
+    """Without `paranoid_checks`, LevelDB would drop the unreadable records and open."""
     pairs = LevelKeyValues.create(tmp_path / "data")
     for pair in PAIRS:
         pairs.write_batch([pair])
@@ -31,7 +31,7 @@ def test_a_flipped_bit_in_the_log_does_not_lose_keys_silently(tmp_path: Path) ->
         LevelKeyValues.open(tmp_path / "data")
 
 
-def test_rot_in_a_table_is_never_read_as_a_value(tmp_path: Path) -> None:
+def test_corrupt_table_never_returns_a_wrong_value(tmp_path: Path) -> None:
     pairs = LevelKeyValues.create(tmp_path / "data", None)
     pairs.write_batch(PAIRS)
     pairs._database.compact_range()
@@ -50,7 +50,7 @@ def test_rot_in_a_table_is_never_read_as_a_value(tmp_path: Path) -> None:
     pairs.close()
 
 
-def test_scans_stop_where_they_should_both_ways(tmp_path: Path) -> None:
+def test_scans_respect_their_bounds_in_both_directions(tmp_path: Path) -> None:
     pairs = LevelKeyValues.create(tmp_path / "data")
     pairs.write_batch(PAIRS)
     assert list(pairs.scan(b"key 010", b"key 013")) == PAIRS[10:13]
@@ -59,8 +59,8 @@ def test_scans_stop_where_they_should_both_ways(tmp_path: Path) -> None:
     pairs.close()
 
 
-def test_a_refusal_of_the_system_keeps_its_number_and_its_file(tmp_path: Path) -> None:
-    """A full disk must be told from any other trouble; a limit on file sizes is as good as one."""
+def test_os_error_keeps_its_errno_and_filename(tmp_path: Path) -> None:
+    """Callers must recognize a full disk. A file size limit stands in for one here."""
     values = LevelKeyValues.create(tmp_path / "data")
     soft, hard = resource.getrlimit(resource.RLIMIT_FSIZE)
     try:

@@ -1,4 +1,4 @@
-"""The high-water mark: it only rises, and a torn write costs the newest one only."""
+"""The high-water mark never decreases, and a torn write loses only the newest value."""
 
 from pathlib import Path
 
@@ -29,7 +29,7 @@ def risen(path: Path, mark: Mark) -> None:
     opened.close()
 
 
-def test_it_rises_and_never_falls(path: Path) -> None:
+def test_mark_never_decreases(path: Path) -> None:
     for mark in (TWO, THREE):
         risen(path, mark)
         assert read(path) == mark
@@ -38,7 +38,7 @@ def test_it_rises_and_never_falls(path: Path) -> None:
 
 
 @pytest.mark.parametrize("present", [ONE, TWO])
-def test_a_torn_write_leaves_the_mark_before(path: Path, present: Mark) -> None:
+def test_torn_write_keeps_the_previous_mark(path: Path, present: Mark) -> None:
     risen(path, present)
     before = path.read_bytes()
     risen(path, THREE)
@@ -51,7 +51,7 @@ def test_a_torn_write_leaves_the_mark_before(path: Path, present: Mark) -> None:
     assert outcomes == [present] * (len(outcomes) - 1) + [THREE]
 
 
-def test_a_mark_is_made_once_and_missed_when_gone(path: Path) -> None:
+def test_reports_an_existing_damaged_or_missing_mark(path: Path) -> None:
     with pytest.raises(FileExistsError):
         HighWaterMark.create(RealDisk(), path, THREE)
     assert read(path) == ONE

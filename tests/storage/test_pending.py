@@ -1,4 +1,4 @@
-"""The log of attachments that wait for a block."""
+"""The log of uncommitted attachments."""
 
 import pytest
 from msgspec.structs import astuple
@@ -15,7 +15,7 @@ def one(number: int) -> PendingAttachment:
 
 
 class Log:
-    """A set that writes what it says at once, as the store does."""
+    """A pending set that writes each change immediately, as the store does."""
 
     def __init__(self) -> None:
         self.pairs = MemoryKeyValues()
@@ -38,7 +38,7 @@ class Log:
         return len(list(self.pairs.scan(keyspace.PENDING, keyspace.after_prefix(keyspace.PENDING))))
 
 
-def test_what_arrived_and_did_not_depart_waits_also_when_opened_again() -> None:
+def test_pending_set_survives_reopening() -> None:
     log = Log()
     log.arrive(1, 2, 3)
     log.depart(2)
@@ -51,7 +51,7 @@ def test_what_arrived_and_did_not_depart_waits_also_when_opened_again() -> None:
         assert one(1).hash not in waiting
 
 
-def test_many_at_once_cost_one_key() -> None:
+def test_one_batch_takes_one_log_entry() -> None:
     log = Log()
     log.arrive(*range(1_000))
     log.depart(*range(500))
@@ -59,7 +59,7 @@ def test_many_at_once_cost_one_key() -> None:
     assert len(list(log.reopened())) == 500
 
 
-def test_one_that_never_came_departs_without_a_trace() -> None:
+def test_removing_an_unknown_attachment_writes_nothing() -> None:
     log = Log()
     assert not log.set.remove([one(1).hash])
     assert log.set.departures([]) == []
@@ -67,7 +67,7 @@ def test_one_that_never_came_departs_without_a_trace() -> None:
     assert log.keys == 0
 
 
-def test_a_long_log_is_written_anew(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_long_log_is_compacted(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pending, "LOG_KEYS_MAX", 8)
     monkeypatch.setattr(pending, "KEY_ENTRIES_MAX", 4)
     log = Log()

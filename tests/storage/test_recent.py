@@ -1,4 +1,4 @@
-"""What was committed lately is known without reading, and never denied."""
+"""The filter of recently committed transactions, and transaction lookups by era."""
 
 from hashlib import sha256
 from typing import Any
@@ -13,7 +13,7 @@ Chain = Any
 IDS = [sha256(b"%d" % each).digest() for each in range(400)]
 
 
-def test_nothing_within_the_window_is_denied() -> None:
+def test_no_false_negatives_within_the_window() -> None:
     recent = RecentIds(window_ms=100, bits=16)
     for number, each in enumerate(IDS):
         recent.add([each], 1_000 + number * 7)
@@ -21,7 +21,7 @@ def test_nothing_within_the_window_is_denied() -> None:
         assert all(map(recent.may_contain, inside))
 
 
-def test_what_is_new_is_denied_and_what_is_old_forgotten() -> None:
+def test_rules_out_new_ids_and_forgets_old_ones() -> None:
     recent = RecentIds(window_ms=100)
     assert not any(map(recent.may_contain, IDS))
     recent.add(IDS[:100], 1_000)
@@ -33,9 +33,7 @@ def test_what_is_new_is_denied_and_what_is_old_forgotten() -> None:
 
 
 @pytest.mark.parametrize("remembers", [False, True])
-def test_a_store_knows_what_it_committed_before_and_after_a_restart(
-    chain: Chain, *, remembers: bool
-) -> None:
+def test_store_recognizes_committed_ids_across_a_restart(chain: Chain, *, remembers: bool) -> None:
     bodies = [b"transaction %d" % each for each in range(6)]
     ids = [sha256(each).digest() for each in bodies]
     for each in bodies[:3]:
@@ -61,4 +59,4 @@ def test_a_transaction_of_any_era_is_found(chain: Chain, monkeypatch: pytest.Mon
             assert found == (number + 1, index)
     eras = {key[1:5] for key, _ in chain.store._all.scan(keyspace.TRANSACTION, b"u")}
     assert len(eras) == 3
-    assert ERA_TRANSACTIONS > 1_000, "a lookup reads once an era"
+    assert ERA_TRANSACTIONS > 1_000, "a lookup costs one read per era"

@@ -23,7 +23,7 @@ BUCKETS = st.sampled_from([1, 16, 256])
 
 
 class Twin:
-    """A tree with its buckets, beside a plain dict."""
+    """A state tree with its buckets, and a plain dict as its model."""
 
     def __init__(self, buckets: int) -> None:
         self.stored = HeldBuckets()
@@ -48,7 +48,7 @@ class Twin:
 
 
 def root_by_definition(model: Mapping[bytes, bytes], buckets: int) -> bytes:
-    """The root from scratch, as `chain.state_proof` defines it."""
+    """Computes the root from scratch, as `chain.state_proof` defines it."""
     digests = sorted((sha256(k).digest(), sha256(v).digest()) for k, v in model.items())
     grouped: list[bytes] = [b""] * buckets
     for key, value in digests:
@@ -108,7 +108,7 @@ def test_no_changed_proof_verifies(place: int, bit: int) -> None:
         verify_state_proof(STATE_PROOF.decode(bytes(raw)), b"key 1", twin.tree.root)
 
 
-def test_a_proof_shows_nothing_about_another_root_or_another_bucket(full: Twin) -> None:
+def test_proof_is_useless_for_another_root_or_bucket(full: Twin) -> None:
     proof = full.prove(b"key 1")
     with pytest.raises(InvalidMessage, match="wrong_root"):
         verify_state_proof(proof, b"key 1", bytes(32))
@@ -122,7 +122,7 @@ def test_a_proof_shows_nothing_about_another_root_or_another_bucket(full: Twin) 
 
 
 def test_a_dishonest_root_cannot_hide_a_key(full: Twin) -> None:
-    """Pairs out of order, repeated, cut, or at home elsewhere are refused even under their root."""
+    """Unsorted, repeated, truncated or misplaced pairs are rejected."""
     proof = full.prove(b"key 1")
     pairs = [proof.bucket[i : i + PAIR_BYTES] for i in range(0, len(proof.bucket), PAIR_BYTES)]
     assert len(pairs) > 1
@@ -141,13 +141,13 @@ def test_a_dishonest_root_cannot_hide_a_key(full: Twin) -> None:
             verify_state_proof(StateProof(bucket, proof.siblings), b"key 1", full.tree.root)
 
 
-def test_a_value_equal_to_a_key_is_no_key(full: Twin) -> None:
-    """Its digest stands in the bucket as a value, and must not be taken for a pair."""
+def test_value_equal_to_a_key_does_not_prove_that_key(full: Twin) -> None:
+    """Its digest is in the bucket as a value, and must not be mistaken for a key digest."""
     full.write({b"holder": b"absent"})
     assert verify_state_proof(full.prove(b"absent"), b"absent", full.tree.root) is None
 
 
-def test_a_bucket_that_was_changed_on_disk_is_not_proven(full: Twin) -> None:
+def test_altered_bucket_cannot_be_proven(full: Twin) -> None:
     index = full.tree.bucket_index(sha256(b"key 1").digest())
     bucket = bytearray(full.stored[index])
     bucket[40] ^= 1
@@ -156,19 +156,19 @@ def test_a_bucket_that_was_changed_on_disk_is_not_proven(full: Twin) -> None:
         full.prove(b"key 1")
 
 
-def test_a_staged_tree_is_worth_nothing_once_the_tip_moved(full: Twin) -> None:
+def test_staged_tree_is_invalid_after_the_tip_moves(full: Twin) -> None:
     staged = full.tree.stage(full.stored, {b"key 1": b"x"})
     full.write({b"key 2": b"y"})
     with pytest.raises(AssertionError):
         full.tree.apply(staged)
 
 
-def test_nor_is_one_that_was_staged_while_the_tip_moved() -> None:
+def test_staged_tree_is_invalid_if_the_tip_moved_during_staging() -> None:
     tree, buckets = StateTree(16), HeldBuckets()
     first = tree.stage(buckets, {b"first": b"1"})
 
     class Moving(HeldBuckets):
-        """The tip moves when the second block has read its first bucket."""
+        """Buckets that move the tip as soon as one of them is read."""
 
         def after(self, index: int, changes: Pairs) -> bytes:
             bucket = super().after(index, changes)

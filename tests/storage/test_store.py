@@ -1,4 +1,4 @@
-"""The store, told twice: once over LevelDB, once over its in-memory twin."""
+"""The ledger store, tested on both LevelDB and the in-memory backend."""
 
 from hashlib import sha256
 from typing import Any
@@ -24,7 +24,7 @@ def test_a_store_begins_with_genesis_and_its_writes(chain: Chain) -> None:
     assert chain.store.results(0) == ()
 
 
-def test_a_block_brings_everything_with_it(chain: Chain) -> None:
+def test_commit_stores_the_block_with_all_its_data(chain: Chain) -> None:
     refused = Result("supply.not_custodian", "actions[0]")
     block = chain.grow({b"k": b"v"}, bodies(1, 2), results=(OK, refused))
     store = chain.store
@@ -41,7 +41,7 @@ def test_a_block_brings_everything_with_it(chain: Chain) -> None:
     assert store.state_root == block.header.state_root
 
 
-def test_what_is_not_there_is_none(chain: Chain) -> None:
+def test_unknown_lookups_return_none(chain: Chain) -> None:
     store = chain.store
     absent = [store.header(7), store.block(7), store.certificate(7), store.results(7)]
     absent += [store.height_of(bytes(32)), store.find_transaction(bytes(32)), store.state.get(b"k")]
@@ -49,7 +49,7 @@ def test_what_is_not_there_is_none(chain: Chain) -> None:
     assert store.transaction_ids(7) == []
 
 
-def test_everything_is_still_there_after_a_restart(chain: Chain) -> None:
+def test_data_survives_a_restart(chain: Chain) -> None:
     for height in range(1, 6):
         chain.grow({b"key %d" % i: b"%d" % height for i in range(height)}, bodies(height))
     before = (chain.store.tip(), chain.store.state_root, list(chain.store.state.scan(b"")))
@@ -59,7 +59,7 @@ def test_everything_is_still_there_after_a_restart(chain: Chain) -> None:
     assert chain.store.state.get(b"key 0") is None
 
 
-def test_scan_is_in_order_under_its_prefix_and_after_a_key(chain: Chain) -> None:
+def test_scan_is_ordered_and_respects_prefix_and_after(chain: Chain) -> None:
     chain.grow(dict.fromkeys((b"a", b"b", b"b\x00", b"b1", b"b\xff", b"b\xff\xff", b"c"), b"v"))
     scan = chain.store.state.scan
     assert [key for key, _ in scan(b"b")] == [b"b", b"b\x00", b"b1", b"b\xff", b"b\xff\xff"]
@@ -88,7 +88,7 @@ def test_staging_changes_nothing(chain: Chain) -> None:
     assert chain.store.state.get(b"k") == b"committed"
 
 
-def test_the_root_depends_on_content_and_on_nothing_else(chain: Chain) -> None:
+def test_root_depends_only_on_the_content(chain: Chain) -> None:
     empty = chain.store.state_root
     chain.grow({b"a": b"1", b"b": b"2"})
     both = chain.store.state_root
@@ -110,10 +110,10 @@ def test_only_the_next_block_on_the_tip_is_committed(chain: Chain) -> None:
         chain.store.commit(block, certificate, (), {b"k": b"1"}, early, None)
 
 
-def test_a_block_that_could_not_be_written_leaves_the_mark_where_it_was(
+def test_failed_write_does_not_advance_the_mark(
     chain: Chain, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Else the next start would take the store for an older copy, and refuse it."""
+    """Otherwise the next start would mistake the store for an outdated copy."""
     before = chain.store.mark
 
     def refuse(*_: Any, **__: Any) -> None:
@@ -128,7 +128,7 @@ def test_a_block_that_could_not_be_written_leaves_the_mark_where_it_was(
     chain.grow({b"key": b"value"})
 
 
-def test_headers_come_in_ranges(chain: Chain) -> None:
+def test_reads_ranges_of_headers(chain: Chain) -> None:
     made = [chain.grow({}, bodies(i)).header for i in range(5)]
     assert chain.store.headers(2, 3) == made[1:4]
     assert chain.store.headers(4, 100) == made[3:]
@@ -145,7 +145,7 @@ def test_the_replay_window_ends_at_a_timestamp(chain: Chain) -> None:
     assert len(list(chain.store.transaction_ids_since(0))) == 5
 
 
-def test_lineage_names_each_change_of_validators_below_a_height(chain: Chain) -> None:
+def test_lineage_lists_validator_changes_below_a_height(chain: Chain) -> None:
     for height in range(1, 6):
         chain.grow({}, validators=b"set %d" % height if height in (2, 4) else None)
     assert chain.store.lineage(100) == [2, 4]
@@ -156,7 +156,7 @@ def test_lineage_names_each_change_of_validators_below_a_height(chain: Chain) ->
     assert step.validators == b"set 2"
 
 
-def test_a_snapshot_stays_while_the_tip_moves(chain: Chain) -> None:
+def test_snapshot_is_unaffected_by_later_commits(chain: Chain) -> None:
     chain.grow({b"k": b"old", b"gone": b"x"})
     with chain.store.snapshot() as before:
         chain.grow({b"k": b"new", b"gone": None, b"more": b"x"})
@@ -168,6 +168,6 @@ def test_a_snapshot_stays_while_the_tip_moves(chain: Chain) -> None:
         assert [key for key, _ in after.scan(b"")] == [b"k", b"more"]
 
 
-def test_a_chain_begins_once(chain: Chain) -> None:
+def test_genesis_can_be_written_only_once(chain: Chain) -> None:
     with pytest.raises(AssertionError):
         chain.begin()

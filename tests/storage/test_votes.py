@@ -1,4 +1,4 @@
-"""The vote store (R14, R15, R17): after any accident it knows what was acknowledged, or says no."""
+"""After any fault, the vote store has the acknowledged record or reports a loss (R14, R15, R17)."""
 
 import shutil
 from collections.abc import Callable, Iterator
@@ -25,8 +25,7 @@ def directory(tmp_path: Path) -> Path:
 
 
 class HastyDisk(RealDisk):
-    """Syncs nothing: what tests read back at once needs no disk, and they do so thousands of
-    times."""
+    """A disk that skips fsync, for tests that write and read back thousands of times."""
 
     def open(self, path: Path, *, create: bool = False) -> Any:
         file = super().open(path, create=create)
@@ -54,7 +53,7 @@ def loaded(directory: Path) -> StoredVotes:
 
 
 def copies(directory: Path) -> Iterator[Path]:
-    """Fresh copies of a vote store, each in place of the one before."""
+    """Yields fresh copies of a vote store, each replacing the previous one."""
     while True:
         copy = directory.with_name("copy")
         shutil.rmtree(copy, ignore_errors=True)
@@ -64,7 +63,7 @@ def copies(directory: Path) -> Iterator[Path]:
 
 @pytest.fixture(autouse=True, params=["small blocks", "large blocks"])
 def size(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Every promise holds for blocks in the slot and for blocks in files."""
+    """Runs every test with blocks stored inline and with blocks in their own files."""
     if request.param == "large blocks":
         files_only(monkeypatch)
 
@@ -73,11 +72,11 @@ def files_only(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("storage.votes.BLOCK_BYTES_INLINE_MAX", 0)
 
 
-def test_a_new_store_is_empty_and_well(directory: Path) -> None:
+def test_new_store_is_empty_and_ok(directory: Path) -> None:
     assert loaded(directory) == (None, {}, "ok")
 
 
-def test_the_last_record_comes_back_with_its_blocks(directory: Path) -> None:
+def test_load_returns_the_last_record_with_its_blocks(directory: Path) -> None:
     saved(directory, (b"one", {A: b"block a"}), (b"", {A: b"block a", B: b"block b"}))
     assert loaded(directory) == (b"", {A: b"block a", B: b"block b"}, "ok")
 
@@ -99,7 +98,7 @@ def test_small_blocks_need_no_files(directory: Path, monkeypatch: pytest.MonkeyP
     assert not list((directory / "blocks").iterdir())
 
 
-def test_blocks_are_written_once_and_go_when_no_record_names_them(
+def test_blocks_are_written_once_and_deleted_when_unreferenced(
     directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     files_only(monkeypatch)
@@ -119,7 +118,7 @@ def test_blocks_are_written_once_and_go_when_no_record_names_them(
     store.close()
 
 
-def test_a_store_that_is_gone_is_missing_and_never_made_by_loading(directory: Path) -> None:
+def test_load_reports_a_missing_store_without_creating_it(directory: Path) -> None:
     shutil.rmtree(directory)
     assert loaded(directory).condition == "missing"
     assert not directory.exists()
@@ -129,14 +128,14 @@ def test_a_store_that_is_gone_is_missing_and_never_made_by_loading(directory: Pa
         store.save(b"x", {})
 
 
-def test_create_keeps_what_is_there(directory: Path) -> None:
+def test_create_does_not_overwrite_a_store(directory: Path) -> None:
     saved(directory, (b"one", {}))
     with pytest.raises(StoreExists, match="not empty"):
         VoteStore(directory).create()
     assert loaded(directory).record == b"one"
 
 
-def test_an_older_record_beside_the_mark_is_behind(directory: Path) -> None:
+def test_record_older_than_the_mark_is_behind(directory: Path) -> None:
     saved(directory, (b"one", {}))
     backup = shutil.copytree(directory, directory.with_name("backup"))
     saved(directory, (b"two", {}), (b"three", {}))
@@ -146,7 +145,7 @@ def test_an_older_record_beside_the_mark_is_behind(directory: Path) -> None:
 
 
 @pytest.mark.parametrize("lost", ["mark", "slot-0", "slot-1", "blocks"])
-def test_a_lost_file_is_harmless_or_refused(directory: Path, lost: str) -> None:
+def test_lost_file_is_harmless_or_reported(directory: Path, lost: str) -> None:
     saved(directory, (b"one", {A: b"a"}), (b"two", {A: b"a"}), (b"three", {A: b"a"}))
     path = directory / lost
     shutil.rmtree(path) if path.is_dir() else path.unlink()
@@ -154,8 +153,8 @@ def test_a_lost_file_is_harmless_or_refused(directory: Path, lost: str) -> None:
     assert votes == (b"three", {A: b"a"}, "ok") or votes.condition in ("behind", "corrupt")
 
 
-def test_no_cut_and_no_flipped_bit_brings_back_an_older_record(directory: Path) -> None:
-    """Every byte of every file: the newest record, or a refusal (Tendermint 573, 3246)."""
+def test_no_truncation_or_bit_flip_revives_an_older_record(directory: Path) -> None:
+    """Damaging any byte gives the newest record or a reported loss (Tendermint 573, 3246)."""
     saved(directory, (b"one", {}), (b"two", {A: b"block a"}), (b"three", {A: b"block a"}))
     newest = (b"three", {A: b"block a"}, "ok")
     refusals = 0
@@ -172,12 +171,12 @@ def test_no_cut_and_no_flipped_bit_brings_back_an_older_record(directory: Path) 
                 assert votes == newest or votes.condition in ("behind", "corrupt"), (name, place)
                 refusals += votes.condition != "ok"
         path.write_bytes(whole)
-    assert refusals > 100, "damage to the newest record is refused"
+    assert refusals > 100, "damage to the newest record must be reported"
     assert loaded(directory) == newest
 
 
-def test_a_torn_slot_is_the_record_that_was_never_acknowledged(directory: Path) -> None:
-    """The write of the third record ends after any number of its bytes; the mark still says two."""
+def test_torn_slot_loses_only_the_unacknowledged_record(directory: Path) -> None:
+    """The third write is torn after any number of bytes, while the mark is still at the second."""
     saved(directory, (b"one", {}), (b"two, a longer record", {}))
     before = shutil.copytree(directory, directory.with_name("before"))
     saved(directory, (b"three", {}))
@@ -222,12 +221,12 @@ def test_a_crash_at_any_step_leaves_the_old_record_or_the_new_one(
         assert votes in ((b"old", {A: b"block a"}, "ok"), (b"new", {B: b"block b"}, "ok"))
         outcomes.append(votes.record)
         fail_at += 1
-    assert outcomes == sorted(outcomes, reverse=True), "once new, never old again"
+    assert outcomes == sorted(outcomes, reverse=True), "the old record must not return"
     assert {b"old", b"new"} == set(outcomes)
 
 
-def test_a_record_that_was_read_once_is_acknowledged(directory: Path) -> None:
-    """It was saved, but its mark was not; whoever acts on it must not lose it later."""
+def test_loading_a_record_acknowledges_it(directory: Path) -> None:
+    """The record was saved but its mark was not. Once a replica acts on it, it must not be lost."""
     saved(directory, (b"one", {}))
     mark = (directory / "mark").read_bytes()
     saved(directory, (b"two", {}))
@@ -238,9 +237,8 @@ def test_a_record_that_was_read_once_is_acknowledged(directory: Path) -> None:
     assert loaded(directory).condition == "behind"
 
 
-def test_a_record_that_was_read_survives_the_power() -> None:
-    """The process died before it had synced its record; the next one found it in memory, and its
-    replica goes on from there."""
+def test_loaded_record_survives_a_power_loss() -> None:
+    """The process crashed before syncing, and its successor read the record from the page cache."""
     votes, device = Path("/node/votes"), SimulatedDisk()
     store = VoteStore(votes, MachineDisk(device, Power(lambda: None)))
     store.create()
@@ -262,7 +260,7 @@ def test_a_record_that_was_read_survives_the_power() -> None:
 def test_nothing_is_acknowledged_before_it_is_synced(
     directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The order on the disk: block, its name, slot, mark; each synced before the next begins."""
+    """The order is block, directory, slot, mark, and each is synced before the next is written."""
     files_only(monkeypatch)
     steps: list[str] = []
 
@@ -290,7 +288,7 @@ def test_nothing_is_acknowledged_before_it_is_synced(
     ]
 
 
-def test_an_accepted_loss_is_kept_and_excuses_no_later_one(directory: Path) -> None:
+def test_accepted_loss_is_recorded_and_does_not_excuse_a_later_one(directory: Path) -> None:
     saved(directory, (b"one", {A: b"block a"}))
     for number, note in enumerate((b"first", b"second"), start=1):
         for slot in ("slot-0", "slot-1"):
@@ -314,7 +312,7 @@ def test_a_loss_of_the_whole_directory_can_be_accepted(directory: Path) -> None:
     assert loaded(directory) == (None, {}, "ok")
 
 
-def test_votes_that_are_there_are_not_given_up(directory: Path) -> None:
+def test_cannot_accept_the_loss_of_an_intact_record(directory: Path) -> None:
     saved(directory, (b"one", {}))
     store = VoteStore(directory)
     store.load()
@@ -325,7 +323,7 @@ def test_votes_that_are_there_are_not_given_up(directory: Path) -> None:
     assert loaded(directory).record == b"one"
 
 
-def test_a_crash_while_a_loss_is_accepted_never_leaves_votes_without_the_note(
+def test_crash_during_an_override_never_renews_the_store_without_its_note(
     directory: Path, failing_disk: Callable[..., Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     files_only(monkeypatch)
@@ -354,8 +352,8 @@ def test_a_crash_while_a_loss_is_accepted_never_leaves_votes_without_the_note(
     assert "corrupt" in conditions
 
 
-def test_power_lost_while_a_store_is_made_anew_brings_no_old_record_back() -> None:
-    """Names that were removed may be there again, each by itself."""
+def test_power_loss_during_renewal_revives_no_old_record() -> None:
+    """After a power loss, any deleted file may reappear independently of the others."""
     votes = Path("/node/votes")
     conditions = set()
     for seed in range(400):
@@ -387,7 +385,7 @@ def test_power_lost_while_a_store_is_made_anew_brings_no_old_record_back() -> No
     assert conditions == {"behind", "corrupt", "ok"}
 
 
-def test_a_record_that_lacks_a_vote_is_lost_until_it_is_made_anew(directory: Path) -> None:
+def test_contradicted_record_is_lost_until_renewed(directory: Path) -> None:
     saved(directory, (b"old copy", {A: b"block a"}))
     store = VoteStore(directory)
     store.load()
@@ -404,7 +402,7 @@ def test_a_record_that_lacks_a_vote_is_lost_until_it_is_made_anew(directory: Pat
     assert loaded(directory) == (b"new", {}, "ok")
 
 
-def test_a_crash_while_a_contradicted_record_is_made_anew_brings_no_old_one_back() -> None:
+def test_crash_while_renewing_a_contradicted_store_revives_no_old_record() -> None:
     votes, conditions = Path("/node/votes"), set()
     for seed in range(200):
         device, power = SimulatedDisk(), Power(lambda: None)
@@ -424,7 +422,7 @@ def test_a_crash_while_a_contradicted_record_is_made_anew_brings_no_old_one_back
     assert {"contradicted", "ok"} <= conditions
 
 
-def test_slots_from_before_a_store_was_made_anew_are_behind(directory: Path) -> None:
+def test_slots_from_before_a_renewal_are_behind(directory: Path) -> None:
     saved(directory, *[(b"old", {})] * 5)
     backup = shutil.copytree(directory, directory.with_name("backup"))
     store = VoteStore(directory)
