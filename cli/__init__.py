@@ -1,1 +1,1 @@
-"""The command line `medlock`: arguments in, data on stdout, progress and errors on stderr."""
+"""The `medlock` command line. Results go to stdout; progress and errors go to stderr."""

@@ -1,4 +1,4 @@
-"""`python -m cli`: the same as the installed `medlock`."""
+"""The entry point for `python -m cli`, which is equivalent to `medlock`."""
 
 from cli.main import main
 

@@ -1,4 +1,7 @@
-"""Arguments that several commands share. A malformed identifier is a usage error."""
+"""Argument types and options that several commands share.
+
+Click validates them while parsing, so usage errors are reported before any passphrase prompt.
+"""
 
 import functools
 import re
@@ -20,35 +23,54 @@ from node.operator.errors import InvalidArgument
 Command = TypeVar("Command", bound=Callable[..., Any])
 R = TypeVar("R")
 DURATION_S_MAX: Final = 86_400
+FILE: Final = click.Path(path_type=Path, dir_okay=False)
+FILE_OR_STDIN: Final = click.Path(path_type=Path, dir_okay=False, allow_dash=True)
 EXISTING_FILE: Final = click.Path(path_type=Path, exists=True, dir_okay=False)
 passphrase_option = click.option(
     "--passphrase-fd",
     type=int,
     envvar="MEDLOCK_PASSPHRASE_FD",
-    help="Read the passphrase from this file descriptor.",
+    help="Read the wallet's passphrase from this file descriptor.",
 )
 
 
-def node_directory(command: Command) -> Command:
-    """`--dir` of a command that works in a node's own directory, as `path`."""
-    return click.option(
-        "--dir",
-        "path",
-        type=click.Path(path_type=Path),
-        envvar="MEDLOCK_DIR",
-        required=True,
-        help="The node's directory.",
-    )(command)
+def path_option(*names: str, **settings: Any) -> Callable[[Command], Command]:
+    """Declares an option whose value is a file or directory path."""
+    return click.option(*names, type=click.Path(path_type=Path), **settings)
+
+
+node_directory = path_option(
+    "--dir", "path", envvar="MEDLOCK_DIR", required=True, help="The node's directory."
+)
+output_option = click.option("-o", "--output", type=FILE, required=True, help="The file to write.")
+
+
+def require(
+    test: Callable[[dict[str, Any]], object], cause: str, fix: str | None = None
+) -> Callable[[Callable[..., R]], Callable[..., R]]:
+    """Makes it a usage error if `test` is false for the command's parsed arguments."""
+
+    def decorate(command: Callable[..., R]) -> Callable[..., R]:
+        @functools.wraps(command)
+        def wrapped(**given: Any) -> R:
+            if not test(given):
+                raise InvalidArgument(cause, fix=fix)
+            return command(**given)
+
+        return wrapped
+
+    return decorate
 
 
 def proof_file(command: Callable[..., R]) -> Callable[..., R]:
-    """FILE, `--trusted`, and `--genesis` or `--dir` of a command that verifies without a network.
-    It gets the path of the genesis file as `genesis`."""
+    """Adds FILE, `--trusted`, and `--genesis` or `--dir` to a command that verifies offline."""
 
     @click.argument("file", type=EXISTING_FILE)
     @click.option("--genesis", type=EXISTING_FILE, help="The network's genesis file.")
     @directory_instead("--genesis")
-    @click.option("--trusted", help="A block known to be valid, as HEIGHT:HASH.")
+    @click.option(
+        "--trusted", type=_trusted_block, metavar="HEIGHT:HASH", help="A block known to be valid."
+    )
     @functools.wraps(command)
     def wrapped(*, genesis: Path | None, directory: Path | None, **given: Any) -> R:
         return command(genesis=genesis_file(genesis, directory, "--genesis FILE"), **given)
@@ -57,34 +79,28 @@ def proof_file(command: Callable[..., R]) -> Callable[..., R]:
 
 
 def directory_instead(of: str) -> Callable[[Command], Command]:
-    """`--dir` as `directory`, for a command that reads one public file of a node."""
-    return click.option(
-        "--dir",
-        "directory",
-        type=click.Path(path_type=Path),
-        envvar="MEDLOCK_DIR",
-        help=f"A node's directory, instead of {of}.",
-    )
+    """Declares `--dir` for a command that reads one of a node's public files."""
+    text = f"A node's directory, instead of {of}."
+    return path_option("--dir", "directory", envvar="MEDLOCK_DIR", help=text)
 
 
 def genesis_file(file: Path | None, directory: Path | None, usage: str) -> Path:
-    """`file`, else the genesis file in `directory`; `usage` is how the command takes `file`."""
+    """Returns `file`, or else the genesis file in `directory`. `usage` names `file` in errors."""
     if file is not None:
         return file
     if directory is None:
-        raise InvalidArgument("no genesis file is given", fix=f"give {usage} or --dir DIR")
+        raise InvalidArgument("no genesis file specified", fix=f"pass {usage} or --dir DIR")
     return Directory(directory).genesis_path
 
 
 class Duration(click.ParamType[float]):
-    """Seconds: above 0, at most a day; rejects NaN."""
+    """A positive number of seconds, up to a day. NaN is rejected."""
 
     name = "seconds"
 
     def convert(
         self, value: object, param: click.Parameter | None, ctx: click.Context | None
     ) -> float:
-        """The number, or a usage error."""
         try:
             seconds = float(str(value))
         except ValueError:
@@ -97,14 +113,13 @@ class Duration(click.ParamType[float]):
 
 
 class Fingerprint(click.ParamType[str]):
-    """A fingerprint as somebody wrote it down: in either case, with or without separators."""
+    """A fingerprint in upper or lower case, with or without separators."""
 
     name = "fingerprint"
 
     def convert(
         self, value: object, param: click.Parameter | None, ctx: click.Context | None
     ) -> str:
-        """The fingerprint as Medlock prints it, or a usage error."""
         digits = re.sub(r"[-\s]", "", str(value).lower())
         if not re.fullmatch("[0-9a-f]{40}", digits):
             self.fail("expected ten groups of four hex digits", param, ctx)
@@ -112,34 +127,40 @@ class Fingerprint(click.ParamType[str]):
 
 
 def check_address(option: str, text: str) -> None:
-    """E070 unless `text` is HOST:PORT."""
+    """Raises `InvalidArgument` unless `text` is HOST:PORT."""
     try:
         split_address(text)
     except ValueError as expected:
-        raise InvalidArgument(f"{option} {text} is invalid: expected {expected}") from None
+        raise InvalidArgument(f"invalid {option} {text}: expected {expected}") from None
 
 
 def check_peer_address(text: str) -> None:
-    """E070 unless `text` is an address of a node as the ledger accepts it."""
+    """Raises `InvalidArgument` unless the ledger would accept `text` as a peer address."""
     try:
         check_node_address(text, "address")
-    except InvalidMessage as refusal:
-        raise InvalidArgument(f"--address {text} is refused: {refusal.cause}") from None
-    if split_address(text)[0] in {"0.0.0.0", "::"}:  # noqa: S104 - refused here
-        raise InvalidArgument("peers cannot reach that", fix="give --address HOST:PORT")
+    except InvalidMessage as error:
+        raise InvalidArgument(f"invalid --address {text}: {error.cause}") from None
+    if split_address(text)[0] in {"0.0.0.0", "::"}:  # noqa: S104 - rejected here
+        raise InvalidArgument(f"peers cannot connect to {text}", fix="pass --address HOST:PORT")
 
 
-def identifier(text: str, size: int, name: str) -> bytes:
-    """The `size` bytes that `text` spells in hex; E070 for anything else."""
-    try:
-        return from_hex(text, size, name)
-    except InvalidMessage as refusal:
-        raise InvalidArgument(f"{name} is invalid: {refusal.cause}") from None
+def hex_id(size: int) -> Callable[[str], bytes]:
+    """Returns a click type for an ID of `size` bytes, written in hex."""
+
+    def hex_id(text: str) -> bytes:
+        try:
+            return from_hex(text, size, "id")
+        except InvalidMessage as error:
+            raise click.BadParameter(error.cause) from None
+
+    return hex_id
 
 
-def trusted_block(text: str | None) -> tuple[int, bytes] | None:
-    """HEIGHT:HASH as `--trusted` takes it; E070 for anything else."""
+PRINCIPAL_ID: Final = hex_id(16)
+
+
+def _trusted_block(text: str) -> tuple[int, bytes] | None:
     try:
         return parse_trusted(text) if text else None
-    except InvalidMessage as refusal:
-        raise InvalidArgument(f"--trusted is invalid: {refusal.cause}") from None
+    except InvalidMessage as error:
+        raise click.BadParameter(error.cause) from None

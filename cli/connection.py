@@ -1,9 +1,10 @@
-"""Resolves the node and the wallet of a command, from options, a directory or a test network."""
+"""Finds a command's node and wallet from its options, a node directory or a test network."""
 
+import asyncio
 import functools
 import os
 import ssl
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -12,7 +13,7 @@ from typing import Any, Final, Literal, TypeVar
 import aiohttp
 import click
 
-from cli.arguments import Duration
+from cli.arguments import Duration, passphrase_option
 from cli.output import print_progress
 from client.api import Client
 from client.errors import WalletError
@@ -35,28 +36,28 @@ TIMEOUT_S_DEFAULT: Final = 30.0
 R = TypeVar("R")
 OwnWallet = Literal["service", "administrator"]
 OWN_WALLETS: Final = {"service": SERVICE_WALLET, "administrator": ADMINISTRATOR_WALLET}
-"""The wallets in a node's directory, by the names that `--as` takes for them."""
+"""The wallet files in a node's directory, by the name that `--as` accepts for each."""
 
 
 @dataclass(frozen=True, slots=True)
 class ConnectionOptions:
-    """The options as given. `default_wallet` is the directory's wallet that stands in for a missing
-    `--as`; None where the command is a person's own."""
+    """The connection options of a command. `default_wallet` is the directory's wallet to use
+    without `--as`, or None if the command requires a personal wallet."""
 
-    api: str | None
-    node: str | None
-    directory: Path | None
-    wallet: str | None
-    passphrase_fd: int | None
-    timeout_s: float
+    api: str | None = None
+    node: str | None = None
+    directory: Path | None = None
+    wallet: str | None = None
+    passphrase_fd: int | None = None
+    timeout_s: float = TIMEOUT_S_DEFAULT
     default_wallet: OwnWallet | None = "service"
 
 
 @dataclass(frozen=True, slots=True)
 class UnlockedWallet:
-    """An opened wallet, with `path` and `passphrase` to write it again.
+    """A decrypted wallet, with the `path` and `passphrase` needed to save it again.
 
-    A `demo` wallet is one of a test network's, under the random passphrase beside it.
+    A `demo` wallet belongs to a test network and uses the random passphrase stored next to it.
     """
 
     wallet: Wallet
@@ -67,50 +68,58 @@ class UnlockedWallet:
 
 @dataclass(frozen=True, slots=True)
 class Address:
-    """Where a node's API answers, and how long to wait for it."""
+    """The URL of a node's API, with its TLS settings and timeout."""
 
     base: str
     tls: ssl.SSLContext | None
     timeout_s: float
     public_url: str | None = None
-    """The address under which the node signs callers in, where it has one beside `base`."""
+    """The URL that sign-in assertions must name, if it differs from `base`."""
 
     def elsewhere(self, base: str) -> "Address":
-        """The address `base`, which may be that of another member's node."""
+        """Returns the address `base`, dropping this node's settings if it is a different node."""
         return self if base == self.base else Address(base, None, self.timeout_s)
 
     @asynccontextmanager
     async def connect(
         self, wallet: Wallet | None = None
     ) -> AsyncIterator[tuple[Client, Transport]]:
-        """The node's calls, and the transport below them; without `wallet`, the public ones."""
+        """Opens a client and its transport. Without `wallet`, only public endpoints work."""
         identity = None if wallet is None else (wallet.principal, wallet.signing_key)
-        patience = RetryPolicy(deadline_s=self.timeout_s)
+        retry = RetryPolicy(deadline_s=self.timeout_s)
         async with aiohttp.ClientSession(
             timeout=aiohttp.ClientTimeout(total=None), cookie_jar=aiohttp.DummyCookieJar()
         ) as session:
             transport = Transport(
-                self.base, session, identity, patience, tls=self.tls, public_url=self.public_url
+                self.base, session, identity, retry, tls=self.tls, public_url=self.public_url
             )
             yield Client(transport), transport
 
 
 @dataclass(frozen=True, slots=True)
 class Endpoint:
-    """A node's API with the wallet to authenticate as; `testnet` if the node belongs to one."""
+    """A node's address and the wallet to authenticate with, plus its test network, if any."""
 
     address: Address
     unlocked: UnlockedWallet
     testnet: Testnet | None
 
     def connect(self) -> AbstractAsyncContextManager[tuple[Client, Transport]]:
-        """The node's calls, and the transport below them."""
         return self.address.connect(self.unlocked.wallet)
+
+    def call(self, request: Callable[[Client], Awaitable[R]]) -> R:
+        """Connects and runs `request`, for a command that only queries the node."""
+
+        async def connected() -> R:
+            async with self.connect() as (api, _):
+                return await request(api)
+
+        return asyncio.run(connected())
 
 
 _NODE_OPTIONS: Final = (
-    click.option("--api", envvar="MEDLOCK_API", help="The node's address: http(s)://HOST:PORT."),
-    click.option("--node", envvar="MEDLOCK_NODE", help="A node of the test network, by name."),
+    click.option("--api", envvar="MEDLOCK_API", help="The node's URL: http(s)://HOST:PORT."),
+    click.option("--node", envvar="MEDLOCK_NODE", help="The name of a node in the test network."),
     click.option(
         "--dir",
         "directory",
@@ -119,63 +128,51 @@ _NODE_OPTIONS: Final = (
         help="The directory of a node or a test network (default .medlock/testnet).",
     ),
 )
-_LAST_OPTIONS: Final = (
-    click.option(
-        "--passphrase-fd",
-        type=int,
-        envvar="MEDLOCK_PASSPHRASE_FD",
-        help="Read the wallet's passphrase from this file descriptor.",
-    ),
-    click.option(
-        "--timeout",
-        "timeout_s",
-        type=Duration(),
-        default=TIMEOUT_S_DEFAULT,
-        help="Time limit in seconds.",
-    ),
+timeout_option = click.option(
+    "--timeout", "timeout_s", type=Duration(), default=TIMEOUT_S_DEFAULT, help="Timeout in seconds."
 )
 
 
 def connection_options(
     command: Callable[..., R], default_wallet: OwnWallet | None = "service"
 ) -> Callable[..., R]:
-    """`--api`, `--node`, `--dir`, `--as`, …; passed to the command as one `options`."""
+    """Adds `--api`, `--node`, `--dir`, `--as` and related options, passed as one `options`."""
 
     @functools.wraps(command)
     def wrapped(**given: Any) -> R:
-        options = ConnectionOptions(
-            given.pop("api"),
-            given.pop("node"),
-            given.pop("directory"),
-            given.pop("wallet"),
-            given.pop("passphrase_fd"),
-            given.pop("timeout_s"),
-            default_wallet,
-        )
-        if options.wallet is None and default_wallet is None:
-            raise _no_wallet(options)  # before the command asks for a note or reads a file
-        return command(options=options, **given)
+        names = ("api", "node", "directory", "wallet", "passphrase_fd", "timeout_s")
+        values = {name: given.pop(name) for name in names}
+        return command(options=ConnectionOptions(**values, default_wallet=default_wallet), **given)
 
-    default = f" (default: the {default_wallet}'s in --dir)" if default_wallet else ""
+    def check_wallet(_context: click.Context, _option: click.Parameter, name: str | None) -> object:
+        # Checked during parsing, so that it fails before a note is prompted for or read.
+        if name is None and default_wallet is None:
+            raise _no_wallet(None)
+        return name
+
+    default = f" (default: the {default_wallet} wallet in --dir)" if default_wallet else ""
     wallet = click.option(
         "--as",
         "wallet",
         envvar="MEDLOCK_AS",
+        callback=check_wallet,
         help=f"The wallet to use: a file, or the name of a demo wallet{default}.",
     )
     result: Callable[..., R] = wrapped
-    for option in reversed((*_NODE_OPTIONS, wallet, *_LAST_OPTIONS)):
+    for option in reversed((*_NODE_OPTIONS, wallet, passphrase_option, timeout_option)):
         result = option(result)
     return result
 
 
 def resolve(options: ConnectionOptions) -> Endpoint:
-    """The node and the wallet. Of a test network, the first node and its service are the last
-    resort."""
+    """Finds the node and unlocks the wallet.
+
+    In a test network, they default to the first node and its service wallet.
+    """
     testnet = find_testnet(options)
     directory = _node_directory(options, testnet)
     if directory is None and options.api is None:
-        assert testnet is not None, "else a directory was found or an error raised"
+        assert testnet is not None, "_node_directory raises otherwise"
         named = None if options.wallet is None else _unlock(options, testnet, None)
         directory = _default_node(testnet, named)
         unlocked = named or _unlock(options, testnet, directory)
@@ -185,14 +182,14 @@ def resolve(options: ConnectionOptions) -> Endpoint:
 
 
 def resolve_member(options: ConnectionOptions) -> Endpoint:
-    """Like `resolve`, but it never guesses which member of a test network acts."""
+    """Works like `resolve`, but never guesses which member of a test network should sign."""
     if options.wallet is None and _node_directory(options, find_testnet(options)) is None:
-        raise _no_wallet(options)
+        raise _no_wallet(options.default_wallet)
     return resolve(options)
 
 
-def resolve_visitor(options: ConnectionOptions) -> tuple[Address, Wallet | None]:
-    """Like `resolve`, for a command that can do without a wallet where the options lead to none."""
+def resolve_optional_wallet(options: ConnectionOptions) -> tuple[Address, Wallet | None]:
+    """Works like `resolve`, but returns no wallet if the options do not identify one."""
     directory = _node_directory(options, find_testnet(options))
     if directory is None:
         has_default = options.api is None
@@ -205,7 +202,7 @@ def resolve_visitor(options: ConnectionOptions) -> tuple[Address, Wallet | None]
 
 
 def find_testnet(options: ConnectionOptions) -> Testnet | None:
-    """The test network in `--dir`, or in the default directory."""
+    """Returns the test network in `--dir` or in the default directory, if there is one."""
     if options.directory is not None:
         return load_testnet(options.directory) if is_testnet(options.directory) else None
     if is_testnet(DEFAULT_DIRECTORY):
@@ -214,7 +211,7 @@ def find_testnet(options: ConnectionOptions) -> Testnet | None:
 
 
 def unlock_wallet(options: ConnectionOptions) -> UnlockedWallet:
-    """Opens the wallet of `--as`, or of `--dir`, for a command that needs no node."""
+    """Unlocks the wallet given by `--as` or `--dir`, for a command that needs no node."""
     testnet = find_testnet(options)
     return _unlock(options, testnet, _named_directory(options, testnet))
 
@@ -222,7 +219,7 @@ def unlock_wallet(options: ConnectionOptions) -> UnlockedWallet:
 def _unlock(
     options: ConnectionOptions, testnet: Testnet | None, directory: Directory | None
 ) -> UnlockedWallet:
-    """Asks for a passphrase only where none that is stored opens the wallet."""
+    """Unlocks the wallet, prompting only if no stored passphrase decrypts it."""
     path = _find_wallet(options, testnet, directory)
     if options.passphrase_fd is None and testnet is not None and _is_demo(path, testnet):
         passphrase = (path.parent / PASSPHRASE).read_bytes().strip()
@@ -230,14 +227,16 @@ def _unlock(
     if (unlocked := _unlock_in_directory(path)) is not None:
         return unlocked
     passphrase = read_passphrase(
-        f"Passphrase of {path.name}", os.environ, descriptor=options.passphrase_fd
+        f"Passphrase for {path.name}", os.environ, descriptor=options.passphrase_fd
     )
     return UnlockedWallet(load_wallet(path, passphrase), path, passphrase)
 
 
 def _unlock_in_directory(path: Path) -> UnlockedWallet | None:
-    """None unless `path` lies among the keys of a node's directory, and their passphrase opens it:
-    an administrator may have given theirs another one."""
+    """Unlocks a wallet in a node's keys/ with that node's passphrase.
+
+    Returns None if that fails, since administrators may give their wallet its own passphrase.
+    """
     home = Directory(path.absolute().parent.parent)
     if path.absolute().parent != home.keys_path or not home.config_path.is_file():
         return None
@@ -256,11 +255,11 @@ def _unlock_in_directory(path: Path) -> UnlockedWallet | None:
 def _find_wallet(
     options: ConnectionOptions, testnet: Testnet | None, directory: Directory | None
 ) -> Path:
-    """A file; by its name, a demo wallet or one of `directory`."""
+    """Resolves `--as` to a demo wallet, a wallet in `directory`, or a file, in that order."""
     named = options.wallet
     if named is None:
         if directory is None or options.default_wallet is None:
-            raise _no_wallet(options)
+            raise _no_wallet(options.default_wallet)
         return _own_wallet(directory, options.default_wallet)
     if testnet is not None and (demo := testnet.wallet(named)) is not None:
         return demo
@@ -271,30 +270,28 @@ def _find_wallet(
     known = ""
     if testnet is not None:
         names = sorted(each.stem for each in testnet.wallets.glob("*.wallet"))
-        known = f"; demo wallets are {', '.join(names)}"
+        known = f"; the demo wallets are {', '.join(names)}"
     elif directory is not None:
-        known = f"; those of {directory.path} are {' and '.join(OWN_WALLETS)}"
-    raise InvalidArgument(f"there is no wallet {named!r}{known}")
+        known = f"; the wallets in {directory.path} are {' and '.join(OWN_WALLETS)}"
+    raise InvalidArgument(f"no wallet named {named!r}{known}")
 
 
 def _own_wallet(directory: Directory, name: str) -> Path:
-    _config(directory)  # If this is no node's directory, that is the better message.
+    _config(directory)  # Gives a better error if this is not a node directory.
     path = directory.keys_path / OWN_WALLETS[name]
     check_wallet_file(path)
     return path
 
 
-def _no_wallet(options: ConnectionOptions) -> OperatorError:
-    if options.default_wallet is None:
-        return InvalidArgument(
-            "no wallet is given",
-            why="a person does this with their own wallet, which is not in a node's directory",
-            fix="give --as WALLET, a file or a demo wallet",
-        )
+def _no_wallet(default_wallet: OwnWallet | None) -> OperatorError:
+    fix = "pass --as WALLET, a file or a demo wallet"
+    if default_wallet is None:
+        why = "this command needs a personal wallet, which is not kept in a node's directory"
+        return InvalidArgument("no wallet specified", why=why, fix=fix)
     return InvalidArgument(
-        "no wallet is given",
-        why="the command acts as somebody, and cannot tell as whom",
-        fix="give --as WALLET, a file or a demo wallet; or --dir DIR, your node's directory",
+        "no wallet specified",
+        why="the command needs a wallet to authenticate with",
+        fix=f"{fix}; or --dir DIR, your node's directory",
     )
 
 
@@ -305,10 +302,10 @@ def _is_demo(path: Path, testnet: Testnet) -> bool:
 
 
 def _named_directory(options: ConnectionOptions, testnet: Testnet | None) -> Directory | None:
-    """The node's directory that `--node` or `--dir` names, if one does."""
+    """Returns the node directory specified by `--node` or `--dir`, if any."""
     if options.node is not None:
         if testnet is None:
-            raise NoTestnet(f"--node {options.node} names a node of a test network")
+            raise NoTestnet(f"--node {options.node} requires a test network")
         return testnet.directory(options.node)
     if options.directory is not None and testnet is None:
         return Directory(options.directory)
@@ -316,15 +313,15 @@ def _named_directory(options: ConnectionOptions, testnet: Testnet | None) -> Dir
 
 
 def _node_directory(options: ConnectionOptions, testnet: Testnet | None) -> Directory | None:
-    """The directory of the node; None if only `--api`, or a test network, identifies it."""
+    """Returns the node's directory, or None if there is only `--api` or a test network."""
     directory = _named_directory(options, testnet)
     if directory is None and testnet is None and options.api is None:
-        raise InvalidArgument("no node is given", fix="give --api URL, --dir DIR or --node NAME")
+        raise InvalidArgument("no node specified", fix="pass --api URL, --dir DIR or --node NAME")
     return directory
 
 
 def _default_node(testnet: Testnet, unlocked: UnlockedWallet | None) -> Directory:
-    """The node of the wallet's organization, else the network's first node."""
+    """Returns the node of the wallet's organization, or else the network's first node."""
     own = unlocked.wallet.organization if unlocked else None
     chosen = next((node for node in testnet.nodes if node.org == own), testnet.nodes[0])
     return testnet.directory(chosen.name)
@@ -338,36 +335,35 @@ def _address(options: ConnectionOptions, directory: Directory | None) -> Address
     config = NodeConfig() if directory is None else _config(directory)
     if options.api is not None:
         return Address(options.api, _trust(config, also_others=True), options.timeout_s)
-    assert directory is not None, "the caller has found one"
+    assert directory is not None, "checked by the caller"
     if not directory.has_node():
         raise InvalidArgument(
             f"{directory.path} has no node",
-            why="a member without a node uses that of another member",
-            fix="give --api URL too, the API of that node",
+            why="a member without a node must use another member's",
+            fix="also pass --api with the URL of that node",
         )
     if directory.running() is None:
         print_progress(
-            f"No node runs in {directory.path}; waiting up to {options.timeout_s:g} s for it."
+            f"No node is running in {directory.path}; waiting up to {options.timeout_s:g} s."
         )
     return own_address(directory, config, options.timeout_s)
 
 
 def own_address(directory: Directory, config: NodeConfig, timeout_s: float) -> Address:
-    """The API of the node of `directory`."""
+    """Returns the API address of the node in `directory`."""
     running = directory.running()
     base = running.api if running else base_url(config)
     return Address(base, _trust(config, also_others=False), timeout_s, config.api_public_url)
 
 
 def base_url(config: NodeConfig) -> str:
-    """Where the node's API answers."""
     scheme = "https" if config.api_tls_certificate else "http"
     return f"{scheme}://{config.api_listen}"
 
 
 def _trust(config: NodeConfig, *, also_others: bool) -> ssl.SSLContext | None:
-    """The node's own certificate, and the system's trust store if `also_others`; None stands for
-    that store alone."""
+    """Returns a TLS context that trusts the node's certificate, plus the system's trust store if
+    `also_others`. None means the system's store only."""
     if config.api_tls_certificate is None:
         return None
     context = ssl.create_default_context(cafile=str(config.api_tls_certificate))

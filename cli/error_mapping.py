@@ -1,4 +1,4 @@
-"""Maps exceptions of other packages to errors with a code, a cause and a fix."""
+"""Converts exceptions from other packages to errors with a code, a cause and a fix."""
 
 from http import HTTPStatus
 from typing import Final
@@ -36,56 +36,55 @@ _ERROR_BY_STATUS: Final = (
     ({HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.GATEWAY_TIMEOUT}, CommitTimeout),
 )
 
-_NOT_READ: Final = "a wallet opens only with its passphrase, and none could be read"
+_NOT_READ: Final = "the wallet needs a passphrase, and none could be read"
 _WHY: Final = {
     "api.url": "a token must never be sent unencrypted to another machine",
-    "api.other_address": "a sign-in for one node must not be valid at another",
-    "sheet.mistyped": "the code ends with a checksum, which does not fit the rest",
+    "api.other_address": "a sign-in for one node must not be usable at another",
+    "sheet.mistyped": "the code's checksum does not match",
     "passphrase.none": _NOT_READ,
     "passphrase.unreadable": _NOT_READ,
     "passphrase.empty": _NOT_READ,
-    "passphrase.too_long": "a file of that size is probably not a passphrase file",
-    "passphrase.differs": "a typing error would make the wallet unusable",
+    "passphrase.too_long": "a file this large is probably not a passphrase file",
+    "passphrase.differs": "a typo would make the wallet unusable",
 }
-"""Replaces the general explanation of the error code where that would mislead."""
+"""Reasons that replace the error's default where it would be misleading."""
 
-_MEMBERS: Final = "Check the id; medlock consortium organization list shows the members."
+_MEMBERS: Final = "Check the ID; medlock consortium organization list shows the members."
 _LOCATE: Final = "medlock supply locate ITEM shows where it is."
 _FIX: Final = {
     "access.basis_not_in_force": (
-        "medlock consent explain says why. Cite a basis that is in force, or ask the patient for "
-        "consent."
+        "medlock consent explain shows why. Cite an active basis, or ask the patient for consent."
     ),
     "auth.not_verified": (
-        "use a current wallet of this consortium. A new member's wallets count once it is admitted "
-        "and the node has caught up: medlock status shows whether it has"
+        "use a current wallet for this consortium. A new member's wallets work once it has been "
+        "admitted and the node has caught up; check with medlock status"
     ),
     "http.body_too_large": "split the file into smaller ones",
-    "item.names_a_product": "name one of its lots; medlock supply locate PRODUCT shows who has any",
+    "item.names_a_product": "specify a lot; medlock supply locate PRODUCT shows who has any",
     "organization.unknown": _MEMBERS,
     "product.unknown_organization": _MEMBERS,
     "readiness.other_key": (
-        "Fetch it from the node again; medlock consortium organization list --json shows the key that the "
-        "ledger expects."
+        "Fetch it from the node again; medlock consortium organization list --json shows the key "
+        "that the ledger expects."
     ),
     "supply.not_custodian": (
-        "medlock supply locate ITEM shows who. Have that member capture the event, or ship the "
-        "item to you first."
+        "medlock supply locate ITEM shows the custodian. Ask that member to capture the event, "
+        "or to ship the item to you first."
     ),
     "supply.not_in_container": _LOCATE,
     "supply.not_in_transit": _LOCATE,
     "supply.unknown_receiver": _MEMBERS,
-    "transaction.timeout": "medlock why-stalled says which votes are missing",
+    "transaction.timeout": "medlock why-stalled shows which votes are missing",
     "validator.not_ready": (
-        "Let their nodes catch up, and vote again with --ask URL for the API of each. An urgent "
+        "Let their nodes catch up, then vote again with --ask URL for each node. An urgent "
         "removal can be proposed with --forced."
     ),
 }
-"""What to type, where the API's own advice is meant for programs."""
+"""Command-line fixes for errors whose API advice is written for programs."""
 
 
 def explain(error: Exception) -> OperatorError:
-    """The error to print for an exception that a command has raised."""
+    """Converts any exception raised by a command to the error to print."""
     match error:
         case OperatorError():
             return error
@@ -101,14 +100,14 @@ def explain(error: Exception) -> OperatorError:
             return _other(error)
 
 
-def refused(code: str, field: str, rule_now: str = "") -> OperatorError:
-    """A rejection by the ledger, with the text of its rule. `rule_now` is the node's own text of
-    it, which can say more."""
+def rejection_error(code: str, field: str, node_text: str = "") -> OperatorError:
+    """Returns the error for a ledger rejection. `node_text` is the node's own description of the
+    rule, which may be more specific."""
     rule = REJECTIONS.get(code)
     location = f" at {field}" if field else ""
     return TransactionRejected(
         f"rejected: {code}{location}",
-        why=rule_now or (rule.rule if rule else None),
+        why=node_text or (rule.rule if rule else None),
         fix=_FIX.get(code, rule.fix if rule else None),
     )
 
@@ -144,7 +143,7 @@ def _client_error_type(error: ClientError) -> type[OperatorError]:
 
 
 def _api_error_type(error: ApiError) -> type[OperatorError]:
-    """Chosen by HTTP status; 0 stands for a node that cannot be reached."""
+    """Chooses the error by HTTP status, which is 0 if the node is unreachable."""
     if error.code in {"api.url", "api.other_address"}:
         return InvalidArgument
     if error.status == 0:

@@ -1,14 +1,15 @@
-"""The output of commands: one document on stdout, as text or JSON; progress on stderr.
+"""Command output: one result on stdout, as text or JSON, and progress on stderr.
 
-Must stay cheap to import, so rich is imported only once a progress bar is shown.
+`medlock --help` imports this module, so rich is imported only when a progress bar is shown.
 """
 
+import datetime as dt
 import functools
 import json
 import os
 import sys
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, ParamSpec, TextIO, TypeVar
 
@@ -20,14 +21,18 @@ if TYPE_CHECKING:
     from rich.progress import Progress, TaskID
 
 SHOW_PROGRESS_AFTER_S: Final = 2.0
+_LAST_SECOND: Final = 253_402_300_799
+"""The end of the year 9999, which is the latest time that `datetime` supports."""
+Column = str | Callable[[Any], object]
+"""A table column: the key of a field, or a function that computes the cell from an item."""
 P = ParamSpec("P")
 R = TypeVar("R")
 
 
 def json_option(command: Callable[P, R]) -> Callable[P, R]:
-    """`--json`, for every command; `print_document` finds it in the context."""
+    """Adds `--json` and stores it in the click context, where `wants_json` finds it."""
 
-    @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
+    @click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
     @functools.wraps(command)
     def wrapped(*args: P.args, **kwargs: P.kwargs) -> R:
         click.get_current_context().meta["medlock.json"] = kwargs.pop("as_json")
@@ -37,24 +42,24 @@ def json_option(command: Callable[P, R]) -> Callable[P, R]:
 
 
 def wants_json() -> bool:
-    """True where the running command was given `--json`."""
+    """Returns whether the running command was given `--json`."""
     context = click.get_current_context(silent=True)
     return bool(context and context.meta.get("medlock.json"))
 
 
 def print_document(document: object, text: str | None = None) -> None:
-    """Prints `document` as JSON if requested, else `text` (by default the document's `lines`)."""
+    """Prints `document` with `--json`, and otherwise `text` or the document's fields."""
     if wants_json():
         click.echo(_escaped(json.dumps(document, ensure_ascii=False)))
     elif text is None:
-        click.echo(_harmless(lines(document)))
+        click.echo(_sanitize(lines(document)))
     elif text:
-        click.echo(_harmless(text))
+        click.echo(_sanitize(text))
 
 
 def print_content(content: bytes) -> None:
-    """Prints the JSON document that an author has sealed: to a file or a pipe byte for byte, as its
-    receipt names it; to a terminal with escapes for control characters."""
+    """Prints a decrypted record. Files and pipes get the exact bytes, so that they match the
+    receipt; on a terminal, control characters are escaped."""
     sys.stdout.flush()
     if sys.stdout.isatty():
         content = f"{_escaped(content.decode(errors='replace'))}\n".encode()
@@ -63,7 +68,7 @@ def print_content(content: bytes) -> None:
 
 
 def lines(document: object) -> str:
-    """Names and values, one a line, aligned; nested ones indented."""
+    """Formats a dict as aligned names and values, one per line, with nested values indented."""
     if not isinstance(document, dict) or not document:
         return str(document)
     width = max(len(str(name)) for name in document)
@@ -71,12 +76,12 @@ def lines(document: object) -> str:
 
 
 def table(
-    titles: Sequence[str], rows: Sequence[Sequence[object]], *, none: str | None = None
+    titles: Sequence[str], rows: Sequence[Sequence[object]], *, empty: str | None = None
 ) -> str:
-    """Left-aligned columns; `none`, if given, replaces a table without rows."""
-    if none is not None and not rows:
-        return none
-    cells = [[_harmless(str(each), but="") for each in row] for row in (titles, *rows)]
+    """Formats left-aligned columns. Returns `empty`, if given, when there are no rows."""
+    if empty is not None and not rows:
+        return empty
+    cells = [[_sanitize(str(each), keep="") for each in row] for row in (titles, *rows)]
     widths = [max(len(row[column]) for row in cells) for column in range(len(titles))]
     return "\n".join(
         "  ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)).rstrip()
@@ -84,34 +89,73 @@ def table(
     )
 
 
+def column_table(
+    items: Iterable[Mapping[str, Any]], empty: str | None = None, /, **columns: Column
+) -> str:
+    """Formats `items` as a table. Each keyword is a column's title, with `_` for spaces.
+
+    Fields named `*_ms` are shown as times, lists are joined with commas, and None is "-".
+    """
+    rows = [[_cell(item, column) for column in columns.values()] for item in items]
+    return table([title.replace("_", " ").strip() for title in columns], rows, empty=empty)
+
+
+def print_list(
+    name: str, items: Sequence[Mapping[str, Any]], empty: str | None = None, /, **columns: Column
+) -> None:
+    """Prints `{name: items}` with `--json`, and a `column_table` otherwise."""
+    print_document({name: items}, column_table(items, empty or f"no {name}", **columns))
+
+
+def _cell(item: Mapping[str, Any], column: Column) -> object:
+    value = column(item) if callable(column) else item[column]
+    if isinstance(column, str) and column.endswith("_ms"):
+        return format_time(item[column])
+    if isinstance(value, list):
+        return ", ".join(value) or "-"
+    return "-" if value is None else value
+
+
+def format_time(timestamp_ms: int | None) -> str:
+    """Formats a timestamp as UTC to the second, capped at the year 9999. Returns "-" for None."""
+    if timestamp_ms is None:
+        return "-"
+    seconds = min(timestamp_ms // 1_000, _LAST_SECOND)
+    return dt.datetime.fromtimestamp(seconds, dt.UTC).isoformat(timespec="seconds")
+
+
+def one_line(text: str | None) -> str:
+    """Replaces newlines and control characters in untrusted text. Returns "-" for None."""
+    return "-" if text is None else _sanitize(text, keep="")
+
+
 def print_line(text: str) -> None:
-    """One more line of output that goes on for as long as the command runs."""
-    click.echo(_harmless(text))
+    """Prints one line of a command's streaming output."""
+    click.echo(_sanitize(text))
 
 
 def print_progress(text: str) -> None:
-    """A line of progress, on stderr."""
-    click.echo(_harmless(text), err=True)
+    """Prints a line to stderr."""
+    click.echo(_sanitize(text), err=True)
 
 
 def print_error(error: OperatorError, *, as_json: bool) -> int:
-    """Prints the error and returns its exit code, even if stderr cannot be written, as on a full
-    disk."""
+    """Prints the error and returns its exit code, even if stderr is unwritable (a full disk)."""
     if as_json:
-        words = _escaped(json.dumps(error.document(), ensure_ascii=False))
+        text = _escaped(json.dumps(error.document(), ensure_ascii=False))
     else:
-        words = _harmless(
+        text = _sanitize(
             f"error[{error.code}] {error.cause}\n  why: {error.why}\n  fix: {error.fix}"
         )
     try:
-        click.echo(words, err=True)
+        click.echo(text, err=True)
     except OSError:
         discard_buffer(sys.stderr)
     return int(error.exit_code)
 
 
 def discard_buffer(stream: TextIO) -> None:
-    """Discards what `stream` has buffered: flushing it at exit would fail again, with code 120."""
+    """Discards buffered output, because flushing it at exit would fail again with code 120."""
     descriptor = os.open(os.devnull, os.O_WRONLY)
     os.dup2(descriptor, stream.fileno())
     os.close(descriptor)
@@ -144,7 +188,7 @@ class Bar:
             self._bar.stop()
 
     def to(self, done: int, label: str | None = None) -> None:
-        """`done` of the total are done; cheap enough to be called for every item."""
+        """Sets the amount done. Cheap enough to call for every item."""
         self._done = done
         self._label = label or self._label
         if self._bar is None and self._due():
@@ -153,14 +197,13 @@ class Bar:
             self._bar.update(self._task, completed=done, description=self._label)
 
     def advance(self, by: int = 1) -> None:
-        """`by` more are done."""
         self.to(self._done + by)
 
     def _due(self) -> bool:
         return sys.stderr.isatty() and time.monotonic() - self._started_s > SHOW_PROGRESS_AFTER_S
 
     def _show(self) -> None:
-        from rich.console import Console  # noqa: PLC0415 - slow to import, seldom needed
+        from rich.console import Console  # noqa: PLC0415 - slow to import and rarely needed
         from rich.progress import Progress  # noqa: PLC0415
 
         self._bar = Progress(console=Console(stderr=True), transient=True)
@@ -168,16 +211,18 @@ class Bar:
         self._task = self._bar.add_task(self._label, total=self._total)
 
 
-def _harmless(text: str, but: str = "\n") -> str:
-    """`text` without control characters except `but`: others may have written some into it, which
-    would manipulate the terminal or pretend to be lines of ours."""
+def _sanitize(text: str, keep: str = "\n") -> str:
+    """Replaces control characters, except those in `keep`, with spaces.
+
+    Text written by others could otherwise control the terminal or fake lines of output.
+    """
     if text.isprintable():
         return text
-    return "".join(each if each.isprintable() or each in but else " " for each in text)
+    return "".join(each if each.isprintable() or each in keep else " " for each in text)
 
 
 def _escaped(document: str) -> str:
-    """The same JSON, with escapes for what `json.dumps` leaves of control characters."""
+    """Escapes the control characters that `json.dumps` leaves in a JSON text."""
     if document.isprintable():
         return document
     return "".join(each if each.isprintable() else json.dumps(each)[1:-1] for each in document)
@@ -193,4 +238,4 @@ def _value(value: object) -> str:
         case bool():
             return "yes" if value else "no"
         case _:
-            return _harmless(str(value), but="")
+            return _sanitize(str(value), keep="")

@@ -7,11 +7,11 @@ import click
 
 from chain.card import card_fingerprint
 from chain.document import to_document
-from cli.arguments import EXISTING_FILE, Fingerprint, directory_instead, identifier
+from cli.arguments import EXISTING_FILE, Fingerprint, directory_instead, hex_id, require
 from cli.consortium.proposal import propose
 from cli.keys.key_replacement import OVERLAP_S_MAX, replace_organization_key
 from cli.node.genesis import member_document
-from cli.output import json_option, lines, print_document, print_progress, table
+from cli.output import column_table, json_option, lines, print_document, print_progress
 from cli.session import Invocation, Session, administrator_command, member_command
 from client import endpoints
 from client.models.consortium import Consortium
@@ -34,28 +34,24 @@ def organization() -> None:
 
 @organization.command("list")
 @member_command
-def list_command(invocation: Invocation) -> None:
+async def list_command(session: Session) -> None:
     """List current and former members.
 
     Shows each member's role and node, and whether it is a validator or suspended.
     """
-
-    consortium = invocation.run(lambda session: session.api.get(endpoints.MEMBERS))
+    consortium = await session.api.get(endpoints.MEMBERS)
     found = [_document(consortium, each) for each in consortium.members]
-    rows = [
-        (
-            each["id"],
-            each["role"],
-            "-" if each["node"] is None else each["node"]["addresses"][0],
-            "votes" if each["validator"] else "follows" if each["node"] else "-",
-            "suspended" if each["suspended"] else "-",
-        )
-        for each in found
-    ]
-    titles = ("organization", "role", "node", "consensus", "standing")
+    members = column_table(
+        found,
+        organization="id",
+        role="role",
+        node=lambda each: each["node"] and each["node"]["addresses"][0],
+        consensus=lambda each: "validator" if each["validator"] else each["node"] and "observer",
+        status=lambda each: "suspended" if each["suspended"] else "active",
+    )
     print_document(
         {"organizations": found, "former": [to_document(each) for each in consortium.former]},
-        "\n".join([table(titles, rows), *map(_departure, consortium.former)]),
+        "\n".join([members, *map(_departure, consortium.former)]),
     )
 
 
@@ -108,23 +104,23 @@ def admit(invocation: Invocation, path: Path, expected: str | None) -> None:
             fix="ask the organization for its card.json again",
         )
     print_progress(f"{card.id} ({card.name}, {card.role}) has the fingerprint {found}")
-    propose(invocation, OrganizationAdmit(card))
+    invocation.run(lambda session: propose(session, OrganizationAdmit(card)))
 
 
 @organization.command()
 @click.argument("name", metavar="ORG")
 @administrator_command
-def suspend(invocation: Invocation, name: str) -> None:
+async def suspend(session: Session, name: str) -> None:
     """Propose to suspend ORG. Requires an administrator of any member."""
-    propose(invocation, OrganizationSuspend(name))
+    await propose(session, OrganizationSuspend(name))
 
 
 @organization.command()
 @click.argument("name", metavar="ORG")
 @administrator_command
-def reinstate(invocation: Invocation, name: str) -> None:
+async def reinstate(session: Session, name: str) -> None:
     """Propose to end the suspension of ORG. Requires an administrator of any member."""
-    propose(invocation, OrganizationReinstate(name))
+    await propose(session, OrganizationReinstate(name))
 
 
 @organization.command()
@@ -133,64 +129,52 @@ def reinstate(invocation: Invocation, name: str) -> None:
     "--successor", metavar="ORG", help="The member that takes over its patients and keys."
 )
 @click.option("--loss", metavar="TEXT", help="If there is no successor, what will be lost.")
+@require(
+    lambda given: (given["successor"] is None) == bool(given["loss"]),
+    "a removal needs exactly one of --successor and --loss",
+    "pass --successor ORG, or describe what will be lost with --loss TEXT",
+)
 @administrator_command
-def remove(invocation: Invocation, name: str, successor: str | None, loss: str | None) -> None:
+async def remove(session: Session, name: str, successor: str | None, loss: str | None) -> None:
     """Propose to remove ORG from the consortium permanently.
 
     Requires an administrator of any member. ORG must not be a validator, and must have no goods or
     open shipments.
     """
-    if (successor is None) == (not loss):
-        raise InvalidArgument(
-            "a removal needs exactly one of --successor and --loss",
-            fix="pass --successor ORG, or describe what will be lost with --loss TEXT",
-        )
-    propose(invocation, OrganizationRelease(name, successor, loss or ""))
+    await propose(session, OrganizationRelease(name, successor, loss or ""))
 
 
 @organization.command("hand-over")
-@click.argument("proposal_id", metavar="PROPOSAL")
+@click.argument("proposal", type=hex_id(16))
 @click.option("--to", "successor", metavar="ORG", required=True, help="The successor.")
 @member_command
-def hand_over(invocation: Invocation, proposal_id: str, successor: str) -> None:
+async def hand_over(session: Session, proposal: bytes, successor: str) -> None:
     """Seal your organization's keys to the successor named in PROPOSAL.
 
     Requires the service wallet. This cannot be undone: even if the proposal fails, the successor
     can decrypt everything that was sealed to your organization.
     """
-    wanted = identifier(proposal_id, 16, "PROPOSAL")
-
-    async def act(session: Session) -> dict[str, Any]:
-        wallet = session.wallet
-        subject = (await session.api.get(endpoints.PROPOSAL, wanted)).entry.subject
-        if wallet.organization is None or subject != OrganizationRelease(
-            wallet.organization, successor, ""
-        ):
-            raise InvalidArgument(
-                (
-                    f"this is not a proposal to remove your organization with {successor} as its "
-                    "successor"
-                ),
-                fix=f"check it with medlock consortium proposal show {proposal_id}",
-            )
-        await session.organization(successor)
-        keys = {each.id: each.encryption_key for each in await session.api.members()}
-        if all(each.public != keys[wallet.organization] for each in wallet.organization_keys):
-            raise InvalidArgument(
-                "this wallet does not have the organization's current encryption key",
-                fix="use the service wallet: pass the node's directory with --dir and omit --as",
-            )
-        builder = session.builder()
-        builder.hand_over(wanted, keys[wallet.organization], keys[successor])
-        return await session.enact(builder, {"proposal": proposal_id, "successor": successor})
-
-    made = invocation.run(act)
+    member = session.wallet.organization
+    subject = (await session.api.get(endpoints.PROPOSAL, proposal)).entry.subject
+    if member is None or subject != OrganizationRelease(member, successor, ""):
+        raise InvalidArgument(
+            f"this is not a proposal to remove your organization with {successor} as its successor",
+            fix=f"check it with medlock consortium proposal show {proposal.hex()}",
+        )
+    await session.organization(successor)
+    keys = {each.id: each.encryption_key for each in await session.api.members()}
+    if all(each.public != keys[member] for each in session.wallet.organization_keys):
+        raise InvalidArgument(
+            "this wallet does not have the organization's current encryption key",
+            fix="use the service wallet: pass the node's directory with --dir and omit --as",
+        )
+    builder = session.builder()
+    builder.hand_over(proposal, keys[member], keys[successor])
+    made = await session.submit(builder, proposal=proposal, successor=successor)
     print_document(
         made,
-        (
-            f"keys sealed to {successor} at height {made['height']}; the proposal can be decided "
-            "once its gateway has accepted them"
-        ),
+        f"keys sealed to {successor} at height {made['height']}; the proposal can be decided once "
+        "its gateway has accepted them",
     )
 
 

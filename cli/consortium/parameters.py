@@ -7,9 +7,9 @@ from msgspec.structs import asdict
 
 from chain.errors import InvalidMessage
 from chain.genesis import PARAMETER_RANGES, check_parameters
-from cli.consortium.proposal import open_proposal, print_opened
+from cli.consortium.proposal import propose
 from cli.output import print_document, table
-from cli.session import Invocation, Session, administrator_command, member_command
+from cli.session import Session, administrator_command, member_command
 from ledger.governance.amendments import changed
 from ledger.schema.consortium import ParametersChange, ParameterValue
 from node.operator.errors import InvalidArgument
@@ -24,9 +24,9 @@ def parameters() -> None:
 
 @parameters.command()
 @member_command
-def show(invocation: Invocation) -> None:
+async def show(session: Session) -> None:
     """Show each parameter's current value and allowed range."""
-    values = asdict(invocation.run(lambda session: session.api.parameters()))
+    values = asdict(await session.api.parameters())
     rows: list[tuple[object, ...]] = [
         (name, values[name], *each) for name, each in PARAMETER_RANGES.items()
     ]
@@ -39,33 +39,9 @@ def show(invocation: Invocation) -> None:
     print_document({"parameters": values, "ranges": ranges}, table(titles, rows))
 
 
-@parameters.command()
-@click.argument("settings", metavar="KEY=VALUE...", nargs=-1, required=True)
-@administrator_command
-def propose(invocation: Invocation, settings: tuple[str, ...]) -> None:
-    """Propose new parameter values. Requires an administrator of any member.
-
-    The values apply from the block after the deciding vote. Pending transactions that exceed the
-    new limits are then rejected.
-    """
-    subject = _subject(settings)
-
-    async def act(session: Session) -> dict[str, object]:
-        present = await session.api.parameters()
-        try:
-            check_parameters(changed(present, subject))
-        except InvalidMessage as refusal:
-            raise InvalidArgument(
-                f"{refusal.field.removeprefix('parameters.')} must be {refusal.cause}",
-                why="other values could halt the chain, and no vote could undo that",
-                fix="medlock consortium parameters show lists the values and their limits",
-            ) from None
-        return await open_proposal(session, subject)
-
-    print_opened(invocation.run(act))
-
-
-def _subject(settings: Sequence[str]) -> ParametersChange:
+def _parse_change(
+    _context: click.Context, _argument: click.Parameter, settings: Sequence[str]
+) -> ParametersChange:
     values: dict[str, int] = {}
     for text in settings:
         name, _, number = text.partition("=")
@@ -80,3 +56,24 @@ def _subject(settings: Sequence[str]) -> ParametersChange:
             raise InvalidArgument(f"{name} must be at most {PARAMETER_RANGES[name].highest}")
         values[name] = int(number)
     return ParametersChange(tuple(ParameterValue(*each) for each in sorted(values.items())))
+
+
+@parameters.command("propose")
+@click.argument("change", metavar="KEY=VALUE...", nargs=-1, required=True, callback=_parse_change)
+@administrator_command
+async def propose_command(session: Session, change: ParametersChange) -> None:
+    """Propose new parameter values. Requires an administrator of any member.
+
+    The values apply from the block after the deciding vote. Pending transactions that exceed the
+    new limits are then rejected.
+    """
+    current = await session.api.parameters()
+    try:
+        check_parameters(changed(current, change))
+    except InvalidMessage as error:
+        raise InvalidArgument(
+            f"{error.field.removeprefix('parameters.')} must be {error.cause}",
+            why="other values could halt the chain, and no vote could undo that",
+            fix="medlock consortium parameters show lists the values and their limits",
+        ) from None
+    await propose(session, change)

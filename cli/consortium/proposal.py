@@ -13,23 +13,20 @@ from chain.card import card_fingerprint
 from chain.document import to_document
 from chain.errors import InvalidMessage
 from chain.readiness import SignedReadiness, check_readiness
-from cli.arguments import EXISTING_FILE, identifier
+from cli.arguments import EXISTING_FILE, hex_id
 from cli.error_mapping import explain
-from cli.options import moment
-from cli.output import lines, print_document, print_progress, table
-from cli.session import Invocation, Session, administrator_command, member_command
+from cli.options import entry_document
+from cli.output import column_table, lines, print_document, print_list, print_progress
+from cli.session import Session, administrator_command, member_command
 from client import endpoints
 from client.api import decode
 from client.errors import ClientError
 from client.files import read_bounded
-from client.models.consortium import CountedProposal
 from client.models.node import ReadinessStatements
-from client.models.paging import Listed
 from ledger.schema.consortium import (
     OrganizationAdmit,
     OrganizationRelease,
     ParametersChange,
-    ProposalEntry,
     RulesActivate,
     Subject,
     concerned,
@@ -38,9 +35,8 @@ from ledger.schema.fields import Side
 from node.operator.errors import MalformedFile
 
 READINESS_BYTES_MAX: Final = 65_536
-ASK_S_MAX: Final = 5.0
+FETCH_S_MAX: Final = 5.0
 """The timeout for fetching a readiness statement. A node that is being removed is often down."""
-_ID_BYTES: Final = 16
 
 
 @click.group()
@@ -53,56 +49,48 @@ def proposal() -> None:
 
 @proposal.command("list")
 @member_command
-def list_command(invocation: Invocation) -> None:
+async def list_command(session: Session) -> None:
     """List all proposals, including decided and expired ones."""
-
-    async def act(session: Session) -> list[Listed[ProposalEntry]]:
-        return [each async for each in session.api.items(endpoints.PROPOSALS)]
-
-    found = sorted(invocation.run(act), key=lambda each: (each.entry.opened_ms, each.id))
-    rows = [
-        (
-            each.id.hex(),
-            each.entry.subject.__struct_config__.tag,
-            _about(each.entry.subject),
-            each.entry.organization,
-            each.entry.status,
-            moment(each.entry.expires_ms),
-        )
-        for each in found
-    ]
-    titles = ("proposal", "asks for", "about", "opened by", "status", "until")
-    print_document(
-        {"proposals": [*map(_document, found)]}, table(titles, rows, none="no proposals")
+    found = [each async for each in session.api.items(endpoints.PROPOSALS)]
+    found.sort(key=lambda each: (each.entry.opened_ms, each.id))
+    print_list(
+        "proposals",
+        [entry_document(each, about=_about(each.entry.subject)) for each in found],
+        proposal="id",
+        type=lambda each: each["subject"]["type"],
+        about="about",
+        opened_by="organization",
+        status="status",
+        until="expires_ms",
     )
 
 
 @proposal.command()
-@click.argument("proposal_id", metavar="PROPOSAL")
+@click.argument("proposal", type=hex_id(16))
 @member_command
-def show(invocation: Invocation, proposal_id: str) -> None:
+async def show(session: Session, proposal: bytes) -> None:
     """Show a proposal, the votes cast, and the number of votes needed."""
-    wanted = identifier(proposal_id, _ID_BYTES, "PROPOSAL")
-
-    counted = invocation.run(lambda session: session.api.get(endpoints.PROPOSAL, wanted))
-    found = _counted(counted)
-    head = {name: value for name, value in found.items() if name != "votes"}
-    head["subject"] = _shown(counted.entry.subject)
-    rows = [
-        (each["organization"], each["side"], moment(each["voted_ms"])) for each in found["votes"]
-    ]
-    votes = table(("organization", "vote", "at"), rows, none="no votes yet")
-    if counted.entry.status == "open":
-        _say_consequences(counted.entry.subject)
-    print_document(found, f"{lines(head)}\n\n{votes}")
+    found = await session.api.get(endpoints.PROPOSAL, proposal)
+    head = entry_document(found, voters=found.voters, needed=found.needed)
+    votes = [to_document(each) for each in found.votes]
+    if found.entry.status == "open":
+        _warn_of_consequences(found.entry.subject)
+    cast = column_table(
+        votes, "no votes yet", organization="organization", vote="side", at="voted_ms"
+    )
+    summary = lines(head | {"subject": _shown(found.entry.subject)})
+    print_document(head | {"votes": votes}, f"{summary}\n\n{cast}")
 
 
 @proposal.command()
-@click.argument("proposal_id", metavar="PROPOSAL")
+@click.argument("proposal", type=hex_id(16))
 @click.argument("side", type=click.Choice(get_args(Side)))
 @click.option(
     "--readiness",
-    "files",
+    "given",
+    callback=lambda _context, _option, paths: [
+        it for path in paths for it in _read_readiness(path)
+    ],
     type=EXISTING_FILE,
     multiple=True,
     help="A file with a readiness statement from a node's API, instead of --ask. Repeatable.",
@@ -118,11 +106,11 @@ def show(invocation: Invocation, proposal_id: str) -> None:
     ),
 )
 @administrator_command
-def vote(
-    invocation: Invocation,
-    proposal_id: str,
+async def vote(
+    session: Session,
+    proposal: bytes,
     side: Side,
-    files: tuple[Path, ...],
+    given: list[SignedReadiness],
     nodes: tuple[str, ...],
 ) -> None:
     """Vote for or against a proposal. Requires an administrator.
@@ -131,35 +119,38 @@ def vote(
     include readiness statements: from the candidate (admission), from a quorum of the remaining
     validators (removal), or from all validators (new rules).
     """
-    wanted = identifier(proposal_id, _ID_BYTES, "PROPOSAL")
-    given = [each for path in files for each in _read_readiness(path)]
-
-    async def act(session: Session) -> dict[str, Any]:
-        subject = (await session.api.get(endpoints.PROPOSAL, wanted)).entry.subject
-        required_keys = (await session.api.get(endpoints.MEMBERS)).readiness_keys(subject)
-        shown = _fitting(
-            session, required_keys, [*given, *await _gathered(session, required_keys, nodes, files)]
-        )
-        builder = session.builder()
-        builder.vote(wanted, side, shown)
-        ready = [each.readiness.member for each in shown]
-        made = await session.enact(builder, {"proposal": proposal_id, "side": side, "ready": ready})
-        return {**made, "status": (await session.api.get(endpoints.PROPOSAL, wanted)).entry.status}
-
-    made = invocation.run(act)
+    subject = (await session.api.get(endpoints.PROPOSAL, proposal)).entry.subject
+    required_keys = (await session.api.get(endpoints.MEMBERS)).readiness_keys(subject)
+    if required_keys and (nodes or not given):
+        given += await _fetch_statements(session, required_keys, nodes)
+    statements = _select_statements(session, required_keys, given)
+    builder = session.builder()
+    builder.vote(proposal, side, statements)
+    ready = [each.readiness.member for each in statements]
+    made = await session.submit(builder, proposal=proposal, side=side, ready=ready)
+    made["status"] = (await session.api.get(endpoints.PROPOSAL, proposal)).entry.status
     print_document(
         made, f"voted {side} at height {made['height']}; the proposal is {made['status']}"
     )
 
 
-def propose(invocation: Invocation, subject: Subject) -> None:
-    """Opens a proposal and prints its id."""
-    made = invocation.run(lambda session: open_proposal(session, subject))
-    _say_consequences(subject)
-    print_opened(made)
+async def propose(session: Session, subject: Subject) -> None:
+    """Opens a proposal and prints its ID."""
+    member = concerned(subject)
+    if member is not None and not isinstance(subject, OrganizationAdmit):
+        await session.organization(member)
+    builder = session.builder()
+    opened = builder.open_proposal(subject)
+    made = await session.submit(builder, proposal=opened, subject=to_document(subject))
+    _warn_of_consequences(subject)
+    print_document(
+        made,
+        f"proposal {made['proposal']}\nopened at height {made['height']}; each member votes with "
+        f"medlock consortium proposal vote {made['proposal']} for (or against)",
+    )
 
 
-def _say_consequences(subject: Subject) -> None:
+def _warn_of_consequences(subject: Subject) -> None:
     """Warns about the irreversible consequences of removing a member."""
     if not isinstance(subject, OrganizationRelease):
         return
@@ -180,25 +171,6 @@ def _say_consequences(subject: Subject) -> None:
             f"{successor} must vote in favor, and the operator of {member} must run medlock "
             f"consortium organization hand-over PROPOSAL --to {successor}."
         )
-
-
-async def open_proposal(session: Session, subject: Subject) -> dict[str, Any]:
-    """Opens a proposal; the document of what was done."""
-    member = concerned(subject)
-    if member is not None and not isinstance(subject, OrganizationAdmit):
-        await session.organization(member)
-    builder = session.builder()
-    opened = builder.open_proposal(subject)
-    return await session.enact(builder, {"proposal": opened.hex(), "subject": to_document(subject)})
-
-
-def print_opened(made: Mapping[str, Any]) -> None:
-    """Prints the result of `open_proposal`."""
-    print_document(
-        made,
-        f"proposal {made['proposal']}\nopened at height {made['height']}; "
-        f"each member votes with medlock consortium proposal vote {made['proposal']} for (or against)",
-    )
 
 
 def _about(subject: Subject) -> str:
@@ -230,40 +202,35 @@ def _shown(subject: Subject) -> dict[str, Any]:
             return document
 
 
-async def _gathered(
-    session: Session,
-    required_keys: Mapping[str, bytes],
-    nodes: Sequence[str],
-    files: Sequence[Path],
+async def _fetch_statements(
+    session: Session, required_keys: Mapping[str, bytes], nodes: Sequence[str]
 ) -> list[SignedReadiness]:
     """Fetches readiness statements from nodes.
 
     Nodes that are unreachable or not ready are reported and skipped, because the ledger decides
     whether the remaining statements are enough.
     """
-    if not required_keys:
-        return []
-    if not nodes and not files:
+    if not nodes:
         network = session.endpoint.testnet
         known = network.nodes if network is not None else ()
         own = session.endpoint.address.base
         nodes = [each.api for each in known if each.org in required_keys] or [own]
-    answers = await asyncio.gather(*(_shown_by(session, base) for base in nodes))
-    return [each for answer in answers for each in answer]
+    responses = await asyncio.gather(*(_fetch_from(session, base) for base in nodes))
+    return [each for response in responses for each in response]
 
 
-async def _shown_by(session: Session, base: str) -> tuple[SignedReadiness, ...]:
+async def _fetch_from(session: Session, base: str) -> tuple[SignedReadiness, ...]:
     address = session.endpoint.address.elsewhere(base)
-    there = dataclasses.replace(address, timeout_s=min(address.timeout_s, ASK_S_MAX))
+    limited = dataclasses.replace(address, timeout_s=min(address.timeout_s, FETCH_S_MAX))
     try:
-        async with there.connect(session.wallet) as (api, _):
+        async with limited.connect(session.wallet) as (api, _):
             return (await api.get(endpoints.READINESS)).readiness
     except ClientError as error:
         print_progress(f"no readiness statement from {base}: {explain(error).cause}")
         return ()
 
 
-def _fitting(
+def _select_statements(
     session: Session, required_keys: Mapping[str, bytes], found: Sequence[SignedReadiness]
 ) -> tuple[SignedReadiness, ...]:
     """Returns each required member's latest statement that is signed with its required key."""
@@ -285,10 +252,10 @@ def _fitting(
         ):
             latest[statement.member] = signed
     for member, signed in sorted(latest.items()):
-        said = signed.readiness
+        ready = signed.readiness
         print_progress(
-            f"{member} is at height {said.height} and supports rules up to version "
-            f"{said.rules_version}"
+            f"{member} is at height {ready.height} and supports rules up to version "
+            f"{ready.rules_version}"
         )
     return tuple(signed for _, signed in sorted(latest.items()))
 
@@ -297,20 +264,7 @@ def _read_readiness(path: Path) -> tuple[SignedReadiness, ...]:
     raw = read_bounded(path, READINESS_BYTES_MAX)
     try:
         return decode(ReadinessStatements, json.loads(raw[:READINESS_BYTES_MAX])).readiness
-    except ClientError as refusal:
-        raise MalformedFile(f"{path}: {refusal.cause}") from None
+    except ClientError as error:
+        raise MalformedFile(f"{path}: {error.cause}") from None
     except (ValueError, RecursionError):
         raise MalformedFile(f"{path} is not valid JSON") from None
-
-
-def _document(each: Listed[ProposalEntry]) -> dict[str, Any]:
-    return {"id": each.id.hex(), **to_document(each.entry)}
-
-
-def _counted(found: CountedProposal) -> dict[str, Any]:
-    return {
-        **_document(Listed(found.id, found.entry)),
-        "voters": found.voters,
-        "needed": found.needed,
-        "votes": [to_document(each) for each in found.votes],
-    }

@@ -6,7 +6,7 @@ import click
 
 from cli.consortium.proposal import propose
 from cli.output import print_document, table
-from cli.session import Invocation, administrator_command, member_command
+from cli.session import Session, administrator_command, member_command
 from ledger.schema.consortium import ACTIVATION_BLOCKS, ACTIVATION_BLOCKS_MAX, RulesActivate
 from ledger.versions import RULE_SETS
 from node.operator.errors import InvalidArgument
@@ -19,9 +19,9 @@ def rules() -> None:
 
 @rules.command()
 @member_command
-def show(invocation: Invocation) -> None:
+async def show(session: Session) -> None:
     """Show the active rules version and the highest version that each node supports."""
-    status = invocation.run(lambda session: session.api.get_json("/v1/status"))
+    status = await session.api.get_json("/v1/status")
     found = status["rules"]
     rows = [
         (
@@ -32,12 +32,22 @@ def show(invocation: Invocation) -> None:
         )
         for each in found["nodes"]
     ]
-    nodes = table(("node", "validator", "release", "highest version"), rows)
+    nodes = table(("node", "validator", "software", "highest version"), rows)
     print_document(found, f"{summary(found)}\n\n{nodes}")
 
 
+def _supported(_context: click.Context, _argument: click.Parameter, version: int) -> int:
+    if version not in RULE_SETS:
+        raise InvalidArgument(
+            f"this software supports rules up to version {max(RULE_SETS)}, not {version}",
+            why="the proposal must tell other operators which Medlock version they need",
+            fix="upgrade to a Medlock version that supports these rules, and propose from there",
+        )
+    return version
+
+
 @rules.command()
-@click.argument("version", type=click.IntRange(min=1))
+@click.argument("version", type=click.IntRange(min=1), callback=_supported)
 @click.option(
     "--after",
     "after_blocks",
@@ -56,18 +66,12 @@ def show(invocation: Invocation) -> None:
     ),
 )
 @administrator_command
-def activate(invocation: Invocation, version: int, after_blocks: int, *, forced: bool) -> None:
+async def activate(session: Session, version: int, after_blocks: int, *, forced: bool) -> None:
     """Propose to activate VERSION. Requires an administrator of any member.
 
     The deciding vote must prove that every validator supports it. Activation cannot be undone.
     """
-    if version not in RULE_SETS:
-        raise InvalidArgument(
-            f"this software supports rules up to version {max(RULE_SETS)}, not {version}",
-            why="the proposal must tell other operators which Medlock version they need",
-            fix="upgrade to a Medlock version that supports these rules, and propose from there",
-        )
-    propose(invocation, RulesActivate(version, RULE_SETS[version].release, after_blocks, forced))
+    await propose(session, RulesActivate(version, RULE_SETS[version].release, after_blocks, forced))
 
 
 def summary(found: dict[str, Any]) -> str:

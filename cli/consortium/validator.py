@@ -3,7 +3,7 @@
 import click
 
 from cli.consortium.proposal import propose
-from cli.session import Invocation, administrator_command
+from cli.session import Session, administrator_command
 from ledger.schema.consortium import ValidatorAdmit, ValidatorRemove
 
 
@@ -18,13 +18,13 @@ def validator() -> None:
 @validator.command()
 @click.argument("name", metavar="ORG")
 @administrator_command
-def admit(invocation: Invocation, name: str) -> None:
+async def admit(session: Session, name: str) -> None:
     """Propose to add ORG's node to the validator set.
 
     Requires an administrator of any member. ORG must have announced its node, and the deciding vote
     must prove that the node has caught up.
     """
-    propose(invocation, ValidatorAdmit(name))
+    await propose(session, ValidatorAdmit(name))
 
 
 @validator.command()
@@ -35,9 +35,9 @@ def admit(invocation: Invocation, name: str) -> None:
     help="Do not require readiness statements from the remaining validators.",
 )
 @administrator_command
-def remove(invocation: Invocation, name: str, *, forced: bool) -> None:
+async def remove(session: Session, name: str, *, forced: bool) -> None:
     """Propose to remove ORG's node from the validator set.
 
     Requires an administrator of any member. ORG remains a member, and its node becomes an observer.
     """
-    propose(invocation, ValidatorRemove(name, forced))
+    await propose(session, ValidatorRemove(name, forced))

@@ -52,4 +52,4 @@ def bench(
         )
         for each in report["figures"]
     ]
-    print_document(report, table(("figure", "measured", "aim", ""), rows))
+    print_document(report, table(("figure", "measured", "target", ""), rows))

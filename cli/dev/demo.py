@@ -23,7 +23,7 @@ from testnet.state import Testnet
 
 PATIENT_ID: Final = "5b1c7d52-3f0e-4c55-8a77-51f00d0000"
 """The prefix of the resource IDs in the samples. Each run replaces it."""
-RECORD_NUMBER: Final = "STORY-000230"
+RECORD_NUMBER: Final = "DEMO-000230"
 HOSPITAL: Final = "hospital-a"
 OTHER: Final = "hospital-b"
 NEEDLE_BYTES: Final = 64
@@ -51,10 +51,10 @@ class Patient:
 
 
 def _run_steps(runner: DemoRunner, samples: Path) -> None:
-    _enrol_staff(runner)
+    _enroll_staff(runner)
     sample = _samples(runner, samples)
     patient = _register(runner, sample)
-    consent = _ask_and_permit(runner, patient)
+    consent = _request_and_permit(runner, patient)
     read_at_other(runner, patient)
     runner.wait_until(
         "The patient reads the access log.",
@@ -72,7 +72,7 @@ def _run_steps(runner: DemoRunner, samples: Path) -> None:
     _verify(runner)
 
 
-def _enrol_staff(runner: DemoRunner) -> None:
+def _enroll_staff(runner: DemoRunner) -> None:
     for name, kind, organization in (
         ("doctor-a", "clinician", HOSPITAL),
         ("doctor-b", "clinician", OTHER),
@@ -100,7 +100,7 @@ def _enrol_staff(runner: DemoRunner) -> None:
 
 def _samples(runner: DemoRunner, samples: Path) -> dict[str, str]:
     """Copies the sample files, replacing their IDs so that they describe a new patient."""
-    fresh, number = str(uuid.uuid4())[:-2], f"STORY-{os.urandom(4).hex()}"
+    fresh, number = str(uuid.uuid4())[:-2], f"DEMO-{os.urandom(4).hex()}"
     return {
         path.stem: runner.file(
             path.name,
@@ -133,7 +133,7 @@ def _register(runner: DemoRunner, sample: dict[str, str]) -> Patient:
     return Patient(pseudonym, wallet, record, summary["records"][0]["id"])
 
 
-def _ask_and_permit(runner: DemoRunner, patient: Patient) -> str:
+def _request_and_permit(runner: DemoRunner, patient: Patient) -> str:
     runner.expect_error(
         "Hospital B cannot read the record, because the patient has not consented.",
         *("record", "get", patient.record, "--as", OTHER),
@@ -284,10 +284,10 @@ def _care(runner: DemoRunner, patient: Patient, sample: dict[str, str]) -> None:
 
 
 def _erase(runner: DemoRunner, patient: Patient) -> None:
-    steward = f"{HOSPITAL}-administrator"
+    administrator = f"{HOSPITAL}-administrator"
     held = runner.expect_success(
         "Hospital A is required by law to keep the records, so it places a legal hold.",
-        *("legal-hold", "place", "--patient", patient.pseudonym, "--as", steward),
+        *("legal-hold", "place", "--patient", patient.pseudonym, "--as", administrator),
         outcome=lambda placed: f"placed at height {placed['height']}",
     )
     runner.expect_error(
@@ -297,7 +297,7 @@ def _erase(runner: DemoRunner, patient: Patient) -> None:
     )
     runner.expect_success(
         "Hospital A lifts the legal hold.",
-        *("legal-hold", "lift", held["hold"], "--as", steward),
+        *("legal-hold", "lift", held["hold"], "--as", administrator),
         outcome=lambda released: f"lifted at height {released['height']}",
     )
     record = bytes.fromhex(patient.record)
@@ -312,7 +312,7 @@ def _erase(runner: DemoRunner, patient: Patient) -> None:
     names = [node.name for node in runner.network.nodes]
     runner.check(
         description,
-        all(_holds(runner.network.path / name, needle) for name in names),
+        all(_contains(runner.network.path / name, needle) for name in names),
         f"yes, all {len(names)} do",
         "not all of them, so checking again after the erasure would prove nothing",
     )
@@ -323,7 +323,7 @@ def _erase(runner: DemoRunner, patient: Patient) -> None:
     )
     runner.expect_success(
         "Hospital A approves the erasure.",
-        *("erasure", "approve", requested["erasure"], "--as", steward),
+        *("erasure", "approve", requested["erasure"], "--as", administrator),
         outcome=lambda done: f"{done['hashes']} attachments are no longer referenced or served",
     )
     runner.wait_until(
@@ -335,7 +335,7 @@ def _erase(runner: DemoRunner, patient: Patient) -> None:
             f"{len(seen['attestations'])} have attested"
         ),
     )
-    left = [name for name in names if _holds(runner.network.path / name, needle)]
+    left = [name for name in names if _contains(runner.network.path / name, needle)]
     runner.check(
         "Do the nodes' disks still contain the ciphertext?",
         not left,
@@ -363,7 +363,7 @@ def _verify(runner: DemoRunner) -> None:
     )
 
 
-def _holds(directory: Path, needle: bytes) -> bool:
+def _contains(directory: Path, needle: bytes) -> bool:
     """Returns whether any file below `directory` contains `needle`."""
     for path in sorted(directory.rglob("*")):
         try:

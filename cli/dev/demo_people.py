@@ -23,13 +23,13 @@ _PATIENT_FILE: Final = "demo-patient"
 """The file that stores the sample patient's pseudonym."""
 
 
-def enrol_people(network: Testnet, patient: str) -> None:
+def enroll_people(network: Testnet, patient: str) -> None:
     """Enrolls the demo staff at hospital A and saves the demo patient's pseudonym."""
     from gateway.records.staff_names import STAFF_FILE  # noqa: PLC0415 - slow, and seldom needed
 
     passphrase = (network.wallets / PASSPHRASE).read_bytes().strip()
 
-    async def enrol(session: Session) -> None:
+    async def enroll(session: Session) -> None:
         builder, names = session.builder(), []
         for file, kind, name in _STAFF.values():
             wallet = new_wallet(kind, HOSPITAL, os.urandom)
@@ -45,7 +45,7 @@ def enrol_people(network: Testnet, patient: str) -> None:
         (network.directory(HOSPITAL).path / STAFF_FILE).write_text("".join(names), "utf-8")
         await session.commit(builder)
 
-    Invocation(_options(network, HOSPITAL + ADMINISTRATOR), None).run(enrol)
+    Invocation(_options(network, HOSPITAL + ADMINISTRATOR)).run(enroll)
     (network.path / _PATIENT_FILE).write_text(patient, "utf-8")
 
 
@@ -71,4 +71,4 @@ def link_as(network: Testnet, name: str, page: str = "") -> str:
 
 
 def _options(network: Testnet, wallet: str) -> ConnectionOptions:
-    return ConnectionOptions(None, HOSPITAL, network.path, wallet, None, 30.0)
+    return ConnectionOptions(node=HOSPITAL, directory=network.path, wallet=wallet)

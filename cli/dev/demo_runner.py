@@ -17,7 +17,7 @@ from cli.session import Invocation, Session
 from node.operator.errors import Exit, OperatorError
 from testnet.state import Testnet
 
-PATIENCE_S: Final = 60.0
+TIMEOUT_S: Final = 60.0
 POLL_S: Final = 0.1
 
 
@@ -34,14 +34,14 @@ class StepResult:
     def document(self) -> dict[str, Any]:
         return {
             "step": self.number,
-            "says": self.description,
+            "description": self.description,
             "command": self.command,
             "outcome": self.outcome,
             "as_expected": self.as_expected,
         }
 
 
-class StepFailed(Exception):  # noqa: N818 - description what is the matter
+class StepFailed(Exception):  # noqa: N818 - named after the condition
     """Raised when a step has an unexpected outcome, which makes the remaining steps pointless."""
 
 
@@ -100,7 +100,7 @@ class DemoRunner:
         outcome: Callable[[Any], str],
     ) -> Any:
         """Repeats a command until its output satisfies `until`, for at most `TIMEOUT_S`."""
-        deadline_s = time.monotonic() + PATIENCE_S
+        deadline_s = time.monotonic() + TIMEOUT_S
         while True:
             result = self.run(*arguments)
             if result.exit_code == Exit.OK and until(result.printed):
@@ -111,9 +111,9 @@ class DemoRunner:
                 self._add(description, arguments, f"timed out: {found}", as_expected=False)
             time.sleep(POLL_S)
 
-    def check(self, description: str, holds: bool, outcome: str, otherwise: str) -> None:  # noqa: FBT001
+    def check(self, description: str, passed: bool, outcome: str, otherwise: str) -> None:  # noqa: FBT001
         """Records the result of a check that is not a command."""
-        self._add(description, (), outcome if holds else otherwise, as_expected=holds)
+        self._add(description, (), outcome if passed else otherwise, as_expected=passed)
 
     def run(self, *arguments: str) -> CommandResult:
         """Runs a command in this process through the `medlock` entry point."""
@@ -136,9 +136,9 @@ class DemoRunner:
 
     def session(self, description: str, wallet: str, work: Callable[[Session], Any]) -> Any:
         """Runs `work` in a session of the demo wallet. Records a step only if it fails."""
-        options = ConnectionOptions(None, None, self.network.path, wallet, None, PATIENCE_S)
+        options = ConnectionOptions(None, None, self.network.path, wallet, None, TIMEOUT_S)
         try:
-            return Invocation(options, None).run(work)
+            return Invocation(options).run(work)
         except OperatorError as error:
             outcome = f"exit {int(error.exit_code)}: [{error.code}] {error.cause}"
             self._add(description, (), outcome, as_expected=False)

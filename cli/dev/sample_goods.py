@@ -20,13 +20,13 @@ from testnet.creation import ADMINISTRATOR
 from testnet.goods import events, names
 from testnet.state import Testnet
 
-MAKER: Final = "manufacturer"
+MANUFACTURER: Final = "manufacturer"
 HOSPITAL: Final = "hospital-a"
 PRODUCT: Final = names.gtin(10_200)
 """A product that no demo or documentation page uses, so they cannot interfere."""
 PATIENT: Final = "bed 7"
 """Hospital A's own identifier for the patient who received a pack of the recalled lot."""
-_FAR_OFF: Final = dt.date(2039, 12, 31)
+_DISTANT_EXPIRY: Final = dt.date(2039, 12, 31)
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,7 +35,7 @@ class SamplePack:
 
     serial: str
     lot: str
-    expiry: dt.date = _FAR_OFF
+    expiry: dt.date = _DISTANT_EXPIRY
 
     @property
     def name(self) -> str:
@@ -66,27 +66,29 @@ def load_goods(network: Testnet) -> int:
     product = ProductRegister(
         PRODUCT, None, 0, None, packs_expire=True, shelf_life_ms=None, seals=None
     )
-    _enact(network, HOSPITAL, PartyRegister(names.gln(HOSPITAL)))
-    _enact(network, MAKER, PartyRegister(names.gln(MAKER)), product)
+    _submit(network, HOSPITAL, PartyRegister(names.gln(HOSPITAL)))
+    _submit(network, MANUFACTURER, PartyRegister(names.gln(MANUFACTURER)), product)
     _capture(
         network,
-        MAKER,
+        MANUFACTURER,
         *(
-            events.commissioning(MAKER, [each.name], each.lot, each.expiry.isoformat(), made_ms)
+            events.commissioning(
+                MANUFACTURER, [each.name], each.lot, each.expiry.isoformat(), made_ms
+            )
             for each in PACKS.values()
         ),
-        events.shipping(MAKER, usable, HOSPITAL, sent_ms),
+        events.shipping(MANUFACTURER, usable, HOSPITAL, sent_ms),
         # The ledger allows shipping an expired pack only for return or disposal.
-        events.shipping(MAKER, [expired], HOSPITAL, sent_ms) | {"disposition": "returned"},
+        events.shipping(MANUFACTURER, [expired], HOSPITAL, sent_ms) | {"disposition": "returned"},
     )
     deliveries = (events.receiving(HOSPITAL, each, received_ms) for each in (usable, [expired]))
     _capture(network, HOSPITAL, *deliveries)
     given = events.dispensing(HOSPITAL, [PACKS["dispensed"].name], given_ms)
     _capture(network, HOSPITAL, given, patient=PATIENT)
     lot = names.lot(PRODUCT, PACKS["recalled"].lot)
-    return _enact(
+    return _submit(
         network,
-        MAKER,
+        MANUFACTURER,
         RecallOpen(os.urandom(RANDOM_BYTES), (lot,), outcomes=True, recall_class="II", note=None),
         SuspectReport(os.urandom(RANDOM_BYTES), PACKS["stolen"].name, "stolen", None),
     )
@@ -94,17 +96,17 @@ def load_goods(network: Testnet) -> int:
 
 def _options(network: Testnet, wallet: str) -> ConnectionOptions:
     # Use a single node, so that each transaction sees the block of the previous one.
-    return ConnectionOptions(None, HOSPITAL, network.path, wallet, None, 30.0)
+    return ConnectionOptions(node=HOSPITAL, directory=network.path, wallet=wallet)
 
 
-def _enact(network: Testnet, member: str, *actions: Action) -> int:
-    async def act(session: Session) -> int:
+def _submit(network: Testnet, member: str, *actions: Action) -> int:
+    async def submit(session: Session) -> int:
         builder = session.builder()
         for each in actions:
             builder.add(each)
-        return int((await session.enact(builder, {}))["height"])
+        return int((await session.submit(builder))["height"])
 
-    return Invocation(_options(network, member + ADMINISTRATOR), None).run(act)
+    return Invocation(_options(network, member + ADMINISTRATOR)).run(submit)
 
 
 def _capture(

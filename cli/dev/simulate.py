@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from simulator.reports.report import Report
 
 HARNESS: Final = 4
-SAY_EVERY_S: Final = 10.0
+REPORT_EVERY_S: Final = 10.0
 _FILE: Final = click.Path(path_type=Path)
 
 
@@ -35,9 +35,9 @@ class _Simulate(click.Command):
         given = list(args)
         try:
             return super().parse_args(ctx, _with_report(args))
-        except click.UsageError as refusal:
-            error = InvalidSimulation(refusal.format_message(), fix="medlock simulate --help")
-            print_error(error, as_json="--json" in given)
+        except click.UsageError as error:
+            failure = InvalidSimulation(error.format_message(), fix="medlock simulate --help")
+            print_error(failure, as_json="--json" in given)
             ctx.exit(HARNESS)
 
     def invoke(self, ctx: click.Context) -> Any:
@@ -48,8 +48,8 @@ class _Simulate(click.Command):
             return super().invoke(ctx)
         except (click.exceptions.Exit, click.Abort, BrokenPipeError):
             raise
-        except OperatorError as refusal:
-            failure = refusal
+        except OperatorError as error:
+            failure = error
         except Exception as error:
             if os.environ.get(DEBUG_VARIABLE):
                 raise
@@ -63,16 +63,18 @@ class _Simulate(click.Command):
 
 def _with_report(arguments: Sequence[str]) -> list[str]:
     """Rewrites `--json FILE` to `--report FILE`, unless FILE is a scenario or a report to merge."""
-    words = list(arguments)
-    if "--merge" in words:
-        return words
-    for at, word in enumerate(words):
-        follower = words[at + 1] if at + 1 < len(words) else "-"
-        if word.startswith("--json="):
-            words[at] = word.replace("--json", "--report", 1)
-        elif word == "--json" and not follower.startswith("-") and not follower.endswith(".toml"):
-            words[at] = "--report"
-    return words
+    rewritten = list(arguments)
+    if "--merge" in rewritten:
+        return rewritten
+    for at, argument in enumerate(rewritten):
+        follower = rewritten[at + 1] if at + 1 < len(rewritten) else "-"
+        if argument.startswith("--json="):
+            rewritten[at] = argument.replace("--json", "--report", 1)
+        elif (
+            argument == "--json" and not follower.startswith("-") and not follower.endswith(".toml")
+        ):
+            rewritten[at] = "--report"
+    return rewritten
 
 
 @click.command(cls=_Simulate)
@@ -116,7 +118,7 @@ def _with_report(arguments: Sequence[str]) -> list[str]:
 @click.option("--table", is_flag=True, help="Print the summary as a Markdown table.")
 @click.option("--real-signatures", is_flag=True, help="Sign with Ed25519 instead of keyed hashes.")
 @json_option
-def simulate(  # noqa: PLR0913 - one parameter an option
+def simulate(  # noqa: PLR0913 - one parameter per option
     *,
     files: tuple[Path, ...],
     seeds: str | None,
@@ -164,7 +166,7 @@ def simulate(  # noqa: PLR0913 - one parameter an option
                         real_signatures=real_signatures,
                         progress=_progress(bar, len(runs)),
                     )
-        for path, text in ((junit, finished.junit), (report, _text_of(finished.document))):
+        for path, text in ((junit, finished.junit), (report, _to_json(finished.document))):
             command.write(path, text)
     except command.InvalidInput as fault:
         raise InvalidSimulation(str(fault)) from None
@@ -174,21 +176,21 @@ def simulate(  # noqa: PLR0913 - one parameter an option
     return int(finished.exit_code)
 
 
-def _text_of(document: object) -> str:
+def _to_json(document: object) -> str:
     return json.dumps(document, indent=1)
 
 
 def _progress(bar: Bar, total: int) -> "Callable[[Report], None]":
     """Returns a callback that updates the bar on a terminal, or else prints occasional lines."""
-    told_s = 0.0
+    reported_s = 0.0
 
-    def tell(report: "Report") -> None:
-        nonlocal told_s
+    def update(report: "Report") -> None:
+        nonlocal reported_s
         rate = report.seeds / max(report.wall_s, 0.001)
         failures = f", {len(report.failures)} failed" if report.failures else ""
         bar.to(report.seeds, f"{report.seeds:,} of {total:,}, {rate:.1f} per second{failures}")
-        if report.wall_s - told_s >= SAY_EVERY_S and not sys.stderr.isatty():
-            told_s = report.wall_s
+        if report.wall_s - reported_s >= REPORT_EVERY_S and not sys.stderr.isatty():
+            reported_s = report.wall_s
             print_progress(f"{report.seeds:,} of {total:,} seeds, {rate:.1f} per second{failures}")
 
-    return tell
+    return update

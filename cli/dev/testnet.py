@@ -11,13 +11,13 @@ import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from types import FrameType
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import click
 
 from cli.connection import ConnectionOptions, resolve
 from cli.dev.demo import run_patient_demo
-from cli.dev.demo_people import HOSPITAL, demo_links, enrol_people, link_as
+from cli.dev.demo_people import HOSPITAL, demo_links, enroll_people, link_as
 from cli.dev.demo_runner import StepResult
 from cli.dev.sample_goods import PACKS, load_goods
 from cli.output import (
@@ -61,14 +61,13 @@ from testnet.state import (
 )
 
 SAMPLES: Final = Path(__file__).resolve().parents[2] / "configs" / "samples"
-STORY: Final = SAMPLES / "story"
+PATIENT_SAMPLES: Final = SAMPLES / "patient"
 """The samples for `demo`. A new network does not load them."""
 DEMOS: Final = {
-    "patient": (run_patient_demo, STORY),
+    "patient": (run_patient_demo, PATIENT_SAMPLES),
     "supply": (run_supply_demo, SAMPLES / "supply"),
 }
 FOLLOW_POLL_S: Final = 0.2
-R = TypeVar("R")
 
 _DIR = click.option(
     "--dir",
@@ -103,7 +102,7 @@ testnet = click.Group("testnet")
 @click.option("--no-samples", is_flag=True, help="Start with an empty ledger.")
 @click.option("--detach", is_flag=True, help="Exit once the network is up and leave it running.")
 @json_option
-def up(  # noqa: PLR0913 - one a flag, called by click
+def up(  # noqa: PLR0913 - one parameter per option
     *,
     validators: int | None,
     path: Path,
@@ -152,7 +151,7 @@ def up(  # noqa: PLR0913 - one a flag, called by click
     if detach:
         _show(network, statuses)
     else:
-        _stay(network, started, statuses)
+        _run_in_foreground(network, started, statuses)
 
 
 @testnet.command()
@@ -201,7 +200,7 @@ def logs(name: str, path: Path, follow: bool, count: int) -> None:  # noqa: FBT0
     lines += processes.console_tail(directory).splitlines()
     print_document({"node": name, "lines": lines}, "\n".join(lines))
     if follow:
-        for line in _following(log):
+        for line in _follow(log):
             print_line(line.removesuffix("\n"))
 
 
@@ -211,7 +210,7 @@ def logs(name: str, path: Path, follow: bool, count: int) -> None:  # noqa: FBT0
 @json_option
 def kill(name: str, path: Path) -> None:
     """Kill a node (SIGKILL)."""
-    _signalled(path, name, "killed", processes.kill)
+    _send_signal(path, name, "killed", processes.kill)
 
 
 @testnet.command()
@@ -220,7 +219,7 @@ def kill(name: str, path: Path) -> None:
 @json_option
 def pause(name: str, path: Path) -> None:
     """Pause a node (SIGSTOP)."""
-    _signalled(path, name, "paused", processes.pause)
+    _send_signal(path, name, "paused", processes.pause)
 
 
 @testnet.command()
@@ -229,7 +228,7 @@ def pause(name: str, path: Path) -> None:
 @json_option
 def resume(name: str, path: Path) -> None:
     """Resume a paused node (SIGCONT)."""
-    _signalled(path, name, "resumed", processes.resume)
+    _send_signal(path, name, "resumed", processes.resume)
 
 
 @testnet.command("restart")
@@ -266,41 +265,42 @@ def heal(path: Path) -> None:
 
 @testnet.command()
 @_DIR
-@click.option("--purge", "forget", is_flag=True, help="Also delete the network's directory.")
+@click.option("--purge", "delete", is_flag=True, help="Also delete the network's directory.")
 @json_option
-def down(path: Path, forget: bool) -> None:  # noqa: FBT001 - click's
+def down(path: Path, delete: bool) -> None:  # noqa: FBT001 - click's
     """Stop all nodes."""
     network = load_testnet(path)
-    stopped = _with_bar("Stopping", lambda _: stop_all(network))
-    if forget:
+    with Bar("Stopping"):
+        stopped = stop_all(network)
+    if delete:
         purge(network)
-    print_document({"stopped": stopped, "purged": forget}, f"stopped {len(stopped)} nodes")
+    print_document({"stopped": stopped, "purged": delete}, f"stopped {len(stopped)} nodes")
 
 
 @testnet.command()
-@click.argument("story", type=click.Choice(tuple(DEMOS)), default="patient")
+@click.argument("name", type=click.Choice(tuple(DEMOS)), default="patient")
 @_DIR
 @json_option
-def demo(story: str, path: Path) -> None:
+def demo(name: str, path: Path) -> None:
     """Run a step-by-step demo on the running network.
 
     `patient` shows a patient's records and consents. `supply` follows medicines from the
     manufacturer to a patient. Exits with code 1 if a step fails.
     """
     network = load_testnet(path)
-    run_demo, samples = DEMOS[story]
+    run_demo, samples = DEMOS[name]
     results = run_demo(network, samples, (lambda _: None) if wants_json() else _print_step)
-    is_held = all(each.as_expected for each in results)
-    verdict = "held" if is_held else "broken"
+    passed = all(each.as_expected for each in results)
+    verdict = "passed" if passed else "failed"
     document = {"steps": [each.document() for each in results], "verdict": verdict}
     print_document(document, f"\n{len(results)} steps: {verdict}")
-    if not is_held:
+    if not passed:
         sys.exit(Exit.CHECK_FAILED)
 
 
 def _print_step(result: StepResult) -> None:
     typed = f"\n    $ {result.command}" if result.command else ""
-    mark = "→" if result.as_expected else "BROKEN:"
+    mark = "→" if result.as_expected else "FAILED:"
     print_line(f"{result.number:>2}. {result.description}{typed}\n    {mark} {result.outcome}")
 
 
@@ -321,12 +321,12 @@ def _bring_up(
 def _load_samples(network: Testnet) -> int:
     """Commits the sample patient, demo staff and sample goods, and returns the last height."""
     file = SAMPLES / "demo-patient.json"
-    options = ConnectionOptions(None, None, network.path, HOSPITAL, None, 30.0)
+    options = ConnectionOptions(directory=network.path, wallet=HOSPITAL)
     put = asyncio.run(put_bundle(resolve(options), file.read_bytes()))
     print_progress(
         f"Committed {file.name}: {len(put['records'])} records at height {put['height']}"
     )
-    enrol_people(network, owner_of(bytes.fromhex(put["records"][0]["id"])).hex())
+    enroll_people(network, owner_of(bytes.fromhex(put["records"][0]["id"])).hex())
     height = load_goods(network)
     print_progress(f"Committed {len(PACKS)} packs at height {height}; try them on the Scan page:")
     for state, pack in PACKS.items():
@@ -334,7 +334,7 @@ def _load_samples(network: Testnet) -> int:
     return height
 
 
-def _stay(
+def _run_in_foreground(
     network: Testnet, started: "dict[str, subprocess.Popen[bytes]]", statuses: list[NodeStatus]
 ) -> None:
     """Prints the network's details, waits for Ctrl-C or SIGTERM, and then stops the network."""
@@ -368,7 +368,7 @@ def _show(network: Testnet, statuses: list[NodeStatus]) -> None:
     ]
     print_progress("\n" + table(("demo identity", "organization", "wallet"), rows))
     print_progress(
-        "\n" + table(("pages", "sign-in link for a demo user"), list(demo_links(network).items()))
+        "\n" + table(("web app", "sign-in link for a demo user"), list(demo_links(network).items()))
     )
     directory = "" if network.path == DEFAULT_DIRECTORY else f" --dir {network.path}"
     print_progress(f"\nTry: {_program_name()} record put BUNDLE.json --as hospital-a{directory}")
@@ -401,7 +401,7 @@ def _print_nodes(statuses: list[NodeStatus]) -> None:
     print_document({"nodes": [each.document() for each in statuses]}, table(titles, rows))
 
 
-def _signalled(path: Path, name: str, done: str, act: Callable[[Any], bool]) -> None:
+def _send_signal(path: Path, name: str, done: str, act: Callable[[Any], bool]) -> None:
     if not act(load_testnet(path).directory(name)):
         raise NodeNotRunning(
             f"{name} is not running",
@@ -413,7 +413,7 @@ def _signalled(path: Path, name: str, done: str, act: Callable[[Any], bool]) -> 
 def _wait_for_api(network: Testnet, name: str, process: "subprocess.Popen[bytes]") -> None:
     """Waits until the node's API responds, whether or not the network has a quorum."""
 
-    def answers() -> bool:
+    def responds() -> bool:
         if process.poll() is not None:
             raise NetworkNotReady(
                 f"{name} exited with code {process.returncode} and printed:\n"
@@ -422,16 +422,11 @@ def _wait_for_api(network: Testnet, name: str, process: "subprocess.Popen[bytes]
         return any(each.height is not None for each in asyncio.run(node_statuses(network, [name])))
 
     with Bar(f"Waiting for {name}"):
-        if not processes.wait_until(answers, processes.START_S):
+        if not processes.wait_until(responds, processes.START_S):
             raise NetworkNotReady(f"{name} is not responding")
 
 
-def _with_bar(label: str, work: Callable[[Callable[[int], None]], R]) -> R:
-    with Bar(label) as bar:
-        return work(bar.to)
-
-
-def _following(log: Path) -> Iterator[str]:
+def _follow(log: Path) -> Iterator[str]:
     """Yields the lines appended to `log` from now on, even if the file is rotated."""
     position = log.stat().st_size if log.exists() else 0
     while True:

@@ -10,9 +10,8 @@ import aiohttp
 import click
 from msgspec.structs import replace
 
-from cli.arguments import passphrase_option
-from cli.options import moment
-from cli.output import json_option, print_document, print_progress
+from cli.arguments import FILE, passphrase_option
+from cli.output import format_time, json_option, print_document, print_progress
 from client.api import Client
 from client.transport import Transport
 from client.wallets.cosigning import (
@@ -35,7 +34,7 @@ from node.operator.errors import InvalidArgument, VerificationFailed
 
 @click.command()
 @click.argument("link")
-@click.argument("file", type=click.Path(path_type=Path, dir_okay=False))
+@click.argument("file", type=FILE)
 @click.option("--yes", is_flag=True, help="Sign without asking for confirmation.")
 @passphrase_option
 @json_option
@@ -54,15 +53,17 @@ def cosign(*, link: str, file: Path, yes: bool, passphrase_fd: int | None) -> No
             remote = CosigningApi(Client(Transport(base, session)), bytes.fromhex(code))
             opened = await remote.read()
             wallet = _wallet(opened, file, passphrase_fd)
-            effective_ms = await take_part(remote, opened, wallet, ask=not yes)
+            effective_ms = await sign_draft(remote, opened, wallet, confirm=not yes)
             return {"file": str(file), "id": wallet.principal.hex(), "effective_ms": effective_ms}
 
     made = asyncio.run(connected())
     print_progress(f"Next, print a recovery sheet: medlock recovery sheet --as {file}")
-    print_document(made, f"the keys in {file} are valid from {moment(made['effective_ms'])}")
+    print_document(made, f"the keys in {file} are valid from {format_time(made['effective_ms'])}")
 
 
-async def take_part(remote: CosigningApi, opened: Cosigning, wallet: Wallet, *, ask: bool) -> int:
+async def sign_draft(
+    remote: CosigningApi, opened: Cosigning, wallet: Wallet, *, confirm: bool
+) -> int:
     """Sends the wallet's card, then checks and signs the draft. Returns when it takes effect."""
     own = card(wallet)
     await remote.post("card", own)
@@ -74,8 +75,8 @@ async def take_part(remote: CosigningApi, opened: Cosigning, wallet: Wallet, *, 
             why="the node modified the draft",
             fix="tell the other person, and start again using a different node",
         )
-    print_progress(_in_words(opened, draft.action))
-    if ask and not click.confirm("Sign this?", err=True):
+    print_progress(_describe(opened, draft.action))
+    if confirm and not click.confirm("Sign this?", err=True):
         await remote.cancel()
         raise click.Abort
     signature = wallet.signing_key.sign_raw(signed_bytes(opened, draft))
@@ -106,13 +107,13 @@ def _wallet(opened: Cosigning, file: Path, passphrase_fd: int | None) -> Wallet:
     return wallet
 
 
-def _in_words(opened: Cosigning, action: CosignedAction) -> str:
+def _describe(opened: Cosigning, action: CosignedAction) -> str:
     patient = f"patient {opened.patient.hex()}"
     if isinstance(action, PatientActivate):
         return f"{opened.organization} will register these as the keys of {patient}."
     if not isinstance(action, ProxyAppoint):
         return f"{opened.organization} will replace the keys of {patient} after a waiting period."
-    until = "revoked" if action.valid_until_ms is None else moment(action.valid_until_ms)
+    until = "revoked" if action.valid_until_ms is None else format_time(action.valid_until_ms)
     return (
         f"You become a {'guardian' if action.guardian else 'proxy'} of {patient}, until {until}. "
         f"Permissions: {', '.join(action.powers)}. Categories: {len(action.categories) or 'all'}."

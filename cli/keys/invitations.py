@@ -10,7 +10,7 @@ import click
 
 from chain.genesis import GenesisPrincipal
 from chain.transaction import Approval
-from cli.error_mapping import refused
+from cli.error_mapping import rejection_error
 from cli.output import print_progress
 from cli.session import Session
 from client.builder import NONCE_BYTES
@@ -33,7 +33,7 @@ fingerprint_option = click.option(
 )
 
 
-async def enact_together(
+async def submit_cosigned(
     session: Session,
     invitation: Invitation,
     action_for: Callable[[GenesisPrincipal, bool], CosignedAction],
@@ -48,7 +48,7 @@ async def enact_together(
         opened = await invite(session.api, invitation)
     except ApiError as error:
         if error.code in REJECTIONS:
-            raise refused(error.code, error.field) from None
+            raise rejection_error(error.code, error.field) from None
         raise
     print_progress(
         "Ask the other person to open this link, or to pass it to medlock wallet cosign:"
@@ -57,7 +57,7 @@ async def enact_together(
     remote = CosigningApi(session.api, opened.code)
     try:
         card = await remote.wait_for(lambda each: each.card)
-        _compare(card, expected)
+        _check_fingerprint(card, expected)
         draft = Draft(os.urandom(NONCE_BYTES), action_for(card, (await remote.read()).enrolled))
         await remote.post("draft", draft)
         print_progress("Waiting for their signature.")
@@ -65,15 +65,14 @@ async def enact_together(
         builder = session.builder()
         builder.add(draft.action)
         builder.add_approval(Approval(card.id, card.signing_key, signature), draft.nonce)
-        made = {"patient": invitation.patient.hex(), "cosigner": card.id.hex()}
-        return await session.enact(builder, made)
+        return await session.submit(builder, patient=invitation.patient, cosigner=card.id)
     except (OperatorError, click.Abort):
         with contextlib.suppress(ApiError):
             await remote.cancel()
         raise
 
 
-def _compare(card: GenesisPrincipal, expected: str | None) -> None:
+def _check_fingerprint(card: GenesisPrincipal, expected: str | None) -> None:
     given = expected or click.prompt("Fingerprint shown on their device", err=True)
     if re.sub(r"[\s-]", "", given).upper() != fingerprint(card).replace("-", ""):
         raise VerificationFailed(

@@ -68,7 +68,7 @@ async def replace_own_keys(
             # The commit invalidates the old key, and with it the token used to wait for it.
             if error.status != HTTPStatus.UNAUTHORIZED:
                 raise
-    now = await _with_accepted_keys(_holding(endpoint, pending))
+    now = await _with_accepted_keys(_with_wallet(endpoint, pending))
     if now.unlocked.wallet.signing_key.public != new_key.public:
         raise CommitTimeout("the new keys are not on the ledger yet", fix="run the command again")
     return made
@@ -78,7 +78,7 @@ async def replace_by_card(
     session: Session, card: GenesisPrincipal, overlap_ms: int
 ) -> dict[str, Any]:
     """Replaces a principal's keys with those on `card`. Requires an administrator."""
-    check_another(session, card.id)
+    check_not_self(session, card.id)
     kind = (await session.api.principal(card.id)).kind
     if kind != card.kind:
         raise MalformedFile(
@@ -86,13 +86,11 @@ async def replace_by_card(
             why="a principal's kind never changes, so the ID may belong to someone else",
             fix="check the ID with `medlock principal list`, and create the wallet again",
         )
-    builder = session.builder()
-    builder.add(KeyRotate(card.id, card.signing_key, card.encryption_key, overlap_ms))
-    await session.commit(builder)
+    await session.submit(KeyRotate(card.id, card.signing_key, card.encryption_key, overlap_ms))
     return {"principal": card.id.hex(), "kind": kind}
 
 
-def check_another(session: Session, principal: bytes) -> None:
+def check_not_self(session: Session, principal: bytes) -> None:
     """Raises if `principal` is the caller, so that administrators cannot lock themselves out."""
     if principal == session.wallet.principal:
         raise InvalidArgument(
@@ -128,14 +126,13 @@ async def replace_organization_key(
             why="the new key must be generated where the old one is used",
         )
 
-    async def enact(key: EncryptionKey) -> dict[str, Any]:
-        builder = session.builder()
-        builder.add(OrganizationRekey(key, overlap_ms))
-        return await session.enact(builder, {"organization": member, "overlap_ms": overlap_ms})
+    async def submit(key: EncryptionKey) -> dict[str, Any]:
+        action = OrganizationRekey(key, overlap_ms)
+        return await session.submit(action, organization=member, overlap_ms=overlap_ms)
 
     if service_wallet is None:
         prepared = await session.api.post_json(f"{GATEWAY_KEYS}/organization")
-        made = await enact(from_document(EncryptionKey, prepared, "key"))
+        made = await submit(from_document(EncryptionKey, prepared, "key"))
         await session.api.get_json(GATEWAY_KEYS)  # Waits until DIR/keys is up to date.
         return made
     options = dataclasses.replace(invocation.options, wallet=service_wallet, passphrase_fd=None)
@@ -150,7 +147,7 @@ async def replace_organization_key(
         ),
     )
     new_key = pending.organization_keys[-1].public
-    made = await enact(new_key)
+    made = await submit(new_key)
     _update(service, lambda it: activate_organization_key(it, new_key))
     return made
 
@@ -191,7 +188,7 @@ async def _with_accepted_keys(endpoint: Endpoint) -> Endpoint:
     """Activates the wallet's pending keys, also in its file, if the ledger has accepted them."""
     wallet = endpoint.unlocked.wallet
     for seed in reversed(wallet.pending_signing_seeds):
-        trial = _holding(endpoint, msgspec.structs.replace(wallet, signing_seed=seed))
+        trial = _with_wallet(endpoint, msgspec.structs.replace(wallet, signing_seed=seed))
         try:
             async with trial.connect() as (api, _):
                 entry = await api.principal(wallet.principal)
@@ -199,13 +196,13 @@ async def _with_accepted_keys(endpoint: Endpoint) -> Endpoint:
             if error.code != "auth.not_verified":
                 raise
         else:
-            return _holding(
+            return _with_wallet(
                 endpoint, _update(endpoint.unlocked, partial(activate_pending_keys, entry=entry))
             )
     return endpoint
 
 
-def _holding(endpoint: Endpoint, wallet: Wallet) -> Endpoint:
+def _with_wallet(endpoint: Endpoint, wallet: Wallet) -> Endpoint:
     return dataclasses.replace(
         endpoint, unlocked=dataclasses.replace(endpoint.unlocked, wallet=wallet)
     )

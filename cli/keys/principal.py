@@ -3,10 +3,9 @@
 import asyncio
 import json
 import os
-import sys
 from http import HTTPStatus
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 import click
 
@@ -14,19 +13,20 @@ from chain.document import from_document, to_document
 from chain.errors import InvalidMessage
 from chain.genesis import GenesisPrincipal
 from chain.keys import SigningKey
-from cli.arguments import identifier
+from cli.arguments import FILE_OR_STDIN, PRINCIPAL_ID
+from cli.connection import resolve_member
 from cli.keys.key_replacement import (
     OVERLAP_S_MAX,
-    check_another,
+    check_not_self,
     replace_by_card,
     replace_gateway_keys,
     replace_own_keys,
 )
-from cli.output import print_document, print_progress, table
+from cli.options import read_input
+from cli.output import print_document, print_list, print_progress
 from cli.session import Invocation, Session, administrator_command, member_command
 from client import endpoints
 from client.errors import ApiError
-from client.files import read_bounded
 from ledger.identity.principals import STAFF_KINDS
 from ledger.schema.identity import KeyRotate
 from node.operator.errors import InvalidArgument, MalformedFile, NotAuthorized
@@ -34,89 +34,82 @@ from node.operator.errors import InvalidArgument, MalformedFile, NotAuthorized
 CARD_BYTES_MAX: Final = 65_536
 
 
+def _read_card(
+    _context: click.Context, _parameter: click.Parameter, path: Path | None
+) -> GenesisPrincipal | None:
+    """Reads a card, or the output of `wallet new --json`. Raises `MalformedFile`."""
+    if path is None:
+        return None
+    try:
+        document = json.loads(read_input(path, CARD_BYTES_MAX)[:CARD_BYTES_MAX])
+        if isinstance(document, dict) and "card" in document:
+            document = document["card"]
+        return from_document(GenesisPrincipal, document, "card")
+    except InvalidMessage as error:
+        raise MalformedFile(f"{error.field}: {error.cause or error.code}") from None
+    except (ValueError, RecursionError):
+        raise MalformedFile("the card is not valid JSON") from None
+
+
 principal = click.Group("principal")
 
 
 @principal.command()
-@click.argument("card", type=click.Path(path_type=Path, dir_okay=False, allow_dash=True))
+@click.argument("card", type=FILE_OR_STDIN, callback=_read_card)
 @administrator_command
-def enroll(invocation: Invocation, card: Path) -> None:
+async def enroll(session: Session, card: GenesisPrincipal) -> None:
     """Enroll a person, device or service. Requires an administrator.
 
     CARD is a file with the output of `medlock wallet show --card --json`, or - for stdin.
     """
-    person = read_principal(card)
-
-    async def act(session: Session) -> dict[str, Any]:
-        builder = session.builder()
-        builder.enroll(person)
-        return await session.enact(
-            builder,
-            {
-                "principal": person.id.hex(),
-                "kind": person.kind,
-                "organization": session.wallet.organization,
-            },
-        )
-
-    made = invocation.run(act)
+    builder, member = session.builder(), session.wallet.organization
+    builder.enroll(card)
+    made = await session.submit(builder, principal=card.id, kind=card.kind, organization=member)
     print_document(
-        made,
-        f"{made['organization']} has enrolled the {made['kind']} {made['principal']}"
-        f" at height {made['height']}",
+        made, f"{member} enrolled the {card.kind} {made['principal']} at height {made['height']}"
     )
 
 
 @principal.command()
-@click.argument("principal_id", metavar="ID")
+@click.argument("principal", type=PRINCIPAL_ID)
 @member_command
-def show(invocation: Invocation, principal_id: str) -> None:
+async def show(session: Session, principal: bytes) -> None:
     """Show a principal's kind, organization and public keys."""
-    wanted = identifier(principal_id, 16, "ID")
-
-    async def act(session: Session) -> dict[str, Any]:
-        entry = await session.api.principal(wanted)
-        return {"id": principal_id, "principal": to_document(entry)}
-
-    print_document(invocation.run(act))
+    entry = await session.api.principal(principal)
+    print_document({"id": principal.hex(), "principal": to_document(entry)})
 
 
 @principal.command("list")
 @administrator_command
-def list_command(invocation: Invocation) -> None:
+async def list_command(session: Session) -> None:
     """List your organization's people, devices and services. Requires an administrator."""
-
-    async def act(session: Session) -> list[dict[str, Any]]:
-        if session.wallet.organization is None:
-            raise NotAuthorized("patients and proxies do not belong to an organization")
-        try:
-            known = (await session.api.get_json("/v1/gateway/staff-names"))["names"]
-        except ApiError as error:
-            # Only the organization's own gateway knows staff names.
-            if error.status not in {HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND}:
-                raise
-            known = []
-        names = {each["id"]: each["name"] for each in known}
-        staff = session.api.items(endpoints.STAFF, session.wallet.organization)
-        return [{**to_document(each), "name": names.get(each.id.hex())} async for each in staff]
-
-    found = sorted(invocation.run(act), key=lambda each: (each["kind"], each["name"] or ""))
-    rows = [
-        (
-            each["id"],
-            each["kind"],
-            "OpenID Connect" if each["leased"] else "wallet",
-            each["name"] or "-",
-        )
-        for each in found
-    ]
-    print_document({"staff": found}, table(("principal", "kind", "signs in with", "name"), rows))
+    if session.wallet.organization is None:
+        raise NotAuthorized("patients and proxies do not belong to an organization")
+    try:
+        known = (await session.api.get_json("/v1/gateway/staff-names"))["names"]
+    except ApiError as error:
+        # Only the organization's own gateway knows staff names.
+        if error.status not in {HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND}:
+            raise
+        known = []
+    names = {each["id"]: each["name"] for each in known}
+    staff = session.api.items(endpoints.STAFF, session.wallet.organization)
+    found = [{**to_document(each), "name": names.get(each.id.hex())} async for each in staff]
+    print_list(
+        "staff",
+        sorted(found, key=lambda each: (each["kind"], each["name"] or "")),
+        principal="id",
+        kind="kind",
+        signs_in_with=lambda each: "OpenID Connect" if each["leased"] else "wallet",
+        name="name",
+    )
 
 
 @principal.command("rotate-key")
 @click.option(
     "--card",
-    type=click.Path(path_type=Path, dir_okay=False, allow_dash=True),
+    type=FILE_OR_STDIN,
+    callback=_read_card,
     help=(
         "Give a staff member the keys on this card, from `wallet new --principal`. Requires "
         "an administrator."
@@ -134,7 +127,9 @@ def list_command(invocation: Invocation) -> None:
     help="Seconds during which the old signing key remains valid. Use 0 if it was stolen.",
 )
 @administrator_command
-def rotate_key(*, invocation: Invocation, card: Path | None, gateway: bool, overlap_s: int) -> None:
+def rotate_key(
+    invocation: Invocation, *, card: GenesisPrincipal | None, gateway: bool, overlap_s: int
+) -> None:
     """Replace the keys of your wallet, a staff member, or the gateway.
 
     The new keys are saved before they are submitted to the ledger. If the command is interrupted,
@@ -144,12 +139,13 @@ def rotate_key(*, invocation: Invocation, card: Path | None, gateway: bool, over
     if card is not None and gateway:
         raise InvalidArgument("--card and --gateway cannot be used together")
     if card is not None:
-        keys = read_principal(card)
-        made = invocation.run(lambda session: replace_by_card(session, keys, overlap_ms))
+        made = invocation.run(lambda session: replace_by_card(session, card, overlap_ms))
     elif gateway:
         made = invocation.run(lambda session: replace_gateway_keys(session, overlap_ms))
     else:
-        made = asyncio.run(replace_own_keys(invocation, invocation.endpoint(), overlap_ms))
+        made = asyncio.run(
+            replace_own_keys(invocation, resolve_member(invocation.options), overlap_ms)
+        )
     old = f"remains valid for {overlap_s} s" if overlap_s else "is no longer valid"
     print_document(
         {**made, "overlap_ms": overlap_ms},
@@ -167,38 +163,14 @@ def rotate_key(*, invocation: Invocation, card: Path | None, gateway: bool, over
 
 
 @principal.command()
-@click.argument("principal_id", metavar="ID")
+@click.argument("principal", type=PRINCIPAL_ID)
 @administrator_command
-def block(invocation: Invocation, principal_id: str) -> None:
+async def block(session: Session, principal: bytes) -> None:
     """Immediately revoke the signing keys of a person, device or service.
 
     Requires an administrator. Use `rotate-key --card` to restore their access.
     """
-    wanted = identifier(principal_id, 16, "ID")
-
-    async def act(session: Session) -> dict[str, Any]:
-        check_another(session, wanted)
-        builder = session.builder()
-        nobodys = SigningKey(os.urandom(32)).public
-        builder.add(KeyRotate(wanted, nobodys, None, 0))
-        return await session.enact(builder, {"principal": principal_id})
-
-    made = invocation.run(act)
-    print_document(made, f"nobody can sign as {principal_id} after height {made['height']}")
-
-
-def read_principal(path: Path) -> GenesisPrincipal:
-    """Reads a card, or the output of `wallet new --json`. Raises `MalformedFile`."""
-    if str(path) == "-":
-        raw = sys.stdin.buffer.read(CARD_BYTES_MAX + 1)
-    else:
-        raw = read_bounded(path, CARD_BYTES_MAX)
-    try:
-        document = json.loads(raw[:CARD_BYTES_MAX])
-        if isinstance(document, dict) and "card" in document:
-            document = document["card"]
-        return from_document(GenesisPrincipal, document, "card")
-    except InvalidMessage as refusal:
-        raise MalformedFile(f"{refusal.field}: {refusal.cause or refusal.code}") from None
-    except (ValueError, RecursionError):
-        raise MalformedFile("the card is not valid JSON") from None
+    check_not_self(session, principal)
+    discarded_key = SigningKey(os.urandom(32)).public
+    made = await session.submit(KeyRotate(principal, discarded_key, None, 0), principal=principal)
+    print_document(made, f"{principal.hex()} can no longer sign after height {made['height']}")

@@ -5,20 +5,20 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 from textwrap import fill
-from typing import Any, Final
+from typing import Final
 
 import click
 
 from chain.document import to_document
 from chain.genesis import GenesisPrincipal
-from cli.arguments import identifier
+from cli.arguments import FILE, PRINCIPAL_ID, passphrase_option
 from cli.connection import ConnectionOptions, unlock_wallet
-from cli.error_mapping import refused
-from cli.keys.invitations import enact_together, fingerprint_option
-from cli.keys.wallet import directory_option, passphrase_option
-from cli.options import moment, patient_option
-from cli.output import json_option, print_document, print_progress
-from cli.session import Invocation, Session, member_command, personal_command
+from cli.error_mapping import rejection_error
+from cli.keys.invitations import fingerprint_option, submit_cosigned
+from cli.keys.wallet import directory_option
+from cli.options import patient_option
+from cli.output import format_time, json_option, print_document, print_progress
+from cli.session import Session, member_command, personal_command
 from client import endpoints
 from client.wallets.cosigning import Invitation, fingerprint
 from client.wallets.passphrase import read_passphrase
@@ -51,7 +51,7 @@ def sheet(*, named: str, directory: Path | None, passphrase_fd: int | None) -> N
 
     Keep it as secret as the wallet and its passphrase. It works until the keys are replaced.
     """
-    options = ConnectionOptions(None, None, directory, named, passphrase_fd, 0.0)
+    options = ConnectionOptions(directory=directory, wallet=named, passphrase_fd=passphrase_fd)
     wallet = unlock_wallet(options).wallet
     if wallet.kind not in PROXY_KINDS:
         raise InvalidArgument(
@@ -64,7 +64,7 @@ def sheet(*, named: str, directory: Path | None, passphrase_fd: int | None) -> N
 
 
 @recovery.command()
-@click.argument("file", type=click.Path(path_type=Path, dir_okay=False))
+@click.argument("file", type=FILE)
 @passphrase_option
 @json_option
 def restore(*, file: Path, passphrase_fd: int | None) -> None:
@@ -84,89 +84,75 @@ def restore(*, file: Path, passphrase_fd: int | None) -> None:
 
 
 @recovery.command("open")
-@click.argument("pseudonym", metavar="PATIENT")
+@click.argument("patient", type=PRINCIPAL_ID)
 @fingerprint_option
 @member_command
-def open_command(invocation: Invocation, pseudonym: str, expected: str | None) -> None:
+async def open_command(session: Session, patient: bytes, expected: str | None) -> None:
     """Start a key recovery for one of your hospital's patients.
 
     Check the patient's identity first. Their new device generates the keys, which take effect after
     a waiting period unless someone objects.
     """
-    patient = identifier(pseudonym, 16, "PATIENT")
-
-    async def act(session: Session) -> tuple[dict[str, Any], RecoveryEntry | None]:
-        made = await enact_together(
-            session,
-            Invitation("recovery.open", patient),
-            lambda card, _: RecoveryOpen(patient, card.signing_key, card.encryption_key),
-            expected,
-        )
-        return made, await _latest(session, patient)
-
-    made, entry = invocation.run(act)
-    print_document(made | {"recovery": to_document(entry)}, _in_words(patient, entry))
+    made = await submit_cosigned(
+        session,
+        Invitation("recovery.open", patient),
+        lambda card, _: RecoveryOpen(patient, card.signing_key, card.encryption_key),
+        expected,
+    )
+    entry = await _latest(session, patient)
+    print_document(made | {"recovery": to_document(entry)}, _describe(patient, entry))
 
 
 @recovery.command()
 @patient_option
 @member_command
-def show(invocation: Invocation, patient: str | None) -> None:
+async def show(session: Session, patient: bytes | None) -> None:
     """Show whether a recovery is pending for a patient."""
-
-    async def read(session: Session) -> tuple[bytes, RecoveryEntry | None]:
-        owner = session.patient(patient)
-        return owner, await _latest(session, owner)
-
-    owner, entry = invocation.run(read)
-    print_document({"recovery": to_document(entry)}, _in_words(owner, entry))
+    owner = session.patient(patient)
+    entry = await _latest(session, owner)
+    print_document({"recovery": to_document(entry)}, _describe(owner, entry))
 
 
 @recovery.command()
 @patient_option
 @member_command
-def cancel(invocation: Invocation, patient: str | None) -> None:
+async def cancel(session: Session, patient: bytes | None) -> None:
     """Object to a recovery (patient or guardian), or withdraw it (hospital)."""
-    _decide(invocation, patient, lambda owner, _: RecoveryCancel(owner), "cancelled")
+    await _decide(session, patient, lambda owner, _: RecoveryCancel(owner), "canceled")
 
 
 @recovery.command()
 @patient_option
 @member_command
-def complete(invocation: Invocation, patient: str | None) -> None:
+async def complete(session: Session, patient: bytes | None) -> None:
     """Complete a recovery and activate the new keys.
 
     The patient's old wallet can do this immediately. A hospital without a gateway does it after the
     waiting period.
     """
-    _decide(invocation, patient, RecoveryComplete, "completed")
+    await _decide(session, patient, RecoveryComplete, "completed")
 
 
 @recovery.command()
 @patient_option
 @personal_command
-def overrule(invocation: Invocation, patient: str | None) -> None:
+async def overrule(session: Session, patient: bytes | None) -> None:
     """Overrule an objection made with a stolen device.
 
     Requires a privacy officer from outside the hospital who has checked the patient's identity
     again. The waiting period restarts.
     """
-    _decide(invocation, patient, RecoveryOverrule, "overruled")
+    await _decide(session, patient, RecoveryOverrule, "overruled")
 
 
-def _decide(
-    invocation: Invocation, patient: str | None, action: Callable[[bytes, bytes], Action], done: str
+async def _decide(
+    session: Session, patient: bytes | None, action: Callable[[bytes, bytes], Action], done: str
 ) -> None:
-    async def act(session: Session) -> dict[str, Any]:
-        owner = session.patient(patient)
-        entry = await _latest(session, owner)
-        if entry is None:
-            raise refused("recovery.not_waiting", "")
-        builder = session.builder()
-        builder.add(action(owner, entry.signing_key))
-        return await session.enact(builder, {"patient": owner.hex()})
-
-    made = invocation.run(act)
+    owner = session.patient(patient)
+    entry = await _latest(session, owner)
+    if entry is None:
+        raise rejection_error("recovery.not_waiting", "")
+    made = await session.submit(action(owner, entry.signing_key), patient=owner)
     print_document(made, f"{done} at height {made['height']}")
 
 
@@ -174,16 +160,15 @@ async def _latest(session: Session, patient: bytes) -> RecoveryEntry | None:
     return (await session.api.get(endpoints.RECOVERY, patient)).recovery
 
 
-def _in_words(patient: bytes, entry: RecoveryEntry | None) -> str:
+def _describe(patient: bytes, entry: RecoveryEntry | None) -> str:
     if entry is None:
         return "no recovery"
     keys = GenesisPrincipal(patient, "patient", entry.signing_key, entry.encryption_key)
-    start = (
-        f"{entry.organization} announced the keys {fingerprint(keys)} at {moment(entry.opened_ms)}"
-    )
+    opened = format_time(entry.opened_ms)
+    start = f"{entry.organization} announced the keys {fingerprint(keys)} at {opened}"
     if entry.status != "waiting":
-        return f"{start}\n{entry.status} at {moment(entry.ended_ms)}"
+        return f"{start}\n{entry.status} at {format_time(entry.ended_ms)}"
     advice = "to object: medlock recovery cancel"
     if entry.overruled_by is not None:
         advice = f"{entry.overruled_by} has overruled an objection"
-    return f"{start}\nwaiting until {moment(entry.due_ms)}; {advice}"
+    return f"{start}\nwaiting until {format_time(entry.due_ms)}; {advice}"

@@ -4,7 +4,7 @@ import functools
 import os
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeVar, cast, get_args
+from typing import Any, TypeVar, get_args
 
 import click
 import msgspec
@@ -12,7 +12,7 @@ import msgspec
 from chain.document import to_document
 from chain.keys import Suite
 from chain.types import PrincipalKind
-from cli.arguments import identifier, passphrase_option
+from cli.arguments import PRINCIPAL_ID, hex_id, output_option, passphrase_option, path_option
 from cli.connection import ConnectionOptions, unlock_wallet
 from cli.keys.cosign import cosign
 from cli.keys.token import token
@@ -35,7 +35,7 @@ from ledger.ids import device_of
 from node.operator.directory import file_error
 from node.operator.errors import InvalidArgument
 from node.operator.keys import RANDOM_PASSPHRASE
-from testnet.state import DEFAULT_DIRECTORY, PASSPHRASE, Testnet, load_testnet
+from testnet.state import DEFAULT_DIRECTORY, PASSPHRASE, load_testnet
 
 R = TypeVar("R")
 
@@ -54,10 +54,9 @@ def _wallet(command: Callable[..., R]) -> Callable[..., R]:
     return wrapped
 
 
-directory_option = click.option(
+directory_option = path_option(
     "--dir",
     "directory",
-    type=click.Path(path_type=Path),
     envvar="MEDLOCK_DIR",
     help=f"The directory of a node or a test network (default {DEFAULT_DIRECTORY}).",
 )
@@ -90,20 +89,21 @@ wallet = click.Group("wallet", [cosign, token])
 @click.option("--asset", help="The asset identifier (GIAI, GRAI) of a measuring device.")
 @click.option(
     "--principal",
+    type=PRINCIPAL_ID,
     help="Reuse this ID, to replace a lost staff wallet (see principal rotate-key --card).",
 )
 @directory_option
 @passphrase_option
 @json_option
-def new(  # noqa: PLR0913 - one a flag, called by click
+def new(  # noqa: PLR0913 - one parameter per option
     *,
     file: Path,
-    kind: str,
+    kind: PrincipalKind,
     org: str | None,
     demo: bool,
     suite: str,
     asset: str | None,
-    principal: str | None,
+    principal: bytes | None,
     directory: Path | None,
     passphrase_fd: int | None,
 ) -> None:
@@ -122,8 +122,8 @@ def new(  # noqa: PLR0913 - one a flag, called by click
     if principal is not None:
         if asset is not None or kind in PROXY_KINDS:
             raise InvalidArgument("--principal is only for staff, and cannot be used with --asset")
-        named = identifier(principal, 16, "--principal")
-    network = _testnet(directory) if demo else None
+        named = principal
+    network = load_testnet(directory or DEFAULT_DIRECTORY) if demo else None
     if network is not None:
         file = network.wallets / f"{file.name}.wallet"
     if file.exists():
@@ -134,7 +134,7 @@ def new(  # noqa: PLR0913 - one a flag, called by click
         passphrase = read_passphrase(
             "New passphrase", os.environ, descriptor=passphrase_fd, confirm=True
         )
-    made = new_wallet(cast("PrincipalKind", kind), org, os.urandom, suite=Suite(int(suite)))
+    made = new_wallet(kind, org, os.urandom, suite=Suite(int(suite)))
     if named is not None:
         made = msgspec.structs.replace(made, principal=named)
     limits = MODERATE if network is None else RANDOM_PASSPHRASE
@@ -154,19 +154,13 @@ def show(
     *, named: str | None, only_card: bool, directory: Path | None, passphrase_fd: int | None
 ) -> None:
     """Show a wallet's principal ID and public keys."""
-    unlocked = _hold(named, directory, passphrase_fd)
+    unlocked = _unlock(named, directory, passphrase_fd)
     print_document(to_document(card(unlocked)) if only_card else show_document(unlocked))
 
 
 @wallet.command("export")
 @_wallet
-@click.option(
-    "-o",
-    "--output",
-    type=click.Path(path_type=Path, dir_okay=False),
-    required=True,
-    help="The file to write.",
-)
+@output_option
 @click.option(
     "--new-passphrase-fd",
     type=int,
@@ -186,7 +180,7 @@ def export_command(
     """Copy a wallet under a new passphrase, for a backup or a handover."""
     if output.exists():
         raise InvalidArgument(f"{output} already exists", fix="choose another --output")
-    unlocked = _hold(named, directory, passphrase_fd)
+    unlocked = _unlock(named, directory, passphrase_fd)
     passphrase = read_passphrase(
         "Passphrase for the copy", {}, descriptor=new_passphrase_fd, confirm=True
     )
@@ -199,19 +193,21 @@ def export_command(
 
 
 @wallet.command()
-@click.argument("patient", metavar="PSEUDONYM")
+@click.argument("patient", type=PRINCIPAL_ID)
 @click.option(
     "--as", "named", help="The wallet to delete the keys from (default: the service's in --dir)."
 )
-@click.option("--category", help="Delete only the keys of the category with this ID.")
+@click.option(
+    "--category", type=hex_id(16), help="Delete only the keys of the category with this ID."
+)
 @directory_option
 @passphrase_option
 @json_option
 def forget(
     *,
-    patient: str,
+    patient: bytes,
     named: str | None,
-    category: str | None,
+    category: bytes | None,
     directory: Path | None,
     passphrase_fd: int | None,
 ) -> None:
@@ -220,11 +216,9 @@ def forget(
     After an erasure, run this for every wallet that is kept outside the node. Existing copies of
     the wallet are not changed.
     """
-    forgotten = identifier(patient, 16, "PSEUDONYM")
-    only = None if category is None else identifier(category, 16, "--category")
-    options = ConnectionOptions(None, None, directory, named, passphrase_fd, 0.0)
+    options = ConnectionOptions(directory=directory, wallet=named, passphrase_fd=passphrase_fd)
     unlocked = unlock_wallet(options)
-    if unlocked.wallet.principal == forgotten:
+    if unlocked.wallet.principal == patient:
         raise InvalidArgument(
             "this is the patient's own wallet", fix="delete the wallet file instead"
         )
@@ -232,18 +226,16 @@ def forget(
         unlocked.path,
         unlocked.passphrase,
         os.urandom,
-        lambda kept: kept.without_patient(forgotten, only),
+        lambda kept: kept.without_patient(patient, category),
     )
     print_document(
-        {"patient": patient, "file": str(unlocked.path)},
+        {"patient": patient.hex(), "file": str(unlocked.path)},
         f"deleted the patient's keys from {unlocked.path}",
     )
 
 
-def _testnet(directory: Path | None) -> Testnet:
-    return load_testnet(directory or DEFAULT_DIRECTORY)
-
-
-def _hold(named: str | None, directory: Path | None, passphrase_fd: int | None) -> Wallet:
-    options = ConnectionOptions(None, None, directory, named, passphrase_fd, 0.0, "administrator")
+def _unlock(named: str | None, directory: Path | None, passphrase_fd: int | None) -> Wallet:
+    options = ConnectionOptions(
+        None, None, directory, named, passphrase_fd, default_wallet="administrator"
+    )
     return unlock_wallet(options).wallet

@@ -10,7 +10,7 @@ import click
 from chain.block import Block
 from chain.document import from_document
 from chain.transaction import SIGNED
-from cli.arguments import proof_file, trusted_block
+from cli.arguments import output_option, proof_file
 from cli.connection import ConnectionOptions, connection_options, resolve
 from cli.output import Bar, json_option, print_document
 from client.models.blocks import BlockDetails
@@ -27,13 +27,7 @@ chain = click.Group("chain")
 
 
 @chain.command()
-@click.option(
-    "-o",
-    "--output",
-    type=click.Path(path_type=Path, dir_okay=False),
-    required=True,
-    help="The file to write.",
-)
+@output_option
 @connection_options
 @json_option
 def export(options: ConnectionOptions, output: Path) -> None:
@@ -62,14 +56,13 @@ def export(options: ConnectionOptions, output: Path) -> None:
 @chain.command()
 @proof_file
 @json_option
-def verify(file: Path, genesis: Path, trusted: str | None) -> None:
+def verify(file: Path, genesis: Path, trusted: tuple[int, bytes] | None) -> None:
     """Verify an export offline against the genesis file.
 
     Exits with code 7 if the export is invalid.
     """
-    known = trusted_block(trusted)
     with file.open("rb") as stream, Bar("Verifying", file.stat().st_size) as bar:
-        found = verify_chain(stream, read_genesis(genesis), bar.to, known)
+        found = verify_chain(stream, read_genesis(genesis), bar.to, trusted)
     document = {
         "valid": True,
         "height": found.height,

@@ -6,29 +6,25 @@ from pathlib import Path
 
 import click
 
+from cli.arguments import path_option
 from cli.output import json_option, print_document, table
 from node.api.auth.registered_keys import RegisteredKeys
 from node.operator.config import SETTINGS, Loaded, load, load_file, variable
 from node.operator.database_url import DatabaseUrl
 from node.operator.directory import Directory
 
+_DIR = path_option("--dir", "directory", envvar="MEDLOCK_DIR", help="The node's directory.")
+_FILE = path_option("--file", help="A node.toml outside a node's directory.")
+
 config = click.Group("config")
 
 
 @config.command()
-@click.option(
-    "--dir",
-    "directory",
-    type=click.Path(path_type=Path),
-    envvar="MEDLOCK_DIR",
-    help="The node's directory.",
-)
-@click.option(
-    "--file", type=click.Path(path_type=Path), help="A node.toml outside a node's directory."
-)
+@_DIR
+@_FILE
 @click.option("--origin", is_flag=True, help="Show where each value comes from.")
 @json_option
-def show(directory: Path | None, file: Path | None, origin: bool) -> None:  # noqa: FBT001 - click's
+def show(*, directory: Path | None, file: Path | None, origin: bool) -> None:
     """List every setting with its value and meaning, and whether changing it needs a restart."""
     loaded = _load(directory, file)
     document = {
@@ -49,16 +45,8 @@ def show(directory: Path | None, file: Path | None, origin: bool) -> None:  # no
 
 
 @config.command()
-@click.option(
-    "--dir",
-    "directory",
-    type=click.Path(path_type=Path),
-    envvar="MEDLOCK_DIR",
-    help="The node's directory.",
-)
-@click.option(
-    "--file", type=click.Path(path_type=Path), help="A node.toml outside a node's directory."
-)
+@_DIR
+@_FILE
 @json_option
 def validate(directory: Path | None, file: Path | None) -> None:
     """Validate the configuration and, with --dir, the keys in clients/.

@@ -1,19 +1,18 @@
 """`medlock gateway`: maintains a node's gateway."""
 
-import asyncio
 import os
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
-from typing import Any, get_args
+from typing import get_args
 
 import click
 
-from cli.arguments import node_directory
+from cli.arguments import FILE, node_directory, require
 from cli.connection import ConnectionOptions, connection_options, resolve
 from cli.keys.key_replacement import required_gateway_service
-from cli.output import json_option, lines, print_document
-from cli.session import Invocation, Session, administrator_command
+from cli.output import json_option, print_document
+from cli.session import Session, administrator_command
 from client.files import read_bounded, write_atomically
 from gateway.backup import BACKUP_BYTES_MAX, back_up, restore_from
 from gateway.database import Database, DatabaseProblem
@@ -37,41 +36,31 @@ def reindex(options: ConnectionOptions) -> None:
     Patient records written by others keep their index entries, because decrypting them again would
     count as an access.
     """
-
-    async def ask() -> dict[str, Any]:
-        async with resolve(options).connect() as (api, _):
-            return await api.post_json("/v1/gateway/reindex")
-
-    document = asyncio.run(ask())
-    print_document(document, lines(document))
+    print_document(resolve(options).call(lambda api: api.post_json("/v1/gateway/reindex")))
 
 
 @gateway.command("allow-sign-in")
 @click.argument("kinds", metavar="[KIND]...", nargs=-1, type=click.Choice(get_args(LeasedKind)))
 @click.option("--nobody", is_flag=True, help="Disable sign-in for all kinds of staff.")
+@require(
+    lambda given: given["nobody"] != bool(given["kinds"]),
+    "pass either the kinds of staff or --nobody",
+)
 @administrator_command
-def allow_sign_in(*, invocation: Invocation, kinds: tuple[LeasedKind, ...], nobody: bool) -> None:
+async def allow_sign_in(session: Session, kinds: tuple[LeasedKind, ...], **_: bool) -> None:
     """Set which kinds of staff the gateway may sign in with OpenID Connect.
 
     Requires an administrator. KIND is clinician, auditor or administrator. The list replaces the
     previous one.
     """
-    if nobody == bool(kinds):
-        raise InvalidArgument("pass either the kinds of staff or --nobody")
-    ordered = sorted(set(kinds))
-
-    async def act(session: Session) -> dict[str, Any]:
-        builder = session.builder()
-        builder.add(LeaseDelegate(await required_gateway_service(session), tuple(ordered)))
-        return await session.enact(builder, {"kinds": ordered})
-
-    print_document(
-        invocation.run(act), f"the gateway may sign in: {', '.join(ordered) or 'nobody'}"
-    )
+    ordered = tuple(sorted(set(kinds)))
+    action = LeaseDelegate(await required_gateway_service(session), ordered)
+    made = await session.submit(action, kinds=ordered)
+    print_document(made, f"the gateway may sign in: {', '.join(ordered) or 'nobody'}")
 
 
 @gateway.command()
-@click.argument("file", type=click.Path(path_type=Path, dir_okay=False))
+@click.argument("file", type=FILE)
 @node_directory
 @json_option
 def backup(file: Path, path: Path) -> None:
@@ -87,11 +76,11 @@ def backup(file: Path, path: Path) -> None:
     with _database(directory, config) as database:
         content, counts = back_up(database)
     write_atomically(file, content)
-    print_document(counts, lines(counts))
+    print_document(counts)
 
 
 @gateway.command()
-@click.argument("file", type=click.Path(path_type=Path, dir_okay=False))
+@click.argument("file", type=FILE)
 @node_directory
 @json_option
 def restore(file: Path, path: Path) -> None:
@@ -101,7 +90,7 @@ def restore(file: Path, path: Path) -> None:
     content = read_bounded(file, BACKUP_BYTES_MAX)
     with directory.lock(""), _database(directory, config) as database:
         counts = restore_from(database, content)
-    print_document(counts, lines(counts))
+    print_document(counts)
 
 
 @contextmanager

@@ -10,7 +10,7 @@ from msgspec.structs import asdict
 from chain.card import card_fingerprint
 from chain.genesis import Genesis, Member
 from chain.text import fingerprint
-from cli.arguments import EXISTING_FILE, directory_instead, genesis_file
+from cli.arguments import EXISTING_FILE, directory_instead, genesis_file, output_option
 from cli.output import json_option, lines, print_document, print_progress, table
 from client.genesis_file import save_genesis
 from node.operator.directory import Directory, read_card, read_genesis
@@ -22,9 +22,7 @@ genesis = click.Group("genesis")
 
 @genesis.command()
 @click.argument("cards", nargs=-1, required=True, type=click.Path(path_type=Path))
-@click.option(
-    "-o", "--output", type=click.Path(path_type=Path), required=True, help="The file to write."
-)
+@output_option
 @click.option(
     "--chain-id",
     default="medlock",

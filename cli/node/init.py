@@ -88,7 +88,7 @@ from storage.votes import VoteStore
     help="Create a node for a member that was admitted by vote and is not in the genesis file.",
 )
 @json_option
-def init(  # noqa: PLR0913 - one option each
+def init(  # noqa: PLR0913 - one parameter per option
     *,
     org: str,
     role: Role | None,
@@ -263,8 +263,8 @@ def _check_names(org: str, name: str | None) -> None:
         raise InvalidArgument(
             "--org must be 1 to 32 characters of a-z, 0-9 and -, starting with a letter"
         ) from None
-    except InvalidMessage as refusal:
-        raise InvalidArgument(f"invalid --name: {refusal.cause}") from None
+    except InvalidMessage as error:
+        raise InvalidArgument(f"invalid --name: {error.cause}") from None
 
 
 def _warn_of_stored_passphrase(directory: Directory) -> None:

@@ -26,7 +26,7 @@ def inspect(path: Path) -> int:
     with Bar("Inspecting", PARTS) as bar:
         parts = inspect_directory(directory, bar.to)
     document = {
-        part.name: {"whole": part.problem is None, "problem": part.problem, **part.found}
+        part.name: {"intact": part.problem is None, "problem": part.problem, **part.found}
         for part in parts
     }
     text = []

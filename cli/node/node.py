@@ -12,15 +12,20 @@ import click
 from chain.document import to_document
 from chain.genesis import NodeEntry
 from chain.readiness import Readiness, SignedReadiness, sign_readiness
-from cli.arguments import Duration, check_peer_address, node_directory
+from cli.arguments import (
+    EXISTING_FILE,
+    check_peer_address,
+    node_directory,
+    passphrase_option,
+)
 from cli.connection import (
-    TIMEOUT_S_DEFAULT,
     ConnectionOptions,
     Endpoint,
     base_url,
     connection_options,
     own_address,
     resolve,
+    timeout_option,
     unlock_wallet,
 )
 from cli.node.process import reload
@@ -29,6 +34,7 @@ from cli.output import json_option, print_document
 from cli.records.bundle_submission import ledger_ms
 from cli.session import Session
 from client import endpoints
+from client.api import Client
 from client.builder import Network
 from client.errors import ApiError
 from client.genesis_file import MemberList, write_document
@@ -66,14 +72,13 @@ def find_peers(options: ConnectionOptions) -> None:
     directory, endpoint = Directory(options.directory), resolve(options)
     genesis = directory.genesis()
 
-    async def ask() -> MemberList:
-        async with endpoint.connect() as (api, _):
-            status = await api.get_json("/v1/status")
-            if status["genesis_hash"] != genesis.hash.hex():
-                raise InvalidGenesis(f"the node at {options.api} has a different genesis file")
-            return MemberList(status["height"], (await api.get(endpoints.MEMBERS)).members)
+    async def fetch(api: Client) -> MemberList:
+        status = await api.get_json("/v1/status")
+        if status["genesis_hash"] != genesis.hash.hex():
+            raise InvalidGenesis(f"the node at {options.api} has a different genesis file")
+        return MemberList(status["height"], (await api.get(endpoints.MEMBERS)).members)
 
-    found = asyncio.run(ask())
+    found = endpoint.call(fetch)
     write_document(directory.members_path, to_document(found))
     nodes = [each.id for each in found.members if each.node is not None]
     print_document(
@@ -144,23 +149,12 @@ def _key_on_chain(directory: Directory, member: str) -> bytes | None:
 @click.option(
     "--as",
     "wallet",
-    type=click.Path(path_type=Path, exists=True, dir_okay=False),
+    type=EXISTING_FILE,
     envvar="MEDLOCK_AS",
     help="An administrator's wallet (default: the one in --dir).",
 )
-@click.option(
-    "--passphrase-fd",
-    type=int,
-    envvar="MEDLOCK_PASSPHRASE_FD",
-    help="Read the wallet's passphrase from this file descriptor.",
-)
-@click.option(
-    "--timeout",
-    "timeout_s",
-    type=Duration(),
-    default=TIMEOUT_S_DEFAULT,
-    help="Timeout in seconds.",
-)
+@passphrase_option
+@timeout_option
 @json_option
 def announce(
     *,
@@ -186,7 +180,7 @@ def announce(
     announcer = _Announcer(directory, config, own, addresses)
     via = own if api is None else replace(own, address=own.address.elsewhere(api))
     made = asyncio.run(announcer.announce(via))
-    print_document(made, _sentence(made))
+    print_document(made, _describe(made))
 
 
 @dataclass(frozen=True, slots=True)
@@ -224,9 +218,8 @@ class _Announcer:
             }
             if member.node == entry:
                 return {**made, "announced": False}
-            builder = session.builder()
-            builder.add(NodeAnnounce(entry, await self._word(session, consortium, keys)))
-            return await session.enact(builder, {**made, "announced": True})
+            action = NodeAnnounce(entry, await self._readiness(session, consortium, keys))
+            return await session.submit(action, **made, announced=True)
 
     def _entry(self, keys: NodeKeys, member: OrganizationEntry) -> NodeEntry:
         known, given = member.node, self.directory.address()
@@ -244,7 +237,7 @@ class _Announcer:
             )
         return node_entry(keys, addresses)
 
-    async def _word(
+    async def _readiness(
         self, session: Session, consortium: Consortium, keys: NodeKeys
     ) -> SignedReadiness:
         """Returns the readiness statement for the newest key.
@@ -255,8 +248,8 @@ class _Announcer:
         key = keys.consensus[-1]
         if keys.member not in consortium.validators:
             at_ms = await ledger_ms(session.api)
-            word = Readiness(keys.member, key.public, 0, at_ms, max(RULE_SETS))
-            return sign_readiness(word, key, session.network.genesis_hash)
+            statement = Readiness(keys.member, key.public, 0, at_ms, max(RULE_SETS))
+            return sign_readiness(statement, key, session.network.genesis_hash)
         async with self.own.connect() as (api, _):
             shown = (await api.get(endpoints.READINESS)).readiness
         for each in shown:
@@ -272,7 +265,7 @@ def _not_connected() -> OperatorError:
     )
 
 
-def _sentence(made: dict[str, Any]) -> str:
+def _describe(made: dict[str, Any]) -> str:
     if not made["announced"]:
         return "the node is already announced with these details; nothing was submitted"
     then = (

@@ -104,13 +104,13 @@ def reload(path: Path) -> None:
     assert outcome is not None, "the file has changed and is never deleted"
     if outcome.error is not None:
         raise ERRORS[outcome.error.pop("code")](**outcome.error)
-    said = [f"process {running.pid} reloaded its configuration"]
+    report = [f"process {running.pid} reloaded its configuration"]
     if outcome.changed:
-        said.append(f"changed: {', '.join(outcome.changed)}")
+        report.append(f"changed: {', '.join(outcome.changed)}")
     if outcome.restart:
-        said.append(f"requires a restart: {', '.join(outcome.restart)}")
+        report.append(f"requires a restart: {', '.join(outcome.restart)}")
     document = {"pid": running.pid, "changed": outcome.changed, "restart": outcome.restart}
-    print_document(document, "\n".join(said))
+    print_document(document, "\n".join(report))
 
 
 def _loop_factory() -> type[asyncio.AbstractEventLoop] | None:

@@ -8,10 +8,15 @@ import click
 import msgspec
 
 from chain.text import fingerprint
-from cli.connection import Address, ConnectionOptions, connection_options, resolve, resolve_visitor
+from cli.connection import (
+    Address,
+    ConnectionOptions,
+    connection_options,
+    resolve,
+    resolve_optional_wallet,
+)
 from cli.consortium.rules import summary
-from cli.options import moment
-from cli.output import json_option, lines, print_document, table
+from cli.output import column_table, format_time, json_option, lines, print_document, table
 from client.errors import ApiError
 from client.transport import Request, unusable
 from client.wallets.wallet import Wallet
@@ -46,7 +51,7 @@ class _Network(msgspec.Struct):
 def status(*, options: ConnectionOptions, wait: bool) -> int:
     """Without a wallet, or with one that the node does not know yet, shows only whether the node is
     ready and why not. The exit code is then 1 if it is not ready."""
-    address, wallet = resolve_visitor(options)
+    address, wallet = resolve_optional_wallet(options)
     if wait:
         asyncio.run(_await_ready(address))
     if wallet is None:
@@ -122,32 +127,19 @@ def _print_status(document: dict[str, Any]) -> None:
 @json_option
 def peers(options: ConnectionOptions) -> None:
     document = _get(options, "/v1/peers")
-    titles = (
-        "member",
-        "connected",
-        "since",
-        "heard",
-        "round trip",
-        "sent",
-        "received",
-        "disk",
-        "last error",
+    text = column_table(
+        document["peers"],
+        member="member",
+        connected=lambda peer: "cut" if peer["cut"] else "yes" if peer["connected"] else "no",
+        since=lambda peer: _seconds(peer["connected_s"]),
+        heard=lambda peer: _seconds(peer["last_heard_s"]),
+        round_trip=lambda peer: "-" if (ms := peer["round_trip_ms"]) is None else f"{ms} ms",
+        sent="bytes_out",
+        received="bytes_in",
+        disk=lambda peer: _disk(peer["disk"]),
+        last_error=lambda peer: peer["last_error"] or "-",
     )
-    rows = [
-        (
-            peer["member"],
-            "cut" if peer["cut"] else _yes(value=peer["connected"]),
-            _seconds(peer["connected_s"]),
-            _seconds(peer["last_heard_s"]),
-            "-" if peer["round_trip_ms"] is None else f"{peer['round_trip_ms']} ms",
-            peer["bytes_out"],
-            peer["bytes_in"],
-            _disk(peer["disk"]),
-            peer["last_error"] or "-",
-        )
-        for peer in document["peers"]
-    ]
-    print_document(document, table(titles, rows))
+    print_document(document, text)
 
 
 @click.command()
@@ -166,7 +158,7 @@ def evidence(options: ConnectionOptions) -> None:
         for each in document["evidence"]
     ]
     titles = ("member", "vote", "height", "view", "first block", "second block")
-    print_document(document, table(titles, rows, none="no equivocation has been detected"))
+    print_document(document, table(titles, rows, empty="no equivocation has been detected"))
 
 
 @click.command("why-stalled")
@@ -179,8 +171,7 @@ def why_stalled(options: ConnectionOptions) -> None:
 
 
 def _get(options: ConnectionOptions, path: str) -> dict[str, Any]:
-    endpoint = resolve(options)
-    return asyncio.run(_get_as(endpoint.address, endpoint.unlocked.wallet, path))
+    return resolve(options).call(lambda api: api.get_json(path))
 
 
 async def _get_as(address: Address, wallet: Wallet, path: str) -> dict[str, Any]:
@@ -228,8 +219,8 @@ def _keys(keys: dict[str, Any]) -> str:
         )
     if keys["replaced_ms"] is None:
         return "ok; the organization's key has never been replaced"
-    begun = f"the organization's key was replaced at {moment(keys['replaced_ms'])}"
-    until = moment(keys["overlap_until_ms"])
+    begun = f"the organization's key was replaced at {format_time(keys['replaced_ms'])}"
+    until = format_time(keys["overlap_until_ms"])
     if keys["overlap"]:
         return f"{begun}; earlier epochs have ended, and those opened in the overlap end at {until}"
     return f"{begun}; complete: the old key cannot decrypt anything written since {until}"
@@ -261,10 +252,6 @@ def _disk(report: dict[str, Any] | None) -> str:
     days = "" if report["days_left"] is None else f", {report['days_left']} d left"
     warning = "" if report["level"] == "enough" else f" ({report['level']})"
     return f"{report['free_percent']} % free{days}{warning}"
-
-
-def _yes(*, value: bool) -> str:
-    return "yes" if value else "no"
 
 
 def _seconds(value: float | None) -> str:

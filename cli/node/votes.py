@@ -38,8 +38,8 @@ def accept_loss_command(
     yes: bool,  # noqa: FBT001 - click's
 ) -> None:
     """Let a node that has lost its vote record resume voting immediately."""
-    for option, words in (("--operator", operator), ("--reason", reason)):
-        if not words.strip() or len(words) > NOTE_CHARACTERS_MAX:
+    for option, text in (("--operator", operator), ("--reason", reason)):
+        if not text.strip() or len(text) > NOTE_CHARACTERS_MAX:
             raise InvalidArgument(f"{option} must be 1 to {NOTE_CHARACTERS_MAX} characters long")
     directory = Directory(path)
     config = directory.load_config({}, os.environ).config
@@ -55,7 +55,7 @@ def accept_loss_command(
         override = VoteOverride(
             time.time_ns() // 1_000_000, operator, reason, condition, _tip_height(directory)
         )
-        _confirm(override, known=yes)
+        _confirm(override, confirmed=yes)
         accept_loss(store, override)
     print_document(override.document(), f"{override.sentence()} Start it with medlock run.")
 
@@ -70,7 +70,7 @@ def _tip_height(directory: Directory) -> int | None:
         return tip.header.height
 
 
-def _confirm(override: VoteOverride, *, known: bool) -> None:
+def _confirm(override: VoteOverride, *, confirmed: bool) -> None:
     """Explains the risk and continues only if the operator confirms."""
     upto = (
         "any height, because its blocks are gone too"
@@ -84,7 +84,7 @@ def _confirm(override: VoteOverride, *, known: bool) -> None:
         "once the\nothers are two heights ahead. Override only if they cannot get there without "
         "it, and\non no more nodes than a quorum needs."
     )
-    if known:
+    if confirmed:
         return
     if wants_json():
         raise InvalidArgument("cannot prompt for confirmation with --json", fix="add --yes")

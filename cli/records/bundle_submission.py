@@ -1,8 +1,8 @@
-"""Submits bundles of health records, for `record put` and the samples of a test network.
+"""Submits bundles of health records, for `record put` and a test network's samples.
 
-A transaction is saved to disk before it is sent (`client.intent`), and every submission first
-finishes earlier unfinished ones of the same wallet: it looks up their transactions by id, and sends
-them again under the same id or, if they have expired, with a later expiry.
+A transaction is saved to disk before it is sent (`client.intent`), so a crash cannot lose keys or
+duplicate records. Each submission first finishes the wallet's unfinished ones: it looks up their
+transactions and resends them, with a later expiry if they have expired.
 """
 
 import os
@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from chain.transaction import BODY
 from cli.connection import Endpoint
-from cli.error_mapping import explain, refused
+from cli.error_mapping import explain, rejection_error
 from cli.output import print_progress
 from cli.records.category import GENERAL, find_category
 from client.api import Client, Submitted
@@ -33,15 +33,15 @@ from node.operator.errors import CommitTimeout, Exit, InvalidArgument, OperatorE
 from node.operator.keys import RANDOM_PASSPHRASE
 
 EPOCH_CODES: Final = "category.epoch_"
-"""Prefix of the codes for an epoch that somebody else has opened, or that a revocation requires."""
+"""The prefix of the rejection codes for an epoch that is already open or has to be opened."""
 VALIDITY_MS: Final = 30 * 60 * 1_000
-"""Half of what the default parameters allow, to tolerate clock differences."""
+"""Half of the validity that the default parameters allow, to tolerate clock skew."""
 VALIDITY_MS_MAX: Final = 2 * VALIDITY_MS
-"""All that the default parameters allow: what has more left was signed for a time that another node
-was ahead by, or lied, and is sent with an earlier expiry."""
+"""The maximum validity under the default parameters. A transaction with more time left was signed
+against a node whose clock was ahead or false, and is signed again with an earlier expiry."""
 RENEWAL_MS: Final = 60 * 1_000
 """A transaction with less time left is signed again with a later expiry."""
-REFUSALS: Final = frozenset(
+DISCARDED_STATUSES: Final = frozenset(
     {
         HTTPStatus.BAD_REQUEST,
         HTTPStatus.UNAUTHORIZED,
@@ -51,28 +51,30 @@ REFUSALS: Final = frozenset(
         HTTPStatus.UNPROCESSABLE_ENTITY,
     }
 )
-"""Statuses after which the node has kept nothing of the transaction."""
+"""HTTP statuses which guarantee that the node has discarded the transaction."""
 
 
 def now_ms() -> int:
-    """UTC milliseconds."""
     return time.time_ns() // 1_000_000
 
 
 async def ledger_ms(api: Client) -> int:
-    """The ledger's present time: the clock's, or the chain's if that is ahead."""
+    """Returns the later of the local time and the chain's time."""
     return await api.signing_ms(now_ms())
 
 
 async def validity_end_ms(api: Client) -> int:
-    """The expiry for a transaction that is signed now for this node."""
+    """Returns the expiry for a transaction that is signed now."""
     return await ledger_ms(api) + VALIDITY_MS
 
 
 @dataclass(frozen=True, slots=True)
 class Destination:
-    """Patient and category of the records. Without `patient`, a pseudonym, the hospital's gateway
-    recognises the patient; a new one gets a `demo_wallet` only on a test network."""
+    """The patient and category for new records.
+
+    Without a `patient` pseudonym, the hospital's gateway identifies the patient. A new patient gets
+    a `demo_wallet` only on a test network.
+    """
 
     patient: bytes | None = None
     category: str = GENERAL
@@ -82,13 +84,12 @@ class Destination:
 async def put_bundle(
     endpoint: Endpoint, raw: bytes, destination: Destination | None = None
 ) -> dict[str, Any]:
-    """Submits the bundle in one transaction and waits for the commit. Returns what `record put`
-    prints.
+    """Commits the bundle in one transaction, and returns the output of `record put`.
 
-    A new patient has no keys, except on a test network. There their demo wallet is saved before
-    anything is sent, because the keys exist nowhere else; it is deleted if the ledger rejects the
-    transaction. The author's wallet is updated after the commit. An unfinished submission of the
-    same bundle is finished instead of submitting it twice.
+    A new patient has no keys, except on a test network. There, the demo wallet is saved before
+    anything is sent, because its keys exist discarded else, and deleted if the ledger rejects the
+    transaction. The author's wallet is updated after the commit. If the same bundle has an
+    unfinished submission, that one is completed instead.
     """
     bundle, destination = read_bundle(raw), destination or Destination()
     async with endpoint.connect() as (api, _):
@@ -100,8 +101,8 @@ async def put_bundle(
             try:
                 return await submitter.put(bundle, destination)
             except OperatorError as error:
-                # The author's node also opens an epoch after a revocation: whoever is second
-                # writes under the other's.
+                # After a revocation, the author's node also opens a new epoch. If it was first,
+                # retry under its epoch.
                 if last or EPOCH_CODES not in error.cause:
                     raise
     raise AssertionError("the second attempt returns or raises")
@@ -109,8 +110,8 @@ async def put_bundle(
 
 @dataclass(frozen=True, slots=True)
 class _Outcomes:
-    """What a node knows of an intent's attempts. `taken` took effect; `undecided` are those that
-    may still commit, because the chain's own time has not passed them."""
+    """The outcome of an intent's attempts. `taken` is the one that was committed. `undecided` ones
+    may still be committed, because they have not expired by the chain's time."""
 
     taken: Submitted | None
     undecided: tuple[bytes, ...]
@@ -118,7 +119,7 @@ class _Outcomes:
 
 @dataclass(frozen=True, slots=True)
 class BundleSubmitter:
-    """Submits bundles of one wallet through one node. Supply captures are finished here, too."""
+    """Submits one wallet's bundles through one node. Also completes supply captures."""
 
     endpoint: Endpoint
     api: Client
@@ -135,16 +136,16 @@ class BundleSubmitter:
         """Submits `bundle` as a new transaction."""
         wallet = load_wallet(self.path, self.endpoint.unlocked.passphrase)
         valid_until_ms = await validity_end_ms(self.api)
-        owner = await self._recognised(bundle, destination.patient)
+        owner = await self._recognize(bundle, destination.patient)
         if owner is not None:
-            place = await self._place(wallet, owner, destination.category)
+            place = await self._target(wallet, owner, destination.category)
             submission = prepare_for_target(
                 place, bundle, wallet, self.network, valid_until_ms, os.urandom
             )
         elif destination.category != GENERAL:
             raise InvalidArgument(
-                "the patient is not known",
-                fix="submit the Patient resource first, or give --patient PSEUDONYM",
+                "unknown patient",
+                fix="submit the Patient resource first, or pass --patient PSEUDONYM",
             )
         else:
             submission = prepare_bundle(
@@ -154,7 +155,7 @@ class BundleSubmitter:
                 await self.api.members(),
                 valid_until_ms,
                 os.urandom,
-                own=await self._own_place(wallet) if bundle.patient is None else None,
+                own=await self._own_target(wallet) if bundle.patient is None else None,
                 demo_wallet=destination.demo_wallet and self._is_testnet,
             )
         new_wallet_path = _demo_wallet_path(self.endpoint, submission)
@@ -168,14 +169,14 @@ class BundleSubmitter:
 
     @property
     def _is_testnet(self) -> bool:
-        """A test network's directory may lie around while --api names a node of another network."""
+        """Whether the node belongs to the test network; `--api` may point to another network."""
         testnet = self.endpoint.testnet
         return testnet is not None and testnet.genesis_hash == self.network.genesis_hash.hex()
 
-    async def _recognised(self, bundle: Bundle, claimed: bytes | None) -> bytes | None:
-        """The pseudonym of the bundle's patient; None for a new one, and where there is none.
+    async def _recognize(self, bundle: Bundle, claimed: bytes | None) -> bytes | None:
+        """Returns the pseudonym of the bundle's patient, or None if new or absent.
 
-        A node without a gateway recognises nobody.
+        A node without a gateway does not recognize any patient.
         """
         who = bundle.identity()
         claimed = claimed or bundle.pseudonym
@@ -186,22 +187,21 @@ class BundleSubmitter:
         except ApiError as error:
             if error.status == HTTPStatus.FORBIDDEN:
                 raise InvalidArgument(
-                    "only your organization's own node recognises its patients",
-                    fix="name it with --node, or the patient with --patient PSEUDONYM",
+                    "only your organization's own node can identify its patients",
+                    fix="select that node with --node, or pass --patient PSEUDONYM",
                 ) from None
             if error.code != "http.no_such_path":
                 raise
             return claimed
 
-    async def _place(self, wallet: Wallet, owner: bytes, category: str) -> CategoryTarget:
-        """The category and key for records of a known patient."""
+    async def _target(self, wallet: Wallet, owner: bytes, category: str) -> CategoryTarget:
+        """Returns the category and key for a known patient's records."""
         reader = RecordReader(self.api, wallet, self.network.chain_id)
         chosen = await find_category(self.api, wallet, owner, category)
         return await category_target(self.api, reader, owner, chosen)
 
-    async def _own_place(self, wallet: Wallet) -> CategoryTarget | None:
-        """The category and key for the organization's own records, if the wallet has written
-        any."""
+    async def _own_target(self, wallet: Wallet) -> CategoryTarget | None:
+        """Returns the category and key for the organization's own records, if it has any."""
         kept = wallet.current_key(wallet.author)
         if kept is None or wallet.organization is None:
             return None
@@ -209,14 +209,13 @@ class BundleSubmitter:
         return await event_target(self.api, reader, kept.name.category, await self.api.members())
 
     async def finish_earlier(self, digest: bytes) -> dict[str, Any] | None:
-        """Finishes earlier submissions. Returns the result of the one with this `digest`, if there
-        was one."""
+        """Completes unfinished submissions, and returns the result of the one with `digest`."""
         done: dict[str, Any] | None = None
         for file in IntentFile.all_of(self.path, self.endpoint.unlocked.passphrase):
             intent = file.load()
             if intent is None:
                 continue
-            print_progress("finishing an earlier, unfinished command first")
+            print_progress("completing an earlier, unfinished command first")
             try:
                 finished = await self.finish(file, intent, sent_before=True)
             except OperatorError as error:
@@ -230,71 +229,78 @@ class BundleSubmitter:
     async def finish(
         self, file: IntentFile, intent: Intent, *, sent_before: bool
     ) -> dict[str, Any]:
-        """Commits the intent and updates the author's wallet. Returns what `record put` prints.
+        """Commits the intent, updates the author's wallet, and returns the command's output.
 
         On errors, the intent is kept if its outcome is unknown, and deleted if it can no longer
         take effect.
         """
-        taken = (await self._fates(intent)).taken if sent_before else None
+        taken = (await self._outcomes(intent)).taken if sent_before else None
         if taken is None:
-            intent = await self._in_time(file, intent)
+            intent = await self._renew_if_needed(file, intent)
             taken = await self._submit(file, intent, sent_before=sent_before)
         _save_patient(self.endpoint, intent)
         update_wallet(self.path, self.endpoint.unlocked.passphrase, os.urandom, intent.applied_to)
         file.delete()
-        return _printed(intent, taken)
+        return _output(intent, taken)
 
-    async def _in_time(self, file: IntentFile, intent: Intent) -> Intent:
+    async def _renew_if_needed(self, file: IntentFile, intent: Intent) -> Intent:
         at_ms = await ledger_ms(self.api)
 
-        def is_in_time(kept: Intent) -> bool:
+        def is_valid(kept: Intent) -> bool:
             return at_ms + RENEWAL_MS < kept.valid_until_ms <= at_ms + VALIDITY_MS_MAX
 
         def renewed(kept: Intent) -> Intent:
             key = self.endpoint.unlocked.wallet.signing_key
             return kept.renewed(key, self.network.genesis_hash, at_ms + VALIDITY_MS)
 
-        return intent if is_in_time(intent) else file.renew(os.urandom, is_in_time, renewed)
+        return intent if is_valid(intent) else file.renew(os.urandom, is_valid, renewed)
 
     async def _submit(self, file: IntentFile, intent: Intent, *, sent_before: bool) -> Submitted:
-        """The attempt that took effect."""
+        """Sends the newest attempt, and returns the attempt that was committed."""
         newest = intent.transactions[0].id
         try:
             submitted = await self.api.submit(intent.attempts[-1], intent.attachments)
         except ApiError as error:
-            if error.status not in REFUSALS:
+            if error.status not in DISCARDED_STATUSES:
                 if explain(error).exit_code != Exit.NO_QUORUM:
                     raise
-                return await self._overtaken(intent, newest, sent_before=sent_before)
+                return await self._after_timeout(intent, newest, sent_before=sent_before)
             known = error.code in REJECTIONS
-            refusal = refused(error.code, error.field) if known else explain(error)
-            # What was never sent before, and is refused at once, is nowhere.
-            nowhere = newest if not sent_before and error.attempts == 1 else None
+            failure = rejection_error(error.code, error.field) if known else explain(error)
+            # A transaction that is rejected on its very first send cannot be in any mempool.
+            discarded = newest if not sent_before and error.attempts == 1 else None
         else:
             if submitted.height is None or submitted.result is None:
-                return await self._overtaken(intent, newest, sent_before=sent_before)
+                return await self._after_timeout(intent, newest, sent_before=sent_before)
             if submitted.result.ok:
                 return submitted
-            refusal = refused(submitted.result.code, submitted.result.field)
-            nowhere = newest
-        fates = _Outcomes(None, ()) if nowhere and not sent_before else await self._fates(intent)
-        if fates.taken is not None:
-            return fates.taken
-        if all(each == nowhere for each in fates.undecided):
-            _give_up(file, intent)
-        raise refusal
+            failure = rejection_error(submitted.result.code, submitted.result.field)
+            discarded = newest
+        outcomes = (
+            _Outcomes(None, ()) if discarded and not sent_before else await self._outcomes(intent)
+        )
+        if outcomes.taken is not None:
+            return outcomes.taken
+        if all(each == discarded for each in outcomes.undecided):
+            _abandon(file, intent)
+        raise failure
 
-    async def _overtaken(self, intent: Intent, newest: bytes, *, sent_before: bool) -> Submitted:
-        """An earlier attempt that took effect meanwhile: the newest, which names the same
-        attachments, is in no block then, and nobody refuses it who has taken it."""
-        taken = (await self._fates(intent)).taken if sent_before else None
+    async def _after_timeout(
+        self, intent: Intent, newest: bytes, *, sent_before: bool
+    ) -> Submitted:
+        """Handles a timeout by looking for an earlier attempt that was committed meanwhile.
+
+        The newest attempt references the same attachments, so in that case it is never included in
+        a block, and the nodes that accepted it never reject it either.
+        """
+        taken = (await self._outcomes(intent)).taken if sent_before else None
         if taken is None:
-            raise _not_yet(newest)
+            raise _commit_timeout(newest)
         return taken
 
-    async def _fates(self, intent: Intent) -> _Outcomes:
-        """Asks for the time of the chain first: what is not committed by then, and has expired by
-        it, never will be."""
+    async def _outcomes(self, intent: Intent) -> _Outcomes:
+        """Looks up every attempt. The chain's time is read first, so that an attempt that had
+        expired by then and is still not committed never will be."""
         chain_ms = await self.api.time_ms()
         undecided = []
         for signed in intent.transactions:
@@ -307,7 +313,7 @@ class BundleSubmitter:
         return _Outcomes(None, tuple(undecided))
 
 
-def _printed(intent: Intent, taken: Submitted) -> dict[str, Any]:
+def _output(intent: Intent, taken: Submitted) -> dict[str, Any]:
     done = {"transaction": taken.id.hex(), "height": taken.height}
     if intent.events:
         events = [{"id": each.id, "key": each.key.hex()} for each in intent.events]
@@ -325,11 +331,13 @@ def _printed(intent: Intent, taken: Submitted) -> dict[str, Any]:
     }
 
 
-def _not_yet(transaction_id: bytes) -> OperatorError:
+def _commit_timeout(transaction_id: bytes) -> OperatorError:
     return CommitTimeout(
-        f"transaction {transaction_id.hex()} is not committed in time; it may still be",
-        fix="medlock why-stalled says what is missing; then give the same command again, "
-        "which goes on with this transaction",
+        f"timed out waiting for transaction {transaction_id.hex()}; it may still be committed",
+        fix=(
+            "medlock why-stalled shows what is missing; then run the same command again to "
+            "resume this transaction"
+        ),
     )
 
 
@@ -340,16 +348,15 @@ def _demo_wallet_path(endpoint: Endpoint, submission: BundleSubmission) -> Path 
     return endpoint.testnet.wallets / f"patient-{submission.patient_wallet.principal.hex()}.wallet"
 
 
-def _give_up(file: IntentFile, intent: Intent) -> None:
-    """Deletes an intent that can no longer take effect, with the patient's wallet that was created
-    for it."""
+def _abandon(file: IntentFile, intent: Intent) -> None:
+    """Deletes an intent that can no longer take effect, and the patient wallet created for it."""
     if intent.place is not None:
         Path(intent.place).unlink(missing_ok=True)
     file.delete()
 
 
 def _save_patient(endpoint: Endpoint, intent: Intent) -> None:
-    """Saves a new patient's wallet, unless an earlier attempt has."""
+    """Saves a new patient's wallet, unless an earlier attempt already did."""
     patient: Wallet | None = intent.patient
     if patient is None or intent.place is None or Path(intent.place).exists():
         return

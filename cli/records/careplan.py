@@ -1,32 +1,31 @@
-"""`medlock careplan`: care plans, proposed by clinicians and answered by patients.
+"""`medlock careplan`: clinicians propose care plans, and patients respond to them.
 
-The plan is an ordinary record, sealed in a category of its own. A separate transaction refers to it
-by a keyed hash, so that only its readers can tell which record it is.
+A plan is an ordinary record in a separate category. A second transaction references it by a keyed
+hash, so only those who can decrypt the record know which one it is.
 """
 
 import asyncio
 import json
 import os
 from pathlib import Path
-from typing import Any, Final, cast
+from typing import Any, Final
 
 import click
 
+from chain.document import to_document
 from chain.errors import InvalidMessage
-from cli.arguments import EXISTING_FILE, identifier
+from cli.arguments import EXISTING_FILE, hex_id, require
 from cli.options import (
-    moment,
-    named_category,
+    decrypt_note,
+    entry_document,
     note_option,
-    one_line,
-    opened_note,
     patient_option,
-    read_note,
+    required_patient_option,
 )
-from cli.output import print_document, table
+from cli.output import column_table, print_document, print_list
 from cli.records.bundle_submission import EPOCH_CODES
-from cli.records.record_opening import RELEASE_S, Claim, open_record
-from cli.session import Invocation, Session, member_command, personal_command
+from cli.records.record_opening import KEY_GRANT_S, Claim, open_record
+from cli.session import Session, member_command, personal_command
 from client import endpoints
 from client.builder import TransactionBuilder
 from client.bundle import read_bundle
@@ -34,7 +33,6 @@ from client.crypto.content import content_id_of, reference_of
 from client.errors import ApiError, NotARecipient
 from client.fhir_json import DOCUMENT_BYTES_MAX
 from client.files import read_bounded
-from client.models.paging import Listed
 from client.models.patients import ListedRecord
 from client.reading import RecordReader, category_name
 from client.wallets.wallet import update_wallet
@@ -42,10 +40,10 @@ from client.writing import category_target
 from ledger.ids import emergency_summary, owner_of
 from ledger.schema.care import CarePlanEntry, CarePlanRespond, CarePlanRevise
 from ledger.schema.fields import Answer
-from node.operator.errors import InvalidArgument, NotFound, OperatorError, RecordDenied
+from node.operator.errors import OperatorError, RecordDenied
 
 CANDIDATES_MAX: Final = 1_024
-"""How many records are searched for the one that a plan refers to."""
+"""The maximum number of records to search for the one that a plan references."""
 _ANSWERS: Final[dict[Answer, str]] = {
     "accept": "accepted",
     "decline": "declined",
@@ -53,236 +51,129 @@ _ANSWERS: Final[dict[Answer, str]] = {
 }
 _CATEGORY = click.option(
     "--category",
-    "category_name_given",
     help="The plan's category (default: one for care plans, created if it does not exist).",
 )
 
 
-careplan = click.Group("careplan")
-
-
-@careplan.command()
-@click.argument("file", type=EXISTING_FILE)
-@click.option("--patient", required=True, help="The patient's pseudonym.")
-@_CATEGORY
-@personal_command
-def propose(
-    invocation: Invocation, file: Path, patient: str, category_name_given: str | None
-) -> None:
-    """Seal a FHIR CarePlan as a record, and propose it to the patient, as a clinician."""
-    content = read_plan(file)
-
-    async def act(session: Session) -> dict[str, Any]:
-        owner = session.patient(patient)
-        record, document = await _put(session, owner, content, category_name_given)
-        builder = session.builder()
-        plan = builder.propose_plan(owner, document)
-        return await session.enact(
-            builder,
-            {
-                "plan": plan.hex(),
-                "version": 1,
-                "record": record.hex(),
-                "patient": patient,
-            },
-        )
-
-    made = invocation.run(act)
-    print_document(made, f"care plan {made['plan']}\nproposed at height {made['height']}")
-
-
-@careplan.command()
-@click.argument("plan_id", metavar="PLAN")
-@click.argument("file", type=EXISTING_FILE)
-@_CATEGORY
-@personal_command
-def revise(
-    invocation: Invocation, plan_id: str, file: Path, category_name_given: str | None
-) -> None:
-    """Propose the next version of a plan. It needs a new answer from the patient."""
-    wanted = identifier(plan_id, 32, "PLAN")
-    content = read_plan(file)
-
-    async def act(session: Session) -> dict[str, Any]:
-        current = await _find(session, wanted)
-        record, document = await _put(session, owner_of(wanted), content, category_name_given)
-        builder = session.builder()
-        builder.add(CarePlanRevise(wanted, current.entry.version + 1, document))
-        return await session.enact(
-            builder,
-            {
-                "plan": plan_id,
-                "version": current.entry.version + 1,
-                "record": record.hex(),
-            },
-        )
-
-    made = invocation.run(act)
-    print_document(made, f"version {made['version']} proposed at height {made['height']}")
-
-
-@careplan.command()
-@click.argument("plan_id", metavar="PLAN")
-@member_command
-def show(invocation: Invocation, plan_id: str) -> None:
-    """Show a plan's versions and answers, and its content if the wallet can open it."""
-    wanted = identifier(plan_id, 32, "PLAN")
-
-    async def act(session: Session) -> dict[str, Any]:
-        versions = [it async for it in session.api.items(endpoints.PLAN_VERSIONS, wanted)]
-        patient = owner_of(wanted)
-        record, content = await _content(session, patient, versions[-1])
-        return {
-            "id": plan_id,
-            "organization": versions[-1].organization,
-            "version": versions[-1].version,
-            "answer": versions[-1].answer,
-            "versions": [
-                {
-                    "version": each.version,
-                    "proposed_by": each.proposed_by.hex(),
-                    "proposed_ms": each.proposed_ms,
-                    "answer": each.answer,
-                    "answered_ms": each.answered_ms,
-                    "note": await opened_note(session, patient, each.note),
-                }
-                for each in versions
-            ],
-            "goals": [
-                {
-                    "id": each.id.hex(),
-                    "plan_version": each.entry.plan_version,
-                    "reported_by": each.entry.reported_by.hex(),
-                    "reported_ms": each.entry.reported_ms,
-                }
-                async for each in session.api.items(endpoints.GOAL_REPORTS, wanted)
-            ],
-            "record": None if record is None else record.hex(),
-            "document": None if content is None else json.loads(content),
-        }
-
-    found = invocation.run(act)
-    rows = [
-        (
-            each["version"],
-            moment(each["proposed_ms"]),
-            _answer(each["answer"]),
-            moment(each["answered_ms"]),
-            one_line(each["note"]),
-        )
-        for each in found["versions"]
-    ]
-    text = f"care plan of {found['organization']}, version {found['version']}\n"
-    text += table(("version", "proposed", "answer", "answered", "note"), rows)
-    shown = "not readable with this wallet"
-    if found["document"] is not None:
-        shown = json.dumps(found["document"], ensure_ascii=False, indent=2)
-    print_document(found, f"{text}\n{shown}")
-
-
-@careplan.command()
-@click.argument("plan_id", metavar="PLAN")
-@click.option("--accept", "answer", flag_value="accept", help="Accept the version.")
-@click.option("--decline", "answer", flag_value="decline", help="Decline the version.")
-@click.option(
-    "--ask", "answer", flag_value="ask", help="Ask a question about the version, in --note-file."
-)
-@click.option("--version", type=click.IntRange(min=1), help="The version that the answer is for.")
-@note_option
-@personal_command
-def respond(
-    *,
-    invocation: Invocation,
-    plan_id: str,
-    answer: str | None,
-    version: int | None,
-    note_file: Path | None,
-) -> None:
-    """Answer a plan, as the patient or a proxy. A later answer replaces an earlier one."""
-    wanted = identifier(plan_id, 32, "PLAN")
-    words = read_note(note_file)
-    if answer is None:
-        raise InvalidArgument("the answer is missing", fix="give --accept, --decline or --ask")
-    reply = cast("Answer", answer)
-
-    async def act(session: Session) -> dict[str, Any]:
-        current = await _find(session, wanted)
-        number = version or current.entry.version
-        patient = owner_of(wanted)
-        builder = session.builder()
-        note = await session.note(builder, words, patient, current.entry.organization)
-        builder.add(CarePlanRespond(wanted, number, reply, note))
-        return await session.enact(
-            builder,
-            {
-                "plan": plan_id,
-                "version": number,
-                "answer": reply,
-            },
-        )
-
-    made = invocation.run(act)
-    print_document(made, f"version {made['version']} {_ANSWERS[reply]} at height {made['height']}")
-
-
-@careplan.command("list")
-@patient_option
-@member_command
-def list_command(invocation: Invocation, patient: str | None) -> None:
-    """List the care plans of a patient, with the answers."""
-
-    async def act(session: Session) -> list[Listed[CarePlanEntry]]:
-        owner = session.patient(patient)
-        return [each async for each in session.api.items(endpoints.CARE_PLANS, owner)]
-
-    found = invocation.run(act)
-    document = {
-        "plans": [
-            {
-                "id": each.id.hex(),
-                "organization": each.entry.organization,
-                "version": each.entry.version,
-                "proposed_by": each.entry.proposed_by.hex(),
-                "proposed_ms": each.entry.proposed_ms,
-                "answer": each.entry.answer,
-                "answered_ms": each.entry.answered_ms,
-            }
-            for each in found
-        ]
-    }
-    rows = [
-        (
-            each.id.hex(),
-            each.entry.organization,
-            each.entry.version,
-            moment(each.entry.proposed_ms),
-            _answer(each.entry.answer),
-        )
-        for each in found
-    ]
-    titles = ("plan", "organization", "version", "proposed", "answer")
-    print_document(document, table(titles, rows, none="no care plans"))
-
-
-def read_plan(file: Path) -> bytes:
-    """The canonical bytes of the one CarePlan in a file."""
+def _read_plan(_context: click.Context, _argument: click.Parameter, file: Path) -> bytes:
+    """Returns the canonical bytes of the single CarePlan in a file."""
     resources = read_bundle(read_bounded(file, DOCUMENT_BYTES_MAX)).resources
     if len(resources) != 1 or resources[0].type != "CarePlan":
         raise InvalidMessage("careplan.no_plan", "resourceType", "expected one CarePlan resource")
     return resources[0].content
 
 
+careplan = click.Group("careplan")
+
+
+@careplan.command()
+@click.argument("file", type=EXISTING_FILE, callback=_read_plan)
+@required_patient_option
+@_CATEGORY
+@personal_command
+async def propose(session: Session, file: bytes, patient: bytes, category: str | None) -> None:
+    """Store a FHIR CarePlan as a record and propose it to the patient, as a clinician."""
+    record, reference = await _put(session, patient, file, category)
+    builder = session.builder()
+    plan = builder.propose_plan(patient, reference)
+    made = await session.submit(builder, plan=plan, version=1, record=record, patient=patient)
+    print_document(made, f"care plan {made['plan']}\nproposed at height {made['height']}")
+
+
+@careplan.command()
+@click.argument("plan", type=hex_id(32))
+@click.argument("file", type=EXISTING_FILE, callback=_read_plan)
+@_CATEGORY
+@personal_command
+async def revise(session: Session, plan: bytes, file: bytes, category: str | None) -> None:
+    """Propose a new version of a plan, which needs a new response from the patient."""
+    version = (await session.find(endpoints.CARE_PLANS, plan, "care plan")).entry.version + 1
+    record, reference = await _put(session, owner_of(plan), file, category)
+    action = CarePlanRevise(plan, version, reference)
+    made = await session.submit(action, plan=plan, version=version, record=record)
+    print_document(made, f"version {version} proposed at height {made['height']}")
+
+
+@careplan.command()
+@click.argument("plan", type=hex_id(32))
+@member_command
+async def show(session: Session, plan: bytes) -> None:
+    """Show a plan's versions and responses, and its content if you may read it."""
+    versions = [each async for each in session.api.items(endpoints.PLAN_VERSIONS, plan)]
+    patient, latest = owner_of(plan), versions[-1]
+    record, content = await _content(session, patient, latest)
+    goals = session.api.items(endpoints.GOAL_REPORTS, plan)
+    found = {
+        "id": plan.hex(),
+        **to_document(latest),
+        "versions": [
+            {**to_document(each), "note": await decrypt_note(session, patient, each.note)}
+            for each in versions
+        ],
+        "goals": [entry_document(each) async for each in goals],
+        "record": None if record is None else record.hex(),
+        "document": None if content is None else json.loads(content),
+    }
+    history = column_table(
+        found["versions"],
+        version="version",
+        proposed="proposed_ms",
+        response=_response,
+        responded="answered_ms",
+        note="note",
+    )
+    shown = "this wallet cannot read the plan's content"
+    if content is not None:
+        shown = json.dumps(found["document"], ensure_ascii=False, indent=2)
+    head = f"care plan of {latest.organization}, version {latest.version}"
+    print_document(found, f"{head}\n{history}\n{shown}")
+
+
+@careplan.command()
+@click.argument("plan", type=hex_id(32))
+@click.option("--accept", "answer", flag_value="accept", help="Accept the plan.")
+@click.option("--decline", "answer", flag_value="decline", help="Decline the plan.")
+@click.option("--ask", "answer", flag_value="ask", help="Ask the question in --note-file.")
+@click.option("--version", type=click.IntRange(min=1), help="The version (default: the latest).")
+@require(
+    lambda given: given["answer"], "no response specified", "pass --accept, --decline or --ask"
+)
+@note_option
+@personal_command
+async def respond(
+    session: Session, plan: bytes, answer: Answer, version: int | None, note: str | None
+) -> None:
+    """Respond to a plan, as the patient or a proxy. Replaces any earlier response."""
+    current = (await session.find(endpoints.CARE_PLANS, plan, "care plan")).entry
+    version, builder = version or current.version, session.builder()
+    sealed = await session.note(builder, note, owner_of(plan), current.organization)
+    builder.add(CarePlanRespond(plan, version, answer, sealed))
+    made = await session.submit(builder, plan=plan, version=version, answer=answer)
+    print_document(made, f"version {version} {_ANSWERS[answer]} at height {made['height']}")
+
+
+@careplan.command("list")
+@patient_option
+@member_command
+async def list_command(session: Session, patient: bytes | None) -> None:
+    """List a patient's care plans and their responses."""
+    plans = session.api.items(endpoints.CARE_PLANS, session.patient(patient))
+    found = [entry_document(each) async for each in plans]
+    columns = {"organization": "organization", "version": "version", "proposed": "proposed_ms"}
+    print_list("plans", found, "no care plans", plan="id", **columns, response=_response)
+
+
 async def _put(
     session: Session, patient: bytes, content: bytes, category: str | None
 ) -> tuple[bytes, bytes]:
-    """Commits the record and keeps its key in the wallet. Returns the record's id and reference."""
-    chosen = _kept_category(session, patient)
+    """Commits the record and saves its key in the wallet. Returns the record's ID and reference."""
+    chosen = _previous_category(session, patient)
     if category is not None:
-        chosen = await named_category(session, patient, category)
+        chosen = await session.category(patient, category)
     try:
         return await _put_in(session, patient, content, chosen)
     except OperatorError as error:
-        # The author's node opens an epoch after a revocation, too: it was quicker.
+        # After a revocation, the author's node also opens a new epoch, and it was first.
         if EPOCH_CODES not in error.cause:
             raise
         return await _put_in(session, patient, content, chosen)
@@ -292,9 +183,9 @@ async def _put_in(
     session: Session, patient: bytes, content: bytes, category: bytes | None
 ) -> tuple[bytes, bytes]:
     unlocked, reader = session.endpoint.unlocked, session.reader()
-    place = await category_target(session.api, reader, patient, category)
+    target = await category_target(session.api, reader, patient, category)
     builder: TransactionBuilder = session.builder()
-    key = place.write_key(builder)
+    key = target.write_key(builder)
     record = builder.put(content, key)
     await session.commit(builder)
     await asyncio.to_thread(
@@ -307,8 +198,8 @@ async def _put_in(
     return record, builder.reference(record)
 
 
-def _kept_category(session: Session, patient: bytes) -> bytes | None:
-    """The category in which this clinician has written about the patient before."""
+def _previous_category(session: Session, patient: bytes) -> bytes | None:
+    """Returns the category that this clinician has used for the patient before, if any."""
     summary = emergency_summary(patient)
     return next(
         (
@@ -324,7 +215,7 @@ def _kept_category(session: Session, patient: bytes) -> bytes | None:
 async def _content(
     session: Session, patient: bytes, plan: CarePlanEntry
 ) -> tuple[bytes, bytes] | tuple[None, None]:
-    """The record that the plan refers to and its content, if the wallet's owner may read it."""
+    """Returns the plan's record ID and content, if the wallet's owner may read it."""
     found = [
         each
         async for each in session.api.items(endpoints.RECORDS, patient)
@@ -335,8 +226,8 @@ async def _content(
     found.sort(key=lambda each: each.entry.timestamp_ms, reverse=True)
     reader = session.reader()
     for each in found[:CANDIDATES_MAX]:
-        if await _is_referred_to(session, reader, each, plan.document):
-            claim = Claim(session.wallet.principal, "TREAT", RELEASE_S)
+        if await _matches_reference(session, reader, each, plan.document):
+            claim = Claim(session.wallet.principal, "TREAT", KEY_GRANT_S)
             try:
                 return each.id, await open_record(session, each.id, None, claim)
             except RecordDenied:
@@ -344,13 +235,12 @@ async def _content(
     return None, None
 
 
-async def _is_referred_to(
+async def _matches_reference(
     session: Session, reader: RecordReader, listed: ListedRecord, reference: bytes
 ) -> bool:
-    """True if `reference` is that of `listed`, which only who has its key can tell. Opens
-    nothing."""
+    """Returns whether `reference` is that of `listed`. Needs the key but decrypts nothing."""
     content = listed.entry.content
-    assert content is not None, "the caller has checked"
+    assert content is not None, "checked by the caller"
     try:
         key = await reader.category_key(category_name(listed.id, listed.entry, content))
         attachment = await session.api.attachment(content.ciphertext)
@@ -360,16 +250,9 @@ async def _is_referred_to(
         if error.status in {404, 410}:
             return False
         raise
-    place = content_id_of(key, session.network.chain_id, listed.id, listed.entry.version)
-    return reference_of(attachment, place, key) == reference
+    target = content_id_of(key, session.network.chain_id, listed.id, listed.entry.version)
+    return reference_of(attachment, target, key) == reference
 
 
-async def _find(session: Session, plan_id: bytes) -> Listed[CarePlanEntry]:
-    async for each in session.api.items(endpoints.CARE_PLANS, owner_of(plan_id)):
-        if each.id == plan_id:
-            return each
-    raise NotFound("no care plan has this id")
-
-
-def _answer(answer: Answer | None) -> str:
-    return "not answered" if answer is None else _ANSWERS[answer]
+def _response(plan: dict[str, Any]) -> str:
+    return "pending" if plan["answer"] is None else _ANSWERS[plan["answer"]]

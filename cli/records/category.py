@@ -1,10 +1,14 @@
-"""Resolves the name of a category. Ids are random, except for that of the emergency summary. So
-only somebody who has a key, or who sees that there is only one category, can tell which one is the
-general category."""
+"""Resolves category names to IDs.
+
+Category IDs are random, except for the emergency summary's. The general category can therefore be
+identified only with its key, or if the patient has no other category.
+"""
 
 from typing import Final
 
-from cli.arguments import identifier
+import click
+
+from cli.arguments import hex_id
 from client import endpoints
 from client.api import Client
 from client.wallets.wallet import Wallet
@@ -16,17 +20,20 @@ GENERAL: Final = "general"
 SUMMARY: Final = "emergency-summary"
 
 
-async def find_category(api: Client, wallet: Wallet, patient: bytes, word: str) -> bytes:
-    """The id of the category `word`: general, emergency-summary, or an id.
+async def find_category(api: Client, wallet: Wallet, patient: bytes, name: str) -> bytes:
+    """Returns the ID for `name`, which is general, emergency-summary, or a hex ID.
 
-    The general one is the only one that the patient's hospital has opened beside the summary, or,
-    where there are several, the one whose key came first into the patient's own wallet or into that
+    The general category is the only one besides the summary that the patient's hospital opened. If
+    there are several, it is the one whose key was stored first in the patient's wallet or in that
     of the hospital that registered them.
     """
-    if word == SUMMARY:
+    if name == SUMMARY:
         return emergency_summary(patient)
-    if word != GENERAL:
-        return identifier(word, 16, "--category")
+    if name != GENERAL:
+        try:
+            return hex_id(16)(name)
+        except click.BadParameter as error:
+            raise InvalidArgument(f"invalid --category: {error.message}") from None
     home = (await api.principal(patient)).organization
     found = {
         each.category
@@ -35,18 +42,21 @@ async def find_category(api: Client, wallet: Wallet, patient: bytes, word: str) 
     } - {emergency_summary(patient)}
     if len(found) == 1:
         return found.pop()
-    kept = kept_general(wallet, patient)
+    kept = _general_in_wallet(wallet, patient)
     if kept is None or kept not in found:
         raise InvalidArgument(
-            "this wallet cannot tell which of the patient's categories is the general one",
-            fix="give the category's id (see medlock record list), or no category for all of them",
+            "this wallet cannot determine which of the patient's categories is the general one",
+            fix=(
+                "pass the category's ID (see medlock record list), or omit it to mean all "
+                "categories"
+            ),
         )
     return kept
 
 
-def kept_general(wallet: Wallet, patient: bytes) -> bytes | None:
-    """The general category as far as the wallet can tell. A clinician's wallet cannot: it has only
-    the keys of the clinician's own records."""
+def _general_in_wallet(wallet: Wallet, patient: bytes) -> bytes | None:
+    """Returns the general category if the wallet can identify it. A clinician's wallet cannot,
+    because it has keys only for the clinician's own records."""
     if wallet.principal != patient and not wallet.organization_keys:
         return None
     summary = emergency_summary(patient)
@@ -60,8 +70,8 @@ def kept_general(wallet: Wallet, patient: bytes) -> bytes | None:
     )
 
 
-def category_word(category: bytes, patient: bytes, wallet: Wallet) -> str:
-    """The name of a category if it is known, else its id."""
+def category_label(category: bytes, patient: bytes, wallet: Wallet) -> str:
+    """Returns a category's name if it is known, or else its hex ID."""
     if category == emergency_summary(patient):
         return SUMMARY
-    return GENERAL if category == kept_general(wallet, patient) else category.hex()
+    return GENERAL if category == _general_in_wallet(wallet, patient) else category.hex()

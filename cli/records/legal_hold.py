@@ -1,117 +1,69 @@
-"""`medlock legal-hold`: legal holds, which prevent erasure."""
-
-from pathlib import Path
-from typing import Any
+"""`medlock legal-hold`: places and lifts legal holds, which block erasure."""
 
 import click
 
-from cli.arguments import identifier
+from cli.arguments import hex_id
 from cli.options import (
-    moment,
-    named_category,
+    decrypt_note,
+    entry_document,
     note_option,
-    one_line,
-    opened_note,
     patient_option,
-    read_note,
+    required_patient_option,
 )
-from cli.output import print_document, table
-from cli.records.category import category_word
-from cli.session import Invocation, Session, administrator_command, member_command
+from cli.output import print_document, print_list
+from cli.records.category import category_label
+from cli.session import Session, administrator_command, member_command
 from client import endpoints
-from client.models.paging import Listed
-from ledger.ids import owner_of
-from ledger.schema.care import HoldEntry, HoldRelease
+from ledger.schema.care import HoldRelease
 
 legal_hold = click.Group("legal-hold")
 
 
 @legal_hold.command()
-@click.option("--patient", required=True, help="The patient's pseudonym.")
-@click.option(
-    "--category", "category_name", help="Hold this category only: general, or a category's id."
-)
+@required_patient_option
+@click.option("--category", help="Apply it to one category only: general, or a category ID.")
 @note_option
 @administrator_command
-def place(
-    invocation: Invocation, patient: str, category_name: str | None, note_file: Path | None
-) -> None:
-    """Place a legal hold, as an administrator or auditor of the patient's hospital or of a
-    regulator."""
-    words = read_note(note_file)
+async def place(session: Session, patient: bytes, category: str | None, note: str | None) -> None:
+    """Place a legal hold on a patient's records.
 
-    async def act(session: Session) -> dict[str, Any]:
-        owner = session.patient(patient)
-        category = None
-        if category_name is not None:
-            category = await named_category(session, owner, category_name)
-        builder = session.builder()
-        note = await session.note(builder, words, owner, regulators=True)
-        placed = builder.place_hold(owner, category, note)
-        return await session.enact(
-            builder,
-            {
-                "hold": placed.hex(),
-                "patient": patient,
-            },
-        )
-
-    made = invocation.run(act)
-    print_document(made, f"hold {made['hold']}\nin force from height {made['height']} on")
+    Requires an administrator or auditor of the patient's hospital or of a regulator.
+    """
+    builder = session.builder()
+    scope = None if category is None else await session.category(patient, category)
+    sealed = await session.note(builder, note, patient, regulators=True)
+    hold = builder.place_hold(patient, scope, sealed)
+    made = await session.submit(builder, hold=hold, patient=patient)
+    print_document(made, f"legal hold {made['hold']}\nplaced at height {made['height']}")
 
 
 @legal_hold.command()
-@click.argument("hold_id", metavar="HOLD")
+@click.argument("hold", type=hex_id(32))
 @administrator_command
-def lift(invocation: Invocation, hold_id: str) -> None:
-    """Release a hold, as an administrator or auditor of the organization that placed it, or of a
-    regulator."""
-    wanted = identifier(hold_id, 32, "HOLD")
-    made = invocation.enact(HoldRelease(wanted), {"hold": hold_id})
-    print_document(made, f"released at height {made['height']}")
+async def lift(session: Session, hold: bytes) -> None:
+    """Lift a legal hold.
+
+    Requires an administrator or auditor of the organization that placed it, or of a regulator.
+    """
+    made = await session.submit(HoldRelease(hold), hold=hold)
+    print_document(made, f"lifted at height {made['height']}")
 
 
 @legal_hold.command("list")
 @patient_option
 @member_command
-def list_command(invocation: Invocation, patient: str | None) -> None:
-    """List the legal holds on a patient's records, including released ones."""
-
-    async def act(session: Session) -> list[dict[str, Any]]:
-        owner = session.patient(patient)
-        return [
-            await _document(session, each)
-            async for each in session.api.items(endpoints.HOLDS, owner)
-        ]
-
-    found = invocation.run(act)
-    rows = [
-        (
-            each["id"],
-            each["organization"],
-            each["what"],
-            moment(each["placed_ms"]),
-            moment(each["released_ms"]),
-            one_line(each["note"]),
+async def list_command(session: Session, patient: bytes | None) -> None:
+    """List the legal holds on a patient's records, including lifted ones."""
+    owner = session.patient(patient)
+    holds = [
+        entry_document(
+            each,
+            what="all records of the patient"
+            if each.entry.category is None
+            else category_label(each.entry.category, owner, session.wallet),
+            note=await decrypt_note(session, owner, each.entry.note),
         )
-        for each in found
+        async for each in session.api.items(endpoints.HOLDS, owner)
     ]
-    titles = ("hold", "organization", "what", "placed", "released", "note")
-    print_document({"holds": found}, table(titles, rows, none="no holds"))
-
-
-async def _document(session: Session, each: Listed[HoldEntry]) -> dict[str, Any]:
-    entry, patient = each.entry, owner_of(each.id)
-    category = entry.category
-    return {
-        "id": each.id.hex(),
-        "organization": entry.organization,
-        "what": "all records of the patient"
-        if category is None
-        else category_word(category, patient, session.wallet),
-        "category": None if category is None else category.hex(),
-        "placed_by": entry.placed_by.hex(),
-        "placed_ms": entry.placed_ms,
-        "released_ms": entry.released_ms,
-        "note": await opened_note(session, patient, entry.note),
-    }
+    columns = {"scope": "what", "placed": "placed_ms", "lifted": "released_ms", "note": "note"}
+    print_list("holds", holds, "no legal holds", hold="id", organization="organization", **columns)

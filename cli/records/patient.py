@@ -1,106 +1,108 @@
-"""`medlock patient`: gives patients their first keys, and repairs records that are mixed up."""
+"""`medlock patient`: activates patients, and repairs duplicate or mixed-up patient records."""
 
 from typing import Any
 
 import click
 
-from cli.arguments import identifier
-from cli.keys.invitations import enact_together, fingerprint_option
+from cli.arguments import PRINCIPAL_ID, hex_id
+from cli.keys.invitations import fingerprint_option, submit_cosigned
 from cli.output import print_document, table
-from cli.session import Invocation, Session, member_command
+from cli.session import Session, member_command
 from client.wallets.cosigning import Invitation
 from ledger.schema.recovery import PatientActivate
 
 _ROUTES = "/v1/gateway/patients"
 
-
 patient = click.Group("patient")
 
 
 @patient.command()
-@click.argument("pseudonym", metavar="PATIENT")
+@click.argument("patient", type=PRINCIPAL_ID)
 @fingerprint_option
 @member_command
-def activate(invocation: Invocation, pseudonym: str, expected: str | None) -> None:
-    """Give a patient of your hospital their first keys, after you have checked their identity.
-    Their own device makes the keys, and then opens everything that was written before."""
-    wanted = identifier(pseudonym, 16, "PATIENT")
-    made = invocation.run(
-        lambda session: enact_together(
-            session,
-            Invitation("patient.activate", wanted),
-            lambda card, _: PatientActivate(wanted, card.signing_key, card.encryption_key),
-            expected,
-        )
+async def activate(session: Session, patient: bytes, expected: str | None) -> None:
+    """Register the first keys of one of your hospital's patients.
+
+    Check the patient's identity first. Their own device generates the keys, and can then decrypt
+    everything that has been written about them.
+    """
+    made = await submit_cosigned(
+        session,
+        Invitation("patient.activate", patient),
+        lambda card, _: PatientActivate(patient, card.signing_key, card.encryption_key),
+        expected,
     )
-    print_document(made, f"{pseudonym} has keys from height {made['height']} on")
+    print_document(made, f"{patient.hex()} has keys as of height {made['height']}")
 
 
 @patient.command()
 @click.option(
     "--patient",
-    "pseudonym",
-    help="Only who may be the same person as this one. Only a service lists all.",
+    type=PRINCIPAL_ID,
+    help="Show only possible duplicates of this patient. Only a service can list all.",
 )
 @member_command
-def duplicates(invocation: Invocation, pseudonym: str | None) -> None:
-    """List patients of the hospital who may be one person: they have a record number in common, or
-    family name, birth date and sex."""
-    asked = {} if pseudonym is None else {"patient": identifier(pseudonym, 16, "--patient").hex()}
+async def duplicates(session: Session, patient: bytes | None) -> None:
+    """List your hospital's patients who may be the same person.
 
-    async def read(session: Session) -> dict[str, Any]:
-        found: dict[str, Any] = await session.api.get_json(f"{_ROUTES}/duplicates", asked)
-        return found
-
-    found = invocation.run(read)
+    They share a record number, or a family name, birth date and sex.
+    """
+    query = {} if patient is None else {"patient": patient.hex()}
+    found = await session.api.get_json(f"{_ROUTES}/duplicates", query)
     rows = [(each["patient"], each["other"], _advice(each)) for each in found["duplicates"]]
-    print_document(found, table(("patient", "other", "what to do"), rows, none="none"))
+    print_document(found, table(("patient", "other", "what to do"), rows, empty="no duplicates"))
 
 
 def _advice(duplicate: dict[str, Any]) -> str:
     if duplicate["differs"]:
-        return f"correct the number of one: they differ in {', '.join(duplicate['differs'])}"
-    return "merge them" if duplicate["number"] else "merge them if they are one person"
+        return (
+            f"correct one of the record numbers: they differ in {', '.join(duplicate['differs'])}"
+        )
+    return "merge them" if duplicate["number"] else "merge them if they are the same person"
 
 
 @patient.command()
-@click.argument("pseudonym", metavar="PATIENT")
-@click.option("--into", required=True, help="The pseudonym that is used from now on.")
+@click.argument("patient", type=PRINCIPAL_ID)
+@click.option("--into", type=PRINCIPAL_ID, required=True, help="The pseudonym to use from now on.")
 @member_command
-def merge(invocation: Invocation, pseudonym: str, into: str) -> None:
-    """Say that two patients are one person. Each keeps its records and consents, so that nobody
-    reads more than before."""
-    pair = {
-        "patient": identifier(pseudonym, 16, "PATIENT").hex(),
-        "into": identifier(into, 16, "--into").hex(),
-    }
-    made = invocation.run(lambda session: session.api.post_json(f"{_ROUTES}/merge", pair))
-    print_document(made, f"{pseudonym} is {into} from now on")
+async def merge(session: Session, patient: bytes, into: bytes) -> None:
+    """Merge two patients who are the same person.
+
+    Each pseudonym keeps its records and consents, so no reader gains access.
+    """
+    pair = {"patient": patient.hex(), "into": into.hex()}
+    made = await session.api.post_json(f"{_ROUTES}/merge", pair)
+    print_document(made, f"merged {patient.hex()} into {into.hex()}")
 
 
 @patient.command()
-@click.argument("pseudonym", metavar="PATIENT")
+@click.argument("patient", type=PRINCIPAL_ID)
 @click.option(
     "--record",
     "records",
+    type=hex_id(32),
     multiple=True,
-    help="A record of the other person. With a Patient resource goes all that is about it.",
+    help="A record of the other person. Moving a Patient resource also moves everything about it.",
 )
-@click.option("--other", help="The other person's pseudonym (default: they are registered).")
+@click.option(
+    "--other", type=PRINCIPAL_ID, help="The other person's pseudonym (default: register them)."
+)
 @member_command
-def separate(
-    invocation: Invocation, pseudonym: str, records: tuple[str, ...], other: str | None
+async def separate(
+    session: Session, patient: bytes, records: tuple[bytes, ...], other: bytes | None
 ) -> None:
-    """Say that two people share a record, and move what is about the other one. Who has the wallet
-    of the record keeps it."""
-    asked = {
-        "patient": identifier(pseudonym, 16, "PATIENT").hex(),
-        "other": None if other is None else identifier(other, 16, "--other").hex(),
-        "records": [identifier(each, 32, "--record").hex() for each in records],
+    """Separate two people who were recorded as one patient.
+
+    Moves the other person's records. The person who has the patient's wallet keeps the pseudonym.
+    """
+    request = {
+        "patient": patient.hex(),
+        "other": None if other is None else other.hex(),
+        "records": [each.hex() for each in records],
     }
-    made = invocation.run(lambda session: session.api.post_json(f"{_ROUTES}/separate", asked))
+    made = await session.api.post_json(f"{_ROUTES}/separate", request)
     text = f"other patient  {made['other']}\nrecords moved  {len(made['moved'])}"
     if made["unclear"]:
         listed = "\n".join(made["unclear"])
-        text += f"\nThese do not say whose they are, and stay; move them with --record:\n{listed}"
+        text += f"\nThese could belong to either person; move them with --record:\n{listed}"
     print_document(made, text)

@@ -1,28 +1,24 @@
-"""`medlock proxy`: people who act for a patient."""
+"""`medlock proxy`: manages the people who may act for a patient."""
 
-from typing import Any, cast, get_args
+from typing import get_args
 
 import click
 
-from cli.arguments import identifier
-from cli.keys.invitations import enact_together, fingerprint_option
+from cli.arguments import PRINCIPAL_ID
+from cli.keys.invitations import fingerprint_option, submit_cosigned
 from cli.options import (
     category_option,
-    category_words,
-    end_ms,
-    moment,
-    named_categories,
+    entry_document,
+    format_categories,
     patient_option,
     until_options,
 )
-from cli.output import print_document, table
+from cli.output import format_time, print_document, print_list
 from cli.records.bundle_submission import ledger_ms
-from cli.session import Invocation, Session, member_command, personal_command
+from cli.session import Session, member_command, personal_command
 from client import endpoints
 from client.builder import ProxyScope
-from client.models.paging import Listed
 from client.wallets.cosigning import Invitation
-from client.wallets.wallet import Wallet
 from ledger.schema.consent import AppointmentEntry, ProxyRevoke
 from ledger.schema.fields import Permission
 
@@ -31,109 +27,78 @@ proxy = click.Group("proxy")
 
 @proxy.command()
 @click.option(
-    "--power",
-    "powers",
+    "--permission",
+    "permissions",
     multiple=True,
     required=True,
     type=click.Choice(get_args(Permission)),
-    help="A power of the proxy; may be repeated.",
+    help="Something that the proxy may do. Repeatable.",
 )
 @category_option
 @until_options
 @click.option("--guardian", is_flag=True, help="Let the proxy object to a recovery of your keys.")
 @fingerprint_option
 @personal_command
-def appoint(
+async def appoint(
+    session: Session,
     *,
-    invocation: Invocation,
-    powers: tuple[str, ...],
+    permissions: tuple[Permission, ...],
     categories: tuple[str, ...],
-    until: str | None,
-    days: int | None,
+    until_ms: int | None,
     guardian: bool,
     expected: str | None,
 ) -> None:
-    """Appoint a proxy. This prints a link, with which they co-sign on their own device. Replaces an
-    earlier appointment of the same proxy."""
-    until_ms = end_ms(until, days)
+    """Appoint a proxy, or replace their earlier appointment.
 
-    async def act(session: Session) -> dict[str, Any]:
-        scope = ProxyScope(
-            cast("tuple[Permission, ...]", powers),
-            await named_categories(session, session.wallet.principal, categories),
-            valid_until_ms=until_ms,
-            guardian=guardian,
-        )
-        made = await enact_together(
-            session,
-            Invitation("proxy.appoint", session.wallet.principal),
-            lambda card, enrolled: scope.appointment(card, new=not enrolled),
-            expected,
-        )
-        return {"proxy": made.pop("cosigner"), "powers": sorted(set(powers)), **made}
-
-    made = invocation.run(act)
-    print_document(
-        made, f"{made['proxy']} may {', '.join(made['powers'])} from height {made['height']} on"
+    Prints a link that the proxy opens on their own device to co-sign.
+    """
+    patient = session.wallet.principal
+    covered = await session.categories(patient, categories)
+    scope = ProxyScope(permissions, covered, valid_until_ms=until_ms, guardian=guardian)
+    made = await submit_cosigned(
+        session,
+        Invitation("proxy.appoint", patient),
+        lambda card, enrolled: scope.appointment(card, new=not enrolled),
+        expected,
     )
+    made = {"proxy": made.pop("cosigner"), "powers": sorted(set(permissions)), **made}
+    granted = ", ".join(made["powers"])
+    print_document(made, f"{made['proxy']} may {granted} as of height {made['height']}")
 
 
 @proxy.command()
-@click.argument("proxy_id", metavar="PROXY")
+@click.argument("proxy", type=PRINCIPAL_ID)
 @patient_option
 @personal_command
-def revoke(invocation: Invocation, proxy_id: str, patient: str | None) -> None:
-    """Revoke an appointment, as the patient or as the proxy."""
-    wanted = identifier(proxy_id, 16, "PROXY")
-
-    async def act(session: Session) -> dict[str, Any]:
-        builder = session.builder()
-        builder.add(ProxyRevoke(session.patient(patient), wanted))
-        return await session.enact(builder, {"proxy": proxy_id})
-
-    made = invocation.run(act)
+async def revoke(session: Session, proxy: bytes, patient: bytes | None) -> None:
+    """Revoke an appointment, as the patient or the proxy."""
+    made = await session.submit(ProxyRevoke(session.patient(patient), proxy), proxy=proxy)
     print_document(made, f"revoked at height {made['height']}")
 
 
 @proxy.command("list")
 @patient_option
 @member_command
-def list_command(invocation: Invocation, patient: str | None) -> None:
-    """List the proxies of a patient."""
-
-    async def act(session: Session) -> tuple[bytes, Wallet, list[Listed[AppointmentEntry]], int]:
-        owner = session.patient(patient)
-        found = [each async for each in session.api.items(endpoints.PROXIES, owner)]
-        return owner, session.wallet, found, await ledger_ms(session.api)
-
-    owner, wallet, found, at_ms = invocation.run(act)
-    document = {
-        "proxies": [
-            {
-                "id": each.id.hex(),
-                "powers": list(each.entry.powers),
-                "categories": [category.hex() for category in each.entry.categories],
-                "valid_from_ms": each.entry.valid_from_ms,
-                "valid_until_ms": each.entry.valid_until_ms,
-                "guardian": each.entry.guardian,
-                "revoked_ms": each.entry.revoked_ms,
-                "status": _status(each.entry, at_ms),
-            }
-            for each in found
-        ]
-    }
-    rows = [
-        (
-            each.id.hex(),
-            ", ".join(each.entry.powers),
-            category_words(each.entry.categories, owner, wallet),
-            moment(each.entry.revoked_ms or each.entry.valid_until_ms),
-            _status(each.entry, at_ms),
+async def list_command(session: Session, patient: bytes | None) -> None:
+    """List a patient's proxies."""
+    owner, at_ms = session.patient(patient), await ledger_ms(session.api)
+    proxies = [
+        entry_document(
+            each,
+            about=format_categories(each.entry.categories, owner, session.wallet),
+            status=_status(each.entry, at_ms),
         )
-        for each in found
+        async for each in session.api.items(endpoints.PROXIES, owner)
     ]
-    titles = ("proxy", "powers", "categories", "until", "status")
-    print_document(document, table(titles, rows, none="no proxies"))
+    print_list(
+        "proxies",
+        proxies,
+        proxy="id",
+        permissions="powers",
+        categories="about",
+        until=lambda each: format_time(each["revoked_ms"] or each["valid_until_ms"]),
+        status="status",
+    )
 
 
 def _status(entry: AppointmentEntry, at_ms: int) -> str:
@@ -141,4 +106,4 @@ def _status(entry: AppointmentEntry, at_ms: int) -> str:
         return "revoked"
     if entry.valid_until_ms is not None and entry.valid_until_ms <= at_ms:
         return "ended"
-    return "in force" if entry.valid_from_ms <= at_ms else "not yet"
+    return "active" if entry.valid_from_ms <= at_ms else "scheduled"

@@ -1,43 +1,46 @@
-"""`medlock record`: writes and reads sealed health records."""
+"""`medlock record`: writes and reads encrypted health records."""
 
 import asyncio
 from pathlib import Path
-from typing import Any, get_args
+from typing import Any
 
 import click
 
-from cli.arguments import identifier
+from chain.document import to_document
+from cli.arguments import EXISTING_FILE, PRINCIPAL_ID, hex_id
 from cli.connection import ConnectionOptions, connection_options, resolve_member
-from cli.options import moment
-from cli.output import json_option, print_content, print_document, table
+from cli.options import patient_option, read_purpose_option
+from cli.output import column_table, json_option, print_content, print_document
 from cli.records.bundle_submission import Destination, put_bundle
 from cli.records.category import GENERAL
-from cli.records.record_opening import RELEASE_S, Claim, open_record
-from cli.session import Invocation, Session, member_command
+from cli.records.record_opening import KEY_GRANT_S, Claim, open_record
+from cli.session import Session, member_command
 from client import endpoints
 from client.fhir_json import DOCUMENT_BYTES_MAX
 from client.files import read_bounded
-from client.models.patients import ListedRecord
 from ledger.schema.fields import Purpose
+from ledger.schema.record import RecordEntry
 
 record = click.Group("record")
 
 
 @record.command()
-@click.argument("file", type=click.Path(path_type=Path, exists=True, dir_okay=False))
+@click.argument("file", type=EXISTING_FILE)
 @click.option(
     "--no-demo-wallet",
     is_flag=True,
-    help="On a test network, register a new patient without keys, as other networks do.",
+    help="On a test network, register a new patient without keys, as a real network does.",
 )
 @click.option(
-    "--patient", help="The pseudonym of the patient, if the wallet does not know the patient yet."
+    "--patient",
+    type=PRINCIPAL_ID,
+    help="The patient's pseudonym, if the file does not identify them.",
 )
 @click.option(
     "--category",
     default=GENERAL,
     show_default=True,
-    help="general, emergency-summary, or a category's id; created if it does not exist.",
+    help="general, emergency-summary, or a category ID. Created if it does not exist.",
 )
 @connection_options
 @json_option
@@ -46,124 +49,84 @@ def put(
     options: ConnectionOptions,
     file: Path,
     no_demo_wallet: bool,
-    patient: str | None,
+    patient: bytes | None,
     category: str,
 ) -> None:
-    """Seal a FHIR bundle, or one resource, and put it on the chain in one transaction."""
+    """Encrypt a FHIR bundle or resource and commit it in one transaction."""
     raw = read_bounded(file, DOCUMENT_BYTES_MAX)
-    about = None if patient is None else identifier(patient, 16, "--patient")
-    destination = Destination(about, category, demo_wallet=not no_demo_wallet)
+    destination = Destination(patient, category, demo_wallet=not no_demo_wallet)
     done = asyncio.run(put_bundle(resolve_member(options), raw, destination))
-    rows = [(each["type"], each["id"], each["patient"] or "-") for each in done["records"]]
-    text = f"transaction {done['transaction']} at height {done['height']}\n"
-    print_document(done, text + table(("type", "record", "patient"), rows))
+    records = column_table(done["records"], type="type", record="id", patient="patient")
+    print_document(done, f"transaction {done['transaction']} at height {done['height']}\n{records}")
 
 
 @record.command()
-@click.argument("record_id", metavar="ID")
+@click.argument("record", type=hex_id(32))
 @click.option(
     "--version", type=click.IntRange(min=1), help="The version to read (default: the current one)."
 )
-@click.option(
-    "--purpose",
-    type=click.Choice(get_args(Purpose)),
-    default="TREAT",
-    show_default=True,
-    help="The purpose of reading somebody else's record; ETREAT uses open emergency access.",
-)
+@read_purpose_option
 @click.option(
     "--wait",
     "wait_s",
     type=click.FloatRange(0, 3_600),
-    default=RELEASE_S,
+    default=KEY_GRANT_S,
     show_default=True,
-    help="Seconds to wait until the author's node releases the key.",
+    help="Seconds to wait for the author's node to grant the key.",
 )
-@click.option("--actor", help="The id of the clinician for whom the service of --as reads.")
+@click.option("--actor", type=PRINCIPAL_ID, help="The clinician on whose behalf a service reads.")
 @member_command
-def get(
+async def get(
+    session: Session,
     *,
-    invocation: Invocation,
-    record_id: str,
+    record: bytes,
     version: int | None,
     purpose: Purpose,
     wait_s: float,
-    actor: str | None,
+    actor: bytes | None,
 ) -> None:
-    """Print a record's resource as canonical JSON. A record of another organization opens if a
-    consent or an emergency permits it: the access is logged on the chain first, then the author's
-    node releases the key. Clinicians read through the gateway of their organization."""
-    wanted = identifier(record_id, 32, "ID")
-    reader = None if actor is None else identifier(actor, 16, "--actor")
+    """Print a record's FHIR resource as canonical JSON.
 
-    async def read(session: Session) -> bytes:
-        claim = Claim(reader or session.wallet.principal, purpose, wait_s)
-        return await open_record(session, wanted, version, claim)
-
-    print_content(invocation.run(read))
+    Reading another organization's record requires a consent or emergency access. The access is
+    logged on the chain first, and the author's node then grants the key. Clinicians read through
+    their organization's gateway.
+    """
+    claim = Claim(actor or session.wallet.principal, purpose, wait_s)
+    print_content(await open_record(session, record, version, claim))
 
 
 @record.command("list")
-@click.option("--patient", help="The patient's pseudonym (default: the wallet's owner).")
-@connection_options
-@json_option
-def list_command(options: ConnectionOptions, patient: str | None) -> None:
-    """List the current versions of all records of a patient or an organization."""
-    endpoint = resolve_member(options)
-    owner = identifier(patient, 16, "--patient") if patient else endpoint.unlocked.wallet.author
-
-    async def read() -> list[ListedRecord]:
-        async with endpoint.connect() as (api, _):
-            return [each async for each in api.items(endpoints.RECORDS, owner)]
-
-    found = asyncio.run(read())
-    print_document({"records": [_document(each) for each in found]}, _listing(found))
+@patient_option
+@member_command
+async def list_command(session: Session, patient: bytes | None) -> None:
+    """List the current version of every record of a patient or an organization."""
+    records = session.api.items(endpoints.RECORDS, patient or session.wallet.author)
+    found = [_document(each.id, each.entry) async for each in records]
+    print_document({"records": found}, _table(found))
 
 
 @record.command()
-@click.argument("record_id", metavar="ID")
-@connection_options
-@json_option
-def history(options: ConnectionOptions, record_id: str) -> None:
-    """List all versions of a record, with author, time and transaction."""
-    wanted = identifier(record_id, 32, "ID")
+@click.argument("record", type=hex_id(32))
+@member_command
+async def history(session: Session, record: bytes) -> None:
+    """List all versions of a record, with their author, time and transaction."""
+    versions = session.api.items(endpoints.RECORD_VERSIONS, record)
+    found = [_document(record, each) async for each in versions]
+    print_document({"id": record.hex(), "versions": found}, _table(found))
 
-    async def read() -> list[ListedRecord]:
-        async with resolve_member(options).connect() as (api, _):
-            return [
-                ListedRecord(wanted, it)
-                async for it in api.items(endpoints.RECORD_VERSIONS, wanted)
-            ]
 
-    found = asyncio.run(read())
-    print_document(
-        {"id": record_id, "versions": [_document(each) for each in found]}, _listing(found)
+def _document(record: bytes, entry: RecordEntry) -> dict[str, Any]:
+    document = {"id": record.hex(), **to_document(entry), "retracted": entry.retracted}
+    content = document.pop("content")
+    return document | {"category": content and content["category"]}
+
+
+def _table(records: list[dict[str, Any]]) -> str:
+    return column_table(
+        records,
+        record="id",
+        version="version",
+        author=lambda each: each["organization"] or "patient",
+        time="timestamp_ms",
+        content=lambda each: "retracted" if each["retracted"] else "sealed",
     )
-
-
-def _document(listed: ListedRecord) -> dict[str, Any]:
-    entry = listed.entry
-    return {
-        "id": listed.id.hex(),
-        "version": entry.version,
-        "organization": entry.organization,
-        "signer": entry.signer.hex(),
-        "transaction": entry.transaction.hex(),
-        "timestamp_ms": entry.timestamp_ms,
-        "retracted": entry.retracted,
-        "category": entry.content.category.hex() if entry.content else None,
-    }
-
-
-def _listing(found: list[ListedRecord]) -> str:
-    rows = [
-        (
-            each.id.hex(),
-            each.entry.version,
-            each.entry.organization or "patient",
-            moment(each.entry.timestamp_ms),
-            "retracted" if each.entry.retracted else "sealed",
-        )
-        for each in found
-    ]
-    return table(("record", "version", "author", "time", "content"), rows)

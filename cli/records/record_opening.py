@@ -1,8 +1,8 @@
-"""Opens records: a patient's own at once, all others after the access is logged on the chain.
+"""Decrypts records. Unless patients read their own, the access is first logged on the chain.
 
-The order matters: decide, commit the access, and only then open. The author's node releases the key
-to the reader's organization once the access is committed. So clinicians, whose wallets have no key
-of their organization, read through its gateway.
+The order matters: decide, commit the access, and only then decrypt. The author's node grants the
+key to the reader's organization once the access is committed. Clinicians' wallets do not have their
+organization's key, so they read through its gateway.
 """
 
 import asyncio
@@ -31,14 +31,14 @@ from node.operator.errors import (
 
 POLL_S: Final = 0.05
 POLL_S_MAX: Final = 0.5
-RELEASE_S: Final = 30.0
-"""How long to wait for the release of another author's key by default."""
+KEY_GRANT_S: Final = 30.0
+"""The default time to wait for a key grant."""
 DENIED: Final = "access.denied"
 
 
 @dataclass(frozen=True, slots=True)
 class Claim:
-    """The reader, the purpose, and the time limit for the release of another author's key."""
+    """The reader, the purpose of the read, and the time to wait for a key grant."""
 
     actor: bytes
     purpose: Purpose
@@ -46,11 +46,9 @@ class Claim:
 
 
 async def open_record(session: Session, record: bytes, version: int | None, claim: Claim) -> bytes:
-    """The content of version `version` of `record`, the current one where that is None.
+    """Returns the content of `record` at `version`, or at its current version if that is None.
 
-    Raises `OperatorError`: E032 with the decision's explanation where nothing permits it, E036
-    where the node does not open records for the wallet's owner, E044 where the author's node does
-    not release its key in time; and what `RecordReader.open` raises.
+    Raises `RecordDenied`, `WrongGateway`, `KeyGrantTimeout`, or the errors of `RecordReader.open`.
     """
     if session.wallet.kind == "clinician":
         return await _read_by_gateway(session, record, version, claim)
@@ -73,7 +71,8 @@ async def _read_by_gateway(
 ) -> bytes:
     if claim.actor != session.wallet.principal:
         raise InvalidArgument(
-            "a clinician reads for nobody else", fix="leave out --actor, or use its wallet"
+            "a clinician cannot read on behalf of someone else",
+            fix="omit --actor, or use that person's wallet",
         )
     try:
         content = await session.api.content(record, version, claim.purpose)
@@ -85,13 +84,15 @@ async def _read_by_gateway(
         if error.code in {"auth.scope", "http.no_such_path"}:
             raise WrongGateway from None
         raise
-    print_progress(f"The access is logged, by the gateway of {session.wallet.organization}.")
+    print_progress(f"The access was logged by the gateway of {session.wallet.organization}.")
     return content
 
 
 async def _is_logged(session: Session, listed: ListedRecord) -> bool:
-    """True for a patient's record, unless the patient reads it. It makes no difference that the
-    reader's organization wrote it: the patient may have denied it to them."""
+    """Returns whether the read must be logged, as it must for anyone but the patient.
+
+    This includes the authoring organization, because the patient may have denied it access.
+    """
     if listed.entry.content is None or owner_of(listed.id) == session.wallet.principal:
         return False
     return owner_of(listed.id) not in await session.names()
@@ -104,15 +105,16 @@ def _denied(
     named = f" Denied by consent {', '.join(against)}." if against else ""
     return RecordDenied(
         f"key.not_sealed_to_us: {explanation}{named}",
-        why="a record opens for its patient and its author; for others where a consent or an "
-        "emergency permits it",
-        fix=f"medlock consent explain {record.hex()} says more; medlock access request asks the "
-        "patient",
+        why="anyone other than the patient and the author needs a consent or emergency access",
+        fix=(
+            f"see medlock consent explain {record.hex()}, or ask the patient with medlock "
+            "access request"
+        ),
     )
 
 
 async def _log(session: Session, record: bytes, claim: Claim, found: ExplainedDecision) -> None:
-    assert found.basis is not None, "what is permitted has a basis"
+    assert found.basis is not None, "a permitting decision has a basis"
     builder = session.builder()
     builder.log_access(
         AccessClaim(
@@ -125,13 +127,13 @@ async def _log(session: Session, record: bytes, claim: Claim, found: ExplainedDe
         )
     )
     done = await session.commit(builder)
-    print_progress(f"The access is logged at height {done.height}. {found.explanation}")
+    print_progress(f"The access was logged at height {done.height}. {found.explanation}")
 
 
 async def _await_key(reader: RecordReader, listed: ListedRecord, wait_s: float) -> None:
-    """Waits until the author's node has released the key of the record."""
+    """Waits until the author's node has granted the record's key."""
     content = listed.entry.content
-    assert content is not None, "the caller has checked"
+    assert content is not None, "checked by the caller"
     name = category_name(listed.id, listed.entry, content)
     deadline_s = time.monotonic() + wait_s
     pause_s = POLL_S
@@ -141,8 +143,10 @@ async def _await_key(reader: RecordReader, listed: ListedRecord, wait_s: float) 
         except NotARecipient:
             if time.monotonic() + pause_s > deadline_s:
                 raise KeyGrantTimeout(
-                    f"the key was not released within {wait_s:g} s by "
-                    f"{listed.entry.organization or 'the patient'}, who wrote the record",
+                    (
+                        f"the record's author, {listed.entry.organization or 'the patient'}, did "
+                        f"not grant the key within {wait_s:g} s"
+                    ),
                 ) from None
             await asyncio.sleep(pause_s)
             pause_s = min(2 * pause_s, POLL_S_MAX)

@@ -18,6 +18,7 @@ import click
 import msgspec
 
 from chain.errors import InvalidMessage
+from cli.arguments import EXISTING_FILE
 from cli.connection import ConnectionOptions, Endpoint, connection_options, resolve_member
 from cli.output import json_option, print_document, table
 from cli.records.bundle_submission import EPOCH_CODES, BundleSubmitter, validity_end_ms
@@ -58,7 +59,7 @@ from node.operator.errors import InvalidArgument, MalformedFile, OperatorError, 
 EXISTS: Final = "supply.event_exists"
 _ERRORS_SHOWN: Final = 8
 _ACTION: Final = re.compile(r"actions\[(\d+)\]")
-_NOBODY: Final = frozenset({"party.unknown", "product.unknown"})
+_UNREGISTERED: Final = frozenset({"party.unknown", "product.unknown"})
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,13 +78,13 @@ class LedgerContext:
     the keys of products with hidden serial numbers."""
 
     parties: dict[str, str]
-    makers: dict[str, str]
+    manufacturers: dict[str, str]
     members: tuple[OrganizationEntry, ...]
     hidden: Mapping[str, bytes]
 
 
 @click.command()
-@click.argument("file", type=click.Path(path_type=Path, exists=True, dir_okay=False))
+@click.argument("file", type=EXISTING_FILE)
 @click.option(
     "--recording", is_flag=True, help="Only record the events, without changing custody or status."
 )
@@ -159,12 +160,12 @@ def read_events(raw: bytes) -> tuple[Event, ...]:
     """Parses a document's events. Raises `MalformedFile` with the position of each error."""
     try:
         events = parse_document(raw).events
-    except InvalidDocument as refusal:
-        result = [f"{each.pointer or '/'}: {each.code}: {each.cause}" for each in refusal.faults]
+    except InvalidDocument as error:
+        result = [f"{each.pointer or '/'}: {each.code}: {each.cause}" for each in error.faults]
         more = len(result) - _ERRORS_SHOWN
         if more > 0:
             result[_ERRORS_SHOWN:] = [f"and {more} more"]
-        why = _NOT_JSON if refusal.code.startswith("json.") else _NOT_EPCIS
+        why = _NOT_JSON if error.code.startswith("json.") else _NOT_EPCIS
         raise MalformedFile(_listed(result), why=why, fix=_CORRECT) from None
     if not 1 <= len(events) <= EVENTS_MAX:
         raise MalformedFile(
@@ -172,7 +173,7 @@ def read_events(raw: bytes) -> tuple[Event, ...]:
             why="a file is captured in one transaction",
             fix="split the document" if events else "add an event to epcisBody.eventList",
         )
-    return _each_once(events)
+    return _deduplicate(events)
 
 
 _NOT_JSON: Final = "an EPCIS 2.0 document must be JSON (RFC 8259)"
@@ -186,7 +187,7 @@ def _listed(result: Sequence[str]) -> str:
     return "\n".join(["the document has errors", *(f"  {each}" for each in result)])
 
 
-def _each_once(events: Sequence[Event]) -> tuple[Event, ...]:
+def _deduplicate(events: Sequence[Event]) -> tuple[Event, ...]:
     """Removes equivalent events. Raises `MalformedFile` if different events share an ID."""
     found: dict[tuple[bytes, ...], tuple[Event, bytes]] = {}
     for index, event in enumerate(events):
@@ -219,19 +220,19 @@ async def _capture(
     hidden = {gtin: key for event in events for gtin, key in (await products.of(event)).items()}
     context = replace(context, hidden=hidden)
     keys = EventKeys(submitter.api, wallet, submitter.network, capture_options.visibility, context)
-    there = await _find_captured(submitter, keys, events, capture_options)
+    existing = await _find_captured(submitter, keys, events, capture_options)
     new = set() if done is None else {each["key"] for each in done["events"]}
     rows = {
         index: {"id": standalone(events[index])[0], "key": key, "captured": key in new}
-        for index, key in there.items()
+        for index, key in existing.items()
     }
-    new_events = {index: event for index, event in enumerate(events) if index not in there}
+    new_events = {index: event for index, event in enumerate(events) if index not in existing}
     if new_events:
         done = await _write(submitter, keys, new_events, capture_options, digest)
         for index, each in zip(new_events, done["events"], strict=True):
             rows[index] = {**each, "captured": True}
-    stands = {"transaction": None, "height": None} if done is None else done
-    return {**stands, "events": [rows[index] for index in sorted(rows)]}
+    committed = {"transaction": None, "height": None} if done is None else done
+    return {**committed, "events": [rows[index] for index in sorted(rows)]}
 
 
 async def _find_captured(
@@ -295,10 +296,10 @@ async def _write(
             captured.append(
                 add_capture(builder, event, key, capture_options, keys.context, corrects)
             )
-        except InvalidMessage as refusal:
-            field = f"events[{index}].{refusal.field}"
-            cause = f"{field}: {refusal.code}: {refusal.cause}"
-            raise MalformedFile(cause, why=_UNSAID, fix=_MEND_EVENT) from None
+        except InvalidMessage as error:
+            field = f"events[{index}].{error.field}"
+            cause = f"{field}: {error.code}: {error.cause}"
+            raise MalformedFile(cause, why=_UNREPRESENTABLE, fix=_CORRECT_EVENT) from None
     built = builder.sign(await validity_end_ms(submitter.api))
     submission = CaptureSubmission(built, tuple(captured), keys.wallet)
     file = IntentFile.for_transaction(
@@ -312,18 +313,20 @@ async def _write(
         raise _with_positions(error, positions) from None
 
 
-_UNSAID: Final = "the ledger cannot represent this event"
-_MEND_EVENT: Final = "correct this field (events are numbered from 0), and capture the file again"
+_UNREPRESENTABLE: Final = "the ledger cannot represent this event"
+_CORRECT_EVENT: Final = (
+    "correct this field (events are numbered from 0), and capture the file again"
+)
 
 
 def _with_positions(error: OperatorError, positions: Mapping[int, int]) -> OperatorError:
     """Rewrites the error to refer to events in the file instead of actions in the transaction."""
 
-    def place(found: re.Match[str]) -> str:
+    def reposition(found: re.Match[str]) -> str:
         index = positions.get(int(found[1]))
         return found[0] if index is None else f"events[{index}]"
 
-    return type(error)(_ACTION.sub(place, error.cause), why=error.why, fix=error.fix)
+    return type(error)(_ACTION.sub(reposition, error.cause), why=error.why, fix=error.fix)
 
 
 def add_capture(
@@ -393,8 +396,8 @@ class EventKeys:
         readers = self._readers(event, self._visibility)
         category = readers_category(self._visibility, [each.id for each in readers])
         if category not in self._keys:
-            place = await event_target(self._api, self.reader, category, readers)
-            self._keys[category] = place.write_key(builder)
+            target = await event_target(self._api, self.reader, category, readers)
+            self._keys[category] = target.write_key(builder)
         return self._keys[category]
 
     async def known_for(self, event: Event) -> tuple[CategoryKey, ...]:
@@ -419,34 +422,34 @@ class EventKeys:
     async def shared_key(self, builder: TransactionBuilder) -> tuple[CategoryKey, bool]:
         """Returns the consortium-wide category's key, and whether `builder` has to open it."""
         category = readers_category("consortium", ())
-        place = await event_target(self._api, self.reader, category, self.context.members)
-        return place.write_key(builder), place.key is None
+        target = await event_target(self._api, self.reader, category, self.context.members)
+        return target.write_key(builder), target.key is None
 
     def _readers(self, event: Event, visibility: Visibility) -> tuple[OrganizationEntry, ...]:
         if visibility == "consortium":
             return self.context.members
         author = self.reader.wallet.organization or ""
-        wanted = readers_of(event, author, self.context.parties, self.context.makers)
+        wanted = readers_of(event, author, self.context.parties, self.context.manufacturers)
         return tuple(each for each in self.context.members if each.id in wanted)
 
 
 async def load_context(api: Client, events: Sequence[Event]) -> LedgerContext:
     """Looks up the registered parties and products that `events` refer to. Loads no keys."""
     parties: dict[str, str] = {}
-    makers: dict[str, str] = {}
+    manufacturers: dict[str, str] = {}
     for gln in sorted({each for event in events for each in parties_named(event)}):
         try:
             parties[gln] = (await api.get(endpoints.PARTY, gln)).organization
         except ApiError as error:
-            if error.code not in _NOBODY:
+            if error.code not in _UNREGISTERED:
                 raise
     for gtin in sorted({each for event in events for each in products_named(event)}):
         try:
-            makers[gtin] = (await api.get(endpoints.PRODUCT, gtin)).product.manufacturer
+            manufacturers[gtin] = (await api.get(endpoints.PRODUCT, gtin)).product.manufacturer
         except ApiError as error:
-            if error.code not in _NOBODY:
+            if error.code not in _UNREGISTERED:
                 raise
-    return LedgerContext(parties, makers, await api.members(), NO_KEYS)
+    return LedgerContext(parties, manufacturers, await api.members(), NO_KEYS)
 
 
 def _digest(events: Sequence[Event], capture_options: CaptureOptions) -> bytes:

@@ -15,13 +15,13 @@ from pathlib import Path
 from typing import Any, Final
 
 from cli.dev.demo_runner import DemoRunner, StepFailed, StepResult
-from cli.supply.formatting import totals_words
+from cli.supply.formatting import format_totals
 from node.operator.errors import Exit
 from testnet.creation import ADMINISTRATOR
 from testnet.goods import events, names
 from testnet.state import Testnet
 
-MAKER: Final = "manufacturer"
+MANUFACTURER: Final = "manufacturer"
 WHOLESALER: Final = "wholesaler"
 HOSPITAL: Final = "hospital-a"
 OTHER: Final = "hospital-b"
@@ -106,7 +106,7 @@ class _SupplyDemo:
         self._expired()
         self._quantity()
         self._recall()
-        self._look_back()
+        self._audit()
 
     # Helpers.
 
@@ -135,7 +135,7 @@ class _SupplyDemo:
     # Steps.
 
     def _register(self) -> None:
-        for member in (MAKER, WHOLESALER, HOSPITAL, OTHER):
+        for member in (MANUFACTURER, WHOLESALER, HOSPITAL, OTHER):
             number = names.gln(member)
             if self._known("party", number, member):
                 continue
@@ -148,11 +148,11 @@ class _SupplyDemo:
             (PRODUCT, ("--temperature", "2", "8", "--excursion-hours", "0.5")),
             (BULK, ()),
         ):
-            if not self._known("product", product, MAKER):
+            if not self._known("product", product, MANUFACTURER):
                 self.runner.expect_success(
                     "The manufacturer registers a product and its limits.",
                     *("supply", "product", "register", product, *limits),
-                    *("--as", MAKER + ADMINISTRATOR),
+                    *("--as", MANUFACTURER + ADMINISTRATOR),
                     outcome=lambda made: f"registered at height {made['height']}",
                 )
 
@@ -165,14 +165,14 @@ class _SupplyDemo:
         self._capture(
             "The manufacturer commissions a lot of twelve packs.",
             self._sample("commissioning"),
-            MAKER,
+            MANUFACTURER,
         )
         again = events.commissioning(
-            MAKER, [goods.pack(1)], LOT + goods.run, "2031-06-30", _now_ms()
+            MANUFACTURER, [goods.pack(1)], LOT + goods.run, "2031-06-30", _now_ms()
         )
         self._try(
             "A serial number cannot be commissioned twice, so a copied label is useless.",
-            "copied-label", again, MAKER, "supply.already_commissioned",
+            "copied-label", again, MANUFACTURER, "supply.already_commissioned",
         )  # fmt: skip
         stranger = events.commissioning(
             WHOLESALER, [goods.pack(99)], LOT + goods.run, "2031-06-30", _now_ms()
@@ -184,7 +184,7 @@ class _SupplyDemo:
         self._capture(
             "The manufacturer puts the packs into two cases, and the cases onto a pallet.",
             self._sample("packing"),
-            MAKER,
+            MANUFACTURER,
         )
 
     def _to_wholesaler(self) -> None:
@@ -198,7 +198,7 @@ class _SupplyDemo:
         self._capture(
             "The manufacturer ships the pallet with everything on it.",
             self._sample("shipping"),
-            MAKER,
+            MANUFACTURER,
         )
         diverted = events.receiving(OTHER, [pallet], _now_ms())
         self._try(
@@ -294,15 +294,15 @@ class _SupplyDemo:
             "The packs from that case cannot be dispensed unless the manufacturer releases them.",
             "spoilt", spoilt, HOSPITAL, "supply.excursion",
         )  # fmt: skip
-        self._refused_pack("A scan shows the reason.", goods.barcode(7), HOSPITAL, "excursion")
+        self._expect_blocked("A scan shows the reason.", goods.barcode(7), HOSPITAL, "excursion")
         self.runner.expect_success(
             "The manufacturer's quality unit reviews the readings and orders a pack destroyed.",
             *("supply", "excursion", "dispose", goods.pack(7), "destroy"),
-            *("--as", MAKER + ADMINISTRATOR),
+            *("--as", MANUFACTURER + ADMINISTRATOR),
             outcome=lambda made: f"{made['disposal']}, at height {made['height']}",
         )
 
-    def _refused_pack(self, description: str, scanned: str, member: str, code: str) -> None:
+    def _expect_blocked(self, description: str, scanned: str, member: str, code: str) -> None:
         result = self.runner.run("supply", "verify", scanned, "--as", member)
         found = result.printed or {}
         codes = [each["code"] for each in found.get("findings", ())]
@@ -316,7 +316,7 @@ class _SupplyDemo:
     def _counterfeit(self) -> None:
         goods = self.goods
         false = goods.barcode(666)
-        self._refused_pack("Hospital B is offered a counterfeit pack.", false, OTHER, "unknown")
+        self._expect_blocked("Hospital B is offered a counterfeit pack.", false, OTHER, "unknown")
         invented = events.dispensing(OTHER, [goods.pack(666)], _now_ms())
         self._try(
             "Hospital B cannot dispense it.",
@@ -335,7 +335,7 @@ class _SupplyDemo:
         self.runner.expect_success(
             "The manufacturer responds.",
             *("supply", "verification", "respond", requested["verification"], "counterfeit"),
-            *("--as", MAKER),
+            *("--as", MANUFACTURER),
             outcome=lambda made: f"{made['verdict']}, at height {made['height']}",
         )
 
@@ -343,12 +343,16 @@ class _SupplyDemo:
         goods = self.goods
         pack = goods.pack(50)
         yesterday = time.strftime("%Y-%m-%d", time.gmtime(_now_ms() / 1_000 - 86_400))
-        made = events.commissioning(MAKER, [pack], EXPIRED_LOT + goods.run, yesterday, _now_ms())
-        sent = events.shipping(MAKER, [pack], HOSPITAL, _now_ms()) | {"disposition": "disposed"}
+        made = events.commissioning(
+            MANUFACTURER, [pack], EXPIRED_LOT + goods.run, yesterday, _now_ms()
+        )
+        sent = events.shipping(MANUFACTURER, [pack], HOSPITAL, _now_ms()) | {
+            "disposition": "disposed"
+        }
         self._capture(
             "A pack that expired yesterday is sent to hospital A for destruction.",
             self._event("expired", made, sent),
-            MAKER,
+            MANUFACTURER,
         )
         self._capture(
             "Hospital A receives it.",
@@ -363,16 +367,18 @@ class _SupplyDemo:
 
     def _quantity(self) -> None:
         goods = self.goods
-        made = events.making(MAKER, goods.bulk, "100", "KGM", "2031-06-30", _now_ms())
+        made = events.making(MANUFACTURER, goods.bulk, "100", "KGM", "2031-06-30", _now_ms())
         self._capture(
             "The manufacturer produces 100 kg of a substance.",
             self._event("bulk", made),
-            MAKER,
+            MANUFACTURER,
         )
-        more = events.shipping_of_amount(MAKER, goods.bulk, "150", "KGM", WHOLESALER, _now_ms())
+        more = events.shipping_of_amount(
+            MANUFACTURER, goods.bulk, "150", "KGM", WHOLESALER, _now_ms()
+        )
         self._try(
             "The manufacturer cannot ship 150 kg of it.",
-            "conjured", more, MAKER, "supply.not_enough",
+            "conjured", more, MANUFACTURER, "supply.not_enough",
         )  # fmt: skip
 
     def _recall(self) -> None:
@@ -380,7 +386,7 @@ class _SupplyDemo:
         opened = self.runner.expect_success(
             "Months later, the manufacturer recalls the lot.",
             *("supply", "recall", "open", goods.lot, "--class", "I"),
-            *("--as", MAKER + ADMINISTRATOR),
+            *("--as", MANUFACTURER + ADMINISTRATOR),
             outcome=lambda made: f"opened at height {made['height']}",
         )
         late = events.dispensing(HOSPITAL, [goods.pack(2)], _now_ms())
@@ -402,8 +408,8 @@ class _SupplyDemo:
         counts = found["counts"]
         self.runner.expect_success(
             "Hospital A notifies the patient and reports its pack and patient counts.",
-            *("supply", "recall", "acknowledge", recall, "--held", totals_words(counts["held"])),
-            *("--dispensed", totals_words(counts["dispensed"])),
+            *("supply", "recall", "acknowledge", recall, "--held", format_totals(counts["held"])),
+            *("--dispensed", format_totals(counts["dispensed"])),
             *("--resolved", str(counts["resolved"])),
             *("--notified", str(counts["resolved"]), "--as", HOSPITAL),
             outcome=lambda made: f"acknowledged at height {made['height']}",
@@ -413,15 +419,15 @@ class _SupplyDemo:
             *("supply", "recall", "show", recall, "--as", "regulator"),
             outcome=lambda shown: "; ".join(
                 (
-                    f"{each['organization']} has {totals_words(each['held'])}, dispensed "
-                    f"{totals_words(each['dispensed'])}, "
+                    f"{each['organization']} has {format_totals(each['held'])}, dispensed "
+                    f"{format_totals(each['dispensed'])}, "
                 )
                 + ("has acknowledged" if each["acknowledgement"] else "has not acknowledged")
                 for each in shown["progress"]
             ),
         )
 
-    def _look_back(self) -> None:
+    def _audit(self) -> None:
         goods = self.goods
         tried = {
             "supply.already_commissioned",
@@ -448,7 +454,7 @@ class _SupplyDemo:
 
         self.runner.wait_until(
             "All rejected attempts are on the chain, visible to every member.",
-            *("supply", "alerts", "--of", MAKER, "--as", "regulator"),
+            *("supply", "alerts", "--of", MANUFACTURER, "--as", "regulator"),
             until=lambda found: tried <= {each["code"] for each in found["attempts"]},
             outcome=summary,
         )

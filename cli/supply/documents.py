@@ -4,7 +4,7 @@ from typing import Any, Final
 
 from chain.document import from_document
 from chain.errors import InvalidMessage
-from cli.options import one_line
+from cli.output import one_line
 from cli.session import Session
 from client import endpoints
 from client.crypto.hidden_serials import ProductKeys
@@ -19,7 +19,7 @@ from ledger.schema.goods import EventEntry
 _GONE: Final = frozenset({404, 410})
 
 
-async def opened_steps(session: Session, trace: dict[str, Any]) -> None:
+async def add_documents(session: Session, trace: dict[str, Any]) -> None:
     """Adds `document` to every step of a trace, or None if this wallet cannot decrypt it."""
     reader, parties, products = session.reader(), Parties(session), session.products()
     for step in (each for leg in trace["legs"] for each in leg["steps"]):
@@ -73,7 +73,7 @@ async def _opened(
     return {
         "id": opened.event.event_id,
         "differs": list(opened.differs),
-        "unjudged": list(opened.unverifiable),
+        "unverifiable": list(opened.unverifiable),
         "read_point": _text(event.read_point),
         "biz_location": _text(event.biz_location),
         "certifications": list(event.certifications),

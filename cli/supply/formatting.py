@@ -3,19 +3,15 @@
 import datetime as dt
 import re
 from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import Any, Final
 
 from chain.errors import InvalidMessage
 from cli.session import Session
 from client.builder import TransactionBuilder
-from client.crypto.note import open_note
 from client.epcis.facts import day_after_ms
-from client.errors import ApiError, NotARecipient, Tampered
 from client.scanned import Scanned, scan
 from client.submission import organization_recipient
 from client.wallets.wallet import recipient
-from ledger.ids import organization_owner
 from ledger.schema.supply_fields import Totals
 from ledger.supply.amounts import millionths, rounded, totals_of
 from node.operator.errors import InvalidArgument
@@ -26,36 +22,14 @@ _AMOUNT: Final = re.compile(
 _CONCERNED: Final = ("regulator", "manufacturer", "wholesaler")
 
 
-@dataclass(frozen=True, slots=True)
-class Pack:
-    """A pack with the lot and expiry date on its label."""
-
-    scanned: Scanned
-
-    @property
-    def item(self) -> str:
-        """The expiry date as on the label."""
-        return self.scanned.name
-
-    @property
-    def lot(self) -> str | None:
-        """None if the label does not contain it."""
-        return self.scanned.lot
-
-    @property
-    def expires_ms(self) -> int | None:
-        """The time from which the pack is expired; None if the label does not contain it."""
-        return self.scanned.expires_ms
-
-
 def scanned(text: str, name: str) -> Scanned:
     """Parses a barcode or identifier. `name` is the argument's name in error messages."""
     try:
         return scan(text, dt.datetime.now(dt.UTC).year, "")
-    except InvalidMessage as refusal:
-        field = f" {refusal.field}" if refusal.field else ""
+    except InvalidMessage as error:
+        field = f" {error.field}" if error.field else ""
         raise InvalidArgument(
-            f"invalid {name}{field}: {refusal.code}: {refusal.cause}",
+            f"invalid {name}{field}: {error.code}: {error.cause}",
             why="the ledger does not use this kind of identifier",
             fix=(
                 "pass the scanned barcode in quotes, '(01)…(21)…', an EPC URN, a GS1 Digital "
@@ -66,7 +40,7 @@ def scanned(text: str, name: str) -> Scanned:
 
 def as_subject(text: str) -> Scanned:
     """Parses the identifier of an item, a lot or a product."""
-    return scanned(text, "the name")
+    return scanned(text, "identifier")
 
 
 def as_item(text: str) -> Scanned:
@@ -81,27 +55,27 @@ def as_item(text: str) -> Scanned:
     return found
 
 
-async def ledger_name(session: Session, thing: Scanned) -> str:
+async def ledger_name(session: Session, item: Scanned) -> str:
     """Returns the item's ledger identifier, which is a tag if its serial number is hidden.
 
     Raises `NotARecipient` if the wallet cannot compute the tag.
     """
-    return await session.products().ledger_name(thing)
+    return await session.products().ledger_name(item)
 
 
-def revealed(answer: dict[str, Any], hidden: str, shown: str) -> dict[str, Any]:
+def revealed(response: dict[str, Any], hidden: str, shown: str) -> dict[str, Any]:
     """Replaces the tag `hidden` with the identifier `shown` throughout a node's response."""
-    return {name: _revealed(each, hidden, shown) for name, each in answer.items()}
+    return {name: _revealed(each, hidden, shown) for name, each in response.items()}
 
 
-def _revealed(answer: Any, hidden: str, shown: str) -> Any:
-    match answer:
+def _revealed(response: Any, hidden: str, shown: str) -> Any:
+    match response:
         case dict():
-            return revealed(answer, hidden, shown)
+            return revealed(response, hidden, shown)
         case list():
-            return [_revealed(each, hidden, shown) for each in answer]
+            return [_revealed(each, hidden, shown) for each in response]
         case _:
-            return shown if answer == hidden else answer
+            return shown if response == hidden else response
 
 
 def as_class(text: str) -> str:
@@ -115,12 +89,7 @@ def as_class(text: str) -> str:
     return found.name
 
 
-def as_pack(text: str) -> Pack:
-    """An item, or the lot of one without a serial number, with the data of its label."""
-    return Pack(as_subject(text))
-
-
-def amount_words(amount: dict[str, Any] | None) -> str:
+def format_amount(amount: dict[str, Any] | None) -> str:
     """Formats an amount and its unit without rounding."""
     if amount is None:
         return "-"
@@ -132,9 +101,9 @@ def amount_words(amount: dict[str, Any] | None) -> str:
     return f"{digits} {amount['unit']}".strip()
 
 
-def totals_words(totals: Sequence[dict[str, Any]]) -> str:
+def format_totals(totals: Sequence[dict[str, Any]]) -> str:
     """Formats totals by unit as `as_totals` parses them. A total without a unit counts items."""
-    return ", ".join(amount_words(each) for each in totals) or "0"
+    return ", ".join(format_amount(each) for each in totals) or "0"
 
 
 def as_totals(text: str, name: str) -> Totals:
@@ -162,12 +131,12 @@ def expiry_ms(text: str) -> int:
         raise InvalidArgument("an expiry date must have the form 2027-06-30") from None
 
 
-async def sealed_words(
-    session: Session, builder: TransactionBuilder, words: str | None, *, everybody: bool = False
+async def seal_note(
+    session: Session, builder: TransactionBuilder, text: str | None, *, everybody: bool = False
 ) -> bytes | None:
     """Seals a note, if there is one, to its author and to regulators, manufacturers and
     wholesalers, or to every member."""
-    if words is None:
+    if text is None:
         return None
     wallet = session.wallet
     members = [
@@ -176,20 +145,4 @@ async def sealed_words(
         if everybody or each.role in _CONCERNED or each.id == wallet.organization
     ]
     readers = [recipient(wallet), *map(organization_recipient, members)]
-    return builder.note(words, wallet.author, tuple({each.id: each for each in readers}.values()))
-
-
-async def opened_words(session: Session, entry: dict[str, Any]) -> str | None:
-    """Decrypts the `note` of an entry. Returns None if this wallet cannot."""
-    if entry["note"] is None:
-        return None
-    owner = organization_owner(entry["organization"])
-    try:
-        raw = await session.api.attachment(bytes.fromhex(entry["note"]))
-        return open_note(raw, session.network.chain_id, owner, session.wallet.keyring())
-    except (NotARecipient, Tampered):
-        return None
-    except ApiError as error:
-        if error.status in {404, 410}:
-            return None
-        raise
+    return builder.note(text, wallet.author, tuple({each.id: each for each in readers}.values()))

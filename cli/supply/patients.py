@@ -16,12 +16,10 @@ import click
 
 from chain.document import from_document, to_document
 from chain.errors import InvalidMessage
-from cli.arguments import EXISTING_FILE, identifier
-from cli.options import moment, one_line
-from cli.output import print_document, table
-from cli.session import Invocation, Session, member_command
-from cli.supply.formatting import amount_words, totals_words
-from cli.supply.quality import ID_BYTES
+from cli.arguments import EXISTING_FILE, hex_id
+from cli.output import format_time, one_line, print_document, table
+from cli.session import Session, member_command
+from cli.supply.formatting import format_amount, format_totals
 from client import endpoints
 from client.crypto.hidden_serials import ProductKeys
 from client.dispensing import patient_of, tag_keys
@@ -36,15 +34,16 @@ from ledger.supply.events.steps import ADMINISTERING, PARTIALLY_DISPENSED
 from node.operator.errors import InvalidArgument, MalformedFile
 
 PATIENTS_BYTES_MAX: Final = 1 << 26
-_NONE_OF_THEM: Final = "patients.none_fits"
+_NO_MATCH: Final = "patients.none_fits"
 _GONE: Final = frozenset({404, 410})
 
 
 @click.command()
-@click.argument("recall_id", metavar="RECALL")
+@click.argument("recall", type=hex_id(16))
 @click.option(
     "--patients",
-    "file",
+    "names",
+    callback=lambda _context, _option, file: read_patients(file),
     type=EXISTING_FILE,
     required=True,
     help=(
@@ -53,37 +52,30 @@ _GONE: Final = frozenset({404, 410})
     ),
 )
 @member_command
-def patients(invocation: Invocation, recall_id: str, file: Path) -> None:
+async def patients(session: Session, recall: bytes, names: tuple[str, ...]) -> None:
     """Find the patients who received recalled goods from your site.
 
     Also prints the counts to report with `medlock supply recall acknowledge`.
     """
-    wanted = identifier(recall_id, ID_BYTES, "RECALL")
-    names = read_patients(file)
-
-    async def act(session: Session) -> dict[str, Any]:
-        member = session.wallet.organization
-        keys = tag_keys(session.wallet)
-        if member is None or not keys:
-            raise InvalidArgument(
-                "finding patients requires an organization's service wallet",
-                fix="use --as with the service wallet that captured the dispensing events",
-            )
-        search = _Search(session, session.reader(), keys, names, session.products())
-        given = [
-            await search.result(to_document(each))
-            async for each in session.api.items(endpoints.DISPENSINGS, wanted, organization=member)
-        ]
-        progress = (to_document(await session.api.get(endpoints.RECALL, wanted)))["progress"]
-        own = [each for each in progress if each["organization"] == member]
-        counts = {
-            "held": own[0]["held"] if own else [],
-            "dispensed": own[0]["dispensed"] if own else [],
-            "resolved": len({each["patient"] for each in given} - {None}),
-        }
-        return {"recall": recall_id, "organization": member, "given": given, "counts": counts}
-
-    result = invocation.run(act)
+    member, keys = session.wallet.organization, tag_keys(session.wallet)
+    if member is None or not keys:
+        raise InvalidArgument(
+            "finding patients requires an organization's service wallet",
+            fix="use --as with the service wallet that captured the dispensing events",
+        )
+    search = _Search(session, session.reader(), keys, names, session.products())
+    given = [
+        await search.result(to_document(each))
+        async for each in session.api.items(endpoints.DISPENSINGS, recall, organization=member)
+    ]
+    progress = to_document(await session.api.get(endpoints.RECALL, recall))["progress"]
+    own = [each for each in progress if each["organization"] == member]
+    counts = {
+        "held": own[0]["held"] if own else [],
+        "dispensed": own[0]["dispensed"] if own else [],
+        "resolved": len({each["patient"] for each in given} - {None}),
+    }
+    result = {"recall": recall.hex(), "organization": member, "given": given, "counts": counts}
     print_document(result, _text(result))
 
 
@@ -141,10 +133,10 @@ class _Search:
             "lot": given["lot"],
             "items": [self.shown.get(each, each) for each in given["items"]],
             "amount": given["amount"],
-            "how": _how(event),
+            "how": _dispensing_kind(event),
             "given_ms": event["event_time_ms"],
             "patient": patient,
-            "why": None if patient is not None else why or _NONE_OF_THEM,
+            "why": None if patient is not None else why or _NO_MATCH,
         }
 
     async def _patient(self, result: dict[str, Any]) -> tuple[str | None, str | None]:
@@ -171,12 +163,12 @@ class _Search:
 
 def _text(result: dict[str, Any]) -> str:
     counts, given = result["counts"], result["given"]
-    held, dispensed = totals_words(counts["held"]), totals_words(counts["dispensed"])
+    held, dispensed = format_totals(counts["held"]), format_totals(counts["dispensed"])
     if not given:
         head = f"{result['organization']} has not dispensed any of the recalled goods"
     else:
         rows = [
-            (what, each["how"], moment(each["given_ms"]), _who(each))
+            (what, each["how"], format_time(each["given_ms"]), _format_patient(each))
             for each in given
             for what in _goods(each)
         ]
@@ -195,16 +187,16 @@ def _goods(given: dict[str, Any]) -> list[str]:
     """Lists the items, and any amount without serial numbers, that a patient received."""
     if given["amount"] is None:
         return list(given["items"])
-    return [*given["items"], f"{amount_words(given['amount'])} of {given['lot']}"]
+    return [*given["items"], f"{format_amount(given['amount'])} of {given['lot']}"]
 
 
-def _how(event: dict[str, Any]) -> str:
+def _dispensing_kind(event: dict[str, Any]) -> str:
     if PARTIALLY_DISPENSED in (event["disposition"], *event["conditions"]):
         return "partially dispensed"
     return "administered" if event["step"] == ADMINISTERING else "dispensed"
 
 
-def _who(given: dict[str, Any]) -> str:
+def _format_patient(given: dict[str, Any]) -> str:
     if given["patient"] is not None:
         return one_line(given["patient"])
-    return "unknown" if given["why"] == _NONE_OF_THEM else f"unknown ({given['why']})"
+    return "unknown" if given["why"] == _NO_MATCH else f"unknown ({given['why']})"

@@ -1,32 +1,38 @@
 """The `medlock supply` commands for recalls, quarantines, excursions and suspect packs."""
 
 import os
-from pathlib import Path
 from typing import Any, Final, get_args
 
 import click
 from msgspec.structs import replace
 
 from chain.document import to_document
-from cli.arguments import identifier
-from cli.options import moment, note_option, one_line, read_note
-from cli.output import print_document, print_progress, table, wants_json
+from cli.arguments import hex_id, require
+from cli.options import decrypt_with_wallet, note_option
+from cli.output import (
+    column_table,
+    format_time,
+    one_line,
+    print_document,
+    print_progress,
+    table,
+    wants_json,
+)
 from cli.session import Invocation, Session, administrator_command, member_command
 from cli.supply.formatting import (
     as_class,
     as_item,
-    as_pack,
     as_subject,
     as_totals,
     expiry_ms,
+    format_totals,
     ledger_name,
-    opened_words,
-    sealed_words,
-    totals_words,
+    seal_note,
 )
 from client import endpoints
 from client.errors import ApiError
-from ledger.ids import RANDOM_BYTES
+from client.scanned import Scanned
+from ledger.ids import RANDOM_BYTES, organization_owner
 from ledger.schema.quality import (
     ExcursionDispose,
     QuarantinePlace,
@@ -48,10 +54,9 @@ from ledger.schema.supply_fields import (
 )
 from node.operator.errors import InvalidArgument
 
-ID_BYTES: Final = 16
 _COUNT: Final = click.IntRange(0, 10**12)
 _PROGRESS: Final = (
-    *("organization", "holds", "dispensed", "times given"),
+    *("organization", "in stock", "dispensed", "dispensings"),
     *("acknowledged", "held", "dispensed", "notified"),
 )
 """The columns of a recall's progress: first the ledger's counts, then the organization's report."""
@@ -63,7 +68,7 @@ def recall() -> None:
 
 
 @recall.command("open")
-@click.argument("scope", nargs=-1, required=True, metavar="LOT_OR_PRODUCT…")
+@click.argument("scope", nargs=-1, required=True, metavar="LOT_OR_PRODUCT...", type=as_class)
 @click.option(
     "--class",
     "recall_class",
@@ -78,75 +83,59 @@ def recall() -> None:
 )
 @note_option
 @administrator_command
-def open_command(
-    invocation: Invocation,
+async def open_command(
+    session: Session,
+    *,
     scope: tuple[str, ...],
     recall_class: RecallClass,
-    outcomes: bool | None,  # noqa: FBT001 - click's
-    note_file: Path | None,
+    outcomes: bool | None,
+    note: str | None,
 ) -> None:
     """Recall lots or whole products, as their manufacturer or a regulator.
 
     The recall can include lots made from these goods by any member.
     """
-    wanted = tuple(sorted({as_class(each) for each in scope}))
-    words = read_note(note_file)
+    scope = tuple(sorted(set(scope)))
     if outcomes is None:
-        outcomes = _ask_for_outcomes(*invocation.run(lambda session: _made_from(session, wanted)))
-
-    async def act(session: Session) -> dict[str, Any]:
-        opened = os.urandom(RANDOM_BYTES)
-        made = {"recall": opened.hex(), "class": recall_class, "scope": list(wanted)}
-        builder = session.builder()
-        note = await sealed_words(session, builder, words, everybody=True)
-        action = RecallOpen(opened, wanted, outcomes, recall_class, note)
-        builder.add(action)
-        done = await session.enact(builder, made)
-        # A transaction covers a limited number of lots; repeating the action covers the rest.
-        while (await session.api.get(endpoints.RECALL, opened)).recall.ahead is not None:
-            builder = session.builder()
-            builder.add(replace(action, note=None))
-            await session.enact(builder, made)
-        return done
-
-    made = invocation.run(act)
-    print_document(made, f"recall {made['recall']}\nin force from height {made['height']} on")
+        outcomes = await _confirm_derived_lots(session, scope)
+    opened, builder = os.urandom(RANDOM_BYTES), session.builder()
+    sealed = await seal_note(session, builder, note, everybody=True)
+    action = RecallOpen(opened, scope, outcomes, recall_class, sealed)
+    builder.add(action)
+    made = await session.submit(builder, recall=opened, scope=scope) | {"class": recall_class}
+    # A transaction covers a limited number of lots; repeating the action covers the rest.
+    while (await session.api.get(endpoints.RECALL, opened)).recall.ahead is not None:
+        await session.submit(replace(action, note=None))
+    print_document(made, f"recall {made['recall']}\nopened at height {made['height']}")
 
 
-async def _made_from(session: Session, scope: tuple[str, ...]) -> tuple[list[dict[str, Any]], bool]:
-    """Returns the distinct lots made from the goods in `scope`, and whether there are more."""
-    found: dict[str, dict[str, Any]] = {}
-    cut = False
+async def _confirm_derived_lots(session: Session, scope: tuple[str, ...]) -> bool:
+    """Lists the lots made from the goods in `scope`, and asks whether to recall them too."""
+    derived: dict[str, dict[str, Any]] = {}
+    truncated = False
     for each in scope:
         try:
-            told = to_document(await session.api.get(endpoints.OUTCOMES, each))
+            found = to_document(await session.api.get(endpoints.OUTCOMES, each))
         except ApiError as error:
             if error.status != 404:
                 raise
             continue  # the product is not registered, which the ledger will report
-        found.update({outcome["id"]: outcome for outcome in told["outcomes"]})
-        cut = cut or told["cut"]
-    return [each for name, each in found.items() if name not in scope], cut
-
-
-def _ask_for_outcomes(found: list[dict[str, Any]], cut: bool) -> bool:  # noqa: FBT001 - a pair
-    """Asks the user whether the recall should include the derived lots in `found`."""
-    if not found:
+        derived |= {lot["id"]: lot for lot in found["outcomes"] if lot["id"] not in scope}
+        truncated = truncated or found["cut"]
+    if not derived:
         return True
     if wants_json():
         raise InvalidArgument(
-            f"{len(found)} lots were made from these goods, and --json cannot prompt about them",
+            f"{len(derived)} lots were made from these goods, and --json cannot prompt about them",
             fix="add --outcomes to recall them as well, or --no-outcomes",
         )
-    rows = [(each["id"], each["manufacturer"] or "-", each["source"]) for each in found]
-    print_progress(
-        table(("lot", "manufacturer", "made from"), rows) + ("\nand more" if cut else "")
-    )
+    lots = column_table(derived.values(), lot="id", manufacturer="manufacturer", made_from="source")
+    print_progress(lots + ("\nand more" if truncated else ""))
     return click.confirm("Recall these lots as well?", default=True, err=True)
 
 
 @recall.command()
-@click.argument("recall_id", metavar="RECALL")
+@click.argument("recall", type=hex_id(16))
 @click.option(
     "--held", default="0", help="The amount you have: a number of packs, or '98, 12.5 KGM'."
 )
@@ -158,73 +147,53 @@ def _ask_for_outcomes(found: list[dict[str, Any]], cut: bool) -> bool:  # noqa: 
     "--notified", type=_COUNT, default=0, help="Number of patients that you have notified."
 )
 @member_command
-def acknowledge(
-    *,
-    invocation: Invocation,
-    recall_id: str,
-    held: str,
-    dispensed: str,
-    resolved: int,
-    notified: int,
-) -> None:
+def acknowledge(invocation: Invocation, recall: bytes, **report: Any) -> None:
     """Report how much of the recalled goods you have and have dispensed.
 
     A later report replaces an earlier one.
     """
-    wanted = identifier(recall_id, ID_BYTES, "RECALL")
-    totals = as_totals(held, "--held"), as_totals(dispensed, "--dispensed")
-    made = invocation.enact(
-        RecallAcknowledge(wanted, *totals, resolved, notified),
-        {
-            "recall": recall_id,
-            "held": held,
-            "dispensed": dispensed,
-            "resolved": resolved,
-            "notified": notified,
-        },
-    )
+    totals = as_totals(report["held"], "--held"), as_totals(report["dispensed"], "--dispensed")
+    action = RecallAcknowledge(recall, *totals, report["resolved"], report["notified"])
+    made = invocation.run(lambda session: session.submit(action, recall=recall, **report))
     print_document(made, f"acknowledged at height {made['height']}")
 
 
 @recall.command()
-@click.argument("recall_id", metavar="RECALL")
+@click.argument("recall", type=hex_id(16))
 @click.option(
     "--lift", is_flag=True, help="Declare that the recall was a mistake, which unblocks the goods."
 )
 @administrator_command
-def close(invocation: Invocation, recall_id: str, lift: bool) -> None:  # noqa: FBT001 - click's
+async def close(session: Session, *, recall: bytes, lift: bool) -> None:
     """Close a recall, as the organization that opened it or a regulator.
 
     The goods stay blocked unless you pass --lift.
     """
-    wanted = identifier(recall_id, ID_BYTES, "RECALL")
-    made = invocation.enact(RecallClose(wanted, lift), {"recall": recall_id, "lifted": lift})
+    made = await session.submit(RecallClose(recall, lift), recall=recall, lifted=lift)
     print_document(made, f"{'lifted' if lift else 'closed'} at height {made['height']}")
 
 
 @recall.command()
-@click.argument("recall_id", metavar="RECALL")
+@click.argument("recall", type=hex_id(16))
 @member_command
-def show(invocation: Invocation, recall_id: str) -> None:
+async def show(session: Session, recall: bytes) -> None:
     """Show who has the recalled goods and who has acknowledged the recall."""
-    wanted = identifier(recall_id, ID_BYTES, "RECALL")
-
-    async def act(session: Session) -> dict[str, Any]:
-        found = to_document(await session.api.get(endpoints.RECALL, wanted))
-        return found | {"words": await opened_words(session, found["recall"])}
-
-    found = invocation.run(act)
+    details = await session.api.get(endpoints.RECALL, recall)
+    author = organization_owner(details.recall.organization)
+    found = to_document(details) | {
+        "note": await decrypt_with_wallet(session, author, details.recall.note)
+    }
     entry = found["recall"]
     head = (
         f"recall {found['id']}: class {entry['recall_class']}, by {entry['organization']}, "
-        f"since {moment(entry['opened_ms'])}, {_state(entry)}\n"
+        f"since {format_time(entry['opened_ms'])}, {_state(entry)}\n"
         f"scope  {', '.join(entry['scope'])}\n"
     )
     if found["outcomes"]:
         head += f"and    {', '.join(each['id'] for each in found['outcomes'])}, made from it\n"
-    head += f"note   {one_line(found['words'])}\n"
+    head += f"note   {one_line(found['note'])}\n"
     rows = [_progress_row(each) for each in found["progress"]]
-    text = head + table(_PROGRESS, rows, none="no member has any of the goods")
+    text = head + table(_PROGRESS, rows, empty="no member has any of the goods")
     if found["cut"]:
         text += "\nthe recall covers too many lots to count them all, so these figures are too low"
     print_document(found, text)
@@ -232,26 +201,20 @@ def show(invocation: Invocation, recall_id: str) -> None:
 
 @recall.command("list")
 @member_command
-def list_command(invocation: Invocation) -> None:
+async def list_command(session: Session) -> None:
     """List all recalls."""
-
-    async def act(session: Session) -> list[dict[str, Any]]:
-        return [to_document(each) async for each in session.api.items(endpoints.RECALLS)]
-
-    found = invocation.run(act)
-    rows = [
-        (
-            each["id"],
-            each["recall"]["recall_class"],
-            each["recall"]["organization"],
-            moment(each["recall"]["opened_ms"]),
-            _state(each["recall"]),
-            ", ".join(each["recall"]["scope"]),
-        )
-        for each in found
-    ]
-    titles = ("recall", "class", "organization", "opened", "state", "scope")
-    print_document({"recalls": found}, table(titles, rows, none="no recalls"))
+    found = [to_document(each) async for each in session.api.items(endpoints.RECALLS)]
+    text = column_table(
+        [each | each["recall"] for each in found],
+        "no recalls",
+        recall="id",
+        class_="recall_class",
+        organization="organization",
+        opened="opened_ms",
+        state=_state,
+        scope="scope",
+    )
+    print_document({"recalls": found}, text)
 
 
 def _state(entry: dict[str, Any]) -> str:
@@ -263,19 +226,19 @@ def _state(entry: dict[str, Any]) -> str:
 def _progress_row(each: dict[str, Any]) -> tuple[object, ...]:
     known = (
         each["organization"],
-        totals_words(each["held"]),
-        totals_words(each["dispensed"]),
+        format_totals(each["held"]),
+        format_totals(each["dispensed"]),
         each["dispensings"],
     )
-    said = each["acknowledgement"]
-    if said is None:
+    reported = each["acknowledgement"]
+    if reported is None:
         return (*known, "not yet", "-", "-", "-")
     return (
         *known,
-        moment(said["acknowledged_ms"]),
-        totals_words(said["held"]),
-        totals_words(said["dispensed"]),
-        said["notified"],
+        format_time(reported["acknowledged_ms"]),
+        format_totals(reported["held"]),
+        format_totals(reported["dispensed"]),
+        reported["notified"],
     )
 
 
@@ -285,7 +248,7 @@ def quarantine() -> None:
 
 
 @quarantine.command()
-@click.argument("subject", metavar="ITEM_LOT_OR_PRODUCT")
+@click.argument("subject", metavar="ITEM_LOT_OR_PRODUCT", type=as_subject)
 @click.option(
     "--reason",
     type=click.Choice(get_args(QuarantineReason)),
@@ -294,48 +257,35 @@ def quarantine() -> None:
 )
 @note_option
 @member_command
-def place(
-    invocation: Invocation, subject: str, reason: QuarantineReason, note_file: Path | None
+async def place(
+    session: Session, subject: Scanned, reason: QuarantineReason, note: str | None
 ) -> None:
     """Quarantine an item in your custody.
 
     Manufacturers and regulators can also quarantine a lot or a product.
     """
-    wanted, words = as_subject(subject), read_note(note_file)
-
-    async def act(session: Session) -> dict[str, Any]:
-        builder = session.builder()
-        note = await sealed_words(session, builder, words)
-        builder.add(QuarantinePlace(await ledger_name(session, wanted), reason, note))
-        return await session.enact(builder, {"subject": wanted.name, "reason": reason})
-
-    made = invocation.run(act)
-    print_document(made, f"{made['subject']} is in quarantine from height {made['height']} on")
+    builder = session.builder()
+    sealed = await seal_note(session, builder, note)
+    builder.add(QuarantinePlace(await ledger_name(session, subject), reason, sealed))
+    made = await session.submit(builder, subject=subject.name, reason=reason)
+    print_document(made, f"quarantined {subject.name} at height {made['height']}")
 
 
 @quarantine.command()
-@click.argument("subject", metavar="ITEM_LOT_OR_PRODUCT")
+@click.argument("subject", metavar="ITEM_LOT_OR_PRODUCT", type=as_subject)
 @click.option(
     "--of",
     "organization",
     help="For regulators: the organization that placed the quarantine (default: your own).",
 )
 @administrator_command
-def release(invocation: Invocation, subject: str, organization: str | None) -> None:
+async def release(session: Session, subject: Scanned, organization: str | None) -> None:
     """Release goods from a quarantine that you placed, or from any as a regulator."""
-    wanted = as_subject(subject)
-
-    async def act(session: Session) -> dict[str, Any]:
-        placed_by = organization or session.wallet.organization or ""
-        await session.organization(placed_by, former_too=True)
-        builder = session.builder()
-        builder.add(QuarantineRelease(await ledger_name(session, wanted), placed_by))
-        return await session.enact(builder, {"subject": wanted.name, "organization": placed_by})
-
-    made = invocation.run(act)
-    print_document(
-        made, f"{made['subject']} is released from quarantine at height {made['height']}"
-    )
+    placed_by = organization or session.wallet.organization or ""
+    await session.organization(placed_by, former_too=True)
+    action = QuarantineRelease(await ledger_name(session, subject), placed_by)
+    made = await session.submit(action, subject=subject.name, organization=placed_by)
+    print_document(made, f"released {subject.name} from quarantine at height {made['height']}")
 
 
 @click.group()
@@ -344,25 +294,20 @@ def excursion() -> None:
 
 
 @excursion.command()
-@click.argument("item")
+@click.argument("item", type=as_item)
 @click.argument("disposal", type=click.Choice(get_args(Disposal)))
 @note_option
 @administrator_command
-def dispose(invocation: Invocation, item: str, disposal: Disposal, note_file: Path | None) -> None:
+async def dispose(session: Session, item: Scanned, disposal: Disposal, note: str | None) -> None:
     """Release or destroy goods that were out of their temperature range or unmonitored.
 
     Only the manufacturer's quality unit can decide this.
     """
-    wanted, words = as_item(item), read_note(note_file)
-
-    async def act(session: Session) -> dict[str, Any]:
-        builder = session.builder()
-        note = await sealed_words(session, builder, words)
-        builder.add(ExcursionDispose(await ledger_name(session, wanted), disposal, note))
-        return await session.enact(builder, {"item": wanted.name, "disposal": disposal})
-
-    made = invocation.run(act)
-    print_document(made, f"{made['item']}: {disposal}, decided at height {made['height']}")
+    builder = session.builder()
+    sealed = await seal_note(session, builder, note)
+    builder.add(ExcursionDispose(await ledger_name(session, item), disposal, sealed))
+    made = await session.submit(builder, item=item.name, disposal=disposal)
+    print_document(made, f"{item.name}: {disposal}, decided at height {made['height']}")
 
 
 @click.group()
@@ -371,7 +316,7 @@ def suspect() -> None:
 
 
 @suspect.command()
-@click.argument("item", metavar="ITEM_OR_LOT")
+@click.argument("item", metavar="ITEM_OR_LOT", type=as_subject)
 @click.option(
     "--reason",
     type=click.Choice(get_args(SuspectReason)),
@@ -380,25 +325,17 @@ def suspect() -> None:
 )
 @note_option
 @member_command
-def report(
-    invocation: Invocation, item: str, reason: SuspectReason, note_file: Path | None
-) -> None:
+async def report(session: Session, item: Scanned, reason: SuspectReason, note: str | None) -> None:
     """Report a suspect pack, whether or not it is on the ledger.
 
     The pack is blocked if you are its custodian or manufacturer. Identify goods without serial
     numbers by their lot.
     """
-    wanted, words = as_subject(item), read_note(note_file)
-
-    async def act(session: Session) -> dict[str, Any]:
-        builder, reported = session.builder(), os.urandom(RANDOM_BYTES)
-        note = await sealed_words(session, builder, words)
-        builder.add(SuspectReport(reported, await ledger_name(session, wanted), reason, note))
-        made = {"report": reported.hex(), "item": wanted.name, "reason": reason}
-        return await session.enact(builder, made)
-
-    made = invocation.run(act)
-    print_document(made, f"report {made['report']}\nstands at height {made['height']}")
+    builder, reported = session.builder(), os.urandom(RANDOM_BYTES)
+    sealed = await seal_note(session, builder, note)
+    builder.add(SuspectReport(reported, await ledger_name(session, item), reason, sealed))
+    made = await session.submit(builder, report=reported, item=item.name, reason=reason)
+    print_document(made, f"report {made['report']}\nrecorded at height {made['height']}")
 
 
 @click.group()
@@ -407,80 +344,66 @@ def verification() -> None:
 
 
 @verification.command()
-@click.argument("item", metavar="ITEM_OR_LOT")
+@click.argument("item", metavar="ITEM_OR_LOT", type=as_subject)
 @click.option("--lot", help="The lot on the label, if the barcode does not contain it.")
-@click.option("--expiry", help="The expiry date on the label, if the barcode does not contain it.")
+@click.option(
+    "--expiry",
+    type=expiry_ms,
+    metavar="DATE",
+    help="The expiry date on the label, if the barcode does not contain it.",
+)
+@require(
+    lambda given: (
+        given["lot"] or given["item"].lot or not (given["expiry"] or given["item"].expires_ms)
+    ),
+    "an expiry date requires a lot",
+    "pass --lot as well",
+)
 @member_command
-def request(invocation: Invocation, item: str, lot: str | None, expiry: str | None) -> None:
+async def request(session: Session, item: Scanned, lot: str | None, expiry: int | None) -> None:
     """Ask the manufacturer whether a pack is genuine.
 
     A full barcode includes the lot and expiry date. Identify goods without serial numbers by their
     lot.
     """
-    pack = as_pack(item)
-    named = lot or pack.lot
-    expires_ms = pack.expires_ms if expiry is None else expiry_ms(expiry)
-    if named is None and expires_ms is not None:
-        raise InvalidArgument("an expiry date requires a lot", fix="pass --lot as well")
-    facts = None if named is None else LotFacts(named, expires_ms)
-
-    async def act(session: Session) -> dict[str, Any]:
-        builder, request_id = session.builder(), os.urandom(RANDOM_BYTES)
-        item = await ledger_name(session, pack.scanned)
-        builder.add(VerificationRequest(request_id, item, facts))
-        made = {"verification": request_id.hex(), "item": pack.item, "lot": named}
-        return await session.enact(builder, made)
-
-    made = invocation.run(act)
-    print_document(
-        made, f"verification {made['verification']}\nrequested at height {made['height']}"
-    )
+    lot, requested = lot or item.lot, os.urandom(RANDOM_BYTES)
+    facts = None if lot is None else LotFacts(lot, item.expires_ms if expiry is None else expiry)
+    action = VerificationRequest(requested, await ledger_name(session, item), facts)
+    made = await session.submit(action, verification=requested, item=item.name, lot=lot)
+    print_document(made, f"verification {requested.hex()}\nrequested at height {made['height']}")
 
 
 @verification.command()
-@click.argument("verification_id", metavar="VERIFICATION")
+@click.argument("verification", type=hex_id(16))
 @click.argument("verdict", type=click.Choice(get_args(Verdict)))
 @note_option
 @administrator_command
-def respond(
-    invocation: Invocation, verification_id: str, verdict: Verdict, note_file: Path | None
+async def respond(
+    session: Session, verification: bytes, verdict: Verdict, note: str | None
 ) -> None:
     """Respond to a verification request, as the manufacturer.
 
     `suspect` and `counterfeit` block the pack; `genuine` unblocks it.
     """
-    wanted = identifier(verification_id, ID_BYTES, "VERIFICATION")
-    words = read_note(note_file)
-
-    async def act(session: Session) -> dict[str, Any]:
-        builder = session.builder()
-        note = await sealed_words(session, builder, words)
-        builder.add(VerificationRespond(wanted, verdict, note))
-        return await session.enact(builder, {"verification": verification_id, "verdict": verdict})
-
-    made = invocation.run(act)
+    builder = session.builder()
+    builder.add(VerificationRespond(verification, verdict, await seal_note(session, builder, note)))
+    made = await session.submit(builder, verification=verification, verdict=verdict)
     print_document(made, f"{verdict}, recorded at height {made['height']}")
 
 
 @verification.command("list")
 @member_command
-def verifications_command(invocation: Invocation) -> None:
+async def verifications_command(session: Session) -> None:
     """List verification requests and their verdicts."""
-
-    async def act(session: Session) -> list[dict[str, Any]]:
-        return [to_document(each) async for each in session.api.items(endpoints.VERIFICATIONS)]
-
-    found = invocation.run(act)
-    rows = [
-        (
-            each["id"],
-            each["verification"]["item"],
-            each["verification"]["organization"],
-            each["verification"]["manufacturer"],
-            moment(each["verification"]["requested_ms"]),
-            each["verification"]["verdict"] or "not answered",
-        )
-        for each in found
-    ]
-    titles = ("verification", "item", "asked by", "manufacturer", "asked", "verdict")
-    print_document({"verifications": found}, table(titles, rows, none="no verifications"))
+    found = [to_document(each) async for each in session.api.items(endpoints.VERIFICATIONS)]
+    text = column_table(
+        [each | each["verification"] for each in found],
+        "no verifications",
+        verification="id",
+        item="item",
+        requested_by="organization",
+        manufacturer="manufacturer",
+        requested="requested_ms",
+        verdict=lambda each: each["verdict"] or "pending",
+    )
+    print_document({"verifications": found}, text)

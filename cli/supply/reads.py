@@ -7,13 +7,13 @@ import click
 
 from chain.codec import Record
 from chain.document import to_document
-from cli.options import moment
-from cli.output import print_document, table
-from cli.session import Invocation, Session, member_command
-from cli.supply.documents import opened_steps
-from cli.supply.formatting import amount_words, ledger_name, revealed, scanned
+from cli.output import column_table, format_time, print_document, table
+from cli.session import Session, member_command
+from cli.supply.documents import add_documents
+from cli.supply.formatting import as_subject, format_amount, ledger_name, revealed
 from client import endpoints
 from client.errors import ApiError
+from client.scanned import Scanned
 from client.supply_text import HOLDS, format_expiry
 from node.operator.errors import NotFound
 
@@ -36,36 +36,32 @@ ALERTS: Final = {
 }
 """The description of each kind of alert."""
 MILLI: Final = 1_000
-THINGS_SHOWN_MAX: Final = 3
+ITEMS_SHOWN_MAX: Final = 3
 """The number of items printed per attempt. The JSON output has all of them."""
 NOT_OPENED: Final = "this wallet cannot decrypt the document, or it was erased"
-NOT_THERE: Final = frozenset({"item.unknown", "lot.unknown"})
+UNKNOWN_CODES: Final = frozenset({"item.unknown", "lot.unknown"})
 
 
 @click.command()
-@click.argument("item_or_lot")
+@click.argument("subject", metavar="ITEM_OR_LOT", type=as_subject)
 @member_command
-def locate(invocation: Invocation, item_or_lot: str) -> None:
+async def locate(session: Session, subject: Scanned) -> None:
     """Show where an item is, or who has a lot or a product.
 
     For an item, shows its custodian, containers and status.
     """
-    found = scanned(item_or_lot, "ITEM_OR_LOT")
-
-    async def act(session: Session) -> dict[str, Any]:
-        if found.identifier.is_class:
-            return await known(session.api.lot(found.name), found.name)
-        name = await ledger_name(session, found)
-        return revealed(
-            await known(session.api.get(endpoints.ITEM, name), found.name), name, found.name
-        )
-
-    result = invocation.run(act)
-    print_document(result, _lot_text(result) if found.identifier.is_class else _item_text(result))
+    if subject.identifier.is_class:
+        result = await known(session.api.lot(subject.name), subject.name)
+        print_document(result, _lot_text(result))
+        return
+    name = await ledger_name(session, subject)
+    found = await known(session.api.get(endpoints.ITEM, name), subject.name)
+    result = revealed(found, name, subject.name)
+    print_document(result, _item_text(result))
 
 
 @click.command()
-@click.argument("item_or_lot")
+@click.argument("subject", metavar="ITEM_OR_LOT", type=as_subject)
 @click.option(
     "--documents", is_flag=True, help="Include the event documents that the wallet can decrypt."
 )
@@ -76,22 +72,17 @@ def locate(invocation: Invocation, item_or_lot: str) -> None:
     help="Continue after the event with this number.",
 )
 @member_command
-def trace(invocation: Invocation, item_or_lot: str, documents: bool, after: int) -> None:  # noqa: FBT001 - click's
+async def trace(session: Session, *, subject: Scanned, documents: bool, after: int) -> None:
     """Show the history of an item or a lot.
 
     Includes handovers, packing, transformations and temperatures. Each step has a transaction ID;
     pass it to `medlock receipt get` for a proof.
     """
-    thing = scanned(item_or_lot, "ITEM_OR_LOT")
-
-    async def act(session: Session) -> dict[str, Any]:
-        name = await ledger_name(session, thing)
-        found = await known(session.api.get(endpoints.TRACE, name, after=after), thing.name)
-        if documents:
-            await opened_steps(session, found["trace"])
-        return revealed(found, name, thing.name)
-
-    result = invocation.run(act)
+    name = await ledger_name(session, subject)
+    found = await known(session.api.get(endpoints.TRACE, name, after=after), subject.name)
+    if documents:
+        await add_documents(session, found["trace"])
+    result = revealed(found, name, subject.name)
     print_document(result, "\n".join(_trace_lines(result["trace"], 0, "")))
 
 
@@ -101,19 +92,15 @@ def trace(invocation: Invocation, item_or_lot: str, documents: bool, after: int)
 )
 @click.option("--of", "organization", help="Show this organization's alerts (default: your own).")
 @member_command
-def alerts(invocation: Invocation, since: int | None, organization: str | None) -> None:
+async def alerts(session: Session, since: int | None, organization: str | None) -> None:
     """Show your organization's alerts and all members' rejected attempts.
 
     Alerts cover recalls, overdue shipments, expiry, temperature excursions, suspect goods and open
     verification requests.
     """
-
-    async def act(session: Session) -> dict[str, Any]:
-        if organization is not None:
-            await session.organization(organization, former_too=True)
-        return to_document(await session.api.supply_alerts(since, organization))
-
-    result = invocation.run(act)
+    if organization is not None:
+        await session.organization(organization, former_too=True)
+    result = to_document(await session.api.supply_alerts(since, organization))
     print_document(result, "\n".join(_alert_lines(result)))
 
 
@@ -122,7 +109,7 @@ async def known(query: Awaitable[Record], name: str) -> dict[str, Any]:
     try:
         return dict(to_document(await query))
     except ApiError as error:
-        if error.code not in NOT_THERE:
+        if error.code not in UNKNOWN_CODES:
             raise
         raise NotFound(
             f"{error.code}: {name} is not on the ledger",
@@ -142,44 +129,45 @@ def _item_text(found: dict[str, Any]) -> str:
         rows.append(
             (
                 "in transit",
-                f"{sent['sender']} to {sent['receiver']}, due {moment(sent['due_ms'])}",
+                f"{sent['sender']} to {sent['receiver']}, due {format_time(sent['due_ms'])}",
             )
         )
-    rows += [("inside of", each) for each in found["containers"]]
+    rows += [("inside", each) for each in found["containers"]]
     times = f", partially dispensed {found['uses']} times" if found["uses"] else ""
     rows.append(("status", found["status"] + times))
-    rows += [("held", _reason_words(each)) for each in found["reasons"]]
-    rows += [("contains", _content_words(each)) for each in found["contents"]]
-    rows += [("event", _event_words(each)) for each in found["events"]]
+    rows += [("blocked", _format_reason(each)) for each in found["reasons"]]
+    rows += [("contains", _format_content(each)) for each in found["contents"]]
+    rows += [("event", _format_event(each)) for each in found["events"]]
     return "\n".join(f"{name:<10}  {value}" for name, value in rows)
 
 
-def _reason_words(reason: dict[str, Any]) -> str:
-    words = f"{HOLDS[reason['hold']]}: {reason['subject']}"
+def _format_reason(reason: dict[str, Any]) -> str:
+    text = f"{HOLDS[reason['hold']]}: {reason['subject']}"
     if reason["source"]:
-        words += f", made from {reason['source']}"
+        text += f", made from {reason['source']}"
     if reason["reason"]:
-        words += f" ({reason['reason']})"
+        text += f" ({reason['reason']})"
     if reason["organization"]:
-        words += f", by {reason['organization']}"
+        text += f", by {reason['organization']}"
     if reason["since_ms"] is not None:
-        words += f", since {moment(reason['since_ms'])}"
-    return words + (f", recall {reason['recall']}" if reason["recall"] else "")
+        text += f", since {format_time(reason['since_ms'])}"
+    return text + (f", recall {reason['recall']}" if reason["recall"] else "")
 
 
-def _event_words(each: dict[str, Any]) -> str:
+def _format_event(each: dict[str, Any]) -> str:
     event = each["event"]
     to = f" to {event['receiver']}" if event["receiver"] else ""
-    return f"{moment(event['event_time_ms'])}  {_step_word(event)} by {event['organization']}{to}"
+    when = format_time(event["event_time_ms"])
+    return f"{when}  {_format_step(event)} by {event['organization']}{to}"
 
 
-def _step_word(event: dict[str, Any]) -> str:
-    words = event["step"] if event["step"] != "other" else event["kind"]
+def _format_step(event: dict[str, Any]) -> str:
+    text = event["step"] if event["step"] != "other" else event["kind"]
     if event["declares_error"]:
-        words += " reversed"
+        text += " reversed"
     elif event["error"] is not None:
-        words += " (reversed later)"
-    return str(words if event["binding"] else f"{words} (recorded only)")
+        text += " (reversed later)"
+    return str(text if event["binding"] else f"{text} (recorded only)")
 
 
 def _lot_text(found: dict[str, Any]) -> str:
@@ -195,7 +183,7 @@ def _lot_text(found: dict[str, Any]) -> str:
         rows = [_holder_cells(each) for each in found["holders"]]
         return f"{head}\n{table(('who', 'state', 'pieces', 'amount'), rows)}"
     rows = [
-        (*_holder_cells(each), format_expiry(each["expires_ms"]), _held_words(each))
+        (*_holder_cells(each), format_expiry(each["expires_ms"]), _format_holds(each))
         for each in found["holders"]
     ]
     columns = ("who", "state", "pieces", "amount", "expiry", "held")
@@ -204,20 +192,20 @@ def _lot_text(found: dict[str, Any]) -> str:
 
 def _holder_cells(each: dict[str, Any]) -> tuple[str, ...]:
     who = f"{each['organization']} to {each['receiver']}" if each["receiver"] else None
-    amount = amount_words(each["amount"])
+    amount = format_amount(each["amount"])
     if each["held"]:
-        amount += f", {amount_words(each['held'])} held"
+        amount += f", {format_amount(each['held'])} held"
     return who or each["organization"], each["fate"], str(each["pieces"]), amount
 
 
-def _held_words(each: dict[str, Any]) -> str:
+def _format_holds(each: dict[str, Any]) -> str:
     return ", ".join(each["holds"]) or "-"
 
 
-def _content_words(each: dict[str, Any]) -> str:
+def _format_content(each: dict[str, Any]) -> str:
     found = [f"{each['pieces']} pieces"] if each["pieces"] else []
     if each["amount"] is not None:
-        found.append(amount_words(each["amount"]))
+        found.append(format_amount(each["amount"]))
     return f"{' and '.join(found)} of {each['item_class']}"
 
 
@@ -225,16 +213,16 @@ def _trace_lines(found: dict[str, Any], number: int, indent: str) -> Iterator[st
     """Yields one item's history, with its ingredients before it and its products after it."""
     leg = found["legs"][number]
     yield f"{indent}{leg['thing']}"
-    yield from _hanging(found, number, "origin", f"{indent}├ made of", indent)
+    yield from _branch_lines(found, number, "origin", f"{indent}├ made of", indent)
     for step in leg["steps"]:
         yield from _step_lines(step, indent)
-    yield from _hanging(found, number, "outcome", f"{indent}├ went into", indent)
+    yield from _branch_lines(found, number, "outcome", f"{indent}├ went into", indent)
     if leg["cut"]:
         more = found["after"] if number == 0 else None
         yield f"{indent}└ truncated" + ("" if more is None else f"; continue with --after {more}")
 
 
-def _hanging(
+def _branch_lines(
     found: dict[str, Any], number: int, way: str, title: str, indent: str
 ) -> Iterator[str]:
     for index, leg in enumerate(found["legs"]):
@@ -246,7 +234,7 @@ def _hanging(
 def _step_lines(step: dict[str, Any], indent: str) -> Iterator[str]:
     event = step["event"]
     inside = "" if step["level"] == 0 else f"  [{step['thing']}]"
-    yield f"{indent}├ {step['number']:>4}  {_event_words(step)}{_measured(event)}{inside}"
+    yield f"{indent}├ {step['number']:>4}  {_format_event(step)}{_measured(event)}{inside}"
     yield f"{indent}│       receipt {event['transaction']}"
     if "document" in step:
         for line in step["document"]["lines"] if step["document"] else (NOT_OPENED,):
@@ -260,42 +248,34 @@ def _measured(event: dict[str, Any]) -> str:
 
 
 def _alert_lines(result: dict[str, Any]) -> Iterator[str]:
-    since = f"since height {result['from_height']}"
+    attempts = f"rejected attempts since height {result['from_height']}"
     if result["attempts"]:
-        yield f"rejected attempts {since}:"
-        rows = [
-            (
-                each["kind"],
-                each["code"],
-                each["organization"],
-                moment(each["timestamp_ms"]),
-                _things_words(each["things"]),
-            )
-            for each in result["attempts"]
-        ]
-        yield table(("attempt", "rule", "by", "when", "about"), rows)
-    else:
-        yield f"no rejected attempts {since}"
+        yield f"{attempts}:"
+    yield column_table(
+        result["attempts"],
+        f"no {attempts}",
+        attempt="kind",
+        rule="code",
+        by="organization",
+        when="timestamp_ms",
+        about=lambda each: _format_items(each["things"]),
+    )
     if result["alerts"]:
         yield f"alerts for {result['organization']}:"
-        alerts = [
-            (
-                each["kind"],
-                ALERTS[each["kind"]],
-                each["subject"],
-                moment(each["since_ms"]),
-                ", ".join(each["details"]) or "-",
-            )
-            for each in result["alerts"]
-        ]
-        yield table(("alert", "what", "about", "when", "details"), alerts)
-    else:
-        yield f"no alerts for {result['organization']}"
+    yield column_table(
+        result["alerts"],
+        f"no alerts for {result['organization']}",
+        alert="kind",
+        what=lambda each: ALERTS[each["kind"]],
+        about="subject",
+        when="since_ms",
+        details="details",
+    )
     if result["cut"]:
         yield "the list of alerts is truncated"
 
 
-def _things_words(things: list[str]) -> str:
-    shown = ", ".join(things[:THINGS_SHOWN_MAX]) or "-"
-    more = len(things) - THINGS_SHOWN_MAX
+def _format_items(things: list[str]) -> str:
+    shown = ", ".join(things[:ITEMS_SHOWN_MAX]) or "-"
+    more = len(things) - ITEMS_SHOWN_MAX
     return f"{shown} and {more} more" if more > 0 else shown

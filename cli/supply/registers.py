@@ -1,13 +1,13 @@
 """`medlock supply product|party`: registers products (GTINs) and locations (GLNs)."""
 
-from typing import Any, Final
+from typing import Final
 
 import click
 
 from chain.document import to_document
 from chain.errors import InvalidMessage
 from cli.output import print_document
-from cli.session import Invocation, Session, administrator_command, member_command
+from cli.session import Session, administrator_command, member_command
 from cli.supply.formatting import scanned
 from client import endpoints
 from client.crypto.category import Recipient
@@ -23,16 +23,51 @@ MILLI: Final = 1_000
 GLN_DIGITS: Final = 13
 
 
+def _gtin(text: str) -> str:
+    """Normalizes a GTIN of 8 to 14 digits, or a scanned barcode, to 14 digits."""
+    bare = text.isascii() and text.isdigit() and len(text) <= 14
+    found = scanned(f"01/{text}" if bare else text, "GTIN").identifier.gtin
+    if not found:
+        raise InvalidArgument("invalid GTIN: it does not identify a product")
+    return found
+
+
+def _gln(text: str) -> str:
+    """Returns the 13 digits of a GLN that is given as digits or as a scanned barcode."""
+    bare = text.isascii() and text.isdigit() and len(text) == GLN_DIGITS
+    try:
+        found = scan(f"417/{text}" if bare else text, 2000).identifier.gln
+    except InvalidMessage as error:
+        raise InvalidArgument(f"invalid GLN: {error.code}: {error.cause}") from None
+    if not found:
+        raise InvalidArgument("invalid GLN: it does not identify a party or a location")
+    return found
+
+
+def _range(
+    _context: click.Context, _option: click.Parameter, celsius: tuple[float, float] | None
+) -> tuple[int, int] | None:
+    if celsius is None:
+        return None
+    low, high = (round(each * MILLI) for each in celsius)
+    if not -273_150 <= low < high <= 1_000_000:
+        raise click.BadParameter(
+            "expected two temperatures in degrees Celsius, the lower one first"
+        )
+    return low, high
+
+
 @click.group()
 def product() -> None:
     """Register and show products."""
 
 
 @product.command()
-@click.argument("gtin")
+@click.argument("gtin", type=_gtin)
 @click.option(
     "--temperature",
     nargs=2,
+    callback=_range,
     type=float,
     metavar="MIN MAX",
     help="The permitted temperature range in degrees Celsius.",
@@ -71,11 +106,11 @@ def product() -> None:
     ),
 )
 @member_command
-def register(  # noqa: PLR0913 - one for each option
+async def register(  # noqa: PLR0913 - one parameter per option
+    session: Session,
     *,
-    invocation: Invocation,
     gtin: str,
-    temperature: tuple[float, float] | None,
+    temperature: tuple[int, int] | None,
     excursion_hours: float,
     gap_hours: float | None,
     shelf_life_days: int | None,
@@ -86,30 +121,22 @@ def register(  # noqa: PLR0913 - one for each option
 
     The registration cannot be changed later.
     """
-    wanted = _gtin(gtin)
     action = ProductRegister(
-        wanted,
-        None if temperature is None else _range(temperature),
+        gtin,
+        temperature,
         round(excursion_hours * HOUR_MS),
         None if gap_hours is None else round(gap_hours * HOUR_MS),
         not no_expiry,
         None if shelf_life_days is None else shelf_life_days * DAY_MS,
         None,
     )
-
-    async def act(session: Session) -> dict[str, Any]:
-        builder = session.builder()
-        if hidden:
-            builder.register_product(action, await _own_readers(session))
-        else:
-            builder.add(action)
-        made = {"product": wanted, "manufacturer": session.wallet.organization, "hidden": hidden}
-        return await session.enact(builder, made)
-
-    made = invocation.run(act)
-    print_document(
-        made, f"{made['product']} belongs to {made['manufacturer']} from height {made['height']} on"
-    )
+    builder, member = session.builder(), session.wallet.organization
+    if hidden:
+        builder.register_product(action, await _own_readers(session))
+    else:
+        builder.add(action)
+    made = await session.submit(builder, product=gtin, manufacturer=member, hidden=hidden)
+    print_document(made, f"registered {gtin} for {member} at height {made['height']}")
 
 
 async def _own_readers(session: Session) -> tuple[Recipient, ...]:
@@ -122,54 +149,40 @@ async def _own_readers(session: Session) -> tuple[Recipient, ...]:
 
 
 @product.command()
-@click.argument("gtin")
+@click.argument("gtin", type=_gtin)
 @click.argument("member")
 @member_command
-def share(invocation: Invocation, gtin: str, member: str) -> None:
+async def share(session: Session, gtin: str, member: str) -> None:
     """Share the key to a product's hidden serial numbers with MEMBER.
 
     Only the manufacturer can do this, and it cannot be revoked. With the key, the member can
     identify every current and future pack that it sees.
     """
-    wanted = _gtin(gtin)
-
-    async def act(session: Session) -> dict[str, Any]:
-        await session.organization(member)
-        registered = to_document(await session.api.get(endpoints.PRODUCT, wanted))
-        maker = registered["product"]["manufacturer"]
-        if maker != session.wallet.organization:
-            raise InvalidArgument(
-                f"{wanted} is a product of {maker}; only its manufacturer can share its key"
-            )
-        secret = await session.products().key(wanted)
-        if secret is None:
-            raise InvalidArgument(
-                f"the serial numbers of {wanted} are not hidden: there is no key to share",
-                fix="to hide serial numbers, register another GTIN with --hidden",
-            )
-        (reader,) = (each for each in await session.api.members() if each.id == member)
-        builder = session.builder()
-        builder.share_product(wanted, secret, member, organization_recipient(reader))
-        return await session.enact(builder, {"product": wanted, "shared_with": member})
-
-    made = invocation.run(act)
-    print_document(
-        made,
-        f"{made['shared_with']} has the key of {made['product']} from height {made['height']} on",
-    )
+    await session.organization(member)
+    manufacturer = (await session.api.get(endpoints.PRODUCT, gtin)).product.manufacturer
+    if manufacturer != session.wallet.organization:
+        raise InvalidArgument(
+            f"{gtin} is a product of {manufacturer}; only its manufacturer can share its key"
+        )
+    secret = await session.products().key(gtin)
+    if secret is None:
+        raise InvalidArgument(
+            f"the serial numbers of {gtin} are not hidden, so there is no key to share",
+            fix="to hide serial numbers, register another GTIN with --hidden",
+        )
+    (reader,) = (each for each in await session.api.members() if each.id == member)
+    builder = session.builder()
+    builder.share_product(gtin, secret, member, organization_recipient(reader))
+    made = await session.submit(builder, product=gtin, shared_with=member)
+    print_document(made, f"shared the key of {gtin} with {member} at height {made['height']}")
 
 
 @product.command("show")
-@click.argument("gtin")
+@click.argument("gtin", type=_gtin)
 @member_command
-def show_product(invocation: Invocation, gtin: str) -> None:
+async def show_product(session: Session, gtin: str) -> None:
     """Show a product's manufacturer, limits, recalls and serial number key holders."""
-    wanted = _gtin(gtin)
-
-    async def act(session: Session) -> dict[str, Any]:
-        return to_document(await session.api.get(endpoints.PRODUCT, wanted))
-
-    print_document(invocation.run(act))
+    print_document(to_document(await session.api.get(endpoints.PRODUCT, gtin)))
 
 
 @click.group()
@@ -178,66 +191,19 @@ def party() -> None:
 
 
 @party.command("register")
-@click.argument("gln")
+@click.argument("gln", type=_gln)
 @administrator_command
-def register_party(invocation: Invocation, gln: str) -> None:
+async def register_party(session: Session, gln: str) -> None:
     """Register a Global Location Number for your organization. Requires an administrator."""
-    wanted = _gln(gln)
-
-    async def act(session: Session) -> dict[str, Any]:
-        builder = session.builder()
-        builder.add(PartyRegister(wanted))
-        return await session.enact(
-            builder, {"party": wanted, "organization": session.wallet.organization}
-        )
-
-    made = invocation.run(act)
-    print_document(
-        made, f"{made['party']} belongs to {made['organization']} from height {made['height']} on"
-    )
+    member = session.wallet.organization
+    made = await session.submit(PartyRegister(gln), party=gln, organization=member)
+    print_document(made, f"registered {gln} for {member} at height {made['height']}")
 
 
 @party.command("show")
-@click.argument("gln")
+@click.argument("gln", type=_gln)
 @member_command
-def show_party(invocation: Invocation, gln: str) -> None:
+async def show_party(session: Session, gln: str) -> None:
     """Show the organization that owns a Global Location Number."""
-    wanted = _gln(gln)
-
-    async def act(session: Session) -> dict[str, Any]:
-        return {
-            "party": wanted,
-            "organization": (await session.api.get(endpoints.PARTY, wanted)).organization,
-        }
-
-    print_document(invocation.run(act))
-
-
-def _gtin(text: str) -> str:
-    """Normalizes a GTIN of 8 to 14 digits, or a scanned barcode, to 14 digits."""
-    bare = text.isascii() and text.isdigit() and len(text) <= 14
-    found = scanned(f"01/{text}" if bare else text, "GTIN").identifier.gtin
-    if not found:
-        raise InvalidArgument("invalid GTIN: it does not identify a product")
-    return found
-
-
-def _gln(text: str) -> str:
-    """Returns the 13 digits of a GLN that is given as digits or as a scanned barcode."""
-    bare = text.isascii() and text.isdigit() and len(text) == GLN_DIGITS
-    try:
-        found = scan(f"417/{text}" if bare else text, 2000).identifier.gln
-    except InvalidMessage as refusal:
-        raise InvalidArgument(f"invalid GLN: {refusal.code}: {refusal.cause}") from None
-    if not found:
-        raise InvalidArgument("invalid GLN: it does not identify a party or a location")
-    return found
-
-
-def _range(temperature: tuple[float, float]) -> tuple[int, int]:
-    low, high = (round(each * MILLI) for each in temperature)
-    if not -273_150 <= low < high <= 1_000_000:
-        raise InvalidArgument(
-            "--temperature must be two temperatures in degrees Celsius, the lower one first"
-        )
-    return low, high
+    owner = await session.api.get(endpoints.PARTY, gln)
+    print_document({"party": gln, "organization": owner.organization})

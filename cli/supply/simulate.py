@@ -3,7 +3,7 @@
 import asyncio
 import os
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -13,7 +13,7 @@ import click
 import msgspec
 
 from cli.connection import ConnectionOptions, Endpoint, resolve
-from cli.error_mapping import refused
+from cli.error_mapping import rejection_error
 from cli.output import Bar, json_option, print_document
 from cli.records.bundle_submission import now_ms, validity_end_ms
 from cli.supply.capture import CaptureOptions, EventKeys, LedgerContext, add_capture, load_context
@@ -34,7 +34,7 @@ from testnet.state import DEFAULT_DIRECTORY, Testnet, load_testnet
 PRODUCT_NUMBER: Final = 20_000
 """The item reference of the fictitious product."""
 TIMEOUT_S: Final = 120.0
-TOGETHER_MAX: Final = 256
+CONCURRENCY_MAX: Final = 256
 
 
 @dataclass(slots=True)
@@ -110,14 +110,14 @@ class Member:
     "--seed", type=click.IntRange(0, 2**32 - 1), help="Seed for generating the same goods again."
 )
 @click.option(
-    "--together",
-    type=click.IntRange(1, TOGETHER_MAX),
+    "--concurrency",
+    type=click.IntRange(1, CONCURRENCY_MAX),
     default=16,
     show_default=True,
     help="Number of concurrent transactions.",
 )
 @json_option
-def simulate(  # noqa: PLR0913 - one a flag, called by click
+def simulate(  # noqa: PLR0913 - one parameter per option
     *,
     path: Path,
     lots: int,
@@ -126,7 +126,7 @@ def simulate(  # noqa: PLR0913 - one a flag, called by click
     packs: int,
     dispense: int,
     seed: int | None,
-    together: int,
+    concurrency: int,
 ) -> None:
     """Send simulated goods through a running test network.
 
@@ -134,7 +134,7 @@ def simulate(  # noqa: PLR0913 - one a flag, called by click
     """
     chosen = int.from_bytes(os.urandom(4), "big") if seed is None else seed
     volumes = Volumes(lots, pallets, cases, packs, min(dispense, cases * packs))
-    done = asyncio.run(run_simulation(load_testnet(path), volumes, chosen, together))
+    done = asyncio.run(run_simulation(load_testnet(path), volumes, chosen, concurrency))
     head = (
         f"{done['packs']} packs, seed {chosen}: {done['events']} events in "
         f"{done['transactions']} transactions, {done['seconds']:.1f} s"
@@ -149,7 +149,7 @@ def simulate(  # noqa: PLR0913 - one a flag, called by click
 
 
 async def run_simulation(
-    testnet: Testnet, volumes: Volumes, seed: int, together: int
+    testnet: Testnet, volumes: Volumes, seed: int, concurrency: int
 ) -> dict[str, Any]:
     """Runs all rounds and returns their counts and durations."""
     product = names.gtin(PRODUCT_NUMBER)
@@ -166,7 +166,7 @@ async def run_simulation(
         with Bar("Simulating", volumes.all_packs) as bar:
             for each in rounds(volumes, product, seed, now_ms, route):
                 begun_s = time.monotonic()
-                await _run_round(each, members, context, together)
+                await _run_round(each, members, context, concurrency)
                 tally = tallies.setdefault(each.step, Tally())
                 tally.events += sum(len(capture.events) for capture in each.captures)
                 tally.packs += sum(capture.packs for capture in each.captures)
@@ -185,9 +185,9 @@ async def run_simulation(
 
 
 async def _run_round(
-    each: Round, members: dict[str, Member], context: LedgerContext, together: int
+    each: Round, members: dict[str, Member], context: LedgerContext, concurrency: int
 ) -> None:
-    slots = asyncio.Semaphore(together)
+    slots = asyncio.Semaphore(concurrency)
 
     async def perform(capture: Capture) -> None:
         async with slots:
@@ -215,7 +215,7 @@ async def _commit(api: Client, builder: TransactionBuilder) -> None:
     if submitted.result is None:
         raise CommitTimeout(f"timed out waiting for transaction {built.id.hex()}")
     if not submitted.result.ok:
-        raise refused(submitted.result.code, submitted.result.field)
+        raise rejection_error(submitted.result.code, submitted.result.field)
 
 
 async def _registered(
@@ -241,9 +241,9 @@ async def _registered(
     return replace(context, parties={names.gln(each): each for each in members})
 
 
-async def _is_known(options: Any) -> bool:
+async def _is_known(query: Awaitable[object]) -> bool:
     try:
-        await options
+        await query
     except ApiError as error:
         if error.code not in {"party.unknown", "product.unknown"}:
             raise

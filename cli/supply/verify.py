@@ -1,38 +1,29 @@
 """`medlock supply verify`: tells a pharmacist whether a pack may be dispensed."""
 
-import sys
-from typing import Any
-
 import click
 
 from chain.document import to_document
 from cli.output import print_document
-from cli.session import Invocation, Session, member_command
-from cli.supply.formatting import ledger_name, revealed, scanned
+from cli.session import Session, member_command
+from cli.supply.formatting import as_subject, ledger_name, revealed
 from client import endpoints
+from client.scanned import Scanned
 from node.operator.errors import Exit
 
 
 @click.command()
-@click.argument("item")
+@click.argument("item", type=as_subject)
 @member_command
-def verify(invocation: Invocation, item: str) -> None:
+async def verify(session: Session, item: Scanned) -> int:
     """Check whether a pack, or unserialized goods from a lot, may be dispensed.
 
     Exits with code 1 if not.
     """
-    label = scanned(item, "ITEM")
-
-    async def act(session: Session) -> dict[str, Any]:
-        name = await ledger_name(session, label)
-        verdict = to_document(
-            await session.api.get(
-                endpoints.VERDICT, code=name, lot=label.lot, expires_ms=label.expires_ms
-            )
-        )
-        return revealed(verdict, name, label.name)
-
-    result = invocation.run(act)
+    name = await ledger_name(session, item)
+    verdict = await session.api.get(
+        endpoints.VERDICT, code=name, lot=item.lot, expires_ms=item.expires_ms
+    )
+    result = revealed(to_document(verdict), name, item.name)
     lines = [f"{result['item']} {'may' if result['dispensable'] else 'must NOT'} be dispensed"]
     lines += [f"  {each['says']} ({each['code']})" for each in result["findings"]]
     if not result["dispensable"]:
@@ -41,9 +32,6 @@ def verify(invocation: Invocation, item: str) -> None:
         missing = " and ".join(result["not_compared"])
         lines.append(f"  not compared with the label: {missing}; scan the full barcode to compare")
     if not result["current"]:
-        lines.append(
-            "  this node is disconnected or catching up, so it may not know about a recent recall"
-        )
+        lines.append("  this node is disconnected or catching up, so it may miss a recent recall")
     print_document(result, "\n".join(lines))
-    if not result["dispensable"]:
-        sys.exit(Exit.CHECK_FAILED)
+    return Exit.OK if result["dispensable"] else Exit.CHECK_FAILED

@@ -5,7 +5,7 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
-from cli.error_mapping import explain, refused
+from cli.error_mapping import explain, rejection_error
 from client.errors import ApiError
 from ledger.codes import REJECTIONS
 from node.operator.errors import OperatorError
@@ -39,7 +39,7 @@ def problems_that_name_a_route() -> Iterator[tuple[str, str]]:
 
 def printed() -> Iterator[OperatorError]:
     for code, explanation in REJECTIONS.items():
-        yield refused(code, "")
+        yield rejection_error(code, "")
         yield explain(ApiError(code, explanation.rule, explanation.fix, status=422))
     for code, fix in problems_that_name_a_route():
         yield explain(ApiError(code, "", fix, status=400))
@@ -57,4 +57,4 @@ def test_the_commands_that_refusals_name_exist() -> None:
 
 
 def test_a_vote_without_readiness_is_told_the_option_that_fetches_it() -> None:
-    assert "--ask URL" in refused("validator.not_ready", "actions[0].readiness").fix
+    assert "--ask URL" in rejection_error("validator.not_ready", "actions[0].readiness").fix

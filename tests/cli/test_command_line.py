@@ -336,7 +336,7 @@ def test_inspect_counts_the_attachments_that_are_missing(medlock: Terminal, tmp_
     attachments.close()
     shown = medlock.run("inspect", "--dir", a, "--json")
     assert (shown.code, shown.document["attachments"]["missing"]) == (7, 3)
-    assert not shown.document["attachments"]["whole"]
+    assert not shown.document["attachments"]["intact"]
 
 
 def accepting(path: Path, *options: str) -> tuple[str, ...]:

@@ -27,7 +27,7 @@ from tests.cli.member_commands import (
 from tests.cli.terminal import Terminal
 from tests.gateway.unusual_blocks import set_encryption_key
 
-SAMPLES = Path(__file__).parents[2] / "configs" / "samples" / "story"
+SAMPLES = Path(__file__).parents[2] / "configs" / "samples" / "patient"
 CANARY = "CANARY she asked about her mother"
 
 
@@ -187,7 +187,9 @@ def test_where_the_chain_is_ahead_what_is_in_force_is_judged_by_its_time(
     cli.permit("--days", "30")
     cli.ok("wallet", "new", "aunt", "--demo", "--kind", "proxy", "--suite", "1")
     with cli.cosigning("aunt") as aunt:
-        cli.ok("proxy", "appoint", *aunt, "--power", "read", "--days", "30", "--as", cli.patient)
+        cli.ok(
+            "proxy", "appoint", *aunt, "--permission", "read", "--days", "30", "--as", cli.patient
+        )
     right = bundle_submission.now_ms
     monkeypatch.setattr(bundle_submission, "now_ms", lambda: right() - 3_600_000)
     (consent,) = cli.ok("consent", "list", "--as", cli.patient)["consents"]
@@ -540,7 +542,7 @@ def test_a_proxy_acts_within_his_appointment_and_reads_by_it(cli: PatientCommand
     assert cli.run("record", "list", *about, "--json").code != 0, "nobody knows her yet"
     with cli.cosigning("aunt") as aunt:
         made = cli.ok(
-            *("proxy", "appoint", *aunt, "--power", "read", "--power", "consent"),
+            *("proxy", "appoint", *aunt, "--permission", "read", "--permission", "consent"),
             *("--days", "30", "--as", cli.patient),
         )
     (listed,) = cli.ok("proxy", "list", "--as", cli.patient)["proxies"]
@@ -556,7 +558,7 @@ def test_a_proxy_acts_within_his_appointment_and_reads_by_it(cli: PatientCommand
     assert "proxy.beyond_scope" in beyond["cause"]
     # Appointed anew, she is known already.
     with cli.cosigning("aunt") as aunt:
-        cli.ok("proxy", "appoint", *aunt, "--power", "care", "--as", cli.patient)
+        cli.ok("proxy", "appoint", *aunt, "--permission", "care", "--as", cli.patient)
     assert cli.refused("consent", "revoke", consent, "--as", "aunt")["code"] == "E033"
     cli.ok("proxy", "revoke", made["proxy"], *about)
     (listed,) = cli.ok("proxy", "list", "--as", cli.patient)["proxies"]
@@ -667,8 +669,8 @@ BAD: tuple[tuple[str, ...], ...] = (
     ("erasure", "request", "--record", "00"),
     ("erasure", "status", "00"),
     ("legal-hold", "lift", "00"),
-    ("proxy", "appoint", "nobody", "--power", "read"),
-    ("proxy", "appoint", "--power", "fly"),
+    ("proxy", "appoint", "nobody", "--permission", "read"),
+    ("proxy", "appoint", "--permission", "fly"),
     ("proxy", "revoke", "00"),
     ("principal", "enroll", "/nowhere/card.json"),
     ("principal", "show", "00"),
@@ -713,7 +715,7 @@ REFUSED: tuple[tuple[tuple[str, ...], str], ...] = (
 
 def test_the_ledgers_no_is_told_with_its_rule(cli: PatientCommands) -> None:
     with cli.cosigning(cli.patient) as own:
-        itself = cli.refused("proxy", "appoint", *own, "--power", "read", "--as", cli.patient)
+        itself = cli.refused("proxy", "appoint", *own, "--permission", "read", "--as", cli.patient)
     assert "proxy.self_appointed" in itself["cause"]
     for arguments, code in REFUSED:
         refused = cli.refused(*arguments, "--as", cli.patient)
@@ -727,9 +729,9 @@ def test_a_story_that_breaks_says_where_and_fails(cli: PatientCommands) -> None:
     """This network has no node of hospital B, where the story reads."""
     outcome = cli.run("testnet", "demo", "--dir", cli.path)
     assert outcome.code == 1
-    assert outcome.out.count("BROKEN:") == 1
+    assert outcome.out.count("FAILED:") == 1
     *_, last, _, verdict = outcome.out.splitlines()
-    assert last.startswith("    BROKEN: exit 3: [E001]")
+    assert last.startswith("    FAILED: exit 3: [E001]")
     assert verdict.endswith(" steps: broken")
 
 

@@ -12,8 +12,8 @@ import pytest
 from click.testing import CliRunner
 
 import cli.output
-from cli.options import moment
 from cli.output import (
+    format_time,
     json_option,
     lines,
     print_content,
@@ -90,5 +90,5 @@ def test_a_cell_cannot_pretend_to_be_a_row() -> None:
 
 
 def test_every_time_on_the_ledger_can_be_printed() -> None:
-    assert moment(2**63 - 1) == "9999-12-31T23:59:59+00:00"
-    assert moment(1_999) == "1970-01-01T00:00:01+00:00"
+    assert format_time(2**63 - 1) == "9999-12-31T23:59:59+00:00"
+    assert format_time(1_999) == "1970-01-01T00:00:01+00:00"

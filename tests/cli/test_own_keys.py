@@ -11,7 +11,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 from msgspec.structs import replace
 
-from cli.keys.cosign import take_part
+from cli.keys.cosign import sign_draft
 from client.errors import WalletError
 from client.wallets.cosigning import Draft
 from client.wallets.recovery_sheet import sheet_code, wallet_from_sheet
@@ -114,5 +114,5 @@ async def test_a_draft_with_another_encryption_key_is_not_signed() -> None:
     remote.wait_for.return_value = Draft(bytes(16), action)
     opened = Mock(purpose="patient.activate", patient=wallet.principal)
     with pytest.raises(OperatorError, match="something else"):
-        await take_part(remote, opened, wallet, ask=False)
+        await sign_draft(remote, opened, wallet, ask=False)
     remote.post.assert_awaited_once_with("card", card(wallet))

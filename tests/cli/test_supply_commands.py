@@ -411,7 +411,7 @@ def test_a_recall_is_opened_answered_shown_closed_and_lifted(cli: SupplyCommands
         *("--resolved", 1, "--notified", 1, "--as", "hospital-a"),
     )
     shown = cli.ok("supply", "recall", "show", recall, "--as", "wholesaler")
-    assert shown["words"] == CANARY, "a recall's note is for everybody"
+    assert shown["note"] == CANARY, "a recall's note is for everybody"
     (progress,) = (each for each in shown["progress"] if each["organization"] == "hospital-a")
     counted = [each[0]["mantissa"] for each in (progress["held"], progress["dispensed"])]
     assert (counted, progress["dispensings"]) == ([2, 1], 1)

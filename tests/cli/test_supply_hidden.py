@@ -71,7 +71,7 @@ def test_a_pack_is_followed_by_its_serial_number_which_the_chain_never_has(
     assert (leg["subject"], {each["subject"] for each in leg["steps"]}) == (pack, {pack})
     documents = [each["document"] for each in leg["steps"]]
     assert [each["differs"] for each in documents[1:]] == [[], []]
-    assert all(each["unjudged"] == [] for each in documents[1:])
+    assert all(each["unverifiable"] == [] for each in documents[1:])
     checked = cli.run("supply", "verify", pack, "--as", "wholesaler", "--json").document
     assert (checked["item"], checked["dispensable"]) == (pack, True)
     kept = everything_on_the_chain(cli)
@@ -160,10 +160,10 @@ def test_a_reader_without_the_key_judges_all_but_the_serial_numbers(cli: SupplyC
         events.commissioning("manufacturer", packs, LOT, EXPIRY, AT_MS),
         events.packing("manufacturer", case, packs, AT_MS + 1),
     )
-    for member, unjudged in (("wholesaler", []), ("hospital-a", [HIDDEN])):
+    for member, unverifiable in (("wholesaler", []), ("hospital-a", [HIDDEN])):
         told = cli.ok("supply", "trace", case, "--documents", "--as", member)
         shown = told["trace"]["legs"][0]["steps"][0]["document"]
-        assert (shown["differs"], shown["unjudged"]) == ([], unjudged)
+        assert (shown["differs"], shown["unverifiable"]) == ([], unverifiable)
     said = cli.output("supply", "trace", case, "--documents", "--as", "hospital-a")
     assert f"hidden serial numbers that were not compared: {HIDDEN}" in said
     assert "OTHERWISE" not in said

@@ -158,8 +158,8 @@ def test_the_tutorial_works_with_the_installed_wheel(
 
 def test_a_network_runs_with_its_samples_and_demos(testnet: Project) -> None:
     assert "Committed demo-patient.json" in testnet.run("medlock", "testnet", "up", "--detach")
-    assert "steps: held" in testnet.run("medlock", "testnet", "demo")
-    assert "steps: held" in testnet.run("medlock", "testnet", "demo", "supply")
+    assert "steps: passed" in testnet.run("medlock", "testnet", "demo")
+    assert "steps: passed" in testnet.run("medlock", "testnet", "demo", "supply")
 
 
 @pytest.mark.skipif(CHROMIUM is None, reason="chromium is not on the PATH")

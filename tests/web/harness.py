@@ -23,7 +23,7 @@ from tests.web.proxy import Proxy
 
 T = TypeVar("T")
 ROOT = Path(__file__).parents[2]
-STORY = ROOT / "configs" / "samples" / "story"
+STORY = ROOT / "configs" / "samples" / "patient"
 CHROMIUM = shutil.which("chromium-headless-shell") or shutil.which("chromium")
 """The full browser builds its own user interface for each context, which takes about a second."""
 REPORT_VIOLATIONS = """addEventListener("securitypolicyviolation", (event) =>

@@ -106,7 +106,7 @@ def test_what_the_own_hospital_did_is_judged_elsewhere(
 def test_a_hold_defers_an_erasure_which_takes_several_steps(
     devices: Devices, consortium: Consortium, who: str, tmp_path: Path
 ) -> None:
-    bundle = json.loads((STORY / "patient.json").read_text("utf-8").replace("STORY-", who))
+    bundle = json.loads((STORY / "patient.json").read_text("utf-8").replace("DEMO-", who))
     observation = {k: v for k, v in bundle["entry"][3]["resource"].items() if k != "id"}
     entry = {"resource": observation, "request": bundle["entry"][3]["request"]}
     bundle["entry"] += [entry] * STEP_HASHES_MAX

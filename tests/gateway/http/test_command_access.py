@@ -21,7 +21,7 @@ from tests.gateway.http.decision_table import MARK, PURPOSES, Person, Table, dec
 from tests.gateway.http.harness import Harness
 from tests.gateway.http.helpers import save_wallets
 
-PLAN = Path(__file__).parents[3] / "configs" / "samples" / "story" / "care-plan.json"
+PLAN = Path(__file__).parents[3] / "configs" / "samples" / "patient" / "care-plan.json"
 
 OPENING_COMMANDS = {"record get": ("{record}",), "careplan show": ("{plan}",)}
 """Commands that open sealed content."""

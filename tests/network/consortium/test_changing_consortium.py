@@ -68,7 +68,7 @@ async def test_a_fifth_member_becomes_a_validator_and_reads_shared_records(
     await consortium.wait_until_ready(*NODES)
     founders = {name: each.pid for name, each in consortium.processes.items()}
     testnet, path = ("--dir", consortium.testnet.path, "--json"), consortium.paths[NEW]
-    sample = ROOT / "configs/samples/story/patient.json"
+    sample = ROOT / "configs/samples/patient/patient.json"
     put = await consortium.medlock("record", "put", sample, "--as", B, *testnet)
     record = put.document["records"][-1]
 

@@ -58,8 +58,8 @@ async def test_a_node_reports_a_damaged_store_and_does_not_start(
     assert repair is not None
     assert repair[1] == f"rm -r {stopped / 'data'}", "the fix must not delete keys/ or votes/"
     inspected = medlock("inspect", "--dir", stopped, "--json", exit_code=7).document
-    assert not inspected["chain"]["whole"]
-    assert inspected["votes"]["whole"]
+    assert not inspected["chain"]["intact"]
+    assert inspected["votes"]["intact"]
 
 
 async def test_a_wiped_store_is_resynced_but_wiped_attachments_alone_are_an_error(

@@ -54,7 +54,7 @@ async def test_acknowledged_writes_survive_a_power_loss_of_all_nodes(
 
         for name in NODES:
             output = medlock("inspect", "--dir", network.path / name, "--json").document
-            assert all(output[part]["whole"] for part in ("chain", "votes", "attachments")), name
+            assert all(output[part]["intact"] for part in ("chain", "votes", "attachments")), name
             acknowledged_heights = [
                 each.position[0] for each in written if each.node == name and each.position
             ]

@@ -35,7 +35,7 @@ def test_the_tutorial_prints_the_documented_output(shell: Shell) -> None:
 def test_every_step_of_the_demo_passes(shell: Shell) -> None:
     path = shell.folder / ".medlock" / "testnet"
     demo = medlock("testnet", "demo", "--dir", path, "--json").document
-    assert demo["verdict"] == "held"
+    assert demo["verdict"] == "passed"
     assert all(each["as_expected"] for each in demo["steps"])
     assert [each["step"] for each in demo["steps"]] == list(range(1, len(demo["steps"]) + 1))
     outcomes = " / ".join(each["outcome"] for each in demo["steps"])

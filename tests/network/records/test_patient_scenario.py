@@ -34,7 +34,7 @@ from tests.support.waiting import async_until
 
 pytestmark = pytest.mark.network
 ORGANIZATION_BUNDLES = ("hospitalInformation", "practitionerInformation")
-SAMPLES = Path(__file__).parents[3] / "configs" / "samples" / "story"
+SAMPLES = Path(__file__).parents[3] / "configs" / "samples" / "patient"
 TERMINOLOGY = "http://terminology.hl7.org"
 RUN_BYTES = 16
 HEADER_BYTES_MAX = 256
