@@ -160,7 +160,8 @@ def test_same_seed_gives_the_same_run(pytester: pytest.Pytester) -> None:
         async def test_it(medlock_network, seed, time):
             await medlock_network.crash("d", "torn")
             await medlock_network.acknowledged(await medlock_network.submit("a"))
-            hashes.setdefault(medlock_network.seed, set()).add(medlock_network.simulation.trace.hash)
+            trace = medlock_network.simulation.trace
+            hashes.setdefault(medlock_network.seed, set()).add(trace.hash)
 
         def test_hashes():
             assert [len(each) for each in hashes.values()] == [1, 1]
