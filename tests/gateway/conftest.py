@@ -1,4 +1,4 @@
-"""Two hospitals on one chain."""
+"""Fixtures for two hospitals on one chain."""
 
 from collections.abc import Iterator
 from pathlib import Path

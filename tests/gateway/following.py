@@ -1,4 +1,4 @@
-"""Hospital A's block consumers, with the two hospitals of `gateway_harness`."""
+"""Runs a hospital's block consumers on the two-hospital harness."""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
@@ -24,7 +24,7 @@ HELD_S = 0.2
 
 @dataclass
 class Consumers:
-    """The block consumers of one hospital, and its record writer."""
+    """The block consumers and record writer of one hospital."""
 
     harness: Harness
     hospital: Hospital
@@ -52,7 +52,7 @@ class Consumers:
 
     @asynccontextmanager
     async def following(self, *consumers: BlockConsumer) -> AsyncIterator[Follower]:
-        """Runs a follower, by default with all consumers."""
+        """Runs a follower with `consumers`, or with all of them by default."""
         chosen = consumers or (
             self.key_releaser,
             self.key_rotator,
@@ -74,7 +74,7 @@ class Consumers:
 
 
 def failures_of(hospital: Hospital) -> Failures:
-    """The failures that the hospital's gateway has stored."""
+    """Returns the failure table of the hospital's gateway."""
     return Failures(hospital.vault.database, hospital.submitter.backend)
 
 
@@ -97,8 +97,7 @@ async def log(
     purpose: str = "TREAT",
     signer: Wallet | None = None,
 ) -> bytes:
-    """An access that `hospital` commits, to records or to the category of `key`; returns its id, or
-    b"" if the ledger rejected it."""
+    """Commits an access by `hospital` to `records` or to the category of `key`. Returns its ID."""
     builder = harness.builder(signer or hospital.submitter.wallet)
     access = builder.log_access(
         AccessClaim(
@@ -125,7 +124,7 @@ async def log(
 def released(
     harness: Harness, reader: bytes | None = None
 ) -> list[tuple[CategoryName, bytes | None]]:
-    """The keys of Anna's data that were released to hospital B (or `reader`), with the access."""
+    """Returns each of Anna's keys granted to `reader` (default: hospital B), with its access."""
     to = harness.b.submitter.owner if reader is None else reader
     found = patient_queries.releases_of(harness.solo.store.state, harness.anna.principal, 1_000)
     return [
@@ -143,8 +142,7 @@ def epochs(harness: Harness, reader: bytes | None = None) -> list[int]:
 
 
 def opens(harness: Harness, wallet: Wallet, name: CategoryName) -> CategoryKey:
-    """The key of an epoch, decrypted from its seals by a recipient; raises `NotARecipient` for anyone
-    else."""
+    """Decrypts an epoch's key from its seals. Raises `NotARecipient` if `wallet` is not one."""
     entry = patient_queries.epoch(
         harness.solo.store.state, name.owner, name.category, name.author, name.epoch
     )

@@ -1,4 +1,4 @@
-"""Two hospitals with a gateway each, on one chain whose blocks a test commits.
+"""Two hospitals, each with a gateway, on one chain whose blocks the test commits.
 
 Hospital A's node is the only validator. Hospital B's gateway uses the same store, as if its own
 node had caught up with every block.
@@ -39,11 +39,11 @@ VALIDATOR = "hospital-a"
 HOUR_MS = 3_600_000
 DAY_MS = 24 * HOUR_MS
 SOON_S = 30.0
-"""How long to wait for something that normally happens at once, on a busy machine."""
+"""A generous timeout for something that normally happens immediately."""
 
 
 class Hospitals:
-    """Genesis; seeded, so that runs are identical."""
+    """The genesis and staff wallets, seeded so that runs are identical."""
 
     roles: ClassVar[dict[str, Role]] = {"wholesaler": "wholesaler"}
 
@@ -89,7 +89,7 @@ class Hospitals:
 
 @dataclass
 class WallClock:
-    """A `node.clock.Clock` with the time of the blocks."""
+    """A `node.clock.Clock` that follows the test's block clock."""
 
     clock: Clock
 
@@ -102,7 +102,7 @@ class WallClock:
 
 @dataclass
 class Hospital:
-    """A hospital's gateway."""
+    """The components of one hospital's gateway."""
 
     directory: Path
     submitter: Submitter
@@ -118,7 +118,7 @@ class Hospital:
 
 @dataclass
 class Harness:
-    """One patient, Anna, registered by hospital A."""
+    """Two hospitals and one patient, Anna, whom `register` registers at hospital A."""
 
     hospitals: Hospitals
     path: Path
@@ -137,7 +137,7 @@ class Harness:
     def hospital(
         self, member: str, grant_timeout_s: float = SOON_S, commit_s: float = SOON_S
     ) -> Hospital:
-        """Opens the gateway of `member`, with the files of its previous run."""
+        """Opens the gateway of `member`, reusing the files of any previous run."""
         staff = self.hospitals.staff[member]
         submitter = Submitter(
             self.solo, staff["service"], self.hospitals.random, WallClock(self.clock)
@@ -160,7 +160,7 @@ class Harness:
             hospital.local_log.close()
         self.solo.close()
 
-    # What people do.
+    # Transactions.
 
     async def submit(self, sender: Wallet, *actions: Action) -> Result:
         builder = self.builder(sender)
@@ -182,8 +182,8 @@ class Harness:
         return committed.result
 
     async def register(self, *contents: bytes, keep: bool = True) -> list[bytes]:
-        """Registers Anna at hospital A, which puts `contents`; returns the records. A's vault
-        stores the key unless the test wants A to recover it."""
+        """Registers Anna at hospital A with a record for each of `contents`, and returns their IDs.
+        A's vault stores the key only if `keep` is true."""
         builder = self.a.submitter.builder()
         key = builder.register_patient(
             card(self.anna), self.anna.signing_key, self.a.submitter.recipient
@@ -206,7 +206,7 @@ class Harness:
     async def open_category(
         self, category: bytes | None = None, hospital: Hospital | None = None
     ) -> CategoryKey:
-        """Opens a further category for Anna; the hospital's vault stores its key."""
+        """Opens another category for Anna and stores its key in the hospital's vault."""
         hospital = hospital or self.a
         builder = hospital.submitter.builder()
         readers = (recipient(self.anna), hospital.submitter.recipient)
@@ -235,7 +235,7 @@ class Harness:
         until_ms: int | None = None,
         standing: tuple[CategoryKey, ...] = (),
     ) -> bytes:
-        """Anna permits hospital B something, or denies it; returns the consent."""
+        """Commits a consent from Anna that permits or denies hospital B, and returns its ID."""
         builder = self.builder(self.anna)
         provision = Provision(
             effect, categories=categories, data_period=data_period, valid_until_ms=until_ms
@@ -254,10 +254,10 @@ class Harness:
         assert self.general is not None, "registered"
         return self.general
 
-    # What the chain says.
+    # State queries.
 
     def accesses(self) -> list[AccessEntry]:
-        """The accesses to Anna's data."""
+        """Returns the logged accesses to Anna's data."""
         state = self.solo.store.state
         found = patient_queries.accesses_of(state, self.anna.principal, 1_000)
         return [entry for _, entry in found]
@@ -268,7 +268,7 @@ class Harness:
         return tip.header.height
 
     def name(self, record: bytes) -> CategoryName:
-        """The name of the key that encrypts the current version."""
+        """Returns the name of the key that encrypts the current version of `record`."""
         entry = queries.record(self.solo.store.state, record)
         target = patient_queries.target(self.solo.store.state, record)
         assert entry is not None
@@ -278,18 +278,17 @@ class Harness:
             target.patient, entry.content.category, target.author, entry.content.epoch
         )
 
-    # Hospital A's node, as far as B needs it.
+    # Key grants from hospital A to hospital B.
 
     async def release(self, access: bytes, key: CategoryKey) -> None:
-        """Hospital A answers an access by B."""
+        """Grants `key` to hospital B in response to `access`."""
         builder = self.a.submitter.builder()
         builder.release_key(access, key, self.b.submitter.recipient)
         assert (await self.finish(builder)).ok
 
     @asynccontextmanager
     async def answering(self, *keys: CategoryKey) -> AsyncIterator[None]:
-        """Hospital A's node releases `keys` to everyone who has logged an access that needs
-        them."""
+        """Grants each of `keys` to hospital B as soon as a logged access needs it."""
         answered: set[CategoryName] = set()
 
         async def answer() -> None:

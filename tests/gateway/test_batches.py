@@ -1,4 +1,4 @@
-"""What a gateway puts into one transaction fits under any parameters that a vote can set."""
+"""Tests that the gateway's transaction batches fit the lowest limits that a vote can set."""
 
 import pkgutil
 from importlib import import_module

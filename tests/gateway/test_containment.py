@@ -1,4 +1,4 @@
-"""Whatever a block contains, a gateway goes on: only the action that it cannot process waits."""
+"""Tests that no block can stop a gateway, and that only the failing action is deferred."""
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -30,7 +30,7 @@ UNUSABLE = EncryptionKey(1, bytes(32))
 
 @asynccontextmanager
 async def running(harness: Harness) -> AsyncIterator[Gateway]:
-    """Hospital A's whole gateway; fails if it ends by itself."""
+    """Runs hospital A's whole gateway and fails if it stops on its own."""
     hospital = harness.a
     wallets = DemoWallets(harness.path / "patients", b"secret", hospital.submitter.random)
     gateway = Gateway(
@@ -52,7 +52,7 @@ async def running(harness: Harness) -> AsyncIterator[Gateway]:
 
 
 def consumers_of(gateway: Gateway) -> list[BlockConsumer]:
-    """Everything that follows the chain; a new consumer is among them by itself."""
+    """Returns all block consumers of `gateway`, so that new ones are tested automatically."""
     return [state.consumer for each in gateway._followers for state in each._states]
 
 
@@ -60,7 +60,7 @@ async def settled(harness: Harness, gateway: Gateway) -> None:
     await soon(lambda: set(gateway.document()["consumers"].values()) == {harness.height()}, 60)
 
 
-async def test_each_consumer_sets_aside_what_fails_and_retries_it(
+async def test_each_consumer_defers_a_failed_action_and_retries_it(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(failures, "RETRY_S_MIN", 0.05)
@@ -103,7 +103,9 @@ async def test_each_consumer_sets_aside_what_fails_and_retries_it(
             place = (0, 0) if consumer.kinds else (None, None)
             assert (name, height, *place, "ValueError") in waiting
             if consumer.kinds:
-                assert {(height, 1), (height, 2)} <= processed[name], "the others go on"
+                assert {(height, 1), (height, 2)} <= processed[name], (
+                    "the other actions are processed"
+                )
                 assert (height, 0) not in processed[name]
         broken = False
         await soon(lambda: not gateway.failures.document()["count"])
@@ -112,7 +114,7 @@ async def test_each_consumer_sets_aside_what_fails_and_retries_it(
                 assert (heights[consumer.name], 0) in processed[consumer.name]
 
 
-async def test_no_value_that_can_be_decoded_ends_or_stalls_a_gateway(harness: Harness) -> None:
+async def test_no_decodable_action_stops_or_stalls_a_gateway(harness: Harness) -> None:
     (record,) = await harness.register(TEXT)
     consent = await harness.grant()
     async with running(harness) as gateway:
@@ -120,13 +122,13 @@ async def test_no_value_that_can_be_decoded_ends_or_stalls_a_gateway(harness: Ha
             with slipped_in(harness, *odd_values(kind, 6)):
                 await log(harness, harness.b, consent, records=[record])
         await settled(harness, gateway)
-        assert epochs(harness) == [0], "what was in the same blocks is processed"
+        assert epochs(harness) == [0], "valid actions in the same blocks are processed"
         assert len(gateway.failures)
     async with running(harness) as gateway:
         await settled(harness, gateway)
 
 
-async def test_no_value_that_can_be_decoded_ends_a_stream_of_events(harness: Harness) -> None:
+async def test_no_decodable_action_ends_an_event_stream(harness: Harness) -> None:
     (record,) = await harness.register(TEXT)
     consent = await harness.grant()
     everything = _Heard(b"", patients=True, goods=True, now_ms=lambda tip: tip.timestamp_ms)
@@ -135,10 +137,12 @@ async def test_no_value_that_can_be_decoded_ends_a_stream_of_events(harness: Har
             access = await log(harness, harness.b, consent, records=[record])
         events = b"".join(_events_of(harness.solo.store, harness.height(), 0, everything))
         assert events.count(b"event: transaction\n") == 7
-        assert access.hex().encode() in events, "the alert of an action in the same block"
+        assert access.hex().encode() in events, (
+            "a valid action in the same block still raises its alert"
+        )
 
 
-async def test_an_unusable_key_harms_its_owner_only(
+async def test_unusable_key_affects_only_its_owner(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(failures, "RETRY_S_MIN", 0.05)
@@ -172,7 +176,7 @@ async def test_an_unusable_key_harms_its_owner_only(
         )
         assert anna.principal.hex() not in str(gateway.document())
     async with running(harness) as gateway:
-        await soon(lambda: len(gateway.failures) > 0)  # a restart forgets nothing
+        await soon(lambda: len(gateway.failures) > 0)  # The failure survives the restart.
         set_encryption_key(harness.solo, anna.principal, usable)
         await soon(lambda: not len(gateway.failures))
         assert epoch(anna.principal) == 2
@@ -182,7 +186,7 @@ async def test_an_unusable_key_harms_its_owner_only(
 
 
 @pytest.mark.parametrize("fault", [OSError(28, "disk full"), Damaged()])
-def test_a_fault_of_this_machine_is_none_of_the_data(fault: Exception) -> None:
+def test_machine_faults_are_not_contained(fault: Exception) -> None:
     async def work(_: object) -> None:
         raise fault
 

@@ -1,4 +1,4 @@
-"""The table of what a gateway could not process."""
+"""Tests the table of actions that block consumers failed to process."""
 
 import asyncio
 
@@ -22,7 +22,7 @@ async def loaded(harness: Harness) -> Failures:
     return failures
 
 
-async def test_it_outlives_the_process_and_is_due_at_once_then(harness: Harness) -> None:
+async def test_failures_survive_a_restart_and_are_due_immediately(harness: Harness) -> None:
     place, timeless = FailurePosition("rotation", 7, 0, 3), FailurePosition("expiry", 8, None, None)
     failures = failures_of(harness.a)
     await failures.add(place, b"sender", "ValueError")
@@ -30,7 +30,7 @@ async def test_it_outlives_the_process_and_is_due_at_once_then(harness: Harness)
     await failures.add(timeless, b"", "KeyError")
     due = failures.next("rotation")
     assert due is not None
-    assert due[0] > asyncio.get_running_loop().time() + module.RETRY_S_MIN, "longer each time"
+    assert due[0] > asyncio.get_running_loop().time() + module.RETRY_S_MIN, "the delay doubles"
     harness.solo.registry.register(failures)
     assert b'medlock_gateway_failures_total{consumer="rotation"} 2.0' in generate_latest(
         harness.solo.registry
@@ -63,7 +63,7 @@ async def test_it_outlives_the_process_and_is_due_at_once_then(harness: Harness)
     assert len(await loaded(harness)) == 1
 
 
-async def test_whoever_fills_it_loses_their_own(
+async def test_full_table_evicts_the_heaviest_senders_entries(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(module, "FAILURES_MAX", 8)
@@ -76,13 +76,13 @@ async def test_whoever_fills_it_loses_their_own(
         return [each["height"] for each in table.document()["first"]]
 
     assert heights(failures) == [1, *range(23, 30)]
-    assert heights(await loaded(harness)) == heights(failures), "on disk as well"
+    assert heights(await loaded(harness)) == heights(failures), "the stored table matches"
 
 
-async def test_what_keeps_a_consumer_busy_holds_up_nothing_else(
+async def test_busy_action_does_not_block_later_ones(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """For example a record whose attachment no node has."""
+    """An example is a record whose attachment no node has."""
     monkeypatch.setattr(follower, "BUSY_S_MAX", 0.05)
     monkeypatch.setattr(module, "RETRY_S_MIN", 0.05)
     is_missing = True
@@ -105,10 +105,10 @@ async def test_what_keeps_a_consumer_busy_holds_up_nothing_else(
     assert len(listener.seen) == 2
 
 
-async def test_a_consumer_that_starts_again_gets_a_failed_block_in_its_turn(
+async def test_restarted_consumer_gets_a_failed_block_in_order(
     harness: Harness,
 ) -> None:
-    """The catalogue moves its cursor up to the block that it is given."""
+    """The record index moves its cursor to each block that it receives, so order matters."""
     await harness.register()
     await harness.grant()
     await harness.grant()

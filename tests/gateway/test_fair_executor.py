@@ -1,4 +1,4 @@
-"""No caller keeps others from searching."""
+"""Tests that no caller can keep others from searching."""
 
 import asyncio
 from contextlib import closing
@@ -9,7 +9,7 @@ from tests.gateway.following import soon
 from tests.gateway.harness import SOON_S
 
 
-async def test_a_caller_gets_no_more_threads_by_asking_often_or_hanging_up() -> None:
+async def test_caller_gets_no_extra_threads_by_retrying_or_disconnecting() -> None:
     released, started = Event(), list[None]()
 
     def slow() -> None:

@@ -1,4 +1,4 @@
-"""The loop that follows the chain: every block once, in order, and never before it is committed."""
+"""Tests that the follower delivers every committed block once and in order."""
 
 import asyncio
 import contextlib
@@ -26,7 +26,7 @@ TEXT = b'{"resourceType":"Condition"}'
 
 @dataclass
 class Listener:
-    """A consumer that records the blocks it gets."""
+    """A block consumer that records the blocks it receives."""
 
     name: str = "listener"
     kinds: frozenset[type[Action]] = frozenset({ConsentGrant, ConsentRevoke})
@@ -62,14 +62,14 @@ async def following(
         await asyncio.gather(task, return_exceptions=True)
 
 
-def test_a_kind_is_told_by_its_tag() -> None:
+def test_action_type_is_read_from_its_tag() -> None:
     assert kind_of(ACTION.encode(ConsentRevoke(bytes(48)))) is ConsentRevoke
     assert kind_of(ACTION.encode(RecordRetract(bytes(32), 2))) is RecordRetract
     for raw in (b"", b"\x01", b"\x01\x92", b"\x01\x92\xa3xyz", b"\x01\x92\x01"):
         assert kind_of(raw) is None
 
 
-async def test_each_sees_what_took_effect_of_the_kinds_that_somebody_wants(
+async def test_consumers_get_only_successful_actions_of_subscribed_types(
     harness: Harness,
 ) -> None:
     (record,) = await harness.register(TEXT)
@@ -88,7 +88,7 @@ async def test_each_sees_what_took_effect_of_the_kinds_that_somebody_wants(
         await harness.revoke(consent)
         await soon(lambda: set(follower.heights().values()) == {harness.height()})
     assert consents.kinds_seen == [ConsentGrant, ConsentRevoke], (
-        "and not the one that the ledger rejected"
+        "the rejected revocation is not delivered"
     )
     assert accesses.kinds_seen == [AccessLog]
     header = harness.solo.store.header(accesses.seen[0].height)
@@ -97,7 +97,7 @@ async def test_each_sees_what_took_effect_of_the_kinds_that_somebody_wants(
     assert accesses.seen[0].actions[0].sender == harness.b.submitter.wallet.principal
 
 
-async def test_a_cursor_is_durable_at_the_end_and_nobody_sees_a_block_twice(
+async def test_cursor_is_saved_on_shutdown_and_no_block_repeats(
     harness: Harness,
 ) -> None:
     await harness.register(TEXT)
@@ -113,7 +113,7 @@ async def test_a_cursor_is_durable_at_the_end_and_nobody_sees_a_block_twice(
     assert [each.height for each in listener.seen] == [each.height for each in late.seen]
 
 
-async def test_cursors_move_on_a_long_chain_too(
+async def test_cursors_are_checkpointed_while_idle(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(module, "CHECKPOINT_BLOCKS", 3)
@@ -124,7 +124,7 @@ async def test_cursors_move_on_a_long_chain_too(
         await soon(lambda: harness.a.vault.cursor("idle") >= 3)
 
 
-async def test_nothing_is_followed_before_the_node_has_caught_up(harness: Harness) -> None:
+async def test_nothing_is_delivered_until_the_node_has_caught_up(harness: Harness) -> None:
     await harness.register()
     await harness.grant()
     listener = Listener()
@@ -136,7 +136,7 @@ async def test_nothing_is_followed_before_the_node_has_caught_up(harness: Harnes
         await soon(lambda: len(listener.seen) == 1)
 
 
-async def test_one_that_waits_holds_up_itself_and_keeps_its_place(harness: Harness) -> None:
+async def test_slow_consumer_delays_only_itself(harness: Harness) -> None:
     await harness.register()
     slow, quick = Listener("slow", held=asyncio.Event()), Listener("quick")
     async with following(harness, slow, quick) as follower:
@@ -150,7 +150,7 @@ async def test_one_that_waits_holds_up_itself_and_keeps_its_place(harness: Harne
     assert slow.kinds_seen == quick.kinds_seen == [ConsentGrant, ConsentRevoke]
 
 
-async def test_what_cannot_be_done_now_is_tried_again_and_then_the_next(
+async def test_temporary_errors_are_retried_in_order(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(module, "RETRY_S_MIN", 0.001)
@@ -163,7 +163,9 @@ async def test_what_cannot_be_done_now_is_tried_again_and_then_the_next(
     assert listener.kinds_seen == [ConsentGrant, ConsentRevoke]
 
 
-async def test_one_that_fails_ends_all_and_its_cursor_stays_behind(harness: Harness) -> None:
+async def test_machine_fault_stops_the_follower_without_advancing_the_cursor(
+    harness: Harness,
+) -> None:
     await harness.register()
     await harness.grant()
     listener = Listener(hindrances=[OSError("disk")])
@@ -172,7 +174,7 @@ async def test_one_that_fails_ends_all_and_its_cursor_stays_behind(harness: Harn
     assert harness.a.vault.cursor("listener") < harness.height()
 
 
-async def test_a_queue_is_bounded(harness: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_queue_is_bounded(harness: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "QUEUED_BLOCKS_MAX", 2)
     await harness.register()
     listener = Listener("slow", frozenset({RecordPut}), held=asyncio.Event())
@@ -188,7 +190,7 @@ async def test_a_queue_is_bounded(harness: Harness, monkeypatch: pytest.MonkeyPa
         await soon(lambda: len(listener.seen) == 6)
 
 
-async def test_a_block_that_names_nothing_of_it_is_not_even_decoded(
+async def test_irrelevant_block_is_not_decoded(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await harness.register(TEXT)
@@ -200,7 +202,7 @@ async def test_a_block_that_names_nothing_of_it_is_not_even_decoded(
     assert listener.seen == []
 
 
-async def test_one_that_lags_leaves_out_nothing(harness: Harness) -> None:
+async def test_lagging_follower_skips_nothing(harness: Harness) -> None:
     await harness.register()
     listener = Listener()
     async with following(harness, listener, lag_s=0.001):
@@ -215,7 +217,7 @@ class BatchListener(Listener):
 
 
 @pytest.mark.parametrize(("hindrances", "sizes"), [([], [2, 1]), ([ValueError()], [1, 1, 1])])
-async def test_queued_blocks_come_together_and_one_by_one_if_that_fails(
+async def test_queued_blocks_are_batched_and_split_on_failure(
     harness: Harness, hindrances: list[Exception], sizes: list[int]
 ) -> None:
     await harness.register(TEXT)
@@ -233,11 +235,11 @@ async def test_queued_blocks_come_together_and_one_by_one_if_that_fails(
     serving.cancel()
     await asyncio.gather(serving, return_exceptions=True)
     assert [len(each.actions) for each in listener.seen] == sizes
-    assert listener.seen[0].height == heights[0], "a cursor must not pass what is not done"
+    assert listener.seen[0].height == heights[0], "a cursor must not pass unprocessed blocks"
 
 
-async def test_a_consumer_that_gets_work_keeps_its_height(harness: Harness) -> None:
-    """Requests wait for that height."""
+async def test_busy_consumer_keeps_reporting_its_last_height(harness: Harness) -> None:
+    """Requests wait for that height, so it must not drop."""
     await harness.register(TEXT)
     listener, before = Listener(held=asyncio.Event()), harness.height()
     async with following(harness, listener) as follower:

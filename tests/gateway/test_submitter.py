@@ -1,4 +1,4 @@
-"""What the submitter signs is committed, or the caller gets the reason."""
+"""Tests that the submitter commits a transaction or reports why it could not."""
 
 import asyncio
 from hashlib import sha256
@@ -12,7 +12,7 @@ from node.backend import Busy
 from tests.gateway.harness import DAY_MS, Harness, until
 
 
-async def test_what_is_committed_is_told_with_its_place(harness: Harness) -> None:
+async def test_commit_returns_the_position_in_the_chain(harness: Harness) -> None:
     await harness.register()
     assert harness.general is not None
     builder = harness.a.submitter.builder()
@@ -22,7 +22,7 @@ async def test_what_is_committed_is_told_with_its_place(harness: Harness) -> Non
     assert (committed.height, committed.index, committed.result.ok) == (height + 1, 0, True)
 
 
-async def test_the_same_transaction_can_be_sent_again(harness: Harness) -> None:
+async def test_resending_a_transaction_is_idempotent(harness: Harness) -> None:
     await harness.register()
     assert harness.general is not None
     builder = harness.a.submitter.builder()
@@ -32,14 +32,14 @@ async def test_the_same_transaction_can_be_sent_again(harness: Harness) -> None:
     assert await harness.a.submitter.send(built) == first
 
 
-async def test_a_transaction_is_valid_for_a_short_time_from_the_next_block_on(
+async def test_validity_starts_at_the_next_block_time(
     harness: Harness,
 ) -> None:
     await harness.register()
     assert harness.general is not None
     builder = harness.a.submitter.builder()
     builder.put(b"content", harness.general)
-    harness.clock.now_s -= DAY_MS / 1_000  # our clock is behind the chain's
+    harness.clock.now_s -= DAY_MS / 1_000  # The local clock is behind the chain's.
     assert harness.a.submitter.next_block_ms() > harness.clock.now_ms
     built = harness.a.submitter.sign(builder)
     tip = harness.solo.store.tip()
@@ -49,14 +49,14 @@ async def test_a_transaction_is_valid_for_a_short_time_from_the_next_block_on(
     assert (await harness.a.submitter.send(built)).result.ok
 
 
-async def test_a_rule_of_the_ledger_refuses_on_admission_or_in_the_block(harness: Harness) -> None:
+async def test_ledger_rejection_on_admission_or_in_the_block_is_raised(harness: Harness) -> None:
     (record,) = await harness.register(b"content")
     builder = harness.b.submitter.builder()
     builder.retract(record, 2)
     with pytest.raises(Rejected) as refused:
         await harness.b.submitter.commit(builder)
     assert refused.value.code == "record.not_author"
-    # Both are valid on admission, but only one of them can be in a block.
+    # Both pass admission, but only one can succeed in the block.
     harness.solo.autocommit = False
     sending = []
     for _ in range(2):
@@ -82,7 +82,7 @@ async def test_large_attachments_are_uploaded_first(harness: Harness) -> None:
     assert len(opened.content) == 300_000
 
 
-async def test_what_finds_no_room_or_was_erased_is_refused(harness: Harness) -> None:
+async def test_rejects_attachments_over_quota_or_erased(harness: Harness) -> None:
     await harness.register()
     assert harness.general is not None
     builder = harness.a.submitter.builder()
@@ -117,7 +117,7 @@ async def test_without_a_quorum_nothing_is_sent(harness: Harness) -> None:
     assert len(harness.solo._pool) == 1
 
 
-async def test_a_malformed_transaction_and_a_busy_node_are_told_apart(harness: Harness) -> None:
+async def test_distinguishes_an_invalid_transaction_from_a_busy_node(harness: Harness) -> None:
     unregistered = new_wallet("service", "hospital-a", harness.hospitals.random)
     builder = harness.builder(unregistered)
     builder.enroll(card(new_wallet("clinician", "hospital-a", harness.hospitals.random)))

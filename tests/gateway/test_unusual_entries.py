@@ -1,5 +1,4 @@
-"""Whatever the state says of one patient, a gateway serves all others, and this one as soon as the
-state is right."""
+"""Tests that corrupt state for one patient affects no other, and is processed once repaired."""
 
 from pathlib import Path
 
@@ -17,12 +16,12 @@ from tests.gateway.unusual_blocks import odd_values, set_entry
 
 TEXT = b'{"resourceType":"Condition"}'
 EXPECTED = {"access/", "category/", "consent/", "principal/", "record/", "scope/"}
-"""Some of the kinds of entries that a patient has; the test finds the others by itself."""
+"""Some of a patient's state tables. The test discovers the others itself."""
 
 
 async def story(harness: Harness) -> bytes:
-    """Anna and Bert each have a record that hospital B accessed, and revoked another consent. No
-    gateway has run. Returns Bert's id."""
+    """Gives Anna and Bert a record each that hospital B accessed, and a revoked consent, without
+    running a gateway. Returns Bert's ID."""
     anna = harness.anna
     bert = new_wallet("patient", None, harness.hospitals.random)
     for patient in (anna, bert):
@@ -40,7 +39,7 @@ async def story(harness: Harness) -> bytes:
 
 
 def is_served(harness: Harness, patient: bytes) -> bool:
-    """True if hospital B has the key that it needs, and the revocation has led to a new one."""
+    """Returns whether hospital B was granted the key and the revocation rotated it."""
     state = harness.solo.store.state
     ((category, author, _),) = queries.categories_of(state, patient, 10)
     entry = queries.category(state, patient, category, author)
@@ -48,7 +47,7 @@ def is_served(harness: Harness, patient: bytes) -> bool:
     return entry is not None and entry.epoch == 1 and [each.epoch for each in releases] == [0]
 
 
-async def test_an_odd_entry_of_one_patient_harms_no_other(
+async def test_corrupt_entry_of_one_patient_affects_no_other(
     hospitals: Hospitals, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(failures, "RETRY_S_MIN", 0.05)

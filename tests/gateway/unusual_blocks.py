@@ -1,4 +1,4 @@
-"""Blocks that the ledger's rules would never let pass, written past them."""
+"""Helpers that bypass the ledger's rules to write invalid blocks and state."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -25,7 +25,7 @@ T = TypeVar("T")
 
 
 def odd_values(shape: type[T], count: int) -> list[T]:
-    """Actions or entries whose fields have any values that can be decoded, always the same ones."""
+    """Returns a fixed list of actions or entries with arbitrary decodable field values."""
     found: list[T] = []
 
     @seed(16)
@@ -46,8 +46,7 @@ def odd_values(shape: type[T], count: int) -> list[T]:
 
 @contextmanager
 def slipped_in(harness: Harness, *actions: Action) -> Iterator[None]:
-    """Blocks begin with a transaction for each of `actions`, as if it had taken effect. The state
-    knows nothing of them."""
+    """Prepends `actions` to new blocks as successful transactions, without changing the state."""
     executor = harness.solo._executor
     build = executor.build
 
@@ -84,12 +83,12 @@ def _prepared(harness: Harness, action: Action) -> Prepared:
 
 
 def set_encryption_key(solo: Solo, principal: bytes, key: EncryptionKey) -> None:
-    """Changes a principal's key in the state."""
+    """Replaces a principal's encryption key directly in the state."""
     entry = queries.principal(solo.store.state, principal)
     assert entry is not None
     set_entry(solo, PRINCIPAL.key(principal), PRINCIPAL.encode(changed(entry, encryption_key=key)))
 
 
 def set_entry(solo: Solo, key: bytes, raw: bytes) -> None:
-    """Puts `raw` under a key of the state, without any block that says so."""
+    """Writes `raw` directly to the state, without a block."""
     solo.store._all.write_batch([(keyspace.STATE + key, raw)])

@@ -1,6 +1,6 @@
-"""What Medlock encrypts opens with the algorithms that docs/privacy.md names, called directly.
+"""Decrypts Medlock's output by calling the algorithms named in docs/privacy.md directly.
 
-A round trip through Medlock's own code would also succeed with a constant key or a weaker cipher.
+A round trip through Medlock's own code would also pass with a constant key or a weaker cipher.
 """
 
 from hashlib import shake_256
@@ -26,7 +26,7 @@ NAME = CategoryName(b"o" * 16, b"c" * 16, b"a" * 16, 3)
 
 
 def fields(raw: bytes) -> list[bytes]:
-    """The byte strings of an encoded record, which follows the byte with its version."""
+    """Returns the byte string fields of an encoded record, skipping its version byte."""
     return [each for each in msgspec.msgpack.decode(raw[1:]) if isinstance(each, bytes)]
 
 

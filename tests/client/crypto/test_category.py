@@ -1,4 +1,4 @@
-"""Only those to whom a category key was sealed can open it."""
+"""Tests that only its recipients can decrypt a sealed category key."""
 
 import msgspec
 import pytest
@@ -42,30 +42,28 @@ def seals(key: CategoryKey, rings: dict[bytes, PrivateKey]) -> bytes:
     return seal_category_key(key, "net", recipients).raw
 
 
-def test_each_recipient_opens_it_in_its_own_suite(
+def test_each_recipient_decrypts_with_its_own_suite(
     key: CategoryKey, rings: dict[bytes, PrivateKey], seals: bytes
 ) -> None:
     for each in (PATIENT, HOSPITAL):
         assert open_category_key(seals, NAME, "net", [(each, rings[each])]) == key
 
 
-def test_a_key_that_is_sealed_to_others_is_not_for_us(
-    rings: dict[bytes, PrivateKey], seals: bytes
-) -> None:
+def test_non_recipient_cannot_decrypt(rings: dict[bytes, PrivateKey], seals: bytes) -> None:
     with pytest.raises(NotARecipient):
         open_category_key(seals, NAME, "net", [(STRANGER, rings[STRANGER])])
     with pytest.raises(NotARecipient):
         open_category_key(seals, NAME, "net", [])
 
 
-def test_another_key_under_a_recipients_name_opens_nothing(
+def test_wrong_private_key_for_a_recipient_fails(
     rings: dict[bytes, PrivateKey], seals: bytes
 ) -> None:
     with pytest.raises(Tampered):
         open_category_key(seals, NAME, "net", [(HOSPITAL, rings[STRANGER])])
 
 
-def test_an_old_key_in_front_does_not_hide_the_right_one(
+def test_tries_every_key_in_the_keyring(
     key: CategoryKey, rings: dict[bytes, PrivateKey], seals: bytes
 ) -> None:
     ring = [(HOSPITAL, rings[STRANGER]), (HOSPITAL, rings[HOSPITAL])]
@@ -73,7 +71,7 @@ def test_an_old_key_in_front_does_not_hide_the_right_one(
 
 
 @pytest.mark.parametrize("field", ["owner", "category", "author"])
-def test_seals_moved_to_another_name_do_not_open(
+def test_seal_is_bound_to_owner_category_and_author(
     field: str, rings: dict[bytes, PrivateKey], seals: bytes
 ) -> None:
     other = msgspec.structs.replace(NAME, **{field: b"x" * 16})
@@ -81,9 +79,7 @@ def test_seals_moved_to_another_name_do_not_open(
         open_category_key(seals, other, "net", [(PATIENT, rings[PATIENT])])
 
 
-def test_seals_moved_to_another_epoch_or_chain_do_not_open(
-    rings: dict[bytes, PrivateKey], seals: bytes
-) -> None:
+def test_seal_is_bound_to_epoch_and_chain(rings: dict[bytes, PrivateKey], seals: bytes) -> None:
     ring = [(PATIENT, rings[PATIENT])]
     with pytest.raises(Tampered):
         open_category_key(seals, msgspec.structs.replace(NAME, epoch=1), "net", ring)
@@ -91,17 +87,15 @@ def test_seals_moved_to_another_epoch_or_chain_do_not_open(
         open_category_key(seals, NAME, "other", ring)
 
 
-def test_a_seal_renamed_to_another_recipient_does_not_open(
-    rings: dict[bytes, PrivateKey], seals: bytes
-) -> None:
-    """Even with the right private key, because the recipient's name is authenticated."""
+def test_seal_is_bound_to_its_recipient_id(rings: dict[bytes, PrivateKey], seals: bytes) -> None:
+    """Decryption fails even with the right private key, because the ID is authenticated."""
     first, second = SEALS.decode(seals).seals
     renamed = SEALS.encode(Seals((first, msgspec.structs.replace(second, recipient=STRANGER))))
     with pytest.raises(Tampered):
         open_category_key(renamed, NAME, "net", [(STRANGER, rings[PATIENT])])
 
 
-def test_repeated_and_disordered_recipients_are_refused(
+def test_rejects_duplicate_missing_or_unsorted_recipients(
     key: CategoryKey, rings: dict[bytes, PrivateKey], seals: bytes
 ) -> None:
     patient = Recipient(PATIENT, rings[PATIENT].public)
@@ -117,11 +111,11 @@ def test_repeated_and_disordered_recipients_are_refused(
 
 
 @pytest.mark.parametrize("raw", [b"", b"\x01", b"\x02\x90", b"\x01\x91\x90", bytes(100)])
-def test_bytes_that_are_no_seals_are_refused(raw: bytes) -> None:
+def test_rejects_malformed_seals(raw: bytes) -> None:
     with pytest.raises(InvalidMessage):
         open_category_key(raw, NAME, "net", [])
 
 
-def test_a_category_key_never_shows_itself() -> None:
+def test_repr_hides_the_secret() -> None:
     key = CategoryKey(NAME, b"CANARY".ljust(32, b"C"))
     assert "CANARY" not in repr(key) + str(key) + repr({"key": key})

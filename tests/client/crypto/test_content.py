@@ -1,5 +1,4 @@
-"""Content can be decrypted only complete, in its place and with its key; anything else is
-detected."""
+"""Tests that content decrypts only if it is complete and has the right content ID and key."""
 
 from hashlib import sha256
 
@@ -55,21 +54,23 @@ def refused(
 @pytest.mark.parametrize(
     "size", [0, 1, 247, 248, 249, 5_000, CHUNK_BYTES - 8, CHUNK_BYTES, CHUNK_BYTES * 3 + 17]
 )
-def test_a_round_trip(size: int, key: CategoryKey, content_id: ContentId, rng: Random) -> None:
+def test_round_trip(size: int, key: CategoryKey, content_id: ContentId, rng: Random) -> None:
     content = rng(size)
     sealed = seal_content(content, content_id, key, rng)
     assert open_content(sealed.attachment, content_id, key, sealed.key_commitment) == content
     assert sealed.hash == sha256(sealed.attachment).digest()
 
 
-def test_two_versions_share_no_key(key: CategoryKey, content_id: ContentId, rng: Random) -> None:
+def test_each_version_gets_its_own_key(
+    key: CategoryKey, content_id: ContentId, rng: Random
+) -> None:
     first = seal_content(b"same", content_id, key, rng)
     second = seal_content(b"same", msgspec.structs.replace(content_id, version=2), key, rng)
     assert first.key_commitment != second.key_commitment
     assert first.attachment[HEADER_BYTES:] != second.attachment[HEADER_BYTES:]
 
 
-def test_no_flipped_byte_opens(key: CategoryKey, content_id: ContentId, rng: Random) -> None:
+def test_detects_every_flipped_byte(key: CategoryKey, content_id: ContentId, rng: Random) -> None:
     sealed = seal_content(b"content", content_id, key, rng)
     for index in range(len(sealed.attachment)):
         bent = bytearray(sealed.attachment)
@@ -78,7 +79,7 @@ def test_no_flipped_byte_opens(key: CategoryKey, content_id: ContentId, rng: Ran
 
 
 @pytest.mark.parametrize("field", list(ContentId.__struct_fields__))
-def test_a_moved_ciphertext_does_not_open(
+def test_ciphertext_is_bound_to_its_content_id(
     field: str, key: CategoryKey, content_id: ContentId, rng: Random
 ) -> None:
     sealed = seal_content(b"content", content_id, key, rng)
@@ -88,18 +89,16 @@ def test_a_moved_ciphertext_does_not_open(
     assert refused(sealed, moved, key, sealed.attachment) == "content.wrong_place"
 
 
-def test_another_category_key_does_not_open_it(
-    key: CategoryKey, content_id: ContentId, rng: Random
-) -> None:
+def test_wrong_category_key_fails(key: CategoryKey, content_id: ContentId, rng: Random) -> None:
     sealed = seal_content(b"content", content_id, key, rng)
     other = new_category_key(NAME, rng)
     assert refused(sealed, content_id, other, sealed.attachment) == "content.wrong_place"
 
 
-def test_an_author_cannot_show_two_readers_two_records(
+def test_key_commitment_prevents_a_second_ciphertext(
     key: CategoryKey, content_id: ContentId, rng: Random
 ) -> None:
-    """A second ciphertext that decrypts with K still does not match the commitment on the chain."""
+    """A second ciphertext under the same category key does not match the on-chain commitment."""
     sealed = seal_content(b"for one", content_id, key, rng)
     second = seal_content(b"for another", content_id, key, rng)
     assert refused(sealed, content_id, key, second.attachment) == "content.other_key"
@@ -125,7 +124,7 @@ def chunks(attachment: bytes) -> list[bytes]:
         lambda parts: [*parts, b"\0"],
     ],
 )
-def test_a_stream_that_was_cut_or_turned_is_noticed(
+def test_detects_truncated_reordered_or_repeated_chunks(
     change: object, key: CategoryKey, content_id: ContentId, rng: Random
 ) -> None:
     sealed = seal_content(rng(CHUNK_BYTES * 3), content_id, key, rng)
@@ -133,7 +132,7 @@ def test_a_stream_that_was_cut_or_turned_is_noticed(
     refused(sealed, content_id, key, bent)
 
 
-def test_every_cut_of_a_small_one_is_noticed(
+def test_detects_truncation_at_every_length(
     key: CategoryKey, content_id: ContentId, rng: Random
 ) -> None:
     sealed = seal_content(b"content", content_id, key, rng)
@@ -141,7 +140,7 @@ def test_every_cut_of_a_small_one_is_noticed(
         refused(sealed, content_id, key, sealed.attachment[:size])
 
 
-def test_a_later_release_is_not_mistaken_for_this_one(
+def test_rejects_a_newer_format_version(
     key: CategoryKey, content_id: ContentId, rng: Random
 ) -> None:
     sealed = seal_content(b"content", content_id, key, rng)
@@ -151,7 +150,7 @@ def test_a_later_release_is_not_mistaken_for_this_one(
 
 
 @pytest.mark.parametrize("piece_bytes", [1, 64, 65, 66, 70_000, 1 << 20])
-def test_streams_open_in_any_pieces(
+def test_stream_decrypts_with_any_chunk_size(
     piece_bytes: int, key: CategoryKey, content_id: ContentId, rng: Random
 ) -> None:
     content = rng(CHUNK_BYTES * 2 + 5 if piece_bytes > 1 else 300)
@@ -167,14 +166,14 @@ def test_streams_open_in_any_pieces(
 
 
 @pytest.mark.parametrize("announced", [0, 6, 8])
-def test_a_stream_of_another_size_than_announced_is_refused(
+def test_rejects_a_stream_whose_size_differs_from_the_declared_one(
     announced: int, key: CategoryKey, content_id: ContentId, rng: Random
 ) -> None:
     with pytest.raises(InvalidMessage):
         list(seal_stream((b"seven b",), announced, DataKey(content_id, rng(32)), key, rng))
 
 
-def test_a_stream_that_is_too_large_is_refused_before_it_is_read(
+def test_rejects_an_oversized_stream_before_reading_it(
     key: CategoryKey, content_id: ContentId, rng: Random
 ) -> None:
     with pytest.raises(InvalidMessage) as caught:
@@ -193,7 +192,7 @@ def test_sizes_are_padded(key: CategoryKey, content_id: ContentId, rng: Random) 
 
 @settings(max_examples=300)
 @given(st.integers(0, 1 << 30))
-def test_padding_costs_at_most_an_eighth_and_never_shrinks(size: int) -> None:
+def test_padding_adds_at_most_12_percent_and_is_monotonic(size: int) -> None:
     padded = padded_size(size)
     assert size <= padded <= max(size * 1.12, PADDED_BYTES_MIN)
     assert padded_size(padded) == padded
@@ -201,7 +200,7 @@ def test_padding_costs_at_most_an_eighth_and_never_shrinks(size: int) -> None:
 
 
 class AuthorsOwnPlaintext:
-    """A dishonest author: encrypts with the right keys what no honest client would."""
+    """A dishonest author who encrypts malformed plaintext with the correct keys."""
 
     def __init__(self, content_id: ContentId, key: CategoryKey, rng: Random) -> None:
         self.content_id, self.key = content_id, key
@@ -230,7 +229,7 @@ class AuthorsOwnPlaintext:
         b"short",
     ],
 )
-def test_padding_has_one_form(
+def test_rejects_noncanonical_padding(
     plain: bytes, key: CategoryKey, content_id: ContentId, rng: Random
 ) -> None:
     author = AuthorsOwnPlaintext(content_id, key, rng)
@@ -240,14 +239,12 @@ def test_padding_has_one_form(
     assert caught.value.code == "content.wrong_padding"
 
 
-def test_a_last_chunk_says_that_it_is_the_last(
-    key: CategoryKey, content_id: ContentId, rng: Random
-) -> None:
+def test_final_chunk_must_be_flagged(key: CategoryKey, content_id: ContentId, rng: Random) -> None:
     author = AuthorsOwnPlaintext(content_id, key, rng)
     with pytest.raises(Tampered) as caught:
         author.opens((7).to_bytes(8, "big") + b"content" + bytes(241), last=False)
     assert caught.value.code == "content.tampered"
 
 
-def test_secrets_never_show_themselves(content_id: ContentId) -> None:
+def test_repr_hides_the_data_key(content_id: ContentId) -> None:
     assert "CANARY" not in repr(DataKey(content_id, b"CANARY".ljust(32, b"C")))

@@ -1,4 +1,4 @@
-"""Labels: one length for any content, and no content makes sealing fail."""
+"""Tests that labels have a fixed length and that no content can make labeling fail."""
 
 import json
 
@@ -13,7 +13,7 @@ def fields(**resource: object) -> list[str]:
     return label.rstrip(b"\0").decode().split("\n")
 
 
-def test_a_label_has_kind_day_code_and_title() -> None:
+def test_label_has_kind_date_code_and_title() -> None:
     coding = {"system": "http://snomed.info/sct", "code": "185349003", "display": "Check\nup"}
     assert fields(
         resourceType="Encounter",
@@ -23,12 +23,12 @@ def test_a_label_has_kind_day_code_and_title() -> None:
 
 
 @pytest.mark.parametrize("start", ["", "x"])
-def test_a_long_title_is_cut_between_characters(start: str) -> None:
+def test_long_title_is_truncated_at_a_character_boundary(start: str) -> None:
     assert fields(resourceType="CarePlan", title=start + "ä" * 200)[3].endswith("ää…")
 
 
 @pytest.mark.parametrize("odd", [7, [], [[]], {"coding": [None]}, {"text": {}, "start": 1}])
-def test_fields_of_another_shape_are_left_out(odd: object) -> None:
+def test_ignores_fields_of_an_unexpected_type(odd: object) -> None:
     assert fields(resourceType="Basic", code=odd, period=odd, title=odd) == ["Basic", "", "", ""]
 
 
@@ -44,5 +44,5 @@ def test_fields_of_another_shape_are_left_out(odd: object) -> None:
     ],
     ids=range(6),
 )
-def test_other_contents_have_no_label(content: bytes) -> None:
+def test_non_fhir_content_has_no_label(content: bytes) -> None:
     assert label_of(content) == NO_LABEL

@@ -1,4 +1,4 @@
-"""Who has an unusable encryption key gets nothing sealed, and everyone else does."""
+"""Tests that a recipient with an unusable key is skipped without affecting the others."""
 
 import os
 from collections.abc import Callable, Sequence
@@ -55,7 +55,7 @@ SEALING: dict[str, tuple[Seal, Callable[..., object], object]] = {
 
 @pytest.mark.parametrize("fault", UNUSABLE)
 @pytest.mark.parametrize("what", SEALING)
-def test_one_unusable_key_leaves_out_its_owner_only(what: str, fault: str) -> None:
+def test_unusable_key_skips_only_its_owner(what: str, fault: str) -> None:
     seal, opened, content = SEALING[what]
     key = new_private_key(Suite.X25519, os.urandom)
     sealed = seal([Recipient(BAD, UNUSABLE[fault]), Recipient(GOOD, key.public)])
@@ -66,7 +66,7 @@ def test_one_unusable_key_leaves_out_its_owner_only(what: str, fault: str) -> No
     assert nobody.value.code.startswith("key.")
 
 
-def test_a_built_transaction_names_those_who_were_left_out() -> None:
+def test_built_transaction_lists_skipped_recipients() -> None:
     doctor = new_wallet("clinician", "hospital-a", os.urandom)
     builder = TransactionBuilder(Network("net", bytes(32)), doctor, os.urandom)
     reader = Recipient(GOOD, doctor.encryption_keys[0].public)

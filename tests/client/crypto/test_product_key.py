@@ -1,5 +1,4 @@
-"""The key for hidden serial numbers: only its recipients can open it, for its product and on its
-chain."""
+"""Tests that a product key decrypts only for its recipients, product and chain."""
 
 import os
 
@@ -28,14 +27,14 @@ def sealed(*readers: bytes, secret: bytes = SECRET) -> bytes:
     return seal_product_key(secret, GTIN, CHAIN, recipients).raw
 
 
-def test_it_opens_for_each_of_its_readers() -> None:
+def test_each_recipient_can_decrypt() -> None:
     raw = sealed(PHARMACY, MAKER)
     for reader, key in KEYS.items():
         assert open_product_key(raw, GTIN, CHAIN, [(reader, key)]) == SECRET
     assert SECRET not in raw
 
 
-def test_it_opens_for_nobody_else() -> None:
+def test_non_recipient_cannot_decrypt() -> None:
     with pytest.raises(NotARecipient) as refusal:
         open_product_key(sealed(MAKER), GTIN, CHAIN, [(PHARMACY, KEYS[PHARMACY])])
     assert refusal.value.code == "product.key_not_shared"
@@ -45,25 +44,25 @@ def test_it_opens_for_nobody_else() -> None:
 
 
 @pytest.mark.parametrize(("gtin", "chain"), [("00000000000000", CHAIN), (GTIN, "other")])
-def test_it_is_worth_nothing_elsewhere(gtin: str, chain: str) -> None:
+def test_seal_is_bound_to_product_and_chain(gtin: str, chain: str) -> None:
     with pytest.raises(Tampered):
         open_product_key(sealed(MAKER), gtin, chain, [(MAKER, KEYS[MAKER])])
 
 
 @pytest.mark.parametrize("raw", [b"", b"\x00", b"no attachment at all"])
-def test_what_is_no_such_attachment_is_refused(raw: bytes) -> None:
+def test_rejects_a_malformed_attachment(raw: bytes) -> None:
     with pytest.raises(InvalidMessage):
         open_product_key(raw, GTIN, CHAIN, [(MAKER, KEYS[MAKER])])
 
 
-def test_a_changed_seal_does_not_open() -> None:
+def test_detects_a_modified_seal() -> None:
     raw = bytearray(sealed(MAKER))
     raw[-1] ^= 1
     with pytest.raises(Tampered):
         open_product_key(bytes(raw), GTIN, CHAIN, [(MAKER, KEYS[MAKER])])
 
 
-def test_readers_come_once_and_there_is_one() -> None:
+def test_rejects_duplicate_or_missing_recipients() -> None:
     with pytest.raises(InvalidMessage):
         sealed(MAKER, MAKER)
     with pytest.raises(InvalidMessage):
@@ -76,7 +75,7 @@ def product(seals: bytes | None = b"aa") -> ProductDetails:
     return ProductDetails(GTIN, replace(entry, manufacturer="maker", seals=seals), shares)
 
 
-def test_a_product_says_which_attachment_is_whose() -> None:
+def test_finds_the_attachment_for_each_organization() -> None:
     assert sealed_to(product(), "maker") == b"aa"
     assert sealed_to(product(), "pharmacy") == b"bb"
     open_one = product(seals=None)
@@ -84,4 +83,4 @@ def test_a_product_says_which_attachment_is_whose() -> None:
     for outsider in ("stranger", None):
         with pytest.raises(NotARecipient) as refusal:
             sealed_to(product(), outsider)
-        assert "ask maker" in refusal.value.fix
+        assert "ask manufacturer" in refusal.value.fix

@@ -1,4 +1,4 @@
-"""Only the recipient can open a sealed key, and only in its place."""
+"""Tests that a sealed key decrypts only for its recipient and in its context."""
 
 import pytest
 
@@ -23,7 +23,7 @@ def key(request: pytest.FixtureRequest, rng: Random) -> PrivateKey:
     return new_private_key(request.param, rng)
 
 
-def test_a_round_trip(key: PrivateKey) -> None:
+def test_round_trip(key: PrivateKey) -> None:
     sealed = seal(SECRET, key.public, b"place")
     assert open_sealed(sealed, key, b"place") == SECRET
     assert len(sealed) == {1: 80, 2: 1_168}[key.suite]
@@ -31,18 +31,18 @@ def test_a_round_trip(key: PrivateKey) -> None:
     assert seal(SECRET, key.public, b"place") != sealed
 
 
-def test_another_key_does_not_open_it(key: PrivateKey, rng: Random) -> None:
+def test_wrong_key_fails(key: PrivateKey, rng: Random) -> None:
     other = new_private_key(Suite(key.suite), rng)
     with pytest.raises(Tampered):
         open_sealed(seal(SECRET, other.public, b"place"), key, b"place")
 
 
-def test_another_place_does_not_open_it(key: PrivateKey) -> None:
+def test_wrong_context_fails(key: PrivateKey) -> None:
     with pytest.raises(Tampered):
         open_sealed(seal(SECRET, key.public, b"place"), key, b"elsewhere")
 
 
-def test_no_flipped_byte_opens(key: PrivateKey) -> None:
+def test_detects_flipped_bytes(key: PrivateKey) -> None:
     sealed = seal(SECRET, key.public, b"place")
     for index in range(0, len(sealed), 1 if key.suite == 1 else 13):
         bent = bytearray(sealed)
@@ -51,7 +51,7 @@ def test_no_flipped_byte_opens(key: PrivateKey) -> None:
             open_sealed(bytes(bent), key, b"place")
 
 
-def test_a_cut_one_does_not_open(key: PrivateKey) -> None:
+def test_detects_truncation(key: PrivateKey) -> None:
     sealed = seal(SECRET, key.public, b"place")
     for size in (0, 1, 31, len(sealed) // 2, len(sealed) - 1):
         with pytest.raises(Tampered):
@@ -69,19 +69,19 @@ def test_a_cut_one_does_not_open(key: PrivateKey) -> None:
         (EncryptionKey(2, bytes(1_216)), "key.invalid_point"),
     ],
 )
-def test_keys_that_are_none_are_refused(public: EncryptionKey, code: str) -> None:
+def test_rejects_invalid_public_keys(public: EncryptionKey, code: str) -> None:
     with pytest.raises(InvalidMessage) as caught:
         seal(SECRET, public, b"place")
     assert caught.value.code == code
 
 
-def test_private_keys_of_a_wrong_shape_are_refused() -> None:
+def test_rejects_invalid_private_keys() -> None:
     for key in (PrivateKey(9, bytes(32)), PrivateKey(2, bytes(96)), PrivateKey(1, bytes(96))):
         with pytest.raises(InvalidMessage):
             _ = key.public
 
 
-def test_a_private_key_never_shows_itself(key: PrivateKey) -> None:
+def test_repr_hides_the_private_key(key: PrivateKey) -> None:
     canary = PrivateKey(key.suite, SECRET.ljust(PRIVATE_BYTES, b"C"))
     assert "CANARY" not in repr(canary) + str(canary) + repr([canary])
     assert SECRET.hex() not in repr(canary)

@@ -1,4 +1,4 @@
-"""Documents and events for tests: a valid one of each kind, to be changed."""
+"""A valid EPCIS event of each type, and helpers to modify and parse them."""
 
 import copy
 import json
@@ -55,7 +55,7 @@ def document(*events: Any, context: Any = (CONTEXT, EXAMPLE), **fields: Any) -> 
 
 
 def bent(event: dict[str, Any], **fields: Any) -> dict[str, Any]:
-    """A copy with changed fields; None removes one."""
+    """Returns a copy of `event` with `fields` changed. A value of None removes the field."""
     copied = {**copy.deepcopy(event), **fields}
     return {name: value for name, value in copied.items() if value is not None}
 
@@ -70,7 +70,7 @@ def read(event: dict[str, Any], context: Any = (CONTEXT, EXAMPLE)) -> Event:
 
 
 def faults(found: Any) -> list[tuple[str, str]]:
-    """(code, pointer) of every fault; empty for a valid document."""
+    """Returns the code and pointer of every validation error in a document."""
     raw = found if isinstance(found, bytes) else written(found)
     try:
         parse_document(raw)
@@ -80,6 +80,6 @@ def faults(found: Any) -> list[tuple[str, str]]:
 
 
 def event_faults(event: Any) -> list[tuple[str, str]]:
-    """As `faults`, with pointers relative to the event."""
+    """Returns the validation errors of one event, with pointers relative to it."""
     start = "/epcisBody/eventList/0"
     return [(code, pointer.removeprefix(start)) for code, pointer in faults(document(event))]

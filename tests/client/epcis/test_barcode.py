@@ -1,4 +1,4 @@
-"""A pack's barcode gives its identity and expiry date."""
+"""Tests that a pack's identity and expiry date are read from its barcode."""
 
 from datetime import date
 
@@ -29,7 +29,7 @@ PACK = "01/09521141012345/21/2017"
         "(01)09521141012345 (21)2017 (17)261231 (10)LOT",
     ],
 )
-def test_every_way_to_write_it_says_the_same(text: str) -> None:
+def test_all_notations_parse_the_same(text: str) -> None:
     found = read_barcode(text, 2026)
     assert found.item.text == PACK
     assert (found.lot, found.expiry, found.item.lot) == ("LOT", date(2026, 12, 31), "LOT")
@@ -54,7 +54,7 @@ def test_every_way_to_write_it_says_the_same(text: str) -> None:
         ("(01)09521141012345(21)A(x)B(1)", "01/09521141012345/21/A%28x%29B%281%29"),
     ],
 )
-def test_what_a_symbol_names(text: str, item: str | None) -> None:
+def test_identifies_the_item(text: str, item: str | None) -> None:
     if item is None:
         with pytest.raises(InvalidMessage, match="contradiction"):
             read_barcode(text, 2026)
@@ -62,13 +62,13 @@ def test_what_a_symbol_names(text: str, item: str | None) -> None:
     assert read_barcode(text, 2026).item.text == item
 
 
-def test_other_elements_can_be_asked_for() -> None:
+def test_exposes_other_elements() -> None:
     found = read_barcode("(01)09521141012345(711)999(30)5", 2026)
     assert (found.value("711"), found.value("30"), found.value("10")) == ("999", "5", "")
     assert found.expiry is None
 
 
-def test_an_expiry_to_the_minute_is_one_of_that_day() -> None:
+def test_expiry_time_gives_its_date() -> None:
     assert read_barcode("(01)09521141012345(7003)2612312359", 2026).expiry == date(2026, 12, 31)
 
 
@@ -85,9 +85,7 @@ def test_an_expiry_to_the_minute_is_one_of_that_day() -> None:
         ("991231", 2026, date(1999, 12, 31)),
     ],
 )
-def test_dates_find_their_century_and_the_end_of_their_month(
-    digits: str, this_year: int, day: date
-) -> None:
+def test_resolves_century_and_end_of_month(digits: str, this_year: int, day: date) -> None:
     assert read_date(digits, this_year) == day
 
 
@@ -115,15 +113,14 @@ def test_dates_find_their_century_and_the_end_of_their_month(
         ("(00)095201234567891236", "identifier.check_digit", "(00) at 0"),
     ],
 )
-def test_refusals_name_the_element_and_where_it_stands(text: str, code: str, field: str) -> None:
+def test_error_names_the_element_and_its_offset(text: str, code: str, field: str) -> None:
     with pytest.raises(InvalidMessage) as caught:
         read_barcode(text, 2026)
     assert (caught.value.code, caught.value.field) == (code, field)
 
 
-def test_a_pack_may_have_every_other_element_beside() -> None:
-    """Whatever is in them; with those that the standard has added since this program was made, as
-    far as the library knows them."""
+def test_tolerates_every_other_application_identifier() -> None:
+    """Covers every application identifier that the library knows, with arbitrary values."""
     known = sorted(_GS1_APPLICATION_IDENTIFIERS)
     assert len(known) > 500
     decisive = {"00", "01", "10", "17", "21", "22", "235", "7003", "8006"}
@@ -145,7 +142,7 @@ def test_a_pack_may_have_every_other_element_beside() -> None:
         ("17280630", None),
     ],
 )
-def test_a_value_is_taken_apart_where_a_separator_is_missing(
+def test_splits_a_value_at_a_missing_separator(
     value: str, expected: tuple[str, str, date | None] | None
 ) -> None:
     found = [(each.value, each.lot, each.expiry) for each in possible_splits(value, 2026)]
@@ -154,14 +151,14 @@ def test_a_value_is_taken_apart_where_a_separator_is_missing(
 
 @BUDGET
 @given(FIELDS, FIELDS)
-def test_any_serial_and_lot_are_read_back(serial: str, lot: str) -> None:
+def test_any_serial_and_lot_round_trip(serial: str, lot: str) -> None:
     found = read_barcode(f"]d20109521141012345\x1d21{serial}\x1d10{lot}", 2026)
     assert (found.item.serial, found.lot) == (serial, lot)
 
 
 @BUDGET
 @given(st.text(max_size=40) | st.text("()0123456789\x1d]d2", max_size=40))
-def test_any_text_is_read_or_refused(text: str) -> None:
+def test_arbitrary_text_parses_or_is_rejected(text: str) -> None:
     try:
         found = read_barcode(text, 2026)
     except InvalidMessage:

@@ -1,4 +1,4 @@
-"""Valid documents are parsed into events without loss; every fault is reported at its place."""
+"""Tests that valid documents parse without loss and that every error has the right pointer."""
 
 from contextlib import suppress
 from decimal import Decimal
@@ -52,14 +52,14 @@ def all_events(folder: Path) -> list[Event]:
     return [event for path in found for event in parse_document(path.read_bytes()).events]
 
 
-def test_every_document_of_others_is_read(epcis: Path) -> None:
+def test_parses_every_example_document(epcis: Path) -> None:
     events = all_events(epcis / "documents")
     assert len(events) == 36
     assert {event.type for event in events} == set(EventType)
     assert all(event.biz_step for event in events if event.raw.get("bizStep"))
 
 
-def test_events_of_others_read_back_as_they_came(epcis: Path) -> None:
+def test_example_events_keep_their_original_json(epcis: Path) -> None:
     for path in sorted((epcis / "documents").glob("*.json")):
         sent: Any = fhir_json.parse(path.read_bytes())
         events = parse_document(path.read_bytes()).events
@@ -93,13 +93,13 @@ def test_events_of_others_read_back_as_they_came(epcis: Path) -> None:
         ),
     ],
 )
-def test_invalid_documents_of_others_are_refused(
+def test_rejects_the_invalid_example_documents(
     epcis: Path, name: str, found: list[tuple[str, str]]
 ) -> None:
     assert faults((epcis / "invalid" / f"{name}.json").read_bytes()) == found
 
 
-def test_an_event_says_what_was_sent() -> None:
+def test_parses_all_fields_of_an_event() -> None:
     event = read(
         bent(
             OBJECT,
@@ -152,7 +152,7 @@ def test_an_event_says_what_was_sent() -> None:
     assert event.prefixes["example"] == EXAMPLE["example"]
 
 
-def test_parents_children_inputs_and_outputs() -> None:
+def test_parses_parents_children_inputs_and_outputs() -> None:
     packing = read(bent(AGGREGATION, childQuantityList=[{"epcClass": LOT, "quantity": 3}]))
     assert packing.parent is not None
     assert packing.parent.text == "00/095201234567891235"
@@ -165,7 +165,7 @@ def test_parents_children_inputs_and_outputs() -> None:
     assert [each.serial for each in mixing.outputs] == ["2017"]
 
 
-def test_an_error_declaration() -> None:
+def test_parses_an_error_declaration() -> None:
     declaration = {
         "declarationTime": "2026-07-23T00:00:00Z",
         "reason": "cbv:ER-incorrect_data",
@@ -179,7 +179,7 @@ def test_an_error_declaration() -> None:
     assert len(declared.corrective_event_ids) == 1
 
 
-def test_sensor_reports_take_device_and_time_from_their_element() -> None:
+def test_sensor_reports_inherit_device_and_time() -> None:
     metadata = {
         "deviceID": "urn:epc:id:giai:4000001.111",
         "startTime": "2026-07-22T00:00:00Z",
@@ -212,7 +212,7 @@ def test_sensor_reports_take_device_and_time_from_their_element() -> None:
     assert (alarm.exception, alarm.component, alarm.type) == ("ALARM_CONDITION", "x", "")
 
 
-def test_numbers_keep_what_was_written() -> None:
+def test_numbers_keep_their_original_digits() -> None:
     raw = written(document(bent(OBJECT, quantityList=[{"epcClass": LOT, "quantity": 0}])))
     raw = raw.replace(b'"quantity": 0', b'"quantity": 0.10000000000000000000001')
     (event,) = parse_document(raw).events
@@ -221,7 +221,7 @@ def test_numbers_keep_what_was_written() -> None:
 
 
 @pytest.mark.parametrize("event", EVENTS, ids=lambda event: event["type"])
-def test_an_event_on_its_own_brings_its_context(event: dict[str, Any]) -> None:
+def test_standalone_event_needs_its_own_context(event: dict[str, Any]) -> None:
     alone = {"@context": [CONTEXT, EXAMPLE], **event, "example:note": "x"}
     (found,) = parse_document(written(alone)).events
     assert found.raw == fhir_json.parse(written(alone))
@@ -229,7 +229,7 @@ def test_an_event_on_its_own_brings_its_context(event: dict[str, Any]) -> None:
     assert faults({**alone, "@context": CONTEXT}) == [("epcis.undeclared_prefix", "/example:note")]
 
 
-def test_a_body_may_hold_one_event() -> None:
+def test_body_may_contain_a_single_event() -> None:
     found = document(epcisBody={"event": OBJECT})
     assert [event.raw for event in parse_document(written(found)).events] == [OBJECT]
     assert parse_document(written(found)).created_ms == 1_784_716_200_000
@@ -251,7 +251,7 @@ def test_a_body_may_hold_one_event() -> None:
         [CONTEXT, {"@version": 1.1, "gs1": "https://ref.gs1.org/voc/"}],
     ],
 )
-def test_contexts_of_gs1(context: Any) -> None:
+def test_accepts_the_gs1_contexts(context: Any) -> None:
     assert faults(document(OBJECT, context=context)) == []
 
 
@@ -270,11 +270,11 @@ def test_contexts_of_gs1(context: Any) -> None:
         ([CONTEXT, {f"p{n}": "urn:x" for n in range(300)}], ("epcis.too_many", "/@context")),
     ],
 )
-def test_other_contexts_are_refused(context: Any, found: tuple[str, str]) -> None:
+def test_rejects_invalid_contexts(context: Any, found: tuple[str, str]) -> None:
     assert found in faults(document(OBJECT, context=context))
 
 
-def test_contexts_of_document_and_event_are_in_force_together() -> None:
+def test_document_and_event_contexts_are_combined() -> None:
     own = {"@context": [{"ex": "urn:x:"}, {"example": "urn:y:"}], "ex:a": 1, "example:b": 2}
     event = read(bent(OBJECT, **own))
     assert (event.prefixes["ex"], event.prefixes["example"]) == ("urn:x:", "urn:y:")
@@ -305,14 +305,14 @@ def test_extensions_need_a_declared_prefix() -> None:
         lambda own: {"sensorElementList": [{"sensorReport": [{"type": "Speed", **own}], **own}]},
     ],
 )
-def test_what_is_inside_of_an_extension_is_its_own_business(where: Any) -> None:
+def test_extension_contents_are_not_validated(where: Any) -> None:
     own = {"example:truck": {"plate": "AB1", "wheels": [{"left": {"ex:b": True}}, 4]}}
     event = bent(OBJECT, **where(own))
     assert event_faults(event) == []
     assert event_hash_id(read(event)).startswith("ni:///")
 
 
-def test_a_term_with_a_compact_name_needs_no_address() -> None:
+def test_compact_term_needs_no_iri() -> None:
     typed = {"ex": "https://ns.example.org/x/", "ex:count": {"@type": "xsd:integer"}}
     event = bent(OBJECT, **{"@context": [CONTEXT, typed], "ex:count": 3})
     assert event_faults(event) == []
@@ -344,18 +344,18 @@ def test_a_term_with_a_compact_name_needs_no_address() -> None:
         ({"other": 7}, ("epcis.unknown_field", "/other")),
     ],
 )
-def test_documents_out_of_order(fields: dict[str, Any], found: tuple[str, str]) -> None:
+def test_rejects_invalid_document_fields(fields: dict[str, Any], found: tuple[str, str]) -> None:
     assert found in faults(bent(document(OBJECT), **fields))
 
 
 def answered(*events: Any, **fields: Any) -> dict[str, Any]:
-    """A repository's response to a query."""
+    """Returns an EPCISQueryDocument with `events`, as another repository would send it."""
     results = {"queryName": "q", "subscriptionID": "s", "resultsBody": {"eventList": list(events)}}
     found = document(type="EPCISQueryDocument", epcisBody={"queryResults": results})
     return bent(found, **fields)
 
 
-def test_what_a_query_found_is_read_as_well() -> None:
+def test_parses_a_query_document() -> None:
     sent = [bent(OBJECT, recordTime="2026-07-22T11:00:00Z"), AGGREGATION]
     for fields in ({}, {"schemaVersion": None, "creationDate": None}):
         found = parse_document(written(answered(*sent, **fields)))
@@ -391,18 +391,20 @@ AT = "/epcisBody/queryResults"
         ),
     ],
 )
-def test_answers_out_of_order(fields: dict[str, Any], found: tuple[str, str]) -> None:
+def test_rejects_invalid_query_document_fields(
+    fields: dict[str, Any], found: tuple[str, str]
+) -> None:
     assert found in faults(answered(OBJECT, **fields))
 
 
-def test_a_fault_of_an_event_that_a_query_found_has_its_place() -> None:
+def test_error_in_a_query_document_has_the_right_pointer() -> None:
     wrong = bent(OBJECT, action="TAKE")
     place = f"{AT}/resultsBody/eventList/1/action"
     assert faults(answered(OBJECT, wrong)) == [("epcis.action", place)]
 
 
 @pytest.mark.parametrize("version", ["2.0", "2.0.1", "2.1"])
-def test_versions_of_the_schema(version: str) -> None:
+def test_accepts_supported_schema_versions(version: str) -> None:
     assert faults(document(OBJECT, schemaVersion=version)) == []
 
 
@@ -425,11 +427,11 @@ def test_versions_of_the_schema(version: str) -> None:
         (b'{"sender": "\\ud800"}', "json.lone_surrogate", "/sender"),
     ],
 )
-def test_bytes_that_are_no_document(raw: bytes, code: str, pointer: str) -> None:
+def test_rejects_bytes_that_are_not_a_document(raw: bytes, code: str, pointer: str) -> None:
     assert faults(raw)[0] == (code, pointer)
 
 
-def test_there_are_limits() -> None:
+def test_limits_events_and_epcs() -> None:
     many = faults(document(*[OBJECT] * (EVENTS_MAX + 1)))
     assert many == [("epcis.too_many", "/epcisBody/eventList")]
     crowd = [f"https://id.gs1.org/01/09521141012345/21/{serial}" for serial in range(10_001)]
@@ -437,11 +439,11 @@ def test_there_are_limits() -> None:
     assert event_faults(bent(OBJECT, epcList=crowd[1:])) == []
 
 
-def test_only_so_many_faults_are_told() -> None:
+def test_limits_the_number_of_reported_errors() -> None:
     assert len(faults(document(*[bent(OBJECT, action="X")] * 100))) == FAULTS_MAX
 
 
-def test_refusals_never_repeat_what_was_sent() -> None:
+def test_errors_never_echo_the_input() -> None:
     wrong: dict[str, Any] = {
         "type": "ObjectEvent",
         "eventTime": CANARY,
@@ -466,7 +468,7 @@ def test_refusals_never_repeat_what_was_sent() -> None:
 
 @BUDGET
 @given(st.permutations(list(OBJECT)), st.sampled_from(EVENTS))
-def test_the_order_of_fields_does_not_count(order: list[str], event: dict[str, Any]) -> None:
+def test_field_order_does_not_matter(order: list[str], event: dict[str, Any]) -> None:
     jumbled = {name: event[name] for name in sorted(event, key=str.__len__)}
     assert read(jumbled) == read(event)
     assert read({name: OBJECT[name] for name in order}).raw == OBJECT
@@ -482,7 +484,9 @@ NAMES = sorted({name for event in EVENTS for name in event} | {"ilmd", "sensorEl
 
 @BUDGET
 @given(st.sampled_from(EVENTS), st.dictionaries(st.sampled_from(NAMES), JSON, max_size=4))
-def test_bent_events_are_read_or_refused(event: dict[str, Any], fields: dict[str, Any]) -> None:
+def test_mutated_events_parse_or_are_rejected(
+    event: dict[str, Any], fields: dict[str, Any]
+) -> None:
     found = faults(document({**event, **fields}))
     assert all(pointer.startswith("/") for _, pointer in found)
     if not found:
@@ -492,6 +496,6 @@ def test_bent_events_are_read_or_refused(event: dict[str, Any], fields: dict[str
             capture_of(accepted, bytes(32), NO_CONTENT, {}, binding=True)
 
 
-def test_the_rest_is_kept_apart() -> None:
+def test_fields_of_other_event_types_are_not_allowed() -> None:
     assert event_faults(bent(ASSOCIATION)) == event_faults(bent(TRANSACTION)) == []
     assert event_faults(bent(OBJECT, parentID=PALLET)) == [("epcis.unknown_field", "/parentID")]

@@ -1,4 +1,4 @@
-"""All spellings of one event have the same hash id; any other event has another."""
+"""Tests that an event's hash ID depends on its content but not on its notation."""
 
 import copy
 import json
@@ -77,15 +77,15 @@ DEPARTED: dict[str, Any] = {
 }
 
 
-def test_the_hash_that_the_reference_implementation_published() -> None:
-    """Example 2 of the reference implementation of CBV 2.0 section 8.9."""
+def test_matches_the_reference_implementation() -> None:
+    """Uses example 2 of the reference implementation of CBV 2.0 section 8.9."""
     assert event_hash_id(read(INSPECTED)) == (
         "ni:///sha-256;49b13037c36e84ad9307c531671b00e901318c3957e4b1151f816ec49eb668da?ver=CBV2.0"
     )
 
 
-def test_the_parts_of_a_pre_hash_string() -> None:
-    """Example 3, with the extension of the read point behind the read point's own fields."""
+def test_pre_hash_string_of_an_object_event() -> None:
+    """Uses example 3, where the read point's extension follows its standard fields."""
     assert pre_hash_string(read(DEPARTED)) == (
         "eventType=ObjectEvent"
         "eventTime=2020-03-04T10:00:30.000Z"
@@ -106,7 +106,7 @@ def test_the_parts_of_a_pre_hash_string() -> None:
     )
 
 
-def test_the_other_lists() -> None:
+def test_pre_hash_string_of_quantities_and_extensions() -> None:
     fields = {
         "childQuantityList": [
             {"epcClass": LOT, "quantity": 2.50, "uom": "KGM"},
@@ -150,7 +150,7 @@ def test_the_other_lists() -> None:
         {"quantityList": []},
     ],
 )
-def test_spelling_and_what_an_event_says_of_itself_do_not_count(fields: dict[str, Any]) -> None:
+def test_notation_and_event_metadata_do_not_change_the_hash(fields: dict[str, Any]) -> None:
     assert event_hash_id(read({**DEPARTED, **fields})) == event_hash_id(read(DEPARTED))
 
 
@@ -169,11 +169,11 @@ def test_spelling_and_what_an_event_says_of_itself_do_not_count(fields: dict[str
         {"disposition": None},
     ],
 )
-def test_any_other_event_has_another(fields: dict[str, Any]) -> None:
+def test_different_content_changes_the_hash(fields: dict[str, Any]) -> None:
     assert event_hash_id(read(bent(DEPARTED, **fields))) != event_hash_id(read(DEPARTED))
 
 
-def test_prefixes_are_names_for_name_spaces() -> None:
+def test_prefixes_are_expanded_to_namespaces() -> None:
     other = json.loads(json.dumps(DEPARTED).replace("example:", "acme:"))
     assert event_hash_id(read(other, (CONTEXT, {"acme": EXAMPLE["example"]}))) == event_hash_id(
         read(DEPARTED)
@@ -188,7 +188,7 @@ def test_prefixes_are_names_for_name_spaces() -> None:
 
 @BUDGET
 @given(st.randoms(use_true_random=False), st.sampled_from([INSPECTED, DEPARTED, TRANSFORMATION]))
-def test_order_does_not_count(rng: Any, event: dict[str, Any]) -> None:
+def test_order_does_not_change_the_hash(rng: Any, event: dict[str, Any]) -> None:
     assert event_hash_id(read(shuffled(event, rng))) == event_hash_id(read(event))
 
 
@@ -214,11 +214,9 @@ def shuffled(value: Any, rng: Any) -> Any:
         ("AggregationEvent", 0),
     ],
 )
-def test_ids_of_a_draft_differ_in_the_spelling_of_names_alone(
-    epcis: Path, name: str, index: int
-) -> None:
-    """The ids in the standard's examples follow a draft, which kept URNs unchanged and wrote names
-    of extensions without braces. Spelled that way, our pre-hash string gives the same hash."""
+def test_draft_example_ids_differ_only_in_notation(epcis: Path, name: str, index: int) -> None:
+    """The standard's examples follow a draft that kept URNs and wrote extension names without
+    braces. In that notation, our pre-hash string gives the same hash."""
     event = parse_document((epcis / "documents" / f"{name}.json").read_bytes()).events[index]
     text = pre_hash_string(event)
     for urn in sorted(set(re.findall(r'urn:epc:[^"]+', fhir_json.canonical(event.raw).decode()))):
@@ -230,7 +228,7 @@ def test_ids_of_a_draft_differ_in_the_spelling_of_names_alone(
     assert event.event_id == f"ni:///sha-256;{sha256(text.encode()).hexdigest()}?ver=CBV2.0"
 
 
-def test_events_of_others_with_one_id_are_one_event(epcis: Path) -> None:
+def test_example_events_with_the_same_hash_have_the_same_content(epcis: Path) -> None:
     seen = dict[str, tuple[str, Any]]()
     for path in sorted((epcis / "documents").glob("*.json")):
         for event in parse_document(path.read_bytes()).events:

@@ -1,4 +1,4 @@
-"""The facts given to the ledger agree with the event."""
+"""Tests that the facts submitted to the ledger match the event."""
 
 from datetime import date
 from typing import Any
@@ -73,7 +73,7 @@ def measured(**report: Any) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("event", EVENTS, ids=lambda event: event["type"])
-def test_what_every_kind_says_is_well_formed(event: dict[str, Any]) -> None:
+def test_every_event_type_gives_a_well_formed_action(event: dict[str, Any]) -> None:
     action = capture(event)
     check_capture(action, "actions[0]")
     assert action.kind == event["type"].removesuffix("Event").lower()
@@ -81,7 +81,7 @@ def test_what_every_kind_says_is_well_formed(event: dict[str, Any]) -> None:
     assert (action.event, action.content, action.binding) == (NAMED, CONTENT, True)
 
 
-def test_every_event_of_others_is_well_formed_or_refused(epcis: Any) -> None:
+def test_example_events_are_well_formed_or_rejected(epcis: Any) -> None:
     told = 0
     for path in sorted((epcis / "documents").glob("*.json")):
         for event in parse_document(path.read_bytes()).events:
@@ -94,7 +94,7 @@ def test_every_event_of_others_is_well_formed_or_refused(epcis: Any) -> None:
     assert told > 30
 
 
-def test_a_commissioning() -> None:
+def test_commissioning_facts() -> None:
     ilmd = {"cbvmda:lotNumber": "L/7", "cbvmda:itemExpirationDate": "2027-12-31"}
     action = capture(
         bent(
@@ -115,7 +115,7 @@ def test_a_commissioning() -> None:
     assert (action.step, action.disposition) == ("commissioning", "active")
 
 
-def test_a_lot_may_stand_in_the_links() -> None:
+def test_lot_can_come_from_digital_links() -> None:
     links = [f"https://id.gs1.org/01/{GTIN}/10/L7/21/{serial}" for serial in (1, 2)]
     assert capture(bent(OBJECT, epcList=links)).lot == LotFacts("L7", None)
     assert capture(bent(OBJECT, epcList=links, action="OBSERVE")).lot is None
@@ -123,7 +123,7 @@ def test_a_lot_may_stand_in_the_links() -> None:
     assert refused(other) == ("facts.lot", "lot")
 
 
-def test_a_packing_and_a_transformation() -> None:
+def test_packing_and_transformation_facts() -> None:
     packing = capture(bent(AGGREGATION, childQuantityList=[{"epcClass": LOT, "quantity": 3}]))
     assert packing.parent == "00/095201234567891235"
     assert packing.items == (ItemGroup(f"01/{GTIN}/21", ("2017", "2018")),)
@@ -133,7 +133,7 @@ def test_a_packing_and_a_transformation() -> None:
     assert mixing.outputs == (ItemGroup(f"01/{GTIN}/21", ("2017",)),)
 
 
-def test_individual_assets_that_are_associated_are_devices() -> None:
+def test_associated_individual_assets_are_devices() -> None:
     tote = "urn:epc:id:grai:4012345.55555.987"
     action = capture(bent(ASSOCIATION, childEPCs=[LOGGER, tote]))
     assert action.devices == (device_of("8004/4000001111"),)
@@ -152,19 +152,19 @@ def test_individual_assets_that_are_associated_are_devices() -> None:
         (0.0000025, "LTR", Amount(2, -6, "LTR")),
     ],
 )
-def test_amounts(number: float, uom: str | None, amount: Amount) -> None:
+def test_converts_quantities_to_amounts(number: float, uom: str | None, amount: Amount) -> None:
     quantity = bent({"epcClass": LOT, "quantity": number}, uom=uom)
     (told,) = capture(observed(quantityList=[quantity])).quantities
     assert told.amount == amount
 
 
-def test_a_class_that_stands_there_twice_is_added_up() -> None:
+def test_repeated_class_is_summed() -> None:
     twice = [{"epcClass": LOT, "quantity": 1.5}, {"epcClass": LOT, "quantity": 2.5}]
     (told,) = capture(observed(quantityList=twice)).quantities
     assert told.amount == Amount(4, 0, "")
 
 
-def test_the_receiver_of_a_shipment() -> None:
+def test_resolves_the_receiver_of_a_shipment() -> None:
     def sent(*destinations: tuple[str, str]) -> str | None:
         listed = [{"type": kind, "destination": place} for kind, place in destinations]
         return capture(observed(bizStep="shipping", destinationList=listed)).receiver
@@ -181,7 +181,7 @@ def test_the_receiver_of_a_shipment() -> None:
     assert capture(bent(event, bizStep="receiving")).receiver is None
 
 
-def test_who_and_what_is_named() -> None:
+def test_lists_the_named_parties_and_products() -> None:
     event = read(
         observed(
             readPoint={"id": SITE},
@@ -207,17 +207,17 @@ def test_who_and_what_is_named() -> None:
         ("https://acme.example/step/tasting", "other"),
     ],
 )
-def test_steps(step: str, known: str) -> None:
+def test_maps_business_steps(step: str, known: str) -> None:
     assert step_of(step) == known
 
 
-def test_dispositions_of_users() -> None:
+def test_maps_custom_dispositions() -> None:
     assert capture(observed(disposition="urn:acme:exported")).disposition == "exported"
     assert capture(observed(disposition="urn:acme:shiny")).disposition is None
     assert capture(observed(disposition="in_transit")).disposition == "in_transit"
 
 
-def test_all_words_of_the_standard_about_goods_are_told() -> None:
+def test_reports_standard_conditions() -> None:
     said = {"set": ["damaged", "urn:acme:shiny"], "unset": ["cbv:Disp-conformant"]}
     alarm = {"sensorReport": [{"exception": "ALARM_CONDITION", "type": "RelativeHumidity"}]}
     event = observed(persistentDisposition=said, sensorElementList=[alarm])
@@ -225,7 +225,7 @@ def test_all_words_of_the_standard_about_goods_are_told() -> None:
     assert capture(observed()).conditions == ()
 
 
-def test_temperatures_are_rounded_outwards() -> None:
+def test_temperatures_are_rounded_outward() -> None:
     (whole,) = capture(measured(minValue=2.0004, maxValue=8.0004, meanValue=4)).readings
     assert (whole.min_mc, whole.max_mc) == (2_000, 8_001)
     assert whole.device == device_of("8004/4000001111")
@@ -238,12 +238,12 @@ def test_temperatures_are_rounded_outwards() -> None:
     assert kelvin.min_mc == -273_150
 
 
-def test_other_measurements_are_no_readings() -> None:
+def test_other_measurements_are_not_readings() -> None:
     assert capture(measured(type="RelativeHumidity", value=40, uom="P1")).readings == ()
     assert capture(measured(sDev=1)).readings == ()
 
 
-def test_temperatures_without_a_device_are_one_reading() -> None:
+def test_temperatures_without_a_device_are_merged() -> None:
     def read_off(value: int, **more: Any) -> dict[str, Any]:
         return {"type": "Temperature", "value": value, "uom": "CEL", **more}
 
@@ -297,33 +297,35 @@ def test_temperatures_without_a_device_are_one_reading() -> None:
         ),
     ],
 )
-def test_what_the_ledger_has_no_words_for(event: dict[str, Any], code: str, field: str) -> None:
+def test_rejects_what_the_ledger_cannot_represent(
+    event: dict[str, Any], code: str, field: str
+) -> None:
     assert refused(event) == (code, field)
     if field != "event_time_ms":
         check_capture(capture(event, binding=False), "actions[0]")
 
 
-def test_a_statement_without_a_quantity_still_names_the_lot() -> None:
-    """So that a recall finds the patient to whom some of it was given."""
+def test_non_binding_event_without_a_quantity_still_names_the_lot() -> None:
+    """This lets a recall find the patient who received some of the lot."""
     for quantity in ({}, {"quantity": 1e-9}, {"quantity": 1e16}):
         stated = capture(observed(quantityList=[{"epcClass": LOT, **quantity}]), binding=False)
         assert [each.amount for each in stated.quantities] == [Amount(1, 0, "")]
 
 
-def test_what_is_scanned_twice_counts_once() -> None:
-    """However it is written."""
+def test_item_scanned_twice_counts_once() -> None:
+    """Duplicates are recognized in any notation."""
     link, urn = PACK, "urn:epc:id:sgtin:95211410.01234.2017"
     once = capture(observed(epcList=[PACK]))
     assert capture(observed(epcList=[link, urn, link])).items == once.items
 
 
-def test_too_many_readings() -> None:
+def test_rejects_too_many_readings() -> None:
     report = {"type": "Temperature", "value": 4, "uom": "CEL"}
     element = {"sensorMetadata": {"deviceID": LOGGER}, "sensorReport": [report] * 65}
     assert refused(observed(sensorElementList=[element])) == ("facts.too_many", "readings")
 
 
-def test_a_declaration_has_its_own_name_and_says_the_same() -> None:
+def test_error_declaration_has_its_own_key_and_the_same_facts() -> None:
     declared = {"declarationTime": "2026-07-23T00:00:00Z"}
     event, wrong = capture(OBJECT), capture(bent(OBJECT, errorDeclaration=declared))
     assert event.declaration is None
@@ -338,7 +340,7 @@ def test_a_declaration_has_its_own_name_and_says_the_same() -> None:
     assert capture(bent(OBJECT, errorDeclaration=later)).declaration != wrong.declaration
 
 
-def test_hidden_serial_numbers() -> None:
+def test_hides_serial_numbers() -> None:
     hidden = {GTIN: b"k" * 32}
     (group,) = capture(OBJECT, hidden=hidden).items
     assert group == ItemGroup(f"01/{GTIN}/21", (hidden_serial(hidden[GTIN], GTIN, "2017"),))
@@ -353,7 +355,7 @@ def test_hidden_serial_numbers() -> None:
 
 @BUDGET
 @given(st.lists(st.integers(1, 10**9), min_size=1, max_size=20, unique=True), st.randoms())
-def test_the_order_of_a_list_does_not_count(serials: list[int], rng: Any) -> None:
+def test_list_order_does_not_matter(serials: list[int], rng: Any) -> None:
     listed = [f"https://id.gs1.org/01/{GTIN}/21/{serial}" for serial in serials]
     first = capture(observed(epcList=list(listed)))
     rng.shuffle(listed)
@@ -361,7 +363,7 @@ def test_the_order_of_a_list_does_not_count(serials: list[int], rng: Any) -> Non
     check_capture(first, "actions[0]")
 
 
-def test_serial_numbers_that_cannot_be_hidden_are_not_told() -> None:
+def test_rejects_serial_numbers_that_cannot_be_hidden() -> None:
     hidden = {GTIN: b"k" * 32}
     for thing in (
         f"https://id.gs1.org/01/{GTIN}/235/XYZ",
@@ -373,7 +375,7 @@ def test_serial_numbers_that_cannot_be_hidden_are_not_told() -> None:
         assert (refusal.value.code, refusal.value.field) == ("facts.not_hidden", "items")
 
 
-def test_which_products_have_their_serial_numbers_named() -> None:
+def test_lists_the_products_with_serial_numbers() -> None:
     assert serials_named(read(OBJECT)) == (GTIN,)
     assert serials_named(read(TRANSFORMATION)) == (GTIN,)
     counted = bent(OBJECT, epcList=None, quantityList=[{"epcClass": LOT, "quantity": 2}])

@@ -1,5 +1,4 @@
-"""Every thing has one canonical identifier, whichever form it is given in; invalid ones are
-refused."""
+"""Tests that every notation maps to one canonical identifier and that invalid ones are rejected."""
 
 import pytest
 from hypothesis import given
@@ -39,7 +38,7 @@ SAME = [
 
 
 @pytest.mark.parametrize(("urn", "kind", "canonical"), SAME)
-def test_urn_link_and_canonical_text_name_the_same(urn: str, kind: Kind, canonical: str) -> None:
+def test_urn_link_and_canonical_text_are_equivalent(urn: str, kind: Kind, canonical: str) -> None:
     identifier = parse_identifier(urn)
     assert (identifier.kind, identifier.text) == (kind, canonical)
     assert parse_identifier(canonical) == identifier
@@ -51,7 +50,7 @@ def test_urn_link_and_canonical_text_name_the_same(urn: str, kind: Kind, canonic
     assert as_urn(parse_identifier(canonical), length) == urn
 
 
-def test_parts_of_an_identifier_can_be_had() -> None:
+def test_exposes_the_parts_of_an_identifier() -> None:
     pack = parse_identifier("https://id.gs1.org/01/09521141012345/10/L7/21/20%2F17")
     assert (pack.gtin, pack.lot, pack.serial) == ("09521141012345", "L7", "20/17")
     assert pack == parse_identifier("01/09521141012345/21/20%2F17")
@@ -60,7 +59,7 @@ def test_parts_of_an_identifier_can_be_had() -> None:
     assert parse_identifier("8006/040123451234560102/21/1").gtin == "04012345123456"
 
 
-def test_a_class_and_its_things_are_told_apart() -> None:
+def test_distinguishes_classes_from_items() -> None:
     classes = ("01/09521141012345", "01/09521141012345/10/L7", "8003/04012345555554")
     things = ("01/09521141012345/21/1", "00/095201234567891235", "8004/4000001111", "urn:uuid:x")
     assert all(parse_identifier(text).is_class for text in classes)
@@ -86,7 +85,7 @@ def test_shorter_gtins_are_padded(digits: str) -> None:
         "urn:epc:id:gid:95100000.12345.400",
     ],
 )
-def test_private_uris_stay_what_they_are(text: str) -> None:
+def test_private_uris_are_unchanged(text: str) -> None:
     identifier = parse_identifier(text)
     assert (identifier.kind, identifier.text) == (Kind.URI, text)
     assert as_urn(identifier) == as_digital_link(identifier) == text
@@ -154,7 +153,7 @@ def test_private_uris_stay_what_they_are(text: str) -> None:
         ("https://shop.example/414/0614141073468", "check_digit"),
     ],
 )
-def test_what_names_nothing_is_refused(text: str, code: str) -> None:
+def test_rejects_invalid_identifiers(text: str, code: str) -> None:
     with pytest.raises(InvalidMessage) as caught:
         parse_identifier(text, "/epcList/0")
     assert (caught.value.code, caught.value.field) == (f"identifier.{code}", "/epcList/0")
@@ -163,7 +162,7 @@ def test_what_names_nothing_is_refused(text: str, code: str) -> None:
 
 @BUDGET
 @given(SERIALS, st.integers(6, 12))
-def test_any_serial_number_survives_every_form(serial: str, length: int) -> None:
+def test_any_serial_number_round_trips_through_every_notation(serial: str, length: int) -> None:
     pack = from_elements([("01", "09521141012345"), ("21", serial)])
     assert pack.serial == serial
     again = parse_identifier(as_urn(pack, length))
@@ -173,14 +172,14 @@ def test_any_serial_number_survives_every_form(serial: str, length: int) -> None
 
 @BUDGET
 @given(st.sampled_from(SAME), st.integers(6, 7))
-def test_urns_lead_back(sample: tuple[str, Kind, str], length: int) -> None:
+def test_urns_round_trip(sample: tuple[str, Kind, str], length: int) -> None:
     identifier = parse_identifier(sample[2])
     urn = as_urn(identifier, length)
     assert parse_identifier(urn) == identifier
     assert as_urn(parse_identifier(urn)) == urn
 
 
-def test_a_urn_needs_to_know_the_company_prefix() -> None:
+def test_urn_requires_the_company_prefix_length() -> None:
     pack = parse_identifier("01/09521141012345/21/2017")
     with pytest.raises(InvalidMessage, match="company_prefix_unknown"):
         as_urn(pack)
@@ -192,14 +191,14 @@ def test_a_urn_needs_to_know_the_company_prefix() -> None:
     assert as_urn(pack, company_prefixes=known) == "urn:epc:id:sgtin:95211410.01234.2017"
 
 
-def test_a_key_that_ends_with_its_prefix_has_no_urn() -> None:
+def test_key_that_ends_with_its_prefix_has_no_urn() -> None:
     with pytest.raises(InvalidMessage, match=r"identifier\.shape"):
         as_urn(parse_identifier("8004/4000001"), 7)
 
 
 @BUDGET
 @given(st.text(max_size=60) | st.from_regex(r"urn:epc:(id|idpat|class):[a-z]{3,5}:[0-9.*]{3,30}\Z"))
-def test_any_text_is_an_identifier_or_refused(text: str) -> None:
+def test_arbitrary_text_parses_or_is_rejected(text: str) -> None:
     try:
         identifier = parse_identifier(text)
     except InvalidMessage:

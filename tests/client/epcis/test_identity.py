@@ -1,4 +1,4 @@
-"""When two documents describe the same event: in any spelling, but not with different content."""
+"""Tests that event identity depends on content but not on notation."""
 
 from typing import Any
 
@@ -34,7 +34,7 @@ def same(changed: dict[str, Any]) -> bool:
         {"eventTime": "2026-11-02T10:15:00+01:00"},
     ],
 )
-def test_spelling_makes_no_other_event(changed: dict[str, Any]) -> None:
+def test_notation_does_not_change_the_identity(changed: dict[str, Any]) -> None:
     assert same(changed)
 
 
@@ -49,11 +49,11 @@ def test_spelling_makes_no_other_event(changed: dict[str, Any]) -> None:
         {"type": "NoEvent"},
     ],
 )
-def test_content_does(changed: dict[str, Any]) -> None:
+def test_content_changes_the_identity(changed: dict[str, Any]) -> None:
     assert not same(changed)
 
 
-def test_what_is_no_event_is_the_same_as_itself_only() -> None:
+def test_invalid_document_equals_only_itself() -> None:
     for raw in (b"", b"{", b"[]", b"\xff", b'{"type": "ObjectEvent"}'):
         assert event_identity(raw) == event_identity(raw)
         assert event_identity(raw) != event_identity(canonical(EVENT))

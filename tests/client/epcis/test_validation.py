@@ -1,4 +1,4 @@
-"""The rules for the five kinds of events, one by one."""
+"""Tests the validation rules for each of the five event types."""
 
 from typing import Any
 
@@ -28,14 +28,14 @@ def sensed(report: Any, metadata: Any = None) -> list[dict[str, Any]]:
 
 
 @pytest.mark.parametrize("event", EVENTS, ids=lambda event: event["type"])
-def test_each_kind_with_all_that_it_needs(event: dict[str, Any]) -> None:
+def test_accepts_a_minimal_event_of_each_type(event: dict[str, Any]) -> None:
     assert event_faults(event) == []
     assert event_faults(bent(event, recordTime="2026-07-22T06:45:00Z")) == []
 
 
 @pytest.mark.parametrize("event", EVENTS, ids=lambda event: event["type"])
 @pytest.mark.parametrize("name", ["eventTime", "eventTimeZoneOffset", "type"])
-def test_every_kind_needs(event: dict[str, Any], name: str) -> None:
+def test_required_fields_of_every_type(event: dict[str, Any], name: str) -> None:
     assert event_faults(bent(event, **{name: None})) == [(MISSING, f"/{name}")]
 
 
@@ -126,7 +126,7 @@ def test_every_kind_needs(event: dict[str, Any], name: str) -> None:
         ),
     ],
 )
-def test_rules_of_kinds(
+def test_rules_of_each_event_type(
     event: dict[str, Any], fields: dict[str, Any], found: list[tuple[str, str]]
 ) -> None:
     assert event_faults(bent(event, **fields)) == found
@@ -141,7 +141,7 @@ def test_rules_of_kinds(
         "0001-01-01T00:00:00Z",
     ],
 )
-def test_times(time: str) -> None:
+def test_accepts_valid_times(time: str) -> None:
     assert event_faults(bent(OBJECT, eventTime=time)) == []
 
 
@@ -161,23 +161,23 @@ def test_times(time: str) -> None:
         "٢٠٢٦-07-22T06:45:00Z",
     ],
 )
-def test_what_is_no_time(time: str) -> None:
+def test_rejects_invalid_times(time: str) -> None:
     assert event_faults(bent(OBJECT, eventTime=time)) == [("epcis.time", "/eventTime")]
 
 
 @pytest.mark.parametrize("value", [7, None, "", "  "])
-def test_a_time_is_a_string(value: Any) -> None:
+def test_time_must_be_a_non_blank_string(value: Any) -> None:
     assert event_faults({**OBJECT, "eventTime": value})[0][1] == "/eventTime"
     assert len(event_faults({**OBJECT, "eventTime": value})) == 1
 
 
 @pytest.mark.parametrize("offset", ["+02:00", "-00:00", "+14:00", "-13:59"])
-def test_offsets(offset: str) -> None:
+def test_accepts_valid_utc_offsets(offset: str) -> None:
     assert event_faults(bent(OBJECT, eventTimeZoneOffset=offset)) == []
 
 
 @pytest.mark.parametrize("offset", ["Z", "02:00", "+2:00", "+14:30", "+15:00", "+02:60", 2, ""])
-def test_what_is_no_offset(offset: Any) -> None:
+def test_rejects_invalid_utc_offsets(offset: Any) -> None:
     found = event_faults({**OBJECT, "eventTimeZoneOffset": offset})
     assert found == [("epcis.zone_offset", "/eventTimeZoneOffset")]
 
@@ -202,13 +202,13 @@ def test_what_is_no_offset(offset: Any) -> None:
         ({"epcClass": LOT, "amount": 1}, [("epcis.unknown_field", "/amount")]),
     ],
 )
-def test_quantities(quantity: dict[str, Any], found: list[tuple[str, str]]) -> None:
+def test_validates_quantities(quantity: dict[str, Any], found: list[tuple[str, str]]) -> None:
     event = bent(OBJECT, quantityList=[quantity])
     at = "/quantityList/0"
     assert event_faults(event) == [(code, at + pointer) for code, pointer in found]
 
 
-def test_master_data_belongs_to_what_comes_to_be() -> None:
+def test_master_data_is_only_for_new_items() -> None:
     ilmd = {"cbvmda:lotNumber": "L7"}
     assert event_faults(bent(OBJECT, ilmd=ilmd)) == []
     assert event_faults(bent(TRANSFORMATION, ilmd=ilmd)) == []
@@ -233,11 +233,11 @@ def test_master_data_belongs_to_what_comes_to_be() -> None:
         ({"colour": "red"}, [("epcis.unknown_field", "/ilmd/colour")]),
     ],
 )
-def test_lot_and_expiry(ilmd: dict[str, Any], found: list[tuple[str, str]]) -> None:
+def test_validates_lot_and_expiry(ilmd: dict[str, Any], found: list[tuple[str, str]]) -> None:
     assert event_faults(bent(OBJECT, ilmd=ilmd)) == found
 
 
-def test_sensor_data_may_speak_for_a_place() -> None:
+def test_sensor_data_with_a_read_point_needs_no_items() -> None:
     event = bent(OBJECT, epcList=[], sensorElementList=sensed(REPORT))
     assert event_faults(event) == [("epcis.no_identifiers", "/epcList")]
     assert event_faults(bent(event, readPoint={"id": SITE})) == []
@@ -283,7 +283,7 @@ def test_sensor_data_may_speak_for_a_place() -> None:
         (sensed(REPORT, {"time": "noon"}), [("epcis.time", "/0/sensorMetadata/time")]),
     ],
 )
-def test_sensor_elements(elements: Any, found: list[tuple[str, str]]) -> None:
+def test_validates_sensor_elements(elements: Any, found: list[tuple[str, str]]) -> None:
     at = "/sensorElementList"
     event = bent(OBJECT, sensorElementList=elements)
     assert event_faults(event) == [(code, at + pointer) for code, pointer in found]

@@ -1,4 +1,4 @@
-"""All spellings of a CBV term are normalised to one; a user's own terms stay unchanged."""
+"""Tests that all forms of a CBV term normalize to one and that custom terms are unchanged."""
 
 import pytest
 
@@ -26,7 +26,7 @@ CBV = (
 
 
 @pytest.mark.parametrize(("vocabulary", "urn", "web"), CBV)
-def test_every_word_in_every_spelling(vocabulary: Vocabulary, urn: str, web: str) -> None:
+def test_normalizes_every_form_of_every_term(vocabulary: Vocabulary, urn: str, web: str) -> None:
     for word in vocabulary.words:
         spellings = (
             word,
@@ -40,19 +40,19 @@ def test_every_word_in_every_spelling(vocabulary: Vocabulary, urn: str, web: str
 
 
 @pytest.mark.parametrize("vocabulary", [MEASUREMENT_TYPES, SENSOR_ALERTS])
-def test_words_of_the_web_vocabulary(vocabulary: Vocabulary) -> None:
+def test_normalizes_web_vocabulary_terms(vocabulary: Vocabulary) -> None:
     for word in vocabulary.words:
         for start in ("", "gs1:", "https://gs1.org/voc/", "https://ref.gs1.org/voc/"):
             assert vocabulary.normalize(start + word) == word
 
 
-def test_the_standard_has_so_many_words() -> None:
+def test_vocabularies_have_the_standard_sizes() -> None:
     counts = [len(vocabulary.words) for vocabulary, _, _ in CBV]
     assert counts == [41, 33, 13, 3, 2, 14]
 
 
 @pytest.mark.parametrize("text", ["https://acme.example/step/tasting", "ex:tasting", "urn:acme:s"])
-def test_a_users_own_words_stay(text: str) -> None:
+def test_custom_terms_are_unchanged(text: str) -> None:
     assert BIZ_STEPS.normalize(text) == text == BIZ_STEPS.web_uri(text)
 
 
@@ -69,7 +69,7 @@ def test_a_users_own_words_stay(text: str) -> None:
         ("urn:acme:" + "a" * 600, "identifier.not_a_uri"),
     ],
 )
-def test_other_words_are_refused(text: str, code: str) -> None:
+def test_rejects_unknown_terms(text: str, code: str) -> None:
     with pytest.raises(InvalidMessage) as caught:
         BIZ_STEPS.normalize(text, "/bizStep")
     assert (caught.value.code, caught.value.field) == (code, "/bizStep")

@@ -1,4 +1,4 @@
-"""Passphrases come from a file descriptor, a file or a terminal; never from arguments."""
+"""Tests reading passphrases from a file descriptor, a file or a terminal."""
 
 import io
 import os
@@ -18,14 +18,14 @@ def refused(*, environment: dict[str, str] | None = None, **how: object) -> str:
     return caught.value.code
 
 
-def test_a_file_named_by_the_environment(tmp_path: Path) -> None:
+def test_reads_the_file_named_in_the_environment(tmp_path: Path) -> None:
     path = tmp_path / "phrase"
     for content in (b"with spaces \n", b"with spaces \r\n", b"with spaces "):
         path.write_bytes(content)
         assert read_passphrase("", {FILE_VARIABLE: str(path)}) == b"with spaces "
 
 
-def test_a_descriptor_goes_before_the_file(tmp_path: Path) -> None:
+def test_descriptor_takes_precedence_over_the_file(tmp_path: Path) -> None:
     reading, writing = os.pipe()
     os.write(writing, b"from the pipe\n")
     os.close(writing)
@@ -34,7 +34,7 @@ def test_a_descriptor_goes_before_the_file(tmp_path: Path) -> None:
     os.close(reading)
 
 
-def test_a_prompt_asks_twice_for_a_new_one() -> None:
+def test_prompts_twice_for_a_new_passphrase() -> None:
     asked: list[str] = []
 
     def ask(prompt: str) -> str:
@@ -45,7 +45,7 @@ def test_a_prompt_asks_twice_for_a_new_one() -> None:
     assert asked == ["New: ", "New (again): "]
 
 
-def test_two_that_differ_are_refused() -> None:
+def test_rejects_a_mismatched_confirmation() -> None:
     answers = iter(("CANARY one", "CANARY two"))
     assert refused(confirm=True, ask=lambda _: next(answers)) == "passphrase.differs"
 
@@ -54,22 +54,22 @@ def test_two_that_differ_are_refused() -> None:
     ("typed", "code"),
     [("", "passphrase.empty"), ("\n", "passphrase.empty"), ("C" * 1_025, "passphrase.too_long")],
 )
-def test_empty_and_endless_ones_are_refused(typed: str, code: str) -> None:
+def test_rejects_empty_and_overlong_passphrases(typed: str, code: str) -> None:
     assert refused(ask=lambda _: typed) == code
 
 
-def test_sources_that_cannot_be_read_are_named(tmp_path: Path) -> None:
+def test_reports_unreadable_sources(tmp_path: Path) -> None:
     missing = {FILE_VARIABLE: str(tmp_path / "none")}
     assert refused(environment=missing) == "passphrase.unreadable"
     assert refused(descriptor=987) == "passphrase.unreadable"
 
 
-def test_without_a_terminal_there_is_nobody_to_ask(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_fails_without_a_terminal(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("sys.stdin", io.StringIO("piped"))
     assert refused() == "passphrase.none"
 
 
-def test_no_core_dump_after_it_was_read(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_disables_core_dumps(monkeypatch: pytest.MonkeyPatch) -> None:
     limits: list[tuple[int, tuple[int, int]]] = []
     monkeypatch.setattr(resource, "setrlimit", lambda *limit: limits.append(limit))
     read_passphrase("", {}, ask=lambda _: "secret")

@@ -1,4 +1,4 @@
-"""A wallet file opens only with its passphrase, reveals nothing, and is written atomically."""
+"""Tests that a wallet file needs its passphrase, reveals nothing, and is written atomically."""
 
 import json
 import os
@@ -54,18 +54,18 @@ def refused(raw: bytes, passphrase: bytes = PASSPHRASE) -> WalletError:
     return caught.value
 
 
-def test_a_round_trip(wallet: Wallet, raw: bytes) -> None:
+def test_round_trip(wallet: Wallet, raw: bytes) -> None:
     assert decrypt_wallet(raw, PASSPHRASE) == wallet
     assert b"CANARY" not in raw
     assert b"hospital-a" not in raw
 
 
-def test_a_wrong_passphrase_opens_nothing(raw: bytes) -> None:
+def test_wrong_passphrase_fails(raw: bytes) -> None:
     for wrong in (b"", PASSPHRASE + b" ", PASSPHRASE[:-1], PASSPHRASE.lower()):
         assert refused(raw, wrong).code == "wallet.does_not_open"
 
 
-def test_no_flipped_byte_opens(raw: bytes) -> None:
+def test_detects_flipped_bytes(raw: bytes) -> None:
     places = [*range(130), *range(130, len(raw), 41), len(raw) - 1]
     for place in places:
         bent = bytearray(raw)
@@ -74,11 +74,11 @@ def test_no_flipped_byte_opens(raw: bytes) -> None:
 
 
 @pytest.mark.parametrize("cut", [b"", b"\x01", b"{}", b"\x01\x92\xc4\x00\xc4\x00", b"\x02\x90"])
-def test_files_that_are_no_wallet_are_refused(cut: bytes) -> None:
+def test_rejects_files_that_are_not_wallets(cut: bytes) -> None:
     assert refused(cut).code == "wallet.malformed"
 
 
-def test_a_file_cannot_ask_for_all_of_the_memory(
+def test_rejects_excessive_kdf_limits(
     wallet: Wallet, rng: Random, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(
@@ -90,18 +90,17 @@ def test_a_file_cannot_ask_for_all_of_the_memory(
     assert refused(slow).code == "wallet.malformed"
 
 
-def test_the_limits_of_the_header_count(wallet: Wallet, rng: Random) -> None:
-    """The header is authenticated, and its key-stretching limits are the ones that are used."""
+def test_uses_the_kdf_limits_in_the_header(wallet: Wallet, rng: Random) -> None:
     dear = encrypt_wallet(wallet, PASSPHRASE, KdfLimits(2, 16_384), rng)
     assert decrypt_wallet(dear, PASSPHRASE) == wallet
 
 
-def test_two_files_of_one_wallet_share_nothing(wallet: Wallet, fast: KdfLimits) -> None:
+def test_each_encryption_is_randomized(wallet: Wallet, fast: KdfLimits) -> None:
     first, second = (encrypt_wallet(wallet, PASSPHRASE, fast, os.urandom) for _ in range(2))
     assert first[-200:] != second[-200:]
 
 
-def test_the_file_is_private_and_never_replaces_another(
+def test_file_is_private_and_never_overwrites_another(
     tmp_path: Path, wallet: Wallet, fast: KdfLimits, rng: Random
 ) -> None:
     path = tmp_path / "a.wallet"
@@ -118,7 +117,7 @@ def test_the_file_is_private_and_never_replaces_another(
     assert load_wallet(path, PASSPHRASE) == wallet
 
 
-def test_a_failed_write_leaves_the_old_file(
+def test_failed_write_keeps_the_old_file(
     tmp_path: Path,
     wallet: Wallet,
     fast: KdfLimits,
@@ -139,7 +138,7 @@ def test_a_failed_write_leaves_the_old_file(
     assert {each.name for each in tmp_path.iterdir()} == {"a.wallet", ".a.wallet.lock"}
 
 
-def test_concurrent_updates_all_count(tmp_path: Path, wallet: Wallet, fast: KdfLimits) -> None:
+def test_concurrent_updates_are_all_kept(tmp_path: Path, wallet: Wallet, fast: KdfLimits) -> None:
     path = tmp_path / "a.wallet"
     save_wallet(path, wallet, PASSPHRASE, os.urandom, fast)
 
@@ -156,7 +155,7 @@ def test_concurrent_updates_all_count(tmp_path: Path, wallet: Wallet, fast: KdfL
     assert {key.name.epoch for key in kept.category_keys} >= set(range(10, 18))
 
 
-def test_an_update_keeps_the_limits_and_needs_the_passphrase(
+def test_update_keeps_the_limits_and_needs_the_passphrase(
     tmp_path: Path, wallet: Wallet, rng: Random
 ) -> None:
     path = tmp_path / "a.wallet"
@@ -170,21 +169,21 @@ def test_an_update_keeps_the_limits_and_needs_the_passphrase(
     assert kept.category_key(NAME) is None
 
 
-def test_a_folder_that_is_not_there_is_named_by_the_path_that_was_given(tmp_path: Path) -> None:
+def test_missing_folder_error_names_the_given_path(tmp_path: Path) -> None:
     path = tmp_path / "none" / "receipt"
     with pytest.raises(FileNotFoundError) as caught:
         write_atomically(path, b"x")
     assert caught.value.filename == str(path)
 
 
-def test_a_missing_file_is_named(tmp_path: Path) -> None:
+def test_missing_file_error_names_the_path(tmp_path: Path) -> None:
     with pytest.raises(WalletError) as caught:
         load_wallet(tmp_path / "none", PASSPHRASE)
     assert caught.value.code == "wallet.unreadable"
     assert caught.value.field.endswith("none")
 
 
-def test_nothing_of_it_shows_itself(wallet: Wallet, raw: bytes) -> None:
+def test_secrets_never_appear_in_output(wallet: Wallet, raw: bytes) -> None:
     shown = json.dumps(show_document(wallet))
     secrets = [wallet.signing_seed.hex(), KEY.secret.hex(), wallet.encryption_keys[0].secret.hex()]
     for text in (repr(wallet), str(wallet), repr(vars), shown):
@@ -195,14 +194,14 @@ def test_nothing_of_it_shows_itself(wallet: Wallet, raw: bytes) -> None:
     assert "CANARY" not in "".join(traceback.format_exception(error))
 
 
-def test_a_card_holds_public_keys_only(wallet: Wallet) -> None:
+def test_card_has_only_public_keys(wallet: Wallet) -> None:
     shown = card(wallet)
     assert shown.signing_key == SigningKey(wallet.signing_seed).public
     assert shown.encryption_key == wallet.encryption_keys[0].public
     assert recipient(wallet).id == shown.id == wallet.principal
 
 
-def test_the_newest_epoch_of_the_first_category_is_current(wallet: Wallet) -> None:
+def test_current_key_is_the_newest_epoch_of_the_first_category(wallet: Wallet) -> None:
     def key(category: bytes, epoch: int, author: bytes = NAME.author) -> CategoryKey:
         return CategoryKey(CategoryName(b"p" * 16, category * 16, author, epoch), bytes(32))
 
@@ -214,7 +213,7 @@ def test_the_newest_epoch_of_the_first_category_is_current(wallet: Wallet) -> No
     assert more.current_key(b"z" * 16) is None
 
 
-def test_a_wallet_with_a_key_of_a_wrong_length_is_refused(
+def test_rejects_a_wallet_with_a_key_of_the_wrong_length(
     wallet: Wallet, fast: KdfLimits, rng: Random
 ) -> None:
     bent = msgspec.structs.replace(wallet, encryption_keys=(PrivateKey(2, bytes(96)),))

@@ -1,4 +1,4 @@
-"""Two hospitals on one chain, whose gateways capture EPCIS events."""
+"""Fixtures for two hospitals on one chain whose gateways capture EPCIS events."""
 
 from collections.abc import AsyncIterator
 from pathlib import Path

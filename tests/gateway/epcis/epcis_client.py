@@ -1,4 +1,4 @@
-"""A client for the EPCIS interfaces of two hospitals."""
+"""An EPCIS test client, sample events, and a webhook receiver."""
 
 import asyncio
 import json
@@ -56,7 +56,7 @@ class EpcisClient:
         return await self.ask("DELETE", path, **request)
 
     async def capture(self, *events: Any, behaviour: str = "rollback") -> Any:
-        """Captures a document of `events`; returns the finished capture job."""
+        """Captures a document with `events` and returns the finished capture job."""
         headers = {"GS1-Capture-Error-Behaviour": behaviour}
         reply = await self.post("/capture", document(*events), headers=headers)
         assert reply.status == 202, reply.body
@@ -76,7 +76,7 @@ class EpcisClient:
         assert job["success"], job
 
     async def ids(self, query: str) -> list[str]:
-        """The eventIDs that a query finds, on all pages."""
+        """Returns the eventIDs that a query finds, across all pages."""
         found, link = [], f"/events?{query}"
         while link is not None:
             reply = await self.get(link)
@@ -92,7 +92,7 @@ def events_in(reply: Reply) -> list[Any]:
 
 
 def members_in(reply: Reply) -> list[str]:
-    """The members of a top-level collection."""
+    """Returns the members of a top-level collection."""
     assert set(reply.document) == {"@context", "type", "member"}, reply.body
     assert reply.document["type"] == "Collection"
     found: list[str] = reply.document["member"]
@@ -105,7 +105,7 @@ def next_link(reply: Reply) -> str | None:
 
 
 def problem(reply: Reply) -> Any:
-    """A refusal, which must be a problem document of the standard."""
+    """Returns the body of an error response after checking that it is a standard problem."""
     assert reply.headers["Content-Type"] == "application/problem+json", reply.body
     found = reply.document
     assert found["type"].startswith("epcisException:"), found
@@ -114,7 +114,7 @@ def problem(reply: Reply) -> Any:
     return found
 
 
-# What is written.
+# Sample documents and events.
 
 
 def document(*events: Any, **more: Any) -> dict[str, Any]:
@@ -129,7 +129,7 @@ def document(*events: Any, **more: Any) -> dict[str, Any]:
 
 
 def event(number: int = 1, **more: Any) -> dict[str, Any]:
-    """An ObjectEvent about one pack; fields that are None are omitted."""
+    """Returns an ObjectEvent about one pack. Fields set to None are omitted."""
     whole = {
         "type": "ObjectEvent",
         "eventID": f"urn:uuid:00000000-0000-4000-8000-{number:012}",
@@ -144,12 +144,12 @@ def event(number: int = 1, **more: Any) -> dict[str, Any]:
 
 
 def commissioned(number: int) -> dict[str, Any]:
-    """The commissioning of a pallet, which any member may do."""
+    """Returns an event that commissions a pallet, which any member may do."""
     return event(number, action="ADD", bizStep="commissioning", epcList=[PALLET])
 
 
 def unpacking(number: int) -> dict[str, Any]:
-    """The unpacking of a container that nobody packed."""
+    """Returns an event that unpacks a container that was never packed."""
     return event(
         number,
         type="AggregationEvent",
@@ -174,12 +174,12 @@ def encoded(text: str) -> str:
 
 
 def bare(sent: Mapping[str, Any]) -> dict[str, Any]:
-    """An event without the fields that this implementation adds."""
+    """Returns an event without the fields that the repository adds."""
     return {name: value for name, value in sent.items() if name not in {"recordTime", "eventID"}}
 
 
 async def some(harness: Harness) -> EpcisClient:
-    """Three events of different kinds."""
+    """Captures three varied events at hospital A and returns its client."""
     client = EpcisClient(harness.a)
     await client.captured(
         event(
@@ -232,12 +232,12 @@ async def some(harness: Harness) -> EpcisClient:
     return client
 
 
-# Who is told.
+# Webhook receivers.
 
 
 @dataclass
 class Receiver:
-    """A webhook. `answer` determines the response to the next request."""
+    """A webhook that records its requests, unless `answer` is set to handle them instead."""
 
     url: str = ""
     received: list[tuple[Mapping[str, str], bytes]] = field(default_factory=list)

@@ -1,5 +1,4 @@
-"""A committed access by another organization is answered with the keys that it needs, and no
-others."""
+"""Tests that another organization's committed access is granted exactly the keys it needs."""
 
 import asyncio
 
@@ -22,7 +21,7 @@ def consumers(harness: Harness) -> Consumers:
     return Consumers(harness, harness.a)
 
 
-async def test_a_consented_access_is_answered_at_once_and_the_reader_opens(
+async def test_consented_access_is_granted_the_key(
     consumers: Consumers,
 ) -> None:
     harness = consumers.harness
@@ -38,10 +37,12 @@ async def test_a_consented_access_is_answered_at_once_and_the_reader_opens(
         before = harness.height()
         await harness.b.reader.open(harness.b.requester(), [record])
         await consumers.settled()
-        assert harness.height() == before + 1, "the access; the key is there already"
+        assert harness.height() == before + 1, (
+            "only the access is committed, because the key was already granted"
+        )
 
 
-async def test_the_key_is_found_on_the_chain_where_the_vault_has_lost_it(harness: Harness) -> None:
+async def test_key_is_recovered_from_the_chain_if_the_vault_lost_it(harness: Harness) -> None:
     (record,) = await harness.register(TEXT, keep=False)
     consent = await harness.grant()
     consumers = Consumers(harness, harness.a)
@@ -50,7 +51,7 @@ async def test_the_key_is_found_on_the_chain_where_the_vault_has_lost_it(harness
         await soon(lambda: epochs(harness) == [0])
 
 
-async def test_records_get_the_epochs_of_their_versions_and_no_other(consumers: Consumers) -> None:
+async def test_record_access_gets_only_the_epochs_of_its_versions(consumers: Consumers) -> None:
     harness = consumers.harness
     (old,) = await harness.register(TEXT)
     assert harness.general is not None
@@ -70,7 +71,7 @@ async def test_records_get_the_epochs_of_their_versions_and_no_other(consumers: 
         await soon(lambda: epochs(harness) == [0, 3])
 
 
-async def test_a_category_gets_the_current_epoch_and_those_that_hold_records(
+async def test_category_access_gets_the_current_epoch_and_those_in_use(
     consumers: Consumers,
 ) -> None:
     harness = consumers.harness
@@ -89,7 +90,7 @@ async def test_a_category_gets_the_current_epoch_and_those_that_hold_records(
     assert {each for _, each in released(harness)} == {access}
 
 
-async def test_releases_of_one_block_go_in_one_transaction(consumers: Consumers) -> None:
+async def test_grants_for_one_block_share_a_transaction(consumers: Consumers) -> None:
     harness = consumers.harness
     (record,) = await harness.register(TEXT)
     other = await harness.open_category()
@@ -119,7 +120,7 @@ async def test_releases_of_one_block_go_in_one_transaction(consumers: Consumers)
     assert len(releasing) <= 2
 
 
-async def test_no_release_for_ones_own_for_others_contents_or_without_a_consent(
+async def test_no_grant_for_reads_by_the_author_or_the_patient(
     consumers: Consumers,
 ) -> None:
     harness = consumers.harness
@@ -136,8 +137,8 @@ async def test_no_release_for_ones_own_for_others_contents_or_without_a_consent(
     assert released(harness) == []
 
 
-async def test_what_was_revoked_before_the_answer_is_not_released(consumers: Consumers) -> None:
-    """The ledger would refuse the release too, but the gateway does not even submit it."""
+async def test_no_grant_after_a_revocation(consumers: Consumers) -> None:
+    """The ledger would reject the grant too, but the gateway does not even submit it."""
     harness = consumers.harness
     (record,) = await harness.register(TEXT)
     consent = await harness.grant()
@@ -150,7 +151,7 @@ async def test_what_was_revoked_before_the_answer_is_not_released(consumers: Con
     assert harness.height() == before
 
 
-async def test_what_is_revoked_while_the_answer_is_under_way_is_no_error(
+async def test_revocation_during_a_grant_is_not_an_error(
     consumers: Consumers,
 ) -> None:
     harness = consumers.harness
@@ -166,7 +167,7 @@ async def test_what_is_revoked_while_the_answer_is_under_way_is_no_error(
         waiting = asyncio.create_task(harness.b.reader.open(harness.b.requester(), [record]))
         await soon(lambda: bool(harness.solo._pool))
         harness.solo.commit()
-        # The revocation stands before the release in the next block.
+        # The revocation precedes the key grant in the next block.
         await harness.solo.submit(built.raw, ())
         await soon(lambda: len(harness.solo._pool) == 2)
         harness.solo.commit()
@@ -177,7 +178,7 @@ async def test_what_is_revoked_while_the_answer_is_under_way_is_no_error(
         await asyncio.gather(waiting, return_exceptions=True)
 
 
-async def test_an_emergency_is_answered_by_the_escrow(consumers: Consumers) -> None:
+async def test_emergency_access_is_granted_the_summary_key(consumers: Consumers) -> None:
     harness = consumers.harness
     await harness.register(TEXT)
     summary = await harness.open_summary()
@@ -193,7 +194,7 @@ async def test_an_emergency_is_answered_by_the_escrow(consumers: Consumers) -> N
     assert [name for name, _ in released(harness)] == [summary.name]
 
 
-async def test_unusually_many_emergencies_are_told_before_another_key_is_released(
+async def test_emergency_surge_is_logged_before_the_next_grant(
     consumers: Consumers, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level("INFO", "medlock.gateway")
@@ -217,7 +218,7 @@ async def test_unusually_many_emergencies_are_told_before_another_key_is_release
     assert surge < release
 
 
-async def test_a_proxy_gets_the_key_for_himself(consumers: Consumers) -> None:
+async def test_proxy_is_granted_the_key_personally(consumers: Consumers) -> None:
     harness = consumers.harness
     (record,) = await harness.register(TEXT)
     proxy = new_wallet("proxy", None, harness.hospitals.random)
@@ -229,7 +230,7 @@ async def test_a_proxy_gets_the_key_for_himself(consumers: Consumers) -> None:
         await soon(lambda: epochs(harness, proxy.principal) == [0])
 
 
-async def test_a_busy_node_is_asked_again_and_nothing_is_lost(consumers: Consumers) -> None:
+async def test_grant_is_retried_when_the_node_is_busy(consumers: Consumers) -> None:
     harness = consumers.harness
     (record,) = await harness.register(TEXT)
     consent = await harness.grant()
@@ -241,7 +242,7 @@ async def test_a_busy_node_is_asked_again_and_nothing_is_lost(consumers: Consume
         await soon(lambda: epochs(harness) == [0])
 
 
-async def test_after_a_restart_everything_is_looked_at_again_and_nothing_done_twice(
+async def test_replay_after_a_restart_grants_nothing_twice(
     consumers: Consumers,
 ) -> None:
     harness = consumers.harness
@@ -259,7 +260,7 @@ async def test_after_a_restart_everything_is_looked_at_again_and_nothing_done_tw
     assert harness.height() == before
 
 
-async def test_the_key_is_sealed_to_the_key_that_the_state_names(consumers: Consumers) -> None:
+async def test_grant_is_sealed_to_the_key_on_the_ledger(consumers: Consumers) -> None:
     harness = consumers.harness
     (record,) = await harness.register(TEXT)
     consent = await harness.grant(until_ms=harness.clock.now_ms + DAY_MS)

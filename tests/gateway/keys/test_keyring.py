@@ -1,4 +1,4 @@
-"""Where a category key is looked up, and when it is not found."""
+"""Tests where the keyring looks for a category key and when it finds none."""
 
 import pytest
 
@@ -15,7 +15,7 @@ from tests.gateway.harness import Harness
 TEXT = b"text"
 
 
-async def test_an_author_finds_its_own_key_by_the_seals_and_keeps_it(harness: Harness) -> None:
+async def test_author_recovers_its_key_from_the_seals_and_caches_it(harness: Harness) -> None:
     (record,) = await harness.register(TEXT, keep=False)
     name = harness.name(record)
     assert harness.a.keyring.kept(name) is None
@@ -26,19 +26,19 @@ async def test_an_author_finds_its_own_key_by_the_seals_and_keeps_it(harness: Ha
     again.local_log.close()
 
 
-async def test_who_was_not_given_the_key_finds_none(harness: Harness) -> None:
+async def test_non_recipient_finds_no_key(harness: Harness) -> None:
     (record,) = await harness.register(TEXT)
     name = harness.name(record)
     assert await harness.b.keyring.find(name) is None
     reads: list[bytes] = []
     harness.solo.attachments.read = reads.append  # type: ignore[method-assign,assignment]
     assert await harness.b.keyring.find(name) is None
-    assert reads == []  # that these seals are not for us is remembered
+    assert reads == []  # The keyring remembers that these seals are for others.
     nowhere = CategoryName(name.owner, bytes(16), name.author, 3)
     assert await harness.b.keyring.find(nowhere) is None
 
 
-async def test_every_epoch_is_found_by_its_own_seals(harness: Harness) -> None:
+async def test_each_epoch_is_found_in_its_own_seals(harness: Harness) -> None:
     (record,) = await harness.register(TEXT, keep=False)
     first = harness.general
     assert first is not None
@@ -47,12 +47,12 @@ async def test_every_epoch_is_found_by_its_own_seals(harness: Harness) -> None:
     for key in (first, second, third):
         assert await harness.a.keyring.find(key.name) == key
     assert await harness.b.keyring.find(second.name) is None
-    # Who still has a standing right is among those to whom a new epoch is sealed.
+    # A new epoch is also sealed to readers with a standing key.
     assert await harness.b.keyring.find(third.name) == third
     assert harness.name(record) == first.name
 
 
-async def test_a_release_in_answer_to_an_access_is_found(harness: Harness) -> None:
+async def test_finds_a_key_granted_for_an_access(harness: Harness) -> None:
     (record,) = await harness.register(TEXT)
     assert harness.general is not None
     await harness.grant()
@@ -65,7 +65,7 @@ async def test_a_release_in_answer_to_an_access_is_found(harness: Harness) -> No
     hospital.local_log.close()
 
 
-async def test_a_standing_release_is_found_without_any_access(harness: Harness) -> None:
+async def test_finds_a_standing_key_without_an_access(harness: Harness) -> None:
     await harness.register(TEXT)
     assert harness.general is not None
     builder = harness.builder(harness.anna)
@@ -78,7 +78,7 @@ async def test_a_standing_release_is_found_without_any_access(harness: Harness) 
     assert harness.accesses() == []
 
 
-async def test_seals_that_do_not_open_are_tampered_with(harness: Harness) -> None:
+async def test_undecryptable_seals_raise_tampered(harness: Harness) -> None:
     await harness.register(TEXT)
     assert harness.general is not None
     chain_id = harness.hospitals.network.chain_id
@@ -97,13 +97,13 @@ async def test_seals_that_do_not_open_are_tampered_with(harness: Harness) -> Non
         assert harness.a.keyring.kept(name) is None
 
 
-async def test_without_the_database_a_key_is_found_all_the_same(harness: Harness) -> None:
+async def test_finds_a_key_without_the_database(harness: Harness) -> None:
     (record,) = await harness.register(TEXT)
     harness.a.vault.close()
     assert await harness.a.keyring.find(harness.name(record)) == harness.general
 
 
-async def test_a_key_that_is_found_while_its_scope_is_being_erased_is_not_kept(
+async def test_key_found_during_an_erasure_is_not_cached(
     harness: Harness,
 ) -> None:
     (record,) = await harness.register(TEXT, keep=False)
@@ -119,7 +119,7 @@ async def test_a_key_that_is_found_while_its_scope_is_being_erased_is_not_kept(
     again.local_log.close()
 
 
-async def test_what_is_erased_is_not_found(harness: Harness) -> None:
+async def test_erased_key_is_not_found(harness: Harness) -> None:
     (record,) = await harness.register(TEXT, keep=False)
     harness.solo.attachments.erase(_seals(harness))
     assert await harness.a.keyring.find(harness.name(record)) is None

@@ -1,5 +1,5 @@
-"""When a patient's or proxy's keys change, the new ones open everything, and the old ones nothing
-that is written later."""
+"""Tests that after a patient's or proxy's key change, the new keys decrypt all records and the old
+keys none that are written later."""
 
 import contextlib
 
@@ -26,7 +26,7 @@ def new_phone(harness: Harness, old: Wallet) -> Wallet:
 
 
 def can_open(harness: Harness, wallet: Wallet, record: bytes) -> bool:
-    """With the seals of the record's epoch, or any release."""
+    """Returns whether `wallet` can decrypt the record's key from its epoch or any key grant."""
     state, name = harness.solo.store.state, harness.name(record)
     epoch = patient_queries.epoch(state, name.owner, name.category, name.author, name.epoch)
     assert epoch is not None
@@ -69,7 +69,7 @@ async def replaced(harness: Harness, old: Wallet) -> Wallet:
     return new
 
 
-async def test_the_first_device_opens_what_was_written_before_and_learns_who_looked(
+async def test_first_device_gets_earlier_records_and_reader_names(
     harness: Harness,
 ) -> None:
     anna, doctor = harness.anna, harness.a.clinician
@@ -92,7 +92,7 @@ async def test_the_first_device_opens_what_was_written_before_and_learns_who_loo
     assert name_for(harness, anna, doctor) == "Dr Ada Blum"
 
 
-async def test_after_a_recovery_the_new_device_opens_all_epochs_of_all_authors(
+async def test_recovered_device_decrypts_all_epochs_of_all_authors(
     harness: Harness,
 ) -> None:
     earlier = [*await harness.register(b"{}"), await write(harness, harness.b)]
@@ -115,10 +115,10 @@ async def test_after_a_recovery_the_new_device_opens_all_epochs_of_all_authors(
     before = harness.height()
     harness.a.vault.rewind(KeyResealer.name)
     await follow(harness)
-    assert harness.height() == before, "a restart repeats nothing"
+    assert harness.height() == before, "a replay commits nothing new"
 
 
-async def test_an_epoch_that_was_under_way_during_the_change_is_not_used_on(
+async def test_epoch_in_flight_during_a_key_change_is_replaced(
     harness: Harness,
 ) -> None:
     await harness.register(b"{}")
@@ -131,7 +131,7 @@ async def test_an_epoch_that_was_under_way_during_the_change_is_not_used_on(
 
 
 @pytest.mark.parametrize("writes_at_once", [False, True])
-async def test_a_category_whose_opening_was_under_way_during_the_change_is_repaired(
+async def test_category_opened_during_a_key_change_is_repaired(
     harness: Harness, writes_at_once: bool
 ) -> None:
     await harness.register(b"{}")
@@ -149,7 +149,7 @@ async def test_a_category_whose_opening_was_under_way_during_the_change_is_repai
     assert {harness.name(each).epoch for each in later} == {1}
 
 
-async def test_a_category_that_is_opened_long_after_the_change_keeps_its_epoch(
+async def test_category_opened_long_after_a_key_change_keeps_its_epoch(
     harness: Harness,
 ) -> None:
     await harness.register(b"{}")
@@ -158,7 +158,7 @@ async def test_a_category_that_is_opened_long_after_the_change_keeps_its_epoch(
     assert harness.name(await write(harness, harness.b)).epoch == 0
 
 
-async def test_a_proxys_stolen_key_opens_nothing_that_is_written_later(harness: Harness) -> None:
+async def test_stolen_proxy_key_cannot_decrypt_later_records(harness: Harness) -> None:
     (earlier,) = await harness.register(b"{}")
     stolen = new_wallet("proxy", None, harness.hospitals.random)
     builder = harness.builder(harness.anna)

@@ -1,4 +1,4 @@
-"""Whoever has lost the right to a key never gets the next one; everyone else does."""
+"""Tests that a rotated key reaches every remaining reader and no one who lost access."""
 
 import asyncio
 
@@ -48,10 +48,10 @@ async def open_to_b(consumers: Consumers, record: bytes) -> None:
     assert opened.content == TEXT
 
 
-async def test_a_revocation_rotates_at_once_and_what_follows_is_closed(
+async def test_revocation_rotates_the_key_and_hides_later_records(
     consumers: Consumers,
 ) -> None:
-    """Even with all of B's keys and everything on the chain and in the attachments."""
+    """This is true even with all of B's keys, the whole chain and all attachments."""
     harness = consumers.harness
     (record,) = await harness.register(TEXT)
     consent = await harness.grant()
@@ -74,7 +74,7 @@ async def test_a_revocation_rotates_at_once_and_what_follows_is_closed(
     assert harness.a.vault.category_key(name) == opens(harness, harness.anna, name)
 
 
-async def test_a_denial_rotates_as_well(consumers: Consumers) -> None:
+async def test_denial_rotates_the_key(consumers: Consumers) -> None:
     harness = consumers.harness
     await harness.register(TEXT)
     async with consumers.following():
@@ -82,7 +82,7 @@ async def test_a_denial_rotates_as_well(consumers: Consumers) -> None:
         await soon(lambda: epoch(consumers) == 1)
 
 
-async def test_a_permission_rotates_nothing(consumers: Consumers) -> None:
+async def test_permit_does_not_rotate_the_key(consumers: Consumers) -> None:
     harness = consumers.harness
     (record,) = await harness.register(TEXT)
     async with consumers.following():
@@ -92,7 +92,7 @@ async def test_a_permission_rotates_nothing(consumers: Consumers) -> None:
     assert epoch(consumers) == 0
 
 
-async def test_only_our_own_keys_of_the_categories_concerned_are_rotated(
+async def test_rotates_only_own_keys_of_the_affected_categories(
     consumers: Consumers,
 ) -> None:
     harness = consumers.harness
@@ -112,7 +112,7 @@ async def test_only_our_own_keys_of_the_categories_concerned_are_rotated(
         assert entry.epoch == 0
 
 
-async def test_a_standing_right_gets_the_next_epoch_until_it_ends(consumers: Consumers) -> None:
+async def test_standing_key_extends_to_new_epochs_until_revoked(consumers: Consumers) -> None:
     harness = consumers.harness
     await harness.register(TEXT)
     assert harness.general is not None
@@ -126,7 +126,7 @@ async def test_a_standing_right_gets_the_next_epoch_until_it_ends(consumers: Con
         await harness.revoke(again)
         await soon(lambda: epoch(consumers) == 2)
         assert await harness.b.keyring.find(at(consumers, 2)) is not None, (
-            "carried on, not given anew"
+            "the standing key applies without a new grant"
         )
         await harness.revoke(standing)
         await soon(lambda: epoch(consumers) == 3)
@@ -134,10 +134,10 @@ async def test_a_standing_right_gets_the_next_epoch_until_it_ends(consumers: Con
 
 
 @pytest.mark.parametrize("is_closer", [False, True])
-async def test_a_denial_ends_a_standing_right_though_its_consent_stands(
+async def test_denial_ends_a_standing_key_despite_an_active_consent(
     consumers: Consumers, is_closer: bool
 ) -> None:
-    """One denial that is more specific, and one that merely contradicts the consent."""
+    """Covers a more specific denial and one that merely contradicts the consent."""
     harness = consumers.harness
     await harness.register(TEXT)
     assert harness.general is not None
@@ -150,7 +150,7 @@ async def test_a_denial_ends_a_standing_right_though_its_consent_stands(
 
 
 @pytest.mark.parametrize("standing", [False, True])
-async def test_a_consent_that_ends_by_its_time_rotates_with_the_next_block(
+async def test_expired_consent_rotates_the_key_with_the_next_block(
     consumers: Consumers, standing: bool
 ) -> None:
     harness = consumers.harness
@@ -170,11 +170,10 @@ async def test_a_consent_that_ends_by_its_time_rotates_with_the_next_block(
     assert await harness.b.keyring.find(at(consumers, 1)) is None
 
 
-async def test_a_standing_right_that_was_carried_on_ends_with_its_consent(
+async def test_extended_standing_key_ends_with_its_consent(
     consumers: Consumers,
 ) -> None:
-    """The chain shows no release for that epoch, because the key was encrypted to its holder from
-    the start."""
+    """The chain has no key grant for that epoch, because it was sealed to the reader directly."""
     harness = consumers.harness
     await harness.register(TEXT)
     assert harness.general is not None
@@ -189,7 +188,7 @@ async def test_a_standing_right_that_was_carried_on_ends_with_its_consent(
     assert await harness.b.keyring.find(at(consumers, 2)) is None
 
 
-async def test_after_a_restart_the_ends_of_consents_are_known_again(consumers: Consumers) -> None:
+async def test_consent_expiries_survive_a_restart(consumers: Consumers) -> None:
     harness = consumers.harness
     (record,) = await harness.register(TEXT)
     async with consumers.following():
@@ -203,7 +202,7 @@ async def test_after_a_restart_the_ends_of_consents_are_known_again(consumers: C
         await soon(lambda: epoch(consumers) == 1)
 
 
-async def test_an_end_that_fails_hinders_no_other_and_outlasts_a_restart(
+async def test_failed_expiry_blocks_no_other_and_survives_a_restart(
     harness: Harness, database: Database, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(expiry, "PAGE_ENDS", 2)
@@ -227,7 +226,7 @@ async def test_an_end_that_fails_hinders_no_other_and_outlasts_a_restart(
     assert rotated == [0, 3, 4, 1, 2]
 
 
-async def test_an_emergency_rotates_the_summary_when_it_is_closed_or_reviewed(
+async def test_closing_or_reviewing_an_emergency_rotates_the_summary_key(
     consumers: Consumers,
 ) -> None:
     harness = consumers.harness
@@ -263,7 +262,7 @@ async def test_an_emergency_rotates_the_summary_when_it_is_closed_or_reviewed(
         await consumers.settled()
 
 
-async def test_a_record_is_never_written_under_a_past_epoch_though_nobody_follows(
+async def test_write_rotates_an_ended_epoch_without_a_follower(
     consumers: Consumers,
 ) -> None:
     harness = consumers.harness
@@ -274,10 +273,10 @@ async def test_a_record_is_never_written_under_a_past_epoch_though_nobody_follow
     assert harness.name(written.outcome).epoch == 1
 
 
-async def test_a_record_is_never_written_under_a_key_whose_holder_lost_the_right(
+async def test_write_rotates_a_key_whose_reader_lost_access(
     consumers: Consumers,
 ) -> None:
-    """No rule of the ledger requires the rotation: the consent simply expired."""
+    """The consent merely expired, so no ledger rule requires this rotation."""
     harness = consumers.harness
     (record,) = await harness.register(TEXT)
     await harness.grant(until_ms=harness.clock.now_ms + DAY_MS)
@@ -288,11 +287,11 @@ async def test_a_record_is_never_written_under_a_key_whose_holder_lost_the_right
     assert harness.name(written.outcome).epoch == 1
     assert await harness.b.keyring.find(at(consumers, 1)) is None
     again = await consumers.writer.put(harness.anna.principal, TEXT)
-    assert harness.name(again.outcome).epoch == 1, "once is enough"
+    assert harness.name(again.outcome).epoch == 1, "the key is rotated only once"
 
 
-async def test_a_revocation_under_a_write_seals_it_anew(consumers: Consumers) -> None:
-    """The epoch ends between the choice of the key and the block."""
+async def test_write_is_encrypted_again_after_a_concurrent_revocation(consumers: Consumers) -> None:
+    """The epoch ends between choosing the key and committing the block."""
     harness = consumers.harness
     await harness.register(TEXT)
     consent = await harness.grant()
@@ -313,7 +312,7 @@ async def test_a_revocation_under_a_write_seals_it_anew(consumers: Consumers) ->
     assert harness.name(written.outcome).epoch == 1
 
 
-async def test_without_a_quorum_a_rotation_waits_and_keeps_its_place(
+async def test_rotation_waits_for_a_busy_node_without_advancing_its_cursor(
     consumers: Consumers, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(follower, "RETRY_S_MIN", 0.005)
@@ -332,7 +331,7 @@ async def test_without_a_quorum_a_rotation_waits_and_keeps_its_place(
         await soon(lambda: epoch(consumers) == 1)
 
 
-async def test_a_lost_key_is_replaced_by_the_next_epoch(consumers: Consumers) -> None:
+async def test_lost_key_is_replaced_by_a_new_epoch(consumers: Consumers) -> None:
     harness = consumers.harness
     await harness.register(TEXT, keep=False)
     assert harness.general is not None

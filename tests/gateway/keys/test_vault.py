@@ -1,5 +1,4 @@
-"""The organization's private data: stored durably, found again, deleted for good, and never
-readable on disk."""
+"""Tests that the vault stores data durably, deletes it permanently and keeps it unreadable."""
 
 import os
 from concurrent.futures import ThreadPoolExecutor
@@ -47,14 +46,14 @@ def keep_patient(
     author: bytes = OURS,
     category: bytes = GENERAL,
 ) -> bytes:
-    """Stores a Patient with a record number; returns its record."""
+    """Stores a Patient with the identifier `number` and returns its record ID."""
     person = Demographics((number,), (), ("ames-canary",), "1970-01-01", "female")
     vault.store_person(owner + category, version, category, author, person)
     return owner + category
 
 
 def numbered(vault: Vault, number: str) -> list[bytes]:
-    """Who has `number`."""
+    """Returns the pseudonyms of the patients with the identifier `number`."""
     return [owner_of(record) for record, _ in vault.patients_with_number(number)]
 
 
@@ -63,7 +62,7 @@ def all_rows(vault: Vault) -> list[tuple]:
         return [row for table in TABLES for row in rows.all(f"SELECT * FROM {table}")]
 
 
-def test_everything_is_there_again_after_a_restart(engine: str, tmp_path: Path) -> None:
+def test_data_survives_a_restart(engine: str, tmp_path: Path) -> None:
     with closing(Vault(new_database(engine, tmp_path), OURS)) as vault:
         vault.store_write_keys(key_of(), key_of(epoch=1), key_of(BERT))
         keep_patient(vault, "a|1")
@@ -74,14 +73,14 @@ def test_everything_is_there_again_after_a_restart(engine: str, tmp_path: Path) 
         assert numbered(again, "a|1") == [ANNA]
 
 
-def test_the_current_key_is_our_newest_of_the_category_that_came_first(vault: Vault) -> None:
+def test_current_key_is_the_newest_of_the_first_category(vault: Vault) -> None:
     vault.store_write_keys(key_of(category=emergency_summary(ANNA)), key_of(author=OTHERS, epoch=9))
     assert vault.current_key(ANNA) is None
     vault.store_write_keys(key_of(epoch=1), key_of(), key_of(category=IMAGING, epoch=5))
     assert vault.current_key(ANNA) == key_of(epoch=1)
 
 
-def test_a_key_that_was_found_to_read_does_not_tell_where_we_write(vault: Vault) -> None:
+def test_recovered_key_does_not_set_the_general_category(vault: Vault) -> None:
     vault.store_recovered_keys(key_of(category=IMAGING))
     assert vault.current_key(ANNA) is None
     vault.store_write_keys(key_of())
@@ -92,7 +91,7 @@ def test_a_key_that_was_found_to_read_does_not_tell_where_we_write(vault: Vault)
     assert vault.current_key(ANNA) == key_of(category=IMAGING)
 
 
-def test_a_rebuilt_vault_knows_the_general_category_by_the_patient(vault: Vault) -> None:
+def test_rebuilt_vault_infers_the_general_category_from_patient_records(vault: Vault) -> None:
     vault.store_recovered_keys(key_of(category=IMAGING), key_of())
     keep_patient(vault, "a|1", category=emergency_summary(ANNA))
     keep_patient(vault, "a|1", category=IMAGING, author=OTHERS)
@@ -100,7 +99,7 @@ def test_a_rebuilt_vault_knows_the_general_category_by_the_patient(vault: Vault)
     assert vault.current_key(ANNA) == key_of()
 
 
-def test_a_number_follows_the_highest_version_of_the_patient_record(vault: Vault) -> None:
+def test_identifier_follows_the_latest_patient_version(vault: Vault) -> None:
     keep_patient(vault, "a|1")
     anna = keep_patient(vault, "a|3", version=2)
     assert (vault.shared_numbers(), vault.similar_patients()) == ((), ())
@@ -108,14 +107,14 @@ def test_a_number_follows_the_highest_version_of_the_patient_record(vault: Vault
     keep_patient(vault, "a|2", BERT)
     keep_patient(vault, "a|3", OTHERS, author=OTHERS)
     assert (numbered(vault, "a|1"), numbered(vault, "a|2")) == ([], [])
-    assert numbered(vault, "a|3") == [ANNA, BERT], "what others wrote proves nothing"
+    assert numbered(vault, "a|3") == [ANNA, BERT], "Patient records by other authors are ignored"
     assert vault.shared_numbers() == ("a|3",)
     assert [set(each) for each in vault.similar_patients()] == [{anna, bert}]
     vault.store_person(anna, 3, GENERAL, OURS, None)
     assert numbered(vault, "a|3") == [BERT]
 
 
-def test_changed_rows_do_not_give_a_number_to_another_patient(vault: Vault) -> None:
+def test_tampered_rows_cannot_reassign_an_identifier(vault: Vault) -> None:
     keep_patient(vault, "a|1")
     keep_patient(vault, "a|2", BERT)
     with vault.database.writing() as rows:
@@ -125,14 +124,14 @@ def test_changed_rows_do_not_give_a_number_to_another_patient(vault: Vault) -> N
     assert len(vault.patients_of(ANNA)) == 1
 
 
-def test_threads_keep_at_once_and_lose_nothing(vault: Vault) -> None:
+def test_concurrent_writes_lose_nothing(vault: Vault) -> None:
     keys = [key_of(epoch=epoch) for epoch in range(12)]
     with ThreadPoolExecutor(4) as threads:
         list(threads.map(vault.store_write_keys, keys))
     assert [vault.category_key(key.name) for key in keys] == keys
 
 
-def test_forgetting_leaves_the_rest(vault: Vault) -> None:
+def test_forget_deletes_only_its_scope(vault: Vault) -> None:
     vault.store_write_keys(key_of(BERT))
     keep_patient(vault, "a|2", BERT)
     of_bert = all_rows(vault)
@@ -151,7 +150,7 @@ def test_forgetting_leaves_the_rest(vault: Vault) -> None:
         assert all_rows(vault) == of_bert
 
 
-def test_the_rows_show_nothing(vault: Vault) -> None:
+def test_rows_contain_no_plaintext(vault: Vault) -> None:
     vault.store_write_keys(key_of())
     record = keep_patient(vault, "canary number")
     stored = b"".join(each for row in all_rows(vault) for each in row if not isinstance(each, int))
@@ -160,7 +159,7 @@ def test_the_rows_show_nothing(vault: Vault) -> None:
     assert "canary" not in repr(vault.entry(record))
 
 
-def test_the_files_show_nothing(tmp_path: Path) -> None:
+def test_files_contain_no_plaintext(tmp_path: Path) -> None:
     with closing(new_database("sqlite", tmp_path)) as database:
         for step in (lambda: Vault(database, OURS).store_write_keys(key_of()), database.purge):
             step()
@@ -170,17 +169,17 @@ def test_the_files_show_nothing(tmp_path: Path) -> None:
                 assert path.stat().st_mode & 0o077 == 0
 
 
-def test_the_files_of_a_version_without_a_database_are_refused(tmp_path: Path) -> None:
+def test_rejects_files_in_the_obsolete_format(tmp_path: Path) -> None:
     (tmp_path / "gateway").mkdir()
     (tmp_path / "gateway" / "00.vault").touch()
     with pytest.raises(OperatorError, match="E029"):
         open_vault(tmp_path, b"", OURS, os.urandom)
 
 
-# The key of the vault.
+# The vault key.
 
 
-def test_the_vaults_key_lies_under_the_nodes_passphrase(tmp_path: Path) -> None:
+def test_vault_key_is_encrypted_with_the_node_passphrase(tmp_path: Path) -> None:
     rng = Random(1).randbytes
     keys = tmp_path / "keys"
     keys.mkdir()

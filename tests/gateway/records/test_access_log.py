@@ -1,5 +1,4 @@
-"""Accesses of concurrent readers are logged together, and an invalid one does not affect the
-others."""
+"""Tests that concurrent accesses are logged in batches and that an invalid one affects no other."""
 
 import asyncio
 
@@ -15,13 +14,13 @@ from tests.gateway.harness import SOON_S, Harness, until
 
 
 def own(harness: Harness, record: bytes) -> AccessClaim:
-    """Hospital A reads its own record."""
+    """Returns the claim for hospital A reading its own record."""
     reader = harness.a.clinician.principal
     return AccessClaim(harness.anna.principal, reader, "TREAT", "author", records=(record,))
 
 
 def baseless(harness: Harness, record: bytes) -> AccessClaim:
-    """An access that cites a consent that nobody granted."""
+    """Returns a claim that cites a consent that does not exist."""
     return AccessClaim(
         harness.anna.principal,
         harness.a.clinician.principal,
@@ -33,7 +32,7 @@ def baseless(harness: Harness, record: bytes) -> AccessClaim:
 
 
 def transactions(harness: Harness) -> list[int]:
-    """How many accesses each transaction logged, from the first that logged any."""
+    """Returns the number of accesses in each block that logged any."""
     counts = []
     for height in range(1, harness.height() + 1):
         header = harness.solo.store.header(height)
@@ -45,7 +44,7 @@ def transactions(harness: Harness) -> list[int]:
     return [each for each in counts if each]
 
 
-async def test_an_access_is_logged_at_once_when_nothing_is_under_way(harness: Harness) -> None:
+async def test_access_is_sent_immediately_when_idle(harness: Harness) -> None:
     (record,) = await harness.register(b"text")
     book = AccessLogger(harness.a.submitter)
     (logged,) = await book.log([own(harness, record)])
@@ -58,7 +57,7 @@ async def test_an_access_is_logged_at_once_when_nothing_is_under_way(harness: Ha
     assert await book.log([]) == ()
 
 
-async def test_what_comes_while_one_is_under_way_goes_together_after_it(harness: Harness) -> None:
+async def test_accesses_during_a_commit_form_the_next_batch(harness: Harness) -> None:
     (record,) = await harness.register(b"text")
     book = AccessLogger(harness.a.submitter)
     harness.solo.autocommit = False
@@ -77,7 +76,7 @@ async def test_what_comes_while_one_is_under_way_goes_together_after_it(harness:
     assert transactions(harness) == [1, 5]
 
 
-async def test_one_bad_entry_does_not_sink_the_others(harness: Harness) -> None:
+async def test_invalid_access_does_not_affect_its_batch(harness: Harness) -> None:
     (record,) = await harness.register(b"text")
     book = AccessLogger(harness.a.submitter)
     claims = [own(harness, record), baseless(harness, record), own(harness, record)]
@@ -89,7 +88,7 @@ async def test_one_bad_entry_does_not_sink_the_others(harness: Harness) -> None:
     assert len(harness.accesses()) == 2
 
 
-async def test_a_batch_stays_within_what_a_transaction_may_weigh(harness: Harness) -> None:
+async def test_batch_respects_the_transaction_weight_limit(harness: Harness) -> None:
     records = await harness.register(*[bytes([number]) for number in range(128)])
     book = AccessLogger(harness.a.submitter)
     claim = AccessClaim(
@@ -106,7 +105,7 @@ async def test_a_batch_stays_within_what_a_transaction_may_weigh(harness: Harnes
     assert max(counts) == 1_024 // (4 + 2 * 128)
 
 
-async def test_without_a_quorum_everybody_is_told(harness: Harness) -> None:
+async def test_every_caller_gets_no_quorum(harness: Harness) -> None:
     (record,) = await harness.register(b"text")
     book = AccessLogger(harness.a.submitter, commit_s=0.02)
     harness.solo.autocommit = False
@@ -119,7 +118,7 @@ async def test_without_a_quorum_everybody_is_told(harness: Harness) -> None:
     assert isinstance((await book.log([own(harness, record)]))[0], Logged)
 
 
-async def test_a_reader_who_gives_up_takes_nobody_along(harness: Harness) -> None:
+async def test_canceled_reader_does_not_affect_others(harness: Harness) -> None:
     (record,) = await harness.register(b"text")
     book = AccessLogger(harness.a.submitter)
     harness.solo.autocommit = False
@@ -134,7 +133,7 @@ async def test_a_reader_who_gives_up_takes_nobody_along(harness: Harness) -> Non
     harness.solo.commit()
     await first
     await until(lambda: len(harness.solo._pool) == 1)
-    sender.cancel()  # it sends for the other, too
+    sender.cancel()  # This caller is also sending for the other one.
     await until(lambda: len(harness.solo._pool) == 2)
     harness.solo.commit()
     assert isinstance((await other)[0], Logged)
@@ -145,7 +144,7 @@ async def test_a_reader_who_gives_up_takes_nobody_along(harness: Harness) -> Non
     assert not book._is_sending
 
 
-async def test_a_busy_node_and_a_service_that_is_refused_are_told(harness: Harness) -> None:
+async def test_reports_a_busy_node_and_an_invalid_transaction(harness: Harness) -> None:
     (record,) = await harness.register(b"text")
     book = AccessLogger(harness.a.submitter)
     harness.solo.busy = Busy("mempool.full", "the mempool is full")
@@ -159,7 +158,7 @@ async def test_a_busy_node_and_a_service_that_is_refused_are_told(harness: Harne
         await book.log([malformed])
 
 
-async def test_there_is_room_for_so_many_only(harness: Harness) -> None:
+async def test_waiting_accesses_are_limited(harness: Harness) -> None:
     (record,) = await harness.register(b"text")
     book = AccessLogger(harness.a.submitter)
     with pytest.raises(Busy) as busy:

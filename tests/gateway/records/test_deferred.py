@@ -1,5 +1,4 @@
-"""Accesses made without a quorum are logged on the chain once there is one: in order and
-completely."""
+"""Tests that accesses made without a quorum are all committed, in order, once there is one."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -52,7 +51,7 @@ def known(harness: Harness) -> int:
     return patient_queries.local_log(harness.solo.store.state, "hospital-a").entries
 
 
-async def test_they_are_committed_in_order_and_marked(harness: Harness) -> None:
+async def test_deferred_accesses_are_committed_in_order(harness: Harness) -> None:
     (record,) = await harness.register(TEXT)
     deferred = committer(harness)
     async with running(deferred):
@@ -76,7 +75,7 @@ async def test_transactions_are_bounded(harness: Harness, monkeypatch: pytest.Mo
     assert harness.height() == before + 3
 
 
-async def test_without_a_quorum_they_wait(harness: Harness) -> None:
+async def test_deferred_accesses_wait_for_a_quorum(harness: Harness) -> None:
     (record,) = await harness.register(TEXT)
     deferred = committer(harness)
     await read_without_quorum(harness, record)
@@ -89,7 +88,7 @@ async def test_without_a_quorum_they_wait(harness: Harness) -> None:
         await soon(lambda: known(harness) == 1)
 
 
-async def test_an_attempt_that_came_through_after_all_is_not_taken_for_tampering(
+async def test_late_commit_is_not_mistaken_for_tampering(
     harness: Harness,
 ) -> None:
     (record,) = await harness.register(TEXT)
@@ -99,7 +98,7 @@ async def test_an_attempt_that_came_through_after_all_is_not_taken_for_tampering
     moved = False
 
     async def late(entry: LocalLogEntry) -> tuple[AccessLog, ...]:
-        """The entry about to be sent is committed by an earlier attempt in the meantime."""
+        """Commits the first pending line behind the caller's back, as an earlier attempt could."""
         nonlocal moved
         waiting = await look(entry)
         if not moved:
@@ -114,7 +113,7 @@ async def test_an_attempt_that_came_through_after_all_is_not_taken_for_tampering
     assert known(harness) == 2
 
 
-async def test_tampering_is_told_loudly_and_nothing_is_skipped(
+async def test_tampering_is_reported_and_no_line_is_skipped(
     harness: Harness, caplog: pytest.LogCaptureFixture
 ) -> None:
     (record,) = await harness.register(TEXT)
@@ -129,14 +128,14 @@ async def test_tampering_is_told_loudly_and_nothing_is_skipped(
         await asyncio.sleep(0.03)
     assert "line 2" in deferred.document()["problem"]
     assert known(harness) == 0
-    errors = [each for each in caplog.records if "deferred accesses are not committed" in each.msg]
-    assert len(errors) == 1, "told once, while it stays the same"
+    errors = [each for each in caplog.records if "cannot commit deferred accesses" in each.msg]
+    assert len(errors) == 1, "an unchanged problem is logged once"
 
 
-async def test_a_line_that_the_chain_refuses_holds_up_what_follows(
+async def test_rejected_line_blocks_later_lines(
     harness: Harness, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """Here one for an access that was never permitted."""
+    """The rejected line is an access that was never permitted."""
     (record,) = await harness.register(TEXT)
     await read_without_quorum(harness, record)
     builder = harness.a.submitter.builder()
@@ -152,9 +151,9 @@ async def test_a_line_that_the_chain_refuses_holds_up_what_follows(
     deferred = committer(harness)
     with pytest.raises(LineRejectedError):
         await deferred.commit_all()
-    assert known(harness) == 1, "what stands before it is committed"
+    assert known(harness) == 1, "the earlier line is committed"
     async with running(deferred):
         await soon(lambda: deferred.document()["problem"] is not None)
-    assert "refuses a line" in deferred.document()["problem"]
+    assert "rejected a line" in deferred.document()["problem"]
     assert deferred.document()["waiting"] == 2
-    assert any("refuses a line" in each.getMessage() for each in caplog.records)
+    assert any("rejected a line" in each.getMessage() for each in caplog.records)

@@ -1,4 +1,4 @@
-"""What was erased on the chain is deleted from the disk before the node confirms it."""
+"""Tests that erased data is deleted from disk before the node attests the erasure."""
 
 import asyncio
 from pathlib import Path
@@ -24,8 +24,7 @@ TEXT = b'{"resourceType":"Condition"}'
 
 
 class Crashed(OSError):  # noqa: N818 - what ends a process is no error of the test's
-    """Simulates the end of the process at some step: a fault of the machine, after which the node
-    ends."""
+    """Simulates a machine fault that stops the node."""
 
 
 @pytest.fixture
@@ -42,7 +41,7 @@ async def ask(
 
 
 async def approve(harness: Harness, erasure: bytes) -> None:
-    """Approves the erasure until it is decided."""
+    """Approves the erasure step by step until it is complete."""
     administrator = harness.hospitals.staff["hospital-a"]["administrator"]
     while True:
         entry = patient_queries.erasure(harness.solo.store.state, erasure)
@@ -58,7 +57,7 @@ def attested(harness: Harness, erasure: bytes) -> bool:
 
 
 def ciphertexts(harness: Harness, *records: bytes) -> dict[bytes, bytes]:
-    """The stored attachments of these records, by hash."""
+    """Returns the stored attachments of `records`, by hash."""
     found = {}
     for record in records:
         for version in queries.record_versions(harness.solo.store.state, record, 10):
@@ -73,12 +72,12 @@ def on_disk(path: Path) -> bytes:
 
 
 def is_gone(harness: Harness, raw: bytes) -> bool:
-    """True if no part of it is left on the disk."""
+    """Returns whether no part of `raw` is left on disk."""
     disk = on_disk(harness.path)
     return not any(raw[start : start + 32] in disk for start in range(0, len(raw) - 32, 32))
 
 
-async def test_a_patient_is_gone_from_disk_and_vault_and_that_is_attested(
+async def test_erased_patient_is_deleted_from_disk_and_vault_and_attested(
     consumers: Consumers,
 ) -> None:
     harness = consumers.harness
@@ -144,7 +143,7 @@ async def test_erasing_one_record_keeps_the_others(consumers: Consumers) -> None
     assert opened.content == b"stays"
 
 
-async def test_nothing_is_deleted_before_the_erasure_is_done(consumers: Consumers) -> None:
+async def test_nothing_is_deleted_until_the_erasure_is_complete(consumers: Consumers) -> None:
     harness = consumers.harness
     records = await harness.register(*(b"%d" % each for each in range(80)))
     async with consumers.following():
@@ -159,9 +158,7 @@ async def test_nothing_is_deleted_before_the_erasure_is_done(consumers: Consumer
 
 
 @pytest.mark.parametrize("line", ["erase", "forget", "commit"])
-async def test_a_crash_at_any_line_is_made_good_at_the_next_start(
-    consumers: Consumers, line: str
-) -> None:
+async def test_crash_at_any_step_is_recovered_on_restart(consumers: Consumers, line: str) -> None:
     harness = consumers.harness
     (record,) = await harness.register(TEXT)
     (raw,) = ciphertexts(harness, record).values()
@@ -191,7 +188,7 @@ async def test_a_crash_at_any_line_is_made_good_at_the_next_start(
     assert is_gone(harness, raw)
 
 
-async def test_it_goes_in_pieces_and_waits_for_a_busy_node(
+async def test_deletes_in_batches_and_waits_for_a_busy_node(
     consumers: Consumers, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(module, "HASHES_MAX", 3)
@@ -210,7 +207,7 @@ async def test_it_goes_in_pieces_and_waits_for_a_busy_node(
         await soon(lambda: attested(harness, erasure))
 
 
-async def test_a_node_without_a_gateway_deletes_and_attests_nothing(harness: Harness) -> None:
+async def test_node_without_a_gateway_deletes_but_does_not_attest(harness: Harness) -> None:
     (record,) = await harness.register(TEXT)
     (digest,) = ciphertexts(harness, record)
     erasure = await ask(harness)

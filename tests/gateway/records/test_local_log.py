@@ -1,4 +1,4 @@
-"""The local log: entries are durable, and changes to them are detected."""
+"""Tests that the local log is durable and detects tampering."""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -46,13 +46,13 @@ def names(actions: tuple[AccessLog, ...]) -> list[str]:
 
 
 def known(actions: tuple[AccessLog, ...], count: int, before: int = 0) -> LocalLogEntry:
-    """The chain's record of the log after the first `count` entries."""
+    """Returns the log's on-chain state after the first `count` actions."""
     deferred = actions[count - 1].deferred
     assert deferred is not None
     return LocalLogEntry(deferred.head, before + count)
 
 
-def test_what_is_written_waits_in_its_order_as_the_ledger_wants_it(tmp_path: Path) -> None:
+def test_pending_lines_are_ordered_and_hash_chained(tmp_path: Path) -> None:
     log = opened(tmp_path)
     log.append([access("1"), access("2")], 1_000)
     log.append([access("3")], 2_000)
@@ -72,19 +72,19 @@ def test_what_is_written_waits_in_its_order_as_the_ledger_wants_it(tmp_path: Pat
     again.close()
 
 
-def test_what_the_chain_has_taken_up_is_pending_no_more(tmp_path: Path) -> None:
+def test_committed_lines_are_no_longer_pending(tmp_path: Path) -> None:
     log = opened(tmp_path)
     log.append([access("1"), access("2"), access("3")], 1_000)
     pending = log.pending(EMPTY)
     assert names(log.pending(known(pending, 2))) == ["3"]
     log.close()
-    # A crash between the commit and any note of it: the chain says it.
+    # After a crash right after the commit, the chain shows what was committed.
     again = opened(tmp_path, known=known(pending, 2))
     assert names(again.pending(known(pending, 2))) == ["3"]
     again.committed(pending[2].deferred.head if pending[2].deferred else b"")
     after = known(pending, 3)
     assert again.pending(after) == ()
-    # The file starts over where everything is committed, and goes on from there.
+    # The file is reset once everything is committed, and the hash chain continues.
     assert (tmp_path / "local.log").stat().st_size == 48
     again.append([access("4")], 3_000)
     (fourth,) = again.pending(after)
@@ -97,14 +97,14 @@ def test_what_the_chain_has_taken_up_is_pending_no_more(tmp_path: Path) -> None:
     restarted.close()
 
 
-def test_a_new_folder_goes_on_from_what_the_chain_knows(tmp_path: Path) -> None:
+def test_new_log_continues_from_the_on_chain_state(tmp_path: Path) -> None:
     there = LocalLogEntry(b"h" * 32, 17)
     log = opened(tmp_path, known=there)
     log.append([access("18")], 1_000)
     (action,) = log.pending(there)
     assert action.deferred is not None
     assert action.deferred.previous == there.head
-    # A node whose own state is still behind does not take that for tampering.
+    # A node that is still catching up does not mistake that for tampering.
     assert names(log.pending(LocalLogEntry(b"g" * 32, 5))) == ["18"]
     log.close()
 
@@ -131,7 +131,7 @@ def cut_off(raw: bytearray, starts: list[int]) -> bytes:
 
 
 def write_anew(raw: bytearray, starts: list[int]) -> bytes:
-    """Other entries with correct hashes: whoever edits the file can compute hashes as well."""
+    """Forges lines with correct hashes, as anyone who edits the file could."""
     line = module._line(access("forged"), 1_000, bytes(raw[starts[1] - 32 : starts[1]]))
     after = module._line(access("forged too"), 1_000, line.head)
     return bytes(raw[: starts[1]]) + line.raw + after.raw
@@ -139,7 +139,7 @@ def write_anew(raw: bytearray, starts: list[int]) -> bytes:
 
 @pytest.mark.parametrize("tamper", [flip, leave_out, exchange, cut_off, write_anew])
 @pytest.mark.parametrize("when", ["at the start", "before a commit"])
-def test_tampering_is_found_and_names_the_line(
+def test_tampering_is_detected_with_its_line_number(
     tmp_path: Path, tamper: Tampering, when: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     log = opened(tmp_path)
@@ -164,7 +164,7 @@ def test_tampering_is_found_and_names_the_line(
     log.close()
 
 
-def test_a_log_or_a_mark_that_is_gone_is_found(tmp_path: Path) -> None:
+def test_detects_a_missing_log_or_mark(tmp_path: Path) -> None:
     written(tmp_path, "1")
     whole = (tmp_path / "local.log").read_bytes()
     for name in ("local.log", "local.mark"):
@@ -181,14 +181,14 @@ def test_a_log_or_a_mark_that_is_gone_is_found(tmp_path: Path) -> None:
     assert (tmp_path / "local.log").read_bytes() == whole
 
 
-def test_a_log_of_another_gateway_is_found(tmp_path: Path) -> None:
+def test_detects_a_log_from_another_gateway(tmp_path: Path) -> None:
     written(tmp_path, "1", "2")
     log = LocalLog(tmp_path, b"x" * 32)
     assert log.problem is not None
     log.close()
 
 
-def test_a_log_that_the_chain_knows_otherwise_is_found(tmp_path: Path) -> None:
+def test_detects_a_log_that_differs_from_the_chain(tmp_path: Path) -> None:
     written(tmp_path, "1", "2")
     log = opened(tmp_path)
     pending = log.pending(EMPTY)
@@ -203,7 +203,7 @@ def test_a_log_that_the_chain_knows_otherwise_is_found(tmp_path: Path) -> None:
         log.close()
 
 
-def test_a_file_of_a_later_release_is_left_alone(tmp_path: Path) -> None:
+def test_file_in_a_newer_format_is_not_modified(tmp_path: Path) -> None:
     written(tmp_path, "1")
     path = tmp_path / "local.log"
     raw = bytearray(path.read_bytes())
@@ -215,7 +215,7 @@ def test_a_file_of_a_later_release_is_left_alone(tmp_path: Path) -> None:
     assert path.read_bytes() == bytes(raw)
 
 
-def test_a_torn_tail_is_cut(tmp_path: Path) -> None:
+def test_torn_tail_is_truncated(tmp_path: Path) -> None:
     written(tmp_path, "1", "2")
     path = tmp_path / "local.log"
     whole = path.read_bytes()
@@ -226,14 +226,14 @@ def test_a_torn_tail_is_cut(tmp_path: Path) -> None:
         assert names(log.pending(EMPTY)) == ["1", "2"]
         assert path.read_bytes() == whole
         log.close()
-    # Written down whole, before the mark came to be: it counts.
+    # A complete line counts even if the crash came before the mark was updated.
     path.write_bytes(whole + line)
     log = opened(tmp_path)
     assert names(log.pending(EMPTY)) == ["1", "2", "3"]
     log.close()
 
 
-def test_a_crash_at_any_step_keeps_what_was_relied_on() -> None:
+def test_crash_at_any_step_keeps_acknowledged_lines() -> None:
     for effects in range(30):
         for loss in LOSSES:
             device, power = SimulatedDisk(), Power(lambda: None)
@@ -258,14 +258,14 @@ def test_a_crash_at_any_step_keeps_what_was_relied_on() -> None:
 
 
 def lose_power(device: SimulatedDisk, loss: Loss, rng: Random) -> None:
-    """As in the vault's tests: renaming is atomic."""
+    """Simulates a power loss in which renames are atomic."""
     device.lose_power(loss if loss != "torn" else rng.choice(("kept", "lost")), rng)
     if loss == "torn":
         for file in device.files_below(FOLDER):
             file.lose_power("torn", rng)
 
 
-def test_the_log_is_bounded_and_has_room_for_every_reader(
+def test_log_is_bounded_with_a_share_for_each_reader(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(module, "FILE_BYTES_MAX", 4 * module.LINE_BYTES_MIN)
@@ -279,7 +279,7 @@ def test_the_log_is_bounded_and_has_room_for_every_reader(
     log.close()
 
 
-def test_a_full_disk_refuses_and_everything_goes_on_after() -> None:
+def test_recovers_from_a_full_disk_but_not_from_a_failed_sync() -> None:
     device = SimulatedDisk()
     disk = MachineDisk(device, Power(lambda: None))
     disk.make_directory(FOLDER)

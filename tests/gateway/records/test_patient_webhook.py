@@ -1,4 +1,4 @@
-"""The hospital's messaging system learns whom something concerns, and nothing else."""
+"""Tests that the patient webhook reveals which patient is affected and nothing else."""
 
 import base64
 import json
@@ -20,7 +20,7 @@ from tests.gateway.harness import Harness
 
 @dataclass
 class Receiver:
-    """Answers with `status`, and keeps (path, body, signature) of each request."""
+    """A webhook that responds with `status` and records each (path, body, signature)."""
 
     url: str = ""
     status: int = 204
@@ -39,7 +39,7 @@ async def receiver() -> AsyncIterator[Receiver]:
         yield made
 
 
-async def test_the_patients_hospital_gets_a_signed_message_without_content(
+async def test_patients_hospital_gets_a_signed_notification_without_content(
     harness: Harness, receiver: Receiver
 ) -> None:
     (record,) = await harness.register(b"{}")
@@ -61,9 +61,7 @@ async def test_the_patients_hospital_gets_a_signed_message_without_content(
         key.verify(base64.b64decode(signature), SIGNED_PREFIX + body)
 
 
-async def test_a_patient_is_told_that_their_id_is_replaced(
-    harness: Harness, receiver: Receiver
-) -> None:
+async def test_merged_patient_is_notified(harness: Harness, receiver: Receiver) -> None:
     await harness.register(b"{}")
     anna, other = harness.anna.principal, new_wallet("patient", None, harness.hospitals.random)
     builder = harness.builder(harness.a.clinician)
@@ -77,7 +75,7 @@ async def test_a_patient_is_told_that_their_id_is_replaced(
 
 
 @pytest.mark.parametrize("status", [307, 500])
-async def test_a_message_is_repeated_until_it_is_accepted_and_goes_nowhere_else(
+async def test_notification_is_retried_without_following_redirects(
     harness: Harness, receiver: Receiver, status: int
 ) -> None:
     await harness.register(b"{}")
@@ -88,14 +86,14 @@ async def test_a_message_is_repeated_until_it_is_accepted_and_goes_nowhere_else(
         PatientWebhook(harness.a.submitter, receiver.url),
     )
     async with consumers.following(webhook):
-        await soon(lambda: webhook.problem == f"the receiver answered {status}")
+        await soon(lambda: webhook.problem == f"the receiver returned HTTP {status}")
         receiver.status = 200
         await consumers.settled()
     assert webhook.problem is None
     assert len(receiver.received) > len(set(receiver.received)) == 1
 
 
-async def test_a_receiver_that_is_gone_ends_nothing_and_old_messages_are_dropped(
+async def test_unreachable_receiver_is_tolerated_and_old_notifications_are_dropped(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await harness.register(b"{}")

@@ -1,4 +1,4 @@
-"""The tables that searches join say what the ledger's decision function says."""
+"""Tests that the search permission tables agree with the ledger's access decisions."""
 
 import random
 from contextlib import nullcontext
@@ -57,7 +57,7 @@ INDEX = Schema(
 
 
 class Hospital(Harness):
-    """Hospital A's tables beside a ledger on a dict, with an index that has every record."""
+    """Hospital A's permission tables over an in-memory ledger, with every record indexed."""
 
     def __init__(self, database: Database) -> None:
         super().__init__()
@@ -127,7 +127,7 @@ class Hospital(Harness):
     def found(
         self, reader: str = "doctor-a", purpose: Purpose = "TREAT"
     ) -> tuple[set[bytes], bool]:
-        """The records, and whether they are said to be incomplete."""
+        """Returns the records that `reader` finds, and whether the result is flagged incomplete."""
         with self.visibility.reading(Requester(person(reader), purpose)) as (rows, row_filter):
             found = rows.all(f"SELECT record FROM resource t WHERE {row_filter.condition('t')}")
         return {record for (record,) in found}, row_filter.incomplete
@@ -156,7 +156,7 @@ def hospital(database: Database) -> Hospital:
 
 
 class History:
-    """Random events; the ledger may refuse some."""
+    """A random history of actions, some of which the ledger may reject."""
 
     def __init__(self, hospital: Hospital, seed: int) -> None:
         self.hospital, self.random = hospital, random.Random(seed)
@@ -218,10 +218,10 @@ class History:
 
 @pytest.mark.parametrize("seed", range(4))
 @pytest.mark.long
-def test_the_tables_agree_with_the_ledger(
+def test_tables_agree_with_the_ledger(
     hospital: Hospital, seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    # Everything, a part, or nothing is decided before a search asks.
+    # Vary whether all, some or none of the decisions are made before a search.
     monkeypatch.setattr(visibility, "UPDATE_COST_MAX", (10**6, 600, 0)[seed % 3])
     history = History(hospital, seed)
     for step in range(40):
@@ -231,7 +231,7 @@ def test_the_tables_agree_with_the_ledger(
         hospital.check()
 
 
-def test_a_data_period_has_its_first_millisecond_and_not_its_end(hospital: Hospital) -> None:
+def test_data_period_includes_its_start_and_excludes_its_end(hospital: Hospital) -> None:
     hospital.consent("hospital-a", "permit", data_period=Period(START_MS, START_MS + 1))
     low, high, theirs = START_MS << ID_SHIFT, (START_MS + 1) << ID_SHIFT, hospital.records[1]
     for number in (low - 1, low, high - 1, high):
@@ -240,7 +240,7 @@ def test_a_data_period_has_its_first_millisecond_and_not_its_end(hospital: Hospi
         assert (theirs in hospital.found()[0]) == (low <= number < high)
 
 
-def test_own_records_need_no_rows_unless_a_denial_touches_them(hospital: Hospital) -> None:
+def test_own_records_need_no_rows_unless_a_denial_applies(hospital: Hospital) -> None:
     assert (hospital.count("resource WHERE grp = 0"), hospital.count("permission")) == (2, 0)
     denial = hospital.consent("doctor-a", "deny")
     hospital.check()
@@ -251,26 +251,26 @@ def test_own_records_need_no_rows_unless_a_denial_touches_them(hospital: Hospita
 
 
 @pytest.mark.parametrize("suspended", [person("doctor-a"), HOSPITAL_A], ids=["reader", "hospital"])
-def test_who_may_not_read_finds_nothing(hospital: Hospital, suspended: bytes) -> None:
+def test_unauthorized_reader_finds_nothing(hospital: Hospital, suspended: bytes) -> None:
     assert hospital.found()[0]
     hospital.suspend(suspended)
     for reader in ("doctor-a", "admin-a", "doctor-b", "nobody"):
         assert hospital.found(reader) == (set(), False)
 
 
-def test_many_data_periods_are_decided_when_a_search_needs_them(
+def test_expensive_decisions_are_postponed_until_a_search(
     hospital: Hospital, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for start_ms in range(START_MS, START_MS + 64_000, 1_000):
         hospital.consent("hospital-a", "permit", data_period=Period(start_ms, start_ms + 1))
     assert hospital.found() == (set(hospital.records[:3]), False)
-    assert hospital.count("undecided") == 1, "the other purposes"
+    assert hospital.count("undecided") == 1, "the other purposes are still undecided"
     monkeypatch.setattr(visibility, "SEARCH_COST_MAX", 1)
     assert hospital.found(purpose="HRESCH") == ({hospital.records[2]}, True)
     assert hospital.found() == (set(hospital.records[:3]), False)
 
 
-def test_a_failure_hides_one_patient_until_it_is_over(
+def test_failure_hides_one_patient_until_the_retry(
     hospital: Hospital, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def failing(state: Any, actor: Any, target: Target, *more: Any) -> Any:
@@ -286,7 +286,7 @@ def test_a_failure_hides_one_patient_until_it_is_over(
     hospital.check()
 
 
-def test_blocks_about_others_write_nothing(hospital: Hospital) -> None:
+def test_blocks_about_other_patients_write_nothing(hospital: Hospital) -> None:
     def cursor() -> int:
         hospital.found()
         with hospital.database.reading() as rows:
@@ -299,7 +299,7 @@ def test_blocks_about_others_write_nothing(hospital: Hospital) -> None:
     assert hospital.visibility.height == hospital.height
 
 
-def test_nothing_is_kept_of_a_forgotten_patient(hospital: Hospital) -> None:
+def test_forget_deletes_all_rows_of_a_patient(hospital: Hospital) -> None:
     hospital.consent("doctor-a", "permit", until_ms=START_MS + HOUR_MS)
     asked = erasure(record=hospital.records[0])
     hospital.submit("anna", asked)
@@ -312,7 +312,7 @@ def test_nothing_is_kept_of_a_forgotten_patient(hospital: Hospital) -> None:
     assert not any(map(hospital.count, TABLES))
 
 
-# Which actions matter.
+# Actions that affect permissions.
 
 READ_AS_THEY_ARE = (
     b"consent/",
@@ -325,7 +325,7 @@ READ_AS_THEY_ARE = (
 
 
 def grounds(state: DictState) -> set[object]:
-    """What the tables depend on. Readers are checked at each search, and records are indexed."""
+    """Returns the state that the tables depend on, excluding readers and records."""
     found: set[object] = set()
     for key, value in state.entries.items():
         if key.startswith(READ_AS_THEY_ARE):
@@ -342,8 +342,8 @@ def grounds(state: DictState) -> set[object]:
     return found
 
 
-def test_exactly_the_actions_that_change_a_decision_are_followed() -> None:
-    """Runs an example of every kind of action, so a new kind is classified by what it does."""
+def test_follows_exactly_the_actions_that_change_a_decision() -> None:
+    """Runs an example of every action type, so a new type is classified by its effect."""
     harness = EdgeCaseHarness()
     harness.enact(harness.tell(founding(harness)))
     founded, tried, changing = harness.state, set(), set()
@@ -357,6 +357,4 @@ def test_exactly_the_actions_that_change_a_decision_are_followed() -> None:
         if grounds(harness.state) != before and AFFECTED_PATIENTS.keys().isdisjoint(earlier):
             changing.add(kind)
     assert tried == set(get_args(Action))
-    assert changing == set(AFFECTED_PATIENTS), (
-        "gateway.records.visibility.CONCERNED has to list them"
-    )
+    assert changing == set(AFFECTED_PATIENTS), "update gateway.records.visibility.AFFECTED_PATIENTS"

@@ -1,4 +1,4 @@
-"""From a request to plaintext: never without permission, never before the access is logged."""
+"""Tests that plaintext is returned only with permission and only after the access is logged."""
 
 import asyncio
 
@@ -34,7 +34,7 @@ from tests.gateway.harness import DAY_MS, Harness, until
 TEXT = b'{"resourceType":"Condition"}'
 
 
-async def test_an_author_reads_what_is_its_own_and_logs_it_first(harness: Harness) -> None:
+async def test_author_read_is_logged(harness: Harness) -> None:
     first, second = await harness.register(TEXT, b"another")
     height = harness.height()
     opened = await harness.a.reader.open(harness.a.requester(), [second, first])
@@ -53,10 +53,10 @@ async def test_an_author_reads_what_is_its_own_and_logs_it_first(harness: Harnes
 
 
 @pytest.mark.parametrize("name", [b"div", rb"\u0064iv"])
-async def test_what_an_author_s_software_did_not_check_is_not_displayed(
+async def test_unsafe_narrative_from_an_author_is_not_displayed(
     harness: Harness, name: bytes
 ) -> None:
-    """The harness's hospitals seal whatever they like."""
+    """The harness's hospitals write content without validating it."""
     narrative = b'{"' + name + b'":"<div onclick=\'a()\'>a</div>","status":"generated"}'
     (record,) = await harness.register(b'{"resourceType":"Condition","text":' + narrative + b"}")
     (opened,) = await harness.a.reader.open(harness.a.requester(), [record])
@@ -66,7 +66,7 @@ async def test_what_an_author_s_software_did_not_check_is_not_displayed(
     assert "not shown" in str(shown["text"])
 
 
-async def test_nothing_is_opened_before_the_log_entry_is_committed(harness: Harness) -> None:
+async def test_nothing_is_decrypted_before_the_access_is_committed(harness: Harness) -> None:
     (record,) = await harness.register(TEXT)
     harness.solo.autocommit = False
     opened = []
@@ -77,13 +77,13 @@ async def test_nothing_is_opened_before_the_log_entry_is_committed(harness: Harn
     harness.solo.commit()
     (read,) = await opening
     assert len(opened) == 1
-    # A reader that does not wait may merely be slow, but cannot know the committed entry's id.
+    # Only a reader that really waited for the commit can know the access ID.
     assert [patient_queries.access(harness.solo.store.state, read.access or b"")] == list(
         harness.accesses()
     )
 
 
-async def test_a_denial_for_a_period_leaves_the_own_hospital_the_other_records(
+async def test_denial_for_a_period_leaves_other_records_readable(
     harness: Harness,
 ) -> None:
     await harness.register(TEXT)
@@ -101,7 +101,7 @@ async def test_a_denial_for_a_period_leaves_the_own_hospital_the_other_records(
     assert [each.record for each in opened] == [later]
 
 
-async def test_without_a_consent_another_hospital_is_denied_and_told_why(harness: Harness) -> None:
+async def test_other_hospital_is_denied_without_a_consent(harness: Harness) -> None:
     (record,) = await harness.register(TEXT)
     with pytest.raises(Denied) as denied:
         await harness.b.reader.open(harness.b.requester(), [record])
@@ -113,7 +113,7 @@ async def test_without_a_consent_another_hospital_is_denied_and_told_why(harness
     assert harness.accesses() == []
 
 
-async def test_under_a_consent_the_author_releases_the_key_in_answer_to_the_log(
+async def test_author_grants_the_key_after_a_consented_access(
     harness: Harness,
 ) -> None:
     (record,) = await harness.register(TEXT)
@@ -124,13 +124,13 @@ async def test_under_a_consent_the_author_releases_the_key_in_answer_to_the_log(
     assert opened.content == TEXT
     (entry,) = harness.accesses()
     assert (entry.basis, entry.cited) == ("consent", consent)
-    # The key is kept: the next read needs nobody, but is logged as well.
+    # The key is cached, so the next read needs no grant, but it is still logged.
     assert harness.b.vault.category_key(harness.name(record)) == harness.general
     await harness.b.reader.open(harness.b.requester(), [record])
     assert len(harness.accesses()) == 2
 
 
-async def test_a_standing_release_needs_no_node_of_the_author(harness: Harness) -> None:
+async def test_standing_key_works_without_the_authors_node(harness: Harness) -> None:
     (record,) = await harness.register(TEXT)
     assert harness.general is not None
     await harness.grant(standing=(harness.general,))
@@ -139,7 +139,7 @@ async def test_a_standing_release_needs_no_node_of_the_author(harness: Harness) 
     assert len(harness.accesses()) == 1
 
 
-async def test_while_the_authors_node_is_silent_the_reader_is_told_what_it_waits_for(
+async def test_missing_key_grant_error_names_the_author(
     harness: Harness,
 ) -> None:
     (record,) = await harness.register(TEXT)
@@ -148,12 +148,12 @@ async def test_while_the_authors_node_is_silent_the_reader_is_told_what_it_waits
     with pytest.raises(Unavailable) as waiting:
         await hospital.reader.open(hospital.requester(), [record])
     assert waiting.value.code == "key.not_released"
-    assert waiting.value.cause == "waiting for hospital-a's node to release the key"
+    assert waiting.value.cause == "waiting for hospital-a's node to grant the key"
     assert len(harness.accesses()) == 1
     hospital.local_log.close()
 
 
-async def test_a_released_key_whose_attachment_comes_after_its_block_is_found(
+async def test_finds_a_granted_key_whose_attachment_arrives_late(
     harness: Harness,
 ) -> None:
     (record,) = await harness.register(TEXT)
@@ -177,7 +177,7 @@ async def test_a_released_key_whose_attachment_comes_after_its_block_is_found(
     assert opened.content == TEXT
 
 
-async def test_a_patients_own_report_waits_for_the_patient(harness: Harness) -> None:
+async def test_patient_authored_record_waits_for_the_patient(harness: Harness) -> None:
     await harness.register(TEXT)
     builder = harness.builder(harness.anna)
     key = builder.open_category(harness.anna.principal, (recipient(harness.anna),))
@@ -187,22 +187,22 @@ async def test_a_patients_own_report_waits_for_the_patient(harness: Harness) -> 
     hospital = harness.hospital("hospital-b", grant_timeout_s=0.05)
     with pytest.raises(Unavailable) as waiting:
         await hospital.reader.open(hospital.requester(), [report])
-    assert waiting.value.cause == "waiting for the patient to release the key"
+    assert waiting.value.cause == "waiting for the patient to grant the key"
     hospital.local_log.close()
 
 
-async def test_a_version_of_a_past_epoch_is_opened_with_that_epochs_key(harness: Harness) -> None:
+async def test_old_version_is_decrypted_with_its_own_epoch(harness: Harness) -> None:
     (old,) = await harness.register(TEXT, keep=False)
     assert harness.general is not None
     fresh = await harness.rotate(harness.general)
     new = await harness.put(b"after the rotation", fresh)
-    # Nothing is in the vault: both are found by their epochs' seals.
+    # The vault is empty, so both keys come from their epochs' seals.
     opened = await harness.a.reader.open(harness.a.requester(), [old, new])
     assert [each.content for each in opened] == [TEXT, b"after the rotation"]
     assert [each.name.epoch for each in opened] == [0, 1]
 
 
-async def test_after_a_revocation_the_next_block_denies(harness: Harness) -> None:
+async def test_revocation_denies_the_next_read(harness: Harness) -> None:
     (record,) = await harness.register(TEXT)
     assert harness.general is not None
     consent = await harness.grant(standing=(harness.general,))
@@ -213,7 +213,7 @@ async def test_after_a_revocation_the_next_block_denies(harness: Harness) -> Non
     assert len(harness.accesses()) == 1
 
 
-async def test_a_consent_that_ends_between_decision_and_block_gives_no_plaintext(
+async def test_consent_revoked_before_the_commit_gives_no_plaintext(
     harness: Harness,
 ) -> None:
     (record,) = await harness.register(TEXT)
@@ -227,7 +227,7 @@ async def test_a_consent_that_ends_between_decision_and_block_gives_no_plaintext
     builder.add(ConsentRevoke(consent))
     built = harness.sign(builder)
     await harness.solo.submit(built.raw, built.attachments)
-    # The revocation comes first in the block that carries both.
+    # Put the revocation first in the block that contains both.
     harness.solo._pool = dict(reversed(harness.solo._pool.items()))
     height = harness.solo.commit()
     (outcome,) = await opening
@@ -239,7 +239,7 @@ async def test_a_consent_that_ends_between_decision_and_block_gives_no_plaintext
     assert len(harness.accesses()) == 1
 
 
-async def test_where_another_consent_permits_the_read_rests_on_that(harness: Harness) -> None:
+async def test_read_falls_back_to_another_consent(harness: Harness) -> None:
     (record,) = await harness.register(TEXT)
     assert harness.general is not None
     category = harness.general.name.category
@@ -259,7 +259,7 @@ async def test_where_another_consent_permits_the_read_rests_on_that(harness: Har
     assert entry.cited == second
 
 
-async def test_an_emergency_opens_the_summary_and_nothing_else(harness: Harness) -> None:
+async def test_emergency_opens_only_the_summary(harness: Harness) -> None:
     (record,) = await harness.register(TEXT)
     summary = await harness.put(b"allergic to penicillin", await harness.open_summary())
     clinician, requester = harness.b.clinician, harness.b.requester("ETREAT")
@@ -288,7 +288,7 @@ async def test_an_emergency_opens_the_summary_and_nothing_else(harness: Harness)
     assert [each.record for each in everything] == [summary]
 
 
-async def test_everything_is_logged_by_category_and_author(harness: Harness) -> None:
+async def test_reading_all_records_is_logged_per_category_and_author(harness: Harness) -> None:
     contents = [f"record {number}".encode() for number in range(5)]
     records = await harness.register(*contents)
     imaging = await harness.open_category()
@@ -305,7 +305,7 @@ async def test_everything_is_logged_by_category_and_author(harness: Harness) -> 
     assert len({entry.contents for entry in entries}) == 2
 
 
-async def test_everything_leaves_out_what_the_reader_may_not_see(harness: Harness) -> None:
+async def test_reading_all_records_omits_denied_categories(harness: Harness) -> None:
     (record,) = await harness.register(TEXT)
     sensitive = await harness.open_category()
     await harness.put(b"sensitive", sensitive)
@@ -323,7 +323,7 @@ async def test_everything_leaves_out_what_the_reader_may_not_see(harness: Harnes
     }
 
 
-async def test_a_consent_for_a_data_period_opens_records_one_by_one(harness: Harness) -> None:
+async def test_data_period_consent_is_evaluated_per_record(harness: Harness) -> None:
     (early,) = await harness.register(TEXT)
     assert harness.general is not None
     start_ms = harness.clock.now_ms + 30 * DAY_MS
@@ -373,7 +373,7 @@ async def test_versions_and_retractions(harness: Harness) -> None:
         await harness.b.reader.open_version(harness.b.requester(), record, 1)
 
 
-async def test_an_earlier_version_in_another_category_asks_for_that_category(
+async def test_earlier_version_in_another_category_needs_that_category(
     harness: Harness,
 ) -> None:
     (record,) = await harness.register(b"placeholder")
@@ -395,7 +395,7 @@ async def test_an_earlier_version_in_another_category_asks_for_that_category(
     assert [each.category for each in last.contents] == [sensitive.name.category]
 
 
-async def test_what_is_erased_is_gone(harness: Harness) -> None:
+async def test_erased_record_cannot_be_read(harness: Harness) -> None:
     record, other = await harness.register(TEXT, b"stays")
     case = new_case_id(harness.anna.principal, b"erase one record")
     assert (await harness.submit(harness.anna, ErasureRequest(case, None, record))).ok
@@ -418,7 +418,7 @@ async def test_what_is_erased_is_gone(harness: Harness) -> None:
         await harness.a.reader.open_groups(harness.a.requester(), harness.anna.principal)
 
 
-async def test_whoever_does_not_exist_is_unknown(harness: Harness) -> None:
+async def test_nonexistent_record_or_patient_is_unknown(harness: Harness) -> None:
     await harness.register(TEXT)
     with pytest.raises(Unknown):
         await harness.a.reader.open(harness.a.requester(), [bytes(32)])
@@ -429,7 +429,7 @@ async def test_whoever_does_not_exist_is_unknown(harness: Harness) -> None:
         await harness.a.reader.decision(harness.a.requester(), bytes(32))
 
 
-async def test_a_reader_of_another_hospital_or_none_is_denied(harness: Harness) -> None:
+async def test_foreign_or_unknown_reader_is_denied(harness: Harness) -> None:
     (record,) = await harness.register(TEXT)
     for principal in (harness.b.clinician.principal, bytes(16), harness.anna.principal):
         with pytest.raises(Denied) as denied:
@@ -441,7 +441,7 @@ async def test_a_reader_of_another_hospital_or_none_is_denied(harness: Harness) 
     assert denied.value.decision.why == "reader.not_permitted_kind"
 
 
-async def test_every_member_reads_an_organizations_own_records_and_nobody_logs_it(
+async def test_organization_records_are_readable_by_all_members_without_logging(
     harness: Harness,
 ) -> None:
     builder = harness.a.submitter.builder()
@@ -464,7 +464,7 @@ async def test_every_member_reads_an_organizations_own_records_and_nobody_logs_i
         await harness.a.reader.open(Requester(bytes(16), "TREAT"), [ward])
 
 
-async def test_one_record_that_is_refused_does_not_take_others_along(harness: Harness) -> None:
+async def test_failed_record_does_not_affect_others(harness: Harness) -> None:
     (record,) = await harness.register(TEXT)
     outcomes = await harness.a.reader.outcomes(harness.a.requester(), [record, bytes(32), record])
     assert [type(each).__name__ for each in outcomes] == ["Opened", "Unknown", "Opened"]
@@ -478,7 +478,7 @@ async def test_many_records_are_logged_in_several_entries(harness: Harness) -> N
     assert sorted(len(each.records) for each in harness.accesses()) == [2, 128]
 
 
-async def test_content_that_does_not_fit_the_chain_is_unreadable(harness: Harness) -> None:
+async def test_content_that_contradicts_the_chain_is_unreadable(harness: Harness) -> None:
     (record,) = await harness.register(TEXT)
     assert harness.general is not None
     key = harness.general
@@ -499,9 +499,7 @@ async def test_content_that_does_not_fit_the_chain_is_unreadable(harness: Harnes
         _ = [piece async for piece in stream.chunks]
 
 
-async def test_a_large_content_is_streamed(
-    harness: Harness, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_large_content_is_streamed(harness: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(reading, "PIECE_BYTES", 70_000)
     await harness.register(TEXT)
     content = bytes(range(256)) * 1_600
@@ -516,7 +514,7 @@ async def test_a_large_content_is_streamed(
     assert len(pieces) > 1
 
 
-async def test_an_attachment_that_is_still_on_its_way_is_unavailable(harness: Harness) -> None:
+async def test_missing_attachment_is_unavailable(harness: Harness) -> None:
     (record,) = await harness.register(TEXT)
     entry = (await harness.a.reader.open(harness.a.requester(), [record]))[0].entry
     assert entry.content is not None
@@ -529,7 +527,7 @@ async def test_an_attachment_that_is_still_on_its_way_is_unavailable(harness: Ha
         await harness.a.reader.open(harness.a.requester(), [record])
 
 
-async def test_a_busy_node_is_unavailable_for_a_while(harness: Harness) -> None:
+async def test_busy_node_is_temporarily_unavailable(harness: Harness) -> None:
     (record,) = await harness.register(TEXT)
     harness.solo.busy = Busy("mempool.full", "the mempool is full", 7)
     with pytest.raises(Unavailable) as busy:
@@ -537,17 +535,17 @@ async def test_a_busy_node_is_unavailable_for_a_while(harness: Harness) -> None:
     assert (busy.value.code, busy.value.retry_after_s) == ("mempool.full", 7)
 
 
-async def test_a_record_is_read_without_the_database(harness: Harness) -> None:
+async def test_reads_without_the_database(harness: Harness) -> None:
     (record,) = await harness.register(TEXT)
     harness.a.vault.close()
     (opened,) = await harness.a.reader.open(harness.a.requester(), [record])
     assert opened.content == TEXT
 
 
-# What must not leak.
+# Confidentiality.
 
 
-async def test_no_clinical_text_in_the_vault_in_logs_or_in_what_is_shown(
+async def test_no_clinical_text_in_files_logs_or_reprs(
     harness: Harness, caplog: pytest.LogCaptureFixture
 ) -> None:
     canary = b"canary diagnosis"
@@ -568,7 +566,7 @@ async def test_no_clinical_text_in_the_vault_in_logs_or_in_what_is_shown(
     assert "canary" not in shown
 
 
-async def test_a_key_that_does_not_open_is_the_authors_fault(harness: Harness) -> None:
+async def test_undecryptable_key_makes_the_record_unreadable(harness: Harness) -> None:
     (record,) = await harness.register(TEXT, keep=False)
     assert harness.general is not None
     name = harness.general.name
@@ -584,7 +582,7 @@ async def test_a_key_that_does_not_open_is_the_authors_fault(harness: Harness) -
     assert unreadable.value.code == "sealing.does_not_open"
 
 
-async def test_what_is_too_much_for_one_read_is_not_logged_either(
+async def test_records_over_the_size_limit_are_not_logged(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     first, second = await harness.register(bytes(1_000), bytes(1_000))

@@ -1,5 +1,4 @@
-"""Reading without a quorum: a node decrypts with its own keys only, and never before an entry in
-its local log."""
+"""Tests that without a quorum, a node decrypts only with keys it has and only after logging."""
 
 import pytest
 
@@ -13,7 +12,7 @@ from tests.gateway.harness import DAY_MS, Harness
 TEXT = b'{"resourceType":"Condition"}'
 
 
-async def test_without_a_quorum_own_records_are_read_after_a_line_in_the_local_log(
+async def test_own_records_are_readable_through_the_local_log(
     harness: Harness,
 ) -> None:
     (record,) = await harness.register(TEXT)
@@ -36,7 +35,7 @@ async def test_without_a_quorum_own_records_are_read_after_a_line_in_the_local_l
     assert harness.a.local_log.pending(known) == ()
 
 
-async def test_without_a_quorum_nothing_is_opened_that_was_not_written_down(
+async def test_nothing_is_decrypted_if_the_local_log_fails(
     harness: Harness,
 ) -> None:
     (record,) = await harness.register(TEXT)
@@ -51,7 +50,7 @@ async def test_without_a_quorum_nothing_is_opened_that_was_not_written_down(
     assert refused.value.code == "local_log.unwritable"
 
 
-async def test_a_commit_that_does_not_come_in_time_is_as_good_as_no_quorum(
+async def test_commit_timeout_falls_back_to_the_local_log(
     harness: Harness,
 ) -> None:
     (record,) = await harness.register(TEXT)
@@ -63,7 +62,7 @@ async def test_a_commit_that_does_not_come_in_time_is_as_good_as_no_quorum(
     harness.solo.commit()
 
 
-async def test_without_a_quorum_a_consent_does_not_do(harness: Harness) -> None:
+async def test_consent_is_not_enough_without_a_quorum(harness: Harness) -> None:
     (record,) = await harness.register(TEXT)
     assert harness.general is not None
     await harness.grant(standing=(harness.general,))
@@ -74,7 +73,7 @@ async def test_without_a_quorum_a_consent_does_not_do(harness: Harness) -> None:
     assert refused.value.code == "network.no_quorum"
 
 
-async def test_without_a_quorum_an_open_emergency_shows_an_escrowed_summary_only(
+async def test_emergency_summary_is_readable_only_with_a_stored_key(
     harness: Harness,
 ) -> None:
     await harness.register(TEXT)
@@ -95,7 +94,7 @@ async def test_without_a_quorum_an_open_emergency_shows_an_escrowed_summary_only
     known = patient_queries.local_log(harness.solo.store.state, "hospital-b")
     (action,) = harness.b.local_log.pending(known)
     assert (action.basis, action.cited) == ("emergency", case)
-    # The quorum is back after the emergency's end: the chain takes the line up all the same.
+    # The ledger accepts the line even though the quorum returns after the emergency has ended.
     harness.clock.now_s += DAY_MS / 1_000
     harness.solo.is_ready = True
     builder = harness.b.submitter.builder()
@@ -104,7 +103,7 @@ async def test_without_a_quorum_an_open_emergency_shows_an_escrowed_summary_only
     assert [each.basis for each in harness.accesses()] == ["emergency"]
 
 
-async def test_a_local_log_that_was_tampered_with_ends_deferred_reading(harness: Harness) -> None:
+async def test_tampered_local_log_disables_deferred_reads(harness: Harness) -> None:
     (record,) = await harness.register(TEXT)
     harness.solo.is_ready = False
     await harness.a.reader.open(harness.a.requester(), [record])

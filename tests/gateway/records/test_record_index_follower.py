@@ -1,4 +1,4 @@
-"""The index covers the records that the organization may read, and skips all others."""
+"""Tests that the index updater skips the records that the organization cannot index."""
 
 from collections.abc import Sequence
 from typing import cast
@@ -12,7 +12,7 @@ from tests.gateway.harness import Harness, Hospital
 
 
 class RecordingIndex:
-    """A catalogue that records what it is asked to index."""
+    """A fake record index that remembers what it is asked to index."""
 
     def __init__(self) -> None:
         self.records: list[bytes] = []
@@ -30,7 +30,7 @@ def sent(hospital: Hospital, *actions: RecordPut | RecordRetract) -> list[Follow
     return [FollowedAction(0, position, sender, each) for position, each in enumerate(actions)]
 
 
-async def test_what_others_write_of_patients_is_left_alone_until_they_change_it(
+async def test_skips_other_organizations_patient_records_until_they_change(
     harness: Harness,
 ) -> None:
     patient = b"a patient's id.."

@@ -1,4 +1,4 @@
-"""Patients are told the names of those who read their records, and nobody else is."""
+"""Tests that readers' names are disclosed to the patient and to no one else."""
 
 import os
 from pathlib import Path
@@ -22,19 +22,19 @@ NAME = "Dr Bo Lind, cardiology"
 
 @pytest.fixture
 def staff(harness: Harness, tmp_path: Path) -> Path:
-    """The file of hospital B, which names its clinician."""
+    """Hospital B's staff file, which names its clinician."""
     path = tmp_path / "staff.toml"
     path.write_text(f'{harness.b.clinician.principal.hex()} = "{NAME}"\n')
     return path
 
 
 def names_in(path: Path) -> StaffNames:
-    """Those of a file; nobody has signed in with an identity provider."""
+    """Returns the staff names in the file `path`, with none from an identity provider."""
     return StaffNames(path, EncryptedMap(in_memory(), "names"))
 
 
 def name_for(harness: Harness, reader: Wallet, reading: Wallet) -> str:
-    """The name of `reading`, as `reader` opens it."""
+    """Returns the disclosed name of `reading`, decrypted by `reader`."""
     anna = harness.anna.principal
     entry = patient_queries.reader(harness.solo.store.state, anna, reading.principal)
     assert entry is not None
@@ -42,7 +42,7 @@ def name_for(harness: Harness, reader: Wallet, reading: Wallet) -> str:
     return open_note(raw, harness.hospitals.genesis.chain_id, anna, reader.keyring())
 
 
-async def test_a_reader_is_named_to_the_patient_once(harness: Harness, staff: Path) -> None:
+async def test_reader_is_disclosed_to_the_patient_once(harness: Harness, staff: Path) -> None:
     (record,) = await harness.register(b"{}")
     guardian = new_wallet("proxy", None, harness.hospitals.random)
     former = new_wallet("proxy", None, harness.hospitals.random)
@@ -70,7 +70,7 @@ async def test_a_reader_is_named_to_the_patient_once(harness: Harness, staff: Pa
         before = harness.height()
         await log(harness, harness.b, consent, records=[record])
         await consumers.settled()
-        assert harness.height() == before + 1, "the patient knows them already"
+        assert harness.height() == before + 1, "the name is not sent again"
     for reader in (harness.anna, guardian):
         assert name_for(harness, reader, harness.b.clinician) == NAME
     for other in (former, harness.hospitals.staff["hospital-a"]["service"]):
@@ -78,7 +78,7 @@ async def test_a_reader_is_named_to_the_patient_once(harness: Harness, staff: Pa
             name_for(harness, other, harness.b.clinician)
 
 
-async def test_nobody_is_named_without_a_name_or_by_another_organization(
+async def test_no_disclosure_without_a_name_or_by_another_organization(
     harness: Harness, staff: Path
 ) -> None:
     (record,) = await harness.register(b"{}")
@@ -92,15 +92,13 @@ async def test_nobody_is_named_without_a_name_or_by_another_organization(
             assert harness.height() == before + 1
 
 
-def test_the_file_is_read_again_when_it_has_changed(
-    staff: Path, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_file_is_reloaded_when_it_changes(staff: Path, caplog: pytest.LogCaptureFixture) -> None:
     names = names_in(staff)
     assert list(names.current().values()) == [NAME]
     staff.write_text("not TOML")
     os.utime(staff, ns=(1, 1))
     assert names.current() == names.current() == {}
-    assert len(caplog.records) == 1, "told once"
+    assert len(caplog.records) == 1, "the problem is logged once"
     staff.write_text(f'{"0" * 32} = "Dr Eva Roth"\n')
     os.utime(staff, ns=(2, 2))
     assert names.current() == {bytes(16): "Dr Eva Roth"}
@@ -108,10 +106,8 @@ def test_the_file_is_read_again_when_it_has_changed(
     assert names.current() == {}
 
 
-def test_a_file_that_cannot_be_read_names_nobody(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture
-) -> None:
-    """An `OSError` would end the node at the next logged access."""
+def test_unreadable_file_is_ignored(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    """An uncaught `OSError` would stop the node at the next logged access."""
     names = names_in(tmp_path)
     assert names.current() == names.current() == {}
     assert len(caplog.records) == 1
@@ -128,6 +124,6 @@ def test_a_file_that_cannot_be_read_names_nobody(
         b"a = " + b"[" * 10_000,
     ],
 )
-def test_what_names_nobody_properly_is_refused_as_a_whole(raw: bytes) -> None:
+def test_rejects_an_invalid_staff_file(raw: bytes) -> None:
     with pytest.raises(ValueError, match=r"\w"):
         read_names(raw)

@@ -1,4 +1,4 @@
-"""Writing: the right key for each subject, categories opened when needed, and patients' wallets."""
+"""Tests key selection, opening of categories, and demo wallets when writing records."""
 
 import asyncio
 from pathlib import Path
@@ -29,7 +29,7 @@ def patients(consumers: Consumers) -> Path:
     return consumers.hospital.directory.parent / "patients"
 
 
-async def test_a_new_patient_is_registered_with_records_and_the_wallet_is_saved(
+async def test_registers_a_new_patient_with_records_and_saves_the_wallet(
     consumers: Consumers,
 ) -> None:
     patient = consumers.writer.new_patient()
@@ -50,7 +50,7 @@ async def test_a_new_patient_is_registered_with_records_and_the_wallet_is_saved(
     assert (await consumers.writer.key_for(patient.principal)).name == name
 
 
-async def test_a_folder_with_a_passphrase_of_its_own_uses_that(consumers: Consumers) -> None:
+async def test_wallet_folder_can_have_its_own_passphrase(consumers: Consumers) -> None:
     patients(consumers).mkdir()
     write_atomically(patients(consumers) / "passphrase", b"another\n")
     patient = consumers.writer.new_patient()
@@ -59,7 +59,7 @@ async def test_a_folder_with_a_passphrase_of_its_own_uses_that(consumers: Consum
     assert load_wallet(path, b"another") == patient.demo_wallet
 
 
-async def test_what_is_refused_leaves_no_wallet_and_what_may_still_come_does(
+async def test_wallet_is_kept_only_if_the_registration_may_still_commit(
     consumers: Consumers,
 ) -> None:
     patient = consumers.writer.new_patient()
@@ -79,7 +79,7 @@ async def test_what_is_refused_leaves_no_wallet_and_what_may_still_come_does(
     assert queries.principal(consumers.harness.solo.store.state, patient.principal) is not None
 
 
-async def test_amending_stays_in_the_records_category(consumers: Consumers) -> None:
+async def test_amendment_stays_in_the_records_category(consumers: Consumers) -> None:
     await consumers.harness.register(TEXT)
     other = await consumers.harness.open_category()
     record = await consumers.harness.put(TEXT, other)
@@ -93,11 +93,10 @@ async def test_amending_stays_in_the_records_category(consumers: Consumers) -> N
         await consumers.writer.amend(bytes(32), 2, b"")
 
 
-async def test_another_hospitals_patient_is_written_about_in_the_general_category(
+async def test_other_hospital_writes_to_the_general_category(
     harness: Harness,
 ) -> None:
-    """So that a consent to the category covers what both write; the category is opened once, even
-    with concurrent writers."""
+    """A consent for that category then covers both authors. Concurrent writers open it once."""
     await harness.register(TEXT)
     assert harness.general is not None
     b = Consumers(harness, harness.b)
@@ -110,7 +109,7 @@ async def test_another_hospitals_patient_is_written_about_in_the_general_categor
     assert len(found) == 2
 
 
-async def test_a_new_category_opens_for_its_patient_and_its_author_only(harness: Harness) -> None:
+async def test_new_category_is_sealed_only_to_patient_and_author(harness: Harness) -> None:
     await harness.register(TEXT)
     key = await Consumers(harness, harness.b).writer.key_for(harness.anna.principal)
     for wallet in (harness.anna, harness.b.submitter.wallet):
@@ -121,7 +120,7 @@ async def test_a_new_category_opens_for_its_patient_and_its_author_only(harness:
 
 
 async def test_pseudonyms_and_category_ids_are_random(consumers: Consumers) -> None:
-    """The same request in the same state gives another id each time."""
+    """The same request in the same state yields a different ID each time."""
     submitter = consumers.hospital.submitter
     ids = [consumers.writer.new_patient(demo_wallet=each).principal for each in (False, True) * 2]
     for _ in range(2):
@@ -130,7 +129,7 @@ async def test_pseudonyms_and_category_ids_are_random(consumers: Consumers) -> N
     assert len({each[:8] for each in ids}) == len({each[8:] for each in ids}) == 6
 
 
-async def test_where_the_general_category_cannot_be_told_a_new_one_is_opened(
+async def test_ambiguous_general_category_opens_a_new_one(
     harness: Harness,
 ) -> None:
     await harness.register(TEXT)
@@ -143,7 +142,7 @@ async def test_where_the_general_category_cannot_be_told_a_new_one_is_opened(
     assert len({category for category, _, _ in found}) == 3
 
 
-async def test_the_organizations_own_records_are_for_every_member(consumers: Consumers) -> None:
+async def test_organization_records_are_sealed_to_every_member(consumers: Consumers) -> None:
     owner = organization_owner("hospital-a")
     await consumers.writer.put(owner, TEXT)
     await consumers.writer.put(owner, TEXT)
@@ -152,7 +151,7 @@ async def test_the_organizations_own_records_are_for_every_member(consumers: Con
     assert len(queries.categories_of(consumers.harness.solo.store.state, owner, 10)) == 1
 
 
-async def test_nobody_is_written_about_whom_the_ledger_does_not_know(consumers: Consumers) -> None:
+async def test_rejects_an_unknown_owner(consumers: Consumers) -> None:
     for owner in (
         bytes(16),
         consumers.hospital.clinician.principal,
@@ -162,7 +161,7 @@ async def test_nobody_is_written_about_whom_the_ledger_does_not_know(consumers: 
             await consumers.writer.put(owner, TEXT)
 
 
-async def test_an_erased_patient_is_not_written_about(consumers: Consumers) -> None:
+async def test_rejects_writes_for_an_erased_patient(consumers: Consumers) -> None:
     harness = consumers.harness
     await harness.register(TEXT)
     erasure = new_case_id(harness.anna.principal, bytes(16))

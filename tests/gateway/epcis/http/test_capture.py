@@ -1,4 +1,4 @@
-"""Capturing: as jobs, one by one, repeated, invalid, too large, and across a restart."""
+"""Tests event capture: jobs, single events, repeats, invalid or oversized input, and restarts."""
 
 import asyncio
 import io
@@ -39,7 +39,7 @@ URN = "urn:epc:id:sgtin:9521141.001234.7"
 EXISTS = "epcisException:ResourceAlreadyExistsException"
 
 
-async def test_a_document_is_a_job_and_its_events_read_back(harness: Harness) -> None:
+async def test_captured_document_creates_a_job_and_is_readable(harness: Harness) -> None:
     client = EpcisClient(harness.a)
     sent = [event(1, **{"own:note": {"own:depth": 1.50}}), event(2, bizStep="storing")]
     reply = await client.post("/capture", document(*sent))
@@ -79,7 +79,9 @@ async def test_numbers_keep_their_digits(harness: Harness) -> None:
     assert b'"own:weight":1.500' in found.body
 
 
-async def test_all_of_it_or_nothing(hospitals: Hospitals, tmp_path: Path) -> None:
+async def test_rollback_captures_nothing_if_one_event_fails(
+    hospitals: Hospitals, tmp_path: Path
+) -> None:
     async with served(hospitals, tmp_path) as harness:
         client = EpcisClient(harness.a)
         job = await client.capture(commissioned(1), unpacking(2))
@@ -92,7 +94,7 @@ async def test_all_of_it_or_nothing(hospitals: Hospitals, tmp_path: Path) -> Non
         assert events_in(await client.get("/events")) == []
 
 
-async def test_as_much_of_it_as_can_be(hospitals: Hospitals, tmp_path: Path) -> None:
+async def test_proceed_captures_the_valid_events(hospitals: Hospitals, tmp_path: Path) -> None:
     async with served(hospitals, tmp_path) as harness:
         client = EpcisClient(harness.a)
         sent = (unpacking(1), commissioned(2), unpacking(3))
@@ -103,9 +105,7 @@ async def test_as_much_of_it_as_can_be(hospitals: Hospitals, tmp_path: Path) -> 
         assert [each["eventID"] for each in events_in(await client.get("/events"))] == [event_id(2)]
 
 
-async def test_a_binding_node_says_why_one_event_is_refused(
-    hospitals: Hospitals, tmp_path: Path
-) -> None:
+async def test_binding_node_explains_a_rejected_event(hospitals: Hospitals, tmp_path: Path) -> None:
     async with served(hospitals, tmp_path) as harness:
         reply = await EpcisClient(harness.a).post("/events", document(unpacking(1)))
         found = problem(reply)
@@ -114,7 +114,7 @@ async def test_a_binding_node_says_why_one_event_is_refused(
         assert found["detail"]
 
 
-async def test_one_event_at_once(harness: Harness) -> None:
+async def test_captures_a_single_event_synchronously(harness: Harness) -> None:
     client = EpcisClient(harness.a, "clinician")
     single = {"@context": document()["@context"], **event(7, epcList=[URN])}
     for _ in range(2):
@@ -135,7 +135,7 @@ async def test_one_event_at_once(harness: Harness) -> None:
     assert (two.status, problem(two)["code"]) == (400, "epcis.one_event")
 
 
-async def test_what_another_repository_answered_is_captured(harness: Harness) -> None:
+async def test_captures_a_query_document_from_another_repository(harness: Harness) -> None:
     client = EpcisClient(harness.a)
     then = "2020-01-01T00:00:00.000Z"
     results = {
@@ -147,7 +147,7 @@ async def test_what_another_repository_answered_is_captured(harness: Harness) ->
         reply = await client.post("/capture", sent)
         assert reply.status == 202, reply.body
         assert (await client.finished(reply.headers["Location"]))["eventsCaptured"] == 2
-        # Our own answer goes the same way, and says nothing new.
+        # Capturing our own response works the same way and adds nothing.
         answered = await client.get("/events")
         assert [each["eventID"] for each in events_in(answered)] == [event_id(1), event_id(2)]
         assert all(each["recordTime"] > then for each in events_in(answered))
@@ -158,7 +158,7 @@ async def test_what_another_repository_answered_is_captured(harness: Harness) ->
     assert found["field"] == "/epcisBody/queryResults/resultsBody/eventList/0/action"
 
 
-async def test_an_event_without_an_id_goes_by_its_hash(harness: Harness) -> None:
+async def test_event_without_an_id_gets_its_hash_id(harness: Harness) -> None:
     client = EpcisClient(harness.a)
     nameless = bare(event(1))
     (parsed,) = parse_document(json.dumps(document(nameless)).encode()).events
@@ -169,7 +169,7 @@ async def test_an_event_without_an_id_goes_by_its_hash(harness: Harness) -> None
         assert bare(found) == nameless
 
 
-async def test_the_same_event_again_is_no_second_one(harness: Harness) -> None:
+async def test_repeated_event_is_captured_once(harness: Harness) -> None:
     client = EpcisClient(harness.a)
     await client.captured(event(1))
     height = harness.solo.store.tip().header.height  # type: ignore[union-attr]
@@ -182,7 +182,7 @@ async def test_the_same_event_again_is_no_second_one(harness: Harness) -> None:
     assert await client.ids("") == [event_id(1), event_id(2)]
 
 
-async def test_another_event_of_the_same_id_is_refused(harness: Harness) -> None:
+async def test_rejects_a_different_event_with_the_same_id(harness: Harness) -> None:
     client = EpcisClient(harness.a)
     await client.captured(event(1))
     other = event(1, disposition="damaged")
@@ -196,12 +196,12 @@ async def test_another_event_of_the_same_id_is_refused(harness: Harness) -> None
     assert (reply.status, problem(reply)["code"]) == (409, "supply.event_exists")
     assert problem(reply)["type"] == EXISTS
     assert problem(reply)["detail"].endswith("the document on the chain differs")
-    # A neighbour's event with that id is the neighbour's own.
+    # Another organization may use the same ID for its own event.
     neighbour = await EpcisClient(harness.b).post("/events", document(other))
     assert (neighbour.status, neighbour.document["disposition"]) == (201, "damaged")
 
 
-async def test_who_records_an_event_first_does_not_keep_it_from_taking_effect(
+async def test_non_binding_copy_does_not_block_the_binding_event(
     hospitals: Hospitals, tmp_path: Path
 ) -> None:
     recording = EpcisSettings(binding=False)
@@ -220,7 +220,7 @@ async def test_who_records_an_event_first_does_not_keep_it_from_taking_effect(
             await b.stop()
 
 
-async def test_what_another_member_captured_is_refused_as_that(
+async def test_rejects_an_event_captured_by_another_member(
     hospitals: Hospitals, tmp_path: Path
 ) -> None:
     async with served(hospitals, tmp_path) as harness:
@@ -229,7 +229,7 @@ async def test_what_another_member_captured_is_refused_as_that(
         assert (reply.status, problem(reply)["code"]) == (409, "supply.captured_by_another")
 
 
-async def test_a_dispense_is_the_same_for_the_same_patient_only(harness: Harness) -> None:
+async def test_repeated_dispensing_must_name_the_same_patient(harness: Harness) -> None:
     client = EpcisClient(harness.a)
     for patient, status in (("bed 12", 201), ("bed 12", 201), ("bed 14", 409), (None, 201)):
         headers = {} if patient is None else {"Medlock-Patient": patient}
@@ -238,7 +238,7 @@ async def test_a_dispense_is_the_same_for_the_same_patient_only(harness: Harness
         assert (status == 201) or "another patient" in problem(reply)["detail"]
 
 
-async def test_what_the_standard_allows_is_captured(harness: Harness) -> None:
+async def test_captures_unusual_but_valid_events(harness: Harness) -> None:
     client = EpcisClient(harness.a)
     urn = "urn:epc:id:sgtin:9521141.001234.2"
     sent = [
@@ -254,7 +254,7 @@ async def test_what_the_standard_allows_is_captured(harness: Harness) -> None:
     assert (job["success"], job["eventsCaptured"]) == (True, 3), job
 
 
-async def test_a_document_that_contradicts_itself(harness: Harness) -> None:
+async def test_rejects_conflicting_events_in_one_document(harness: Harness) -> None:
     client = EpcisClient(harness.a)
     twice = await client.post("/capture", document(event(1), event(1, disposition="damaged")))
     assert (twice.status, problem(twice)["code"]) == (400, "epcis.repeated_event_id")
@@ -263,7 +263,7 @@ async def test_a_document_that_contradicts_itself(harness: Harness) -> None:
     assert await client.ids("") == [event_id(1)]
 
 
-async def test_what_is_syntactically_wrong_captures_nothing(harness: Harness) -> None:
+async def test_invalid_document_captures_nothing(harness: Harness) -> None:
     client = EpcisClient(harness.a)
     wrong = {name: value for name, value in event(2).items() if name != "action"}
     for path in ("/capture", "/events"):
@@ -291,7 +291,7 @@ async def test_what_is_syntactically_wrong_captures_nothing(harness: Harness) ->
         (b" " * (4 << 20) + b" ", 413, "CaptureLimitExceededException"),
     ],
 )
-async def test_what_is_no_document(
+async def test_rejects_bodies_that_are_not_documents(
     harness: Harness, data: bytes, status: int, exception: str
 ) -> None:
     for path in ("/capture", "/events"):
@@ -302,7 +302,7 @@ async def test_what_is_no_document(
             assert "GS1-EPCIS-Capture-File-Size-Limit" in reply.headers
 
 
-async def test_what_was_sent_is_not_repeated(harness: Harness) -> None:
+async def test_errors_never_echo_the_request(harness: Harness) -> None:
     secret = "blood-of-anna"
     client = EpcisClient(harness.a)
     for body in (
@@ -315,7 +315,7 @@ async def test_what_was_sent_is_not_repeated(harness: Harness) -> None:
         assert secret.encode() not in reply.body
 
 
-async def test_other_media_types_and_headers(harness: Harness) -> None:
+async def test_negotiates_media_types_and_headers(harness: Harness) -> None:
     client = EpcisClient(harness.a)
     body = json.dumps(document(event(1))).encode()
     xml = await client.ask("POST", "/capture", data=body, headers={"Content-Type": "text/xml"})
@@ -341,7 +341,7 @@ async def test_other_media_types_and_headers(harness: Harness) -> None:
         assert problem(refused)["field"] == f"header.{name.lower()}"
 
 
-async def test_too_many_events(harness: Harness) -> None:
+async def test_rollback_job_has_an_event_limit(harness: Harness) -> None:
     client = EpcisClient(harness.a)
     many = [event(number) for number in range(EVENTS_MAX + 1)]
     reply = await client.post("/capture", document(*many))
@@ -356,8 +356,8 @@ async def test_too_many_events(harness: Harness) -> None:
     assert len(await client.ids("perPage=50")) == EVENTS_MAX + 1
 
 
-async def test_a_large_context_is_not_copied_into_every_event(harness: Harness) -> None:
-    """A request of a few mebibytes would become gigabytes in memory."""
+async def test_rejects_a_large_context_that_every_event_would_copy(harness: Harness) -> None:
+    """Otherwise a request of a few mebibytes would take gigabytes of memory."""
     client = EpcisClient(harness.a)
     sent = document(*(event(number) for number in range(20)))
     sent["@context"].append({"far": "https://example.org/" + "x" * 900_000})
@@ -366,7 +366,7 @@ async def test_a_large_context_is_not_copied_into_every_event(harness: Harness) 
 
 
 @pytest.mark.parametrize("behaviour", ["rollback", "proceed", "alone"])
-async def test_a_large_event_is_refused_with_the_limit(
+async def test_oversized_event_error_states_the_limit(
     hospitals: Hospitals, tmp_path: Path, behaviour: str
 ) -> None:
     async with served(hospitals, tmp_path) as harness:
@@ -383,10 +383,10 @@ async def test_a_large_event_is_refused_with_the_limit(
             found = problem(reply)
             assert "2,000" in found["fix"]
         assert (found["code"], found["status"]) == ("epcis.event_too_large", 413)
-        assert found["detail"] == "at most 2,000 single items in one event"
+        assert found["detail"] == "at most 2,000 individual items are allowed in one event"
 
 
-async def test_jobs_are_listed_for_whom_they_are(harness: Harness) -> None:
+async def test_jobs_are_visible_only_to_their_caller(harness: Harness) -> None:
     client = EpcisClient(harness.a)
     for number in range(5):
         await client.captured(event(number))
@@ -411,7 +411,7 @@ async def test_jobs_are_listed_for_whom_they_are(harness: Harness) -> None:
         )
 
 
-async def test_a_job_waits_for_a_quorum(harness: Harness) -> None:
+async def test_job_waits_for_a_quorum(harness: Harness) -> None:
     client = EpcisClient(harness.a)
     harness.a.solo.is_ready = False
     reply = await client.post("/capture", document(event(1)))
@@ -423,7 +423,7 @@ async def test_a_job_waits_for_a_quorum(harness: Harness) -> None:
     assert (await client.finished(reply.headers["Location"]))["success"]
 
 
-async def test_a_job_goes_on_after_a_restart(hospitals: Hospitals, tmp_path: Path) -> None:
+async def test_job_resumes_after_a_restart(hospitals: Hospitals, tmp_path: Path) -> None:
     recording = EpcisSettings(binding=False)
     async with served(hospitals, tmp_path, epcis=recording) as harness:
         solo, session = harness.a.solo, harness.a.session
@@ -442,10 +442,10 @@ async def test_a_job_goes_on_after_a_restart(hospitals: Hospitals, tmp_path: Pat
             assert (await EpcisClient(again).get(f"/capture/{job}")).document == done
 
 
-async def test_what_a_crash_left_on_the_chain_is_no_second_event(
+async def test_resumed_job_does_not_duplicate_committed_events(
     hospitals: Hospitals, tmp_path: Path
 ) -> None:
-    """The node stopped after the commit, before the job was updated."""
+    """Simulates a crash after the commit but before the job was updated."""
     recording = EpcisSettings(binding=False)
     async with served(hospitals, tmp_path, epcis=recording) as harness:
         solo, session = harness.a.solo, harness.a.session
@@ -464,7 +464,7 @@ async def test_what_a_crash_left_on_the_chain_is_no_second_event(
             assert await EpcisClient(again).ids("") == [event_id(1), event_id(2)]
 
 
-async def test_every_real_document_comes_back(harness: Harness, epcis: Path) -> None:
+async def test_every_example_document_round_trips(harness: Harness, epcis: Path) -> None:
     client = EpcisClient(harness.a)
     sent: list[dict[str, object]] = []
     for path in sorted((epcis / "documents").iterdir()):
@@ -489,8 +489,7 @@ async def _all(client: EpcisClient, **request: Any) -> list[dict[str, object]]:
     return found
 
 
-async def test_many_at_once(harness: Harness) -> None:
-    """Concurrent callers of one organization: their jobs stay separate."""
+async def test_concurrent_callers_have_separate_jobs(harness: Harness) -> None:
     speakers = [EpcisClient(harness.a, who) for who in ("service", "clinician", "administrator")]
     await asyncio.gather(
         *(

@@ -1,5 +1,5 @@
-"""Events as they arrive, across restarts and at another hospital, and discrepancies that are
-reported."""
+"""Tests queries while events arrive, at other members, and for events that contradict the
+ledger."""
 
 import asyncio
 import json
@@ -37,7 +37,7 @@ from tests.gateway.http.helpers import vote
 SECRET = "blood-of-anna"
 
 
-async def test_what_comes_meanwhile_is_not_on_pages_begun_before(harness: Harness) -> None:
+async def test_pagination_excludes_events_captured_after_the_first_page(harness: Harness) -> None:
     client = await some(harness)
     first = await client.get("/events?perPage=2")
     await client.captured(event(9))
@@ -47,7 +47,7 @@ async def test_what_comes_meanwhile_is_not_on_pages_begun_before(harness: Harnes
     assert len(await client.ids("")) == 4
 
 
-async def test_the_whole_consortium_reads(harness: Harness) -> None:
+async def test_other_members_can_read_consortium_events(harness: Harness) -> None:
     await some(harness)
     await harness.settled()
     neighbour = EpcisClient(harness.b)
@@ -56,7 +56,7 @@ async def test_the_whole_consortium_reads(harness: Harness) -> None:
         assert events_in(await neighbour.get(f"/bizSteps/{each}/events"))
 
 
-async def test_a_suspended_member_gets_events_only_after_its_return(
+async def test_suspended_member_gets_no_events_until_reinstated(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await vote(harness, OrganizationSuspend("hospital-b"))
@@ -80,10 +80,10 @@ async def test_a_suspended_member_gets_events_only_after_its_return(
     assert await neighbour.ids("") == [event_id(1)]
 
 
-async def test_what_differs_from_the_ledger_is_flagged(
+async def test_flags_events_that_contradict_the_ledger(
     harness: Harness, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """Hospital A's transaction states another business step than its document."""
+    """Hospital A's transaction has a different business step than its document."""
     gateway = harness.a.gateway
     (parsed,) = parse_document(_document(event(1))).events
     place = Destination(gateway.submitter.owner, event_category())
@@ -109,7 +109,7 @@ async def test_what_differs_from_the_ledger_is_flagged(
     assert "contradicts the ledger" in caplog.text
 
 
-async def test_lists_speak_with_the_prefixes_of_the_client(harness: Harness) -> None:
+async def test_lists_use_the_clients_prefixes(harness: Harness) -> None:
     client, step = EpcisClient(harness.a), f"{NAMESPACE}steps/weighing"
     await client.captured(event(1, bizStep=step), event(2, bizStep="own:steps/weighing"))
     assert members_in(await client.get("/bizSteps?perPage=100")) == sorted({*BIZ_STEPS.words, step})
@@ -123,7 +123,7 @@ async def test_lists_speak_with_the_prefixes_of_the_client(harness: Harness) -> 
     assert [each["eventID"] for each in events_in(found)] == [event_id(1), event_id(2)]
 
 
-async def test_a_digital_link_stays_the_one_that_it_is(harness: Harness) -> None:
+async def test_digital_link_is_returned_unchanged(harness: Harness) -> None:
     client, pack = (
         EpcisClient(harness.a),
         "https://shop.example.org/01/09521141012345/21/7?linkType=all",
@@ -139,7 +139,7 @@ def _document(each: Any) -> bytes:
     return json.dumps({"@context": context, **each}, sort_keys=True).encode()
 
 
-async def test_nothing_of_an_event_is_in_clear_on_disk(harness: Harness, tmp_path: Path) -> None:
+async def test_events_are_not_stored_in_plaintext(harness: Harness, tmp_path: Path) -> None:
     client = EpcisClient(harness.a)
     await client.captured(event(1, **{"own:note": SECRET}))
     query = {"name": "mine", "query": {"EQ_bizStep": ["urn:own:secret-step"]}}

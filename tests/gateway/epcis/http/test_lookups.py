@@ -1,5 +1,4 @@
-"""Queries for events: by every parameter, page by page, in the collections, and as named
-queries."""
+"""Tests event queries by every parameter, with pagination, and through the top-level lists."""
 
 from collections.abc import AsyncIterator
 
@@ -33,7 +32,7 @@ pytestmark = pytest.mark.asyncio(loop_scope="module")
 async def client(
     hospitals: Hospitals, tmp_path_factory: pytest.TempPathFactory
 ) -> AsyncIterator[EpcisClient]:
-    """Hospital A with these events, for tests that only read."""
+    """A client for hospital A with three sample events, shared by these read-only tests."""
     recording = EpcisSettings(binding=False)
     async with served(hospitals, tmp_path_factory.mktemp("shelves"), epcis=recording) as harness:
         yield await some(harness)
@@ -90,7 +89,9 @@ async def client(
         ("maxEventCount=3", [1, 2, 3]),
     ],
 )
-async def test_what_is_asked_is_found(client: EpcisClient, query: str, found: list[int]) -> None:
+async def test_query_finds_the_matching_events(
+    client: EpcisClient, query: str, found: list[int]
+) -> None:
     headers = {"GS1-Extensions": f"own={NAMESPACE}"}
     for pages in ("", "perPage=1"):
         numbers, link = [], f"/events?{'&'.join(filter(None, (query, pages)))}"
@@ -104,7 +105,7 @@ async def test_what_is_asked_is_found(client: EpcisClient, query: str, found: li
         assert numbers == found, (query, pages)
 
 
-async def test_more_than_the_client_wants(client: EpcisClient) -> None:
+async def test_max_event_count_is_enforced(client: EpcisClient) -> None:
     reply = await client.get("/events?maxEventCount=2")
     assert (reply.status, problem(reply)["type"]) == (413, "epcisException:QueryTooLargeException")
 
@@ -119,7 +120,7 @@ async def test_more_than_the_client_wants(client: EpcisClient) -> None:
         "EQ_bizStep=shipping&EQ_bizStep=storing",
     ],
 )
-async def test_what_is_not_understood_is_not_repeated(client: EpcisClient, query: str) -> None:
+async def test_invalid_query_is_not_echoed(client: EpcisClient, query: str) -> None:
     reply = await client.get(f"/events?{query}")
     assert reply.status == 400
     found = problem(reply)
@@ -128,7 +129,7 @@ async def test_what_is_not_understood_is_not_repeated(client: EpcisClient, query
     assert SECRET.encode() not in reply.body
 
 
-async def test_a_token_fits_its_own_list_only(client: EpcisClient) -> None:
+async def test_page_token_is_bound_to_its_list(client: EpcisClient) -> None:
     link = next_link(await client.get("/events?perPage=1"))
     assert link is not None
     token = link.rpartition("nextPageToken=")[2]
@@ -157,8 +158,8 @@ async def test_a_token_fits_its_own_list_only(client: EpcisClient) -> None:
         ("/epcs", [epc(1), "urn:epc:id:sscc:9521141.0123456789", epc(2), epc(3)]),
     ],
 )
-async def test_the_lists(client: EpcisClient, path: str, values: list[str]) -> None:
-    """The collections: standard entries and those that occur in events."""
+async def test_top_level_lists(client: EpcisClient, path: str, values: list[str]) -> None:
+    """Each list has the standard entries and those that occur in events."""
     for page in (1, 100):
         found, link = [], f"{path}?perPage={page}"
         while link is not None:
@@ -178,7 +179,7 @@ async def test_the_lists(client: EpcisClient, path: str, values: list[str]) -> N
     assert (refused.status, problem(refused)["code"]) == (400, "epcis.wrong_token")
 
 
-async def test_words_of_the_standard_are_there_before_any_event_has_them(
+async def test_standard_terms_exist_without_events(
     client: EpcisClient,
 ) -> None:
     for path in ("/bizSteps/dispensing", "/dispositions/recalled", "/eventTypes/AssociationEvent"):
@@ -187,7 +188,7 @@ async def test_words_of_the_standard_are_there_before_any_event_has_them(
         assert len(events_in(await client.get(f"{path}/events"))) == count
 
 
-async def test_members_go_by_any_of_their_names(client: EpcisClient) -> None:
+async def test_members_are_found_by_any_notation(client: EpcisClient) -> None:
     for path in (
         f"/epcs/{encoded('urn:epc:id:sgtin:9521141.001234.1')}/events",
         f"/epcs/{encoded('01/09521141012345/21/1')}/events",
@@ -213,21 +214,21 @@ async def test_members_go_by_any_of_their_names(client: EpcisClient) -> None:
         f"/epcs/{SECRET}/{SECRET}",
     ],
 )
-async def test_what_is_not_there(client: EpcisClient, path: str) -> None:
+async def test_unknown_resource_returns_404(client: EpcisClient, path: str) -> None:
     reply = await client.get(path)
     assert reply.status == 404
     assert problem(reply)["type"] == "epcisException:NoSuchNameException"
     assert SECRET.encode() not in reply.body
 
 
-async def test_a_product_is_not_looked_for_among_single_items(client: EpcisClient) -> None:
+async def test_epcs_path_rejects_a_product_class(client: EpcisClient) -> None:
     for path in ("/epcs/01%2F09521141012345", "/epcs/01%2F09521141012345/events"):
         refused = await client.get(path)
         assert (refused.status, problem(refused)["code"]) == (400, "epcis.wrong_value")
         assert "MATCH_epcClass" in problem(refused)["fix"]
 
 
-async def test_the_type_stands_in_the_path_or_in_the_query(client: EpcisClient) -> None:
+async def test_event_type_cannot_be_in_both_path_and_query(client: EpcisClient) -> None:
     reply = await client.get("/eventTypes/ObjectEvent/events?eventType=ObjectEvent")
     assert (reply.status, problem(reply)["type"]) == (
         400,
@@ -235,7 +236,7 @@ async def test_the_type_stands_in_the_path_or_in_the_query(client: EpcisClient) 
     )
 
 
-async def test_identifiers_in_the_form_that_is_asked_for(client: EpcisClient) -> None:
+async def test_identifiers_use_the_requested_format(client: EpcisClient) -> None:
     path = f"/events/{encoded(event_id(2))}"
     links = await client.get(path, headers={"GS1-EPC-Format": "Always_GS1_Digital_Link"})
     (found,) = events_in(links)
@@ -246,7 +247,7 @@ async def test_identifiers_in_the_form_that_is_asked_for(client: EpcisClient) ->
     )
     urns = await client.get(path, headers={"GS1-EPC-Format": "Always_EPC_URN"})
     (found,) = events_in(urns)
-    # A link does not tell how long its company prefix is: it stays a link.
+    # A link has no company prefix length, so it cannot become a URN.
     assert (found["parentID"], found["childEPCs"]) == (
         "urn:epc:id:sscc:9521141.0123456789",
         [epc(2)],
@@ -255,7 +256,7 @@ async def test_identifiers_in_the_form_that_is_asked_for(client: EpcisClient) ->
     assert members_in(listed) == ["https://id.gs1.org/414/9521141000014"]
 
 
-async def test_who_does_not_say_which_form_gets_digital_links(client: EpcisClient) -> None:
+async def test_default_format_is_digital_link(client: EpcisClient) -> None:
     path = f"/events/{encoded(event_id(2))}"
     reply = await client.get(path)
     assert reply.headers["GS1-EPC-Format"] == "Always_GS1_Digital_Link"

@@ -1,5 +1,5 @@
-"""A client that knows nothing of Medlock: it performs every operation in the OpenAPI document of
-EPCIS 2.0.1 once, and checks the responses against a table of them."""
+"""Performs every operation in the EPCIS 2.0.1 OpenAPI document as a generic client would, and
+checks each response against the standard."""
 
 import re
 from collections.abc import Callable, Mapping, Sequence
@@ -25,7 +25,7 @@ Check = Callable[[Any], None]
 INSTANT = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?(Z|[+-]\d\d:\d\d)\Z")
 VERSION = re.compile(r"\d+(\.\d+)*\Z")
 ANSWERED = ("GS1-EPCIS-Version", "GS1-CBV-Version", "GS1-Extensions")
-"""The headers of every response with a body."""
+"""The headers required in every response that has a body."""
 DISCOVERED = (
     *ANSWERED,
     *("GS1-EPCIS-Min", "GS1-EPCIS-Max", "GS1-CBV-Min", "GS1-CBV-Max"),
@@ -61,7 +61,7 @@ HEADER_VALUES: Mapping[str, Callable[[str], bool]] = {
 }
 
 
-# What bodies look like.
+# Checks for response bodies.
 
 
 def instant(value: Any) -> None:
@@ -128,14 +128,13 @@ def each(check: Check) -> Check:
     return all_of
 
 
-# What there is to do.
+# The operations.
 
 
 @dataclass(frozen=True)
 class Operation:
-    """`path` has the standard's names in braces, which are replaced by values known so far;
-    `learns` is the name under which a part of the response, or the end of its Location, is
-    remembered."""
+    """One request and its expected response. Placeholders in `path` are filled with known values,
+    and the last part of the Location header is saved under the name `learns`."""
 
     method: str
     path: str
@@ -253,7 +252,7 @@ DISCOVERY = tuple(
 
 
 class OperationRunner:
-    """Performs operations; `media_type` is what it sends and accepts."""
+    """Performs operations, sending and accepting `media_type`."""
 
     def __init__(self, client: EpcisClient, media_type: str) -> None:
         self._client = client
@@ -279,7 +278,7 @@ class OperationRunner:
         if operation.learns:
             self.known[operation.learns] = reply.headers["Location"].rpartition("/")[2]
         if reply.status == 202:
-            # The job was only accepted: wait until its events can be found.
+            # The job was only accepted, so wait until its events can be queried.
             assert (await self._client.finished(reply.headers["Location"]))["success"], said
         if 'rel="next"' in reply.headers.get("Link", ""):
             token = re.search("nextPageToken=([^&>]+)", reply.headers["Link"])
@@ -305,7 +304,7 @@ class OperationRunner:
 @pytest.mark.parametrize(
     "media_type", ["application/json", "application/ld+json", "application/json; charset=utf-8"]
 )
-async def test_every_operation_of_the_standard(harness: Harness, media_type: str) -> None:
+async def test_every_standard_operation(harness: Harness, media_type: str) -> None:
     runner = OperationRunner(EpcisClient(harness.a), media_type)
     for operation in OPERATIONS:
         await runner.do(operation)
@@ -313,14 +312,14 @@ async def test_every_operation_of_the_standard(harness: Harness, media_type: str
         await runner.do(operation)
 
 
-def test_the_table_has_every_operation_that_is_served() -> None:
+def test_operation_table_covers_every_route() -> None:
     served = {(route.method, route.path.removeprefix("/epcis") or "/") for route in EPCIS_ROUTES}
     assert {(path, method) for path in PATHS for method in METHODS[path]} == {
         (path, method) for method, path in served
     }
 
 
-# What is refused, and as what.
+# Error responses.
 
 
 @dataclass(frozen=True)
@@ -410,7 +409,7 @@ REFUSALS = (
 )
 
 
-async def test_every_refusal_of_the_standard(harness: Harness) -> None:
+async def test_every_standard_error(harness: Harness) -> None:
     client = EpcisClient(harness.a)
     await client.capture(*TWO["epcisBody"]["eventList"])
     assert (await client.post("/queries", NEW)).status == 201

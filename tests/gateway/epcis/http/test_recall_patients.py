@@ -1,6 +1,6 @@
-"""No route about goods tells anybody to whom they were given.
+"""Tests that no supply chain route reveals which patient received a dispensing.
 
-The routes come from the tables. One with a parameter that has no value here makes the test fail.
+The routes come from the route tables, so a new path parameter needs a value here.
 """
 
 import re
@@ -42,7 +42,7 @@ VALUES = {
 
 
 @pytest.mark.slow
-async def test_no_route_about_goods_tells_to_whom_they_were_given(harness: Harness) -> None:
+async def test_no_supply_route_reveals_the_patient(harness: Harness) -> None:
     client = EpcisClient(harness.a)
     for number in (1, 2):
         given = event(

@@ -1,5 +1,5 @@
-"""What a gateway does with its keys for staff who have none: hidden serial numbers, the note of a
-recall, and its patients."""
+"""Tests the routes that use the gateway's keys for staff: hidden serials, recall notes,
+patients."""
 
 import logging
 from typing import Any
@@ -28,14 +28,14 @@ PATIENT = "CANARY, bed 12"
 
 
 async def deliver(market: Market) -> None:
-    """Hospital B gets a pack whose serial number is hidden, and the key."""
+    """Delivers a pack with a hidden serial number to hospital B and shares the product key."""
     await market.share(await market.hide(), B)
     await market.a.captured(commissioning(), events.shipping("manufacturer", [PACK], B, AT_MS))
     await market.b.captured(events.receiving(B, [PACK], AT_MS))
 
 
 async def recall(market: Market) -> None:
-    """The note is sealed to hospital B only."""
+    """Opens a recall whose note is sealed only to hospital B."""
     harness = market.harness
     builder = harness.builder(harness.a.staff["administrator"])
     note = builder.note("Glass", builder.sender.author, (harness.b.gateway.submitter.recipient,))
@@ -49,12 +49,12 @@ async def ask(client: EpcisClient, path: str, who: str = "clinician", **more: An
 
 
 def with_a_visitor(market: Market) -> None:
-    """A clinician of a third member signs in at hospital B."""
+    """Lets a clinician of a third member sign in at hospital B as "visitor"."""
     there = market.harness.b
     there.staff = {**there.staff, "visitor": market.third.hospital.staff["clinician"]}
 
 
-async def test_hidden_serial_numbers_are_resolved_for_own_staff_only(market: Market) -> None:
+async def test_hidden_serial_numbers_are_resolved_only_for_own_staff(market: Market) -> None:
     await deliver(market)
     with_a_visitor(market)
     path = f"supply/verdict?code={encoded(PACK)}"
@@ -66,7 +66,7 @@ async def test_hidden_serial_numbers_are_resolved_for_own_staff_only(market: Mar
         assert (reply.document["id"], reply.document["next_step"]["code"]) == (None, "request_key")
 
 
-async def test_what_is_no_code_gets_no_verdict(market: Market) -> None:
+async def test_invalid_code_gets_no_verdict(market: Market) -> None:
     wrong_digit, wrong_date = f"(01){'1' * 14}(21)CANARY", f"(01){PRODUCT}(17)311340(21)CANARY"
     for code in (
         "",
@@ -86,7 +86,7 @@ async def test_what_is_no_code_gets_no_verdict(market: Market) -> None:
         assert b"CANARY" not in reply.body
 
 
-async def test_a_note_opens_for_the_staff_of_those_to_whom_it_is_sealed(market: Market) -> None:
+async def test_recall_note_is_readable_only_by_its_recipients_staff(market: Market) -> None:
     await deliver(market)
     with_a_visitor(market)
     path = f"recalls/{RECALL.hex()}/note"
@@ -97,7 +97,7 @@ async def test_a_note_opens_for_the_staff_of_those_to_whom_it_is_sealed(market: 
     assert (await ask(market.third, path)).status == 404
 
 
-async def test_only_those_who_may_search_patients_find_them(
+async def test_matching_recall_patients_requires_patient_search_scope(
     market: Market, caplog: pytest.LogCaptureFixture
 ) -> None:
     await deliver(market)
@@ -112,7 +112,7 @@ async def test_only_those_who_may_search_patients_find_them(
 
     (match,) = (await ask(market.b, path, body=body)).document["items"]
     assert match["patient"] == PATIENT
-    assert f"{market.harness.b.staff['clinician'].principal.hex()} searched" in caplog.text
+    assert f"{market.harness.b.staff['clinician'].principal.hex()} checked" in caplog.text
     assert "CANARY" not in caplog.text
     (match,) = (await ask(market.b, path, body={"patients": ["bed 1"]})).document["items"]
     assert (match["patient"], match["readable"]) == (None, True)

@@ -1,4 +1,4 @@
-"""The EPCIS routes: who may call them, and that the OpenAPI document has them."""
+"""Tests the access rules of the EPCIS routes and their OpenAPI description."""
 
 from gateway.epcis.http.routes import EPCIS_ROUTES
 from node.api.auth.access import Scope
@@ -8,7 +8,7 @@ from tests.node.api.test_openapi import KEYWORDS, TYPES, schemas_in
 
 CAPTURE = {"captureEvents", "listCaptureJobs", "getCaptureJob", "captureEvent"}
 ROOT = {"getEpcisRoot", "getEpcisRootSlash", "releasePageToken"}
-"""What callers with either scope may read."""
+"""The routes that callers with either scope may use."""
 PATHS = {
     "",
     "/",
@@ -35,14 +35,14 @@ PATHS = {
     "/queries/{queryName}/subscriptions/{subscriptionID}",
     "/nextPageToken/{token}",
 }
-"""Written by hand on purpose: a change of the table of routes must be repeated here."""
+"""Deliberately written by hand, so that any change to the route table must be confirmed here."""
 
 
-def test_every_path_of_the_standard_is_there() -> None:
+def test_serves_every_standard_path() -> None:
     assert {route.path.removeprefix("/epcis") for route in EPCIS_ROUTES} == PATHS
 
 
-def test_every_route_asks_for_its_scope() -> None:
+def test_every_route_declares_its_scope() -> None:
     for route in EPCIS_ROUTES:
         assert route.access is not None
         if route.name in CAPTURE:
@@ -59,7 +59,7 @@ def _path(pattern: str) -> str:
     ).removeprefix("/epcis")
 
 
-async def test_nobody_else_comes_in(harness: Harness) -> None:
+async def test_denies_callers_without_the_scope(harness: Harness) -> None:
     for route in EPCIS_ROUTES:
         client = EpcisClient(harness.a, "auditor")
         unauthenticated = await client.ask(route.method, _path(route.path), who=None)
@@ -75,7 +75,7 @@ async def test_nobody_else_comes_in(harness: Harness) -> None:
             assert (reply.status, problem(reply)["code"]) == (403, "auth.scope"), route.name
 
 
-async def test_options_tell_what_is_spoken(harness: Harness) -> None:
+async def test_options_reports_capabilities(harness: Harness) -> None:
     client = EpcisClient(harness.a, "auditor")
     for path in sorted(PATHS):
         reply = await client.ask("OPTIONS", _path(f"/epcis{path}"))
@@ -96,7 +96,7 @@ async def test_options_tell_what_is_spoken(harness: Harness) -> None:
             assert reply.headers["GS1-Capture-Error-Behaviour"] == "all"
 
 
-async def test_other_methods_and_bodies(harness: Harness) -> None:
+async def test_rejects_other_methods_and_unexpected_bodies(harness: Harness) -> None:
     client = EpcisClient(harness.a)
     reply = await client.ask("PUT", "/capture")
     assert (reply.status, problem(reply)["code"]) == (405, "http.method_not_allowed")
@@ -107,7 +107,7 @@ async def test_other_methods_and_bodies(harness: Harness) -> None:
     assert set(members_in(everything)) >= {"capture", "events", "epcs", "queries"}
 
 
-async def test_a_url_that_is_too_long_is_refused_in_the_words_of_its_interface(
+async def test_overlong_url_error_uses_each_interfaces_format(
     harness: Harness,
 ) -> None:
     long = "x" * URL_BYTES_MAX
@@ -122,7 +122,7 @@ async def test_a_url_that_is_too_long_is_refused_in_the_words_of_its_interface(
     assert (longest.status, problem(longest)["code"]) == (400, "epcis.wrong_value")
 
 
-async def test_the_description_knows_them(harness: Harness) -> None:
+async def test_openapi_describes_every_route(harness: Harness) -> None:
     url = harness.a.runner.url + "/openapi.json"
     paths = (await EpcisClient(harness.a).get(url, who=None)).document["paths"]
     for route in EPCIS_ROUTES:

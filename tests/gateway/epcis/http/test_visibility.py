@@ -1,5 +1,4 @@
-"""Who can read a captured event: only its parties, or all members; and serial numbers that only
-those with a shared key can read."""
+"""Tests parties-only and consortium-wide event visibility, and hidden serial numbers."""
 
 import logging
 from collections.abc import AsyncIterator, Iterator
@@ -143,7 +142,7 @@ def commissioning(pack: str = PACK) -> dict[str, Any]:
     return events.commissioning("manufacturer", [pack], "L1", "2031-06-30", AT_MS)
 
 
-async def test_what_is_for_its_parties_is_read_by_them_and_by_nobody_else(
+async def test_parties_only_event_is_hidden_from_other_members(
     market: Market, caplog: pytest.LogCaptureFixture
 ) -> None:
     with no_complaint(caplog):
@@ -164,20 +163,20 @@ async def test_what_is_for_its_parties_is_read_by_them_and_by_nobody_else(
     assert open_one.content.category != sent.content.category
 
 
-async def test_the_same_event_for_its_parties_twice_is_once(market: Market) -> None:
+async def test_repeated_parties_only_event_is_captured_once(market: Market) -> None:
     await market.a.captured(commissioned(1))
     for _ in range(2):
         reply = await market.a.post("/events", document(shipment(2)), headers=PARTIES)
         assert reply.status == 201, reply.body
     reply = await market.a.post("/events", document(shipment(2)))
-    assert reply.status == 201, "for everybody, but it is there"
+    assert reply.status == 201, "the event already exists, whatever the visibility"
     other = shipment(2, disposition="in_transit")
     reply = await market.a.post("/events", document(other), headers=PARTIES)
     assert (reply.status, problem(reply)["code"]) == (409, "supply.event_exists")
     assert market.entry(3) is None
 
 
-async def test_an_event_of_an_earlier_epoch_is_known_and_can_be_declared_wrong(
+async def test_event_of_an_earlier_epoch_can_be_declared_erroneous(
     market: Market, caplog: pytest.LogCaptureFixture
 ) -> None:
     await market.a.captured(commissioned(1))
@@ -193,7 +192,7 @@ async def test_an_event_of_an_earlier_epoch_is_known_and_can_be_declared_wrong(
     assert (market.entry(2).error, market.entry(3).content.epoch, market.entry(4)) == (3, 1, None)
 
 
-async def test_it_is_once_as_well_where_the_index_is_behind(
+async def test_repeated_event_is_captured_once_when_the_index_is_behind(
     market: Market, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await market.a.captured(commissioned(1))
@@ -205,7 +204,7 @@ async def test_it_is_once_as_well_where_the_index_is_behind(
     assert market.entry(3) is None
 
 
-async def test_events_of_one_document_go_to_the_parties_of_each(market: Market) -> None:
+async def test_each_event_in_a_document_is_sealed_to_its_own_parties(market: Market) -> None:
     observed = event(3, bizStep="inspecting", epcList=commissioned(1)["epcList"])
     body = document(commissioned(1), observed, shipment(2))
     reply = await market.a.post("/capture", body, headers=PARTIES)
@@ -219,7 +218,7 @@ async def test_events_of_one_document_go_to_the_parties_of_each(market: Market) 
 
 
 @pytest.mark.parametrize("market", [EpcisSettings(visibility="parties")], indirect=True)
-async def test_the_node_says_who_reads_where_a_client_does_not(market: Market) -> None:
+async def test_node_setting_is_the_default_visibility(market: Market) -> None:
     await market.a.captured(commissioned(1))
     headers = {"Medlock-Visibility": "consortium"}
     told = event(2, bizStep="inspecting", epcList=commissioned(1)["epcList"])
@@ -232,7 +231,7 @@ async def test_the_node_says_who_reads_where_a_client_does_not(market: Market) -
 
 @pytest.mark.parametrize("path", ["/capture", "/events"])
 @pytest.mark.parametrize("asked", ["everybody", "Parties", "", "parties, consortium"])
-async def test_another_visibility_is_refused(market: Market, path: str, asked: str) -> None:
+async def test_rejects_an_unknown_visibility(market: Market, path: str, asked: str) -> None:
     headers = {"Medlock-Visibility": asked}
     reply = await market.a.post(path, document(commissioned(1)), headers=headers)
     assert (reply.status, problem(reply)["code"]) == (400, "epcis.wrong_header")
@@ -240,7 +239,7 @@ async def test_another_visibility_is_refused(market: Market, path: str, asked: s
     assert market.entry(1) is None
 
 
-async def test_serial_numbers_of_a_hidden_product_become_tags(
+async def test_hidden_serial_numbers_become_tags(
     market: Market, caplog: pytest.LogCaptureFixture
 ) -> None:
     secret = await market.hide()
@@ -257,11 +256,11 @@ async def test_serial_numbers_of_a_hidden_product_become_tags(
     assert (market.item(tag).custodian, market.item(PACK)) == (B, None)
     for client in (market.a, market.b, market.third):
         reply = await client.get(f"/epcs/{encoded(PACK)}/events")
-        assert len(events_in(reply)) == 3, "documents have what is printed on the pack"
+        assert len(events_in(reply)) == 3, "documents keep the printed serial number"
         assert "medlock:differsFromLedger" not in reply.document
 
 
-async def test_who_has_no_key_captures_no_hidden_pack(market: Market) -> None:
+async def test_capturing_a_hidden_pack_requires_the_product_key(market: Market) -> None:
     secret = await market.hide()
     await market.a.captured(commissioning())
     sent = events.shipping("manufacturer", [PACK], "hospital-b", AT_MS)
@@ -282,7 +281,7 @@ async def test_who_has_no_key_captures_no_hidden_pack(market: Market) -> None:
     assert market.item(tag).custodian == B
 
 
-async def test_a_key_that_was_shared_wrongly_is_as_good_as_none(
+async def test_wrongly_sealed_product_key_is_unusable(
     market: Market, caplog: pytest.LogCaptureFixture
 ) -> None:
     secret = await market.hide()
@@ -294,15 +293,13 @@ async def test_a_key_that_was_shared_wrongly_is_as_good_as_none(
     sent = events.receiving("hospital-b", [PACK], AT_MS)
     reply = await market.b.post("/events", events.document([sent], AT_MS))
     assert problem(reply)["code"] == "product.key_not_shared"
-    assert "the sealed key of a product cannot be opened" in caplog.text
+    assert "cannot decrypt a product key" in caplog.text
     await market.share(secret, B)
     reply = await market.b.post("/events", events.document([sent], AT_MS))
     assert problem(reply)["code"] == "supply.not_in_transit"
 
 
-async def test_a_key_is_opened_once_and_remembered(
-    market: Market, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_product_key_is_cached(market: Market, monkeypatch: pytest.MonkeyPatch) -> None:
     await market.hide()
     opened: list[str] = []
     before = product_keys.open_product_key

@@ -1,4 +1,4 @@
-"""Parsing queries, without any event."""
+"""Tests the parser for EPCIS queries."""
 
 import json
 from decimal import Decimal
@@ -34,7 +34,7 @@ def one(name: str, text: str) -> Any:
     return criterion
 
 
-def test_words_in_any_spelling_are_one() -> None:
+def test_normalizes_terms() -> None:
     for text in (
         "shipping",
         "urn:epcglobal:cbv:bizstep:shipping",
@@ -50,7 +50,7 @@ def test_words_in_any_spelling_are_one() -> None:
     )
 
 
-def test_things_in_any_spelling_are_one() -> None:
+def test_normalizes_identifiers() -> None:
     for text in (
         "urn:epc:id:sgtin:9521141.001234.2017",
         "https://id.gs1.org/01/09521141012345/21/2017",
@@ -64,7 +64,7 @@ def test_things_in_any_spelling_are_one() -> None:
     assert one("EQ_deviceID", "urn:own:probe").values == {"urn:own:probe"}
 
 
-def test_patterns() -> None:
+def test_parses_epc_patterns() -> None:
     product = one("MATCH_epc", "urn:epc:idpat:sgtin:9521141.001234.*")
     assert isinstance(product, Matching)
     (pattern,) = product.patterns
@@ -78,13 +78,13 @@ def test_patterns() -> None:
     assert not company.expression.match("01/09521140000000/21/1")
     everything = one("MATCH_epc", "urn:epc:idpat:sscc:*.*").patterns[0]
     assert everything.expression.match("00/095211410123456789")
-    # Of classes, what leaves the serial number open is the name of one.
+    # In a class query, a wildcard serial number names the class itself.
     assert one("MATCH_epcClass", "urn:epc:idpat:sgtin:9521141.001234.*") == OneOf(
         ("epcClass",), frozenset({"01/09521141012345"})
     )
 
 
-def test_times_and_numbers() -> None:
+def test_parses_times_and_numbers() -> None:
     query = asked(
         ("GE_eventTime", "2026-05-06T07:08:09.123Z"),
         ("LT_eventTime", "2026-05-06T09:08:09.123 02:00"),
@@ -102,7 +102,7 @@ def test_times_and_numbers() -> None:
     assert one("GE_time", "2026-05-06T07:08:09Z").facet == "time"
 
 
-def test_fields_of_somebodys_own() -> None:
+def test_parses_user_defined_fields() -> None:
     assert one("EQ_own:note", "a|b") == OneOf(
         ("/top/https://example.org/own#note",), frozenset({"a", "b"})
     )
@@ -125,13 +125,13 @@ def test_fields_of_somebodys_own() -> None:
     assert one("EQ_other:note", "a").facets == ("/top/other#note",)
 
 
-def test_where_within() -> None:
+def test_parses_sublocation_queries() -> None:
     assert one("WD_readPoint", "urn:epc:id:sgln:9521141.00001.0") == Within(
         "readPoint", frozenset({"414/9521141000014"})
     )
 
 
-def test_controls() -> None:
+def test_parses_order_limits_and_pagination() -> None:
     query = asked(
         ("orderBy", "eventTime"),
         ("orderDirection", "ASC"),
@@ -147,7 +147,7 @@ def test_controls() -> None:
 
 
 @pytest.mark.parametrize("name", PARAMETERS)
-def test_every_parameter_of_the_standard_is_known(name: str) -> None:
+def test_accepts_every_standard_parameter(name: str) -> None:
     values = {
         "eventType": "ObjectEvent",
         "EQ_action": "ADD",
@@ -166,12 +166,12 @@ def test_every_parameter_of_the_standard_is_known(name: str) -> None:
 
 SECRET = "blood-of-anna"
 ANY_TEXT = {"EQ_stringValue", "nextPageToken", *(each for each in PARAMETERS if "EXISTS" in each)}
-"""Parameters of which any text is a value. Tokens are checked when the page is looked up."""
+"""Parameters that accept any text. Tokens are validated when the page is looked up."""
 
 
 @pytest.mark.parametrize("name", sorted({*PARAMETERS, "EQ_source_location"} - ANY_TEXT))
-def test_a_value_that_no_event_can_have_is_refused(name: str) -> None:
-    """Else the answer would be that there is none."""
+def test_rejects_a_value_that_no_event_can_have(name: str) -> None:
+    """Otherwise a typo would look like an empty result."""
     with pytest.raises(EpcisProblem) as refused:
         asked((name, SECRET))
     assert (refused.value.status, refused.value.code) == (400, "epcis.wrong_value")
@@ -193,7 +193,7 @@ def test_a_value_that_no_event_can_have_is_refused(name: str) -> None:
         ("EQ_quantity_KILO", "1"),
     ],
 )
-def test_neither_is_a_word_or_a_thing_of_another_kind(name: str, text: str) -> None:
+def test_rejects_a_term_or_identifier_of_the_wrong_kind(name: str, text: str) -> None:
     with pytest.raises(EpcisProblem) as refused:
         asked((name, text))
     assert refused.value.status == 400
@@ -240,7 +240,7 @@ def test_neither_is_a_word_or_a_thing_of_another_kind(name: str, text: str) -> N
         *([[(f"EQ_own:f{number}", "a") for number in range(65)]]),
     ],
 )
-def test_what_is_not_understood(pairs: list[tuple[str, str]]) -> None:
+def test_rejects_invalid_parameters_without_echoing_them(pairs: list[tuple[str, str]]) -> None:
     with pytest.raises(EpcisProblem) as refused:
         from_url(pairs, ASKER)
     problem = refused.value
@@ -249,7 +249,7 @@ def test_what_is_not_understood(pairs: list[tuple[str, str]]) -> None:
     assert SECRET not in json.dumps(problem.document())
 
 
-def test_too_many_values() -> None:
+def test_rejects_too_many_values() -> None:
     with pytest.raises(EpcisProblem) as refused:
         asked(("EQ_bizStep", "|".join(["shipping"] * (VALUES_MAX + 1))))
     assert (refused.value.status, refused.value.exception) == (413, "QueryTooComplexException")
@@ -261,7 +261,7 @@ def from_json(text: str) -> Query:
     return from_document(document, QueryContext(2026))
 
 
-def test_a_query_in_json_says_the_same() -> None:
+def test_json_query_equals_url_query() -> None:
     query = from_json(
         """{"@context": [{"own": "https://example.org/own/"}], "eventType": ["ObjectEvent"],
         "EQ_bizStep": ["shipping", "cbv:BizStep-storing"], "GE_value_CEL": 2.50,
@@ -291,7 +291,7 @@ def test_a_query_in_json_says_the_same() -> None:
         '{"nextPageToken": "a"}',
     ],
 )
-def test_a_query_in_json_that_is_not_understood(text: str) -> None:
+def test_rejects_an_invalid_json_query(text: str) -> None:
     with pytest.raises(EpcisProblem) as refused:
         from_json(text)
     assert refused.value.field.startswith("query")

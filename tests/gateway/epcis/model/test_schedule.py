@@ -1,4 +1,4 @@
-"""When a subscription is due."""
+"""Tests query schedules."""
 
 from datetime import UTC, datetime
 from typing import Any
@@ -17,7 +17,7 @@ def after(at: str, **fields: str) -> str | None:
     return None if found is None else datetime.fromtimestamp(found / 1_000, UTC).isoformat()[:19]
 
 
-def test_once_a_day() -> None:
+def test_daily_schedule() -> None:
     assert after("2026-11-27T00:00:00", hour="1", minute="5") == "2026-11-27T01:05:00"
     assert after("2026-11-27T01:05:00", hour="1", minute="5") == "2026-11-28T01:05:00"
     assert after("2026-12-31T23:00:00", hour="1", minute="5") == "2027-01-01T01:05:00"
@@ -30,7 +30,7 @@ def test_lists_ranges_and_steps() -> None:
     assert after("2026-11-27T20:00:00", hour="[8-10],20") == "2026-11-28T08:00:00"
 
 
-def test_days() -> None:
+def test_weekdays_and_days_of_the_month() -> None:
     # The 27th is a Friday.
     assert after("2026-11-27T00:00:00", dayOfWeek="1") == "2026-11-30T00:00:00"
     assert after("2026-11-27T00:00:00", dayOfMonth="31") == "2026-12-31T00:00:00"
@@ -55,7 +55,7 @@ def test_days() -> None:
         {"minute": "[0-99]"},
     ],
 )
-def test_what_is_no_schedule(fields: dict[str, Any]) -> None:
+def test_rejects_invalid_schedules(fields: dict[str, Any]) -> None:
     with pytest.raises(EpcisProblem) as refused:
         schedule_of(fields, "schedule")
     assert refused.value.exception == "SubscriptionControlsException"
@@ -66,7 +66,7 @@ def test_what_is_no_schedule(fields: dict[str, Any]) -> None:
     st.dictionaries(st.sampled_from(sorted(FIELDS)), st.integers(1, 7).map(str), min_size=1),
     st.integers(0, 4_000_000_000),
 )
-def test_the_next_time_fits_and_comes_later(fields: dict[str, str], at_s: int) -> None:
+def test_next_time_matches_and_is_later(fields: dict[str, str], at_s: int) -> None:
     found = schedule_of(fields, "schedule").after(at_s * 1_000)
     if found is None:
         return

@@ -1,4 +1,4 @@
-"""One caller can fill its own share of what the gateway keeps for EPCIS clients, and no more."""
+"""Tests that each caller can fill only its own share of the gateway's EPCIS resources."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -57,19 +57,19 @@ async def subscribe(client: EpcisClient, _: int) -> Reply:
             name_query,
             201,
             (429, "epcis.too_many_queries"),
-            "delete one first",
+            "delete one of your queries first",
         ),
         (
             (subscriptions, "SUBSCRIPTIONS_MAX", LIMIT),
             subscribe,
             201,
             (429, "epcis.too_many_subscriptions"),
-            "delete one first",
+            "delete one of your subscriptions first",
         ),
     ],
     ids=["capture jobs", "named queries", "subscriptions"],
 )
-async def test_who_has_their_share_is_told_what_to_do_and_others_are_served(
+async def test_caller_over_quota_gets_an_error_and_others_are_served(
     harness: Harness,
     monkeypatch: pytest.MonkeyPatch,
     limited: tuple[Any, str, int],
@@ -79,7 +79,7 @@ async def test_who_has_their_share_is_told_what_to_do_and_others_are_served(
     fix: str,
 ) -> None:
     monkeypatch.setattr(*limited)
-    harness.a.solo.is_ready = False  # so that no capture job ends
+    harness.a.solo.is_ready = False  # Keeps the capture jobs unfinished.
     greedy, other = EpcisClient(harness.a, GREEDY), EpcisClient(harness.a, OTHER)
     for number in range(SHARE):
         assert (await add(greedy, number)).status == created
@@ -90,7 +90,7 @@ async def test_who_has_their_share_is_told_what_to_do_and_others_are_served(
     harness.a.solo.is_ready = True
 
 
-async def test_finished_jobs_of_one_caller_displace_none_of_another(
+async def test_finished_jobs_do_not_evict_another_callers(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(jobs, "JOBS_KEPT_MAX", LIMIT)
@@ -105,10 +105,10 @@ async def test_finished_jobs_of_one_caller_displace_none_of_another(
     assert kept == sorted(kept, key=lambda each: each["createdAt"], reverse=True)
 
 
-async def test_slow_receivers_of_one_caller_delay_no_delivery_to_another(
+async def test_slow_receivers_do_not_delay_another_caller(
     hospitals: Hospitals, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """They never answer, and hold their connections meanwhile."""
+    """The slow receivers keep their connections open and never respond."""
     monkeypatch.setattr(subscriptions, "CONNECTIONS_MAX", LIMIT)
     monkeypatch.setattr(subscriptions, "RESPONSE_TIMEOUT_S", 3_600.0)
     held = 0

@@ -1,4 +1,4 @@
-"""The index finds exactly what a scan of all events finds."""
+"""Tests that the event index finds exactly what a full scan finds."""
 
 import json
 import random
@@ -84,10 +84,10 @@ ORDERS = (
 )
 
 
-def test_candidates_and_a_look_are_a_search(
+def test_filtered_candidates_equal_a_full_scan(
     database: Database, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """By every plan, in every order, with equal times, and page by page."""
+    """Covers every query plan and sort order, equal timestamps, and pagination."""
     rng, index, bound = random.Random(1), EventIndex(database), 190
     events = {n: _as_read(some_event(rng, rng.randrange(40) * 15)) for n in range(1, 200, 2)}
     facets = {n: facets_of(each) for n, each in events.items()}
@@ -110,7 +110,7 @@ def test_candidates_and_a_look_are_a_search(
             candidates += index.find(query, candidates[-1].position, bound, 100)
         assert [at for at, _ in candidates if at.number in matching] == expected, (question, order)
         if all(name.startswith(("EQ_", "MATCH_epc")) for name, _ in question):
-            assert len(candidates) == len(expected), "the index is of use"
+            assert len(candidates) == len(expected), "the index alone is exact for this query"
 
 
 def _as_read(sent: dict[str, Any]) -> dict[str, Any]:
@@ -127,7 +127,7 @@ def _listing(
     return index.listing(number, read, at_ms, number // 9 * 1_000, differs=differs)
 
 
-def test_lists_and_what_differs(database: Database) -> None:
+def test_stores_list_members_and_the_contradiction_flag(database: Database) -> None:
     first = event(1, bizStep="cbv:BizStep-shipping", readPoint={"id": PLACES[0]})
     same = event(2, bizStep="shipping", readPoint={"id": "https://id.gs1.org/414/9521141000014"})
     index = EventIndex(database)
@@ -141,7 +141,7 @@ def test_lists_and_what_differs(database: Database) -> None:
     assert (index.bound(), index.absent([2, 3])) == (2, [3])
 
 
-def test_rows_and_cursor_change_together(
+def test_rows_and_cursor_change_atomically(
     database: Database, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     index = EventIndex(database)
@@ -155,7 +155,7 @@ def test_rows_and_cursor_change_together(
     assert index.add([one, two], seen=[2]) == Progress(3, 3, 3)
 
 
-def test_any_value_can_be_stored(database: Database, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_stores_any_value(database: Database, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(event_index, "TERMS_MAX", 100)
     index = EventIndex(database)
     texts = ("a\0b", "\ud800", "%s?'", random.Random(1).randbytes(9_000).hex(), "9e999")
@@ -168,7 +168,7 @@ def test_any_value_can_be_stored(database: Database, monkeypatch: pytest.MonkeyP
     assert index.listed("readPoint", (), 0, 9) == ["%s?'", "9e999", "?", "a\0b"]
 
 
-def test_a_long_prefix_does_not_multiply_an_event() -> None:
+def test_long_prefix_does_not_multiply_the_index_size() -> None:
     context = {"@context": {"own": "urn:" + "x" * 100_000}}
     found = facets_of(event(1, **context, **{f"own:{each}": "" for each in range(100)}))
     assert sum(len(facet) + len(value) for facet, value in found.pairs()) < 100_000
@@ -189,8 +189,8 @@ PLANNED = (
 )
 
 
-def test_a_page_costs_less_than_a_scan(database: Database, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Counts what the engine does: rows on PostgreSQL, instructions on SQLite."""
+def test_page_costs_less_than_a_scan(database: Database, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Counts the engine's work: rows on PostgreSQL and instructions on SQLite."""
     monkeypatch.setattr(event_index, "FEW_EVENTS", 50)
     index, count = EventIndex(database), 10_000
     with database.writing() as rows:
@@ -202,7 +202,7 @@ def test_a_page_costs_less_than_a_scan(database: Database, monkeypatch: pytest.M
         for key in index._keys([("action", "OBSERVE"), ("bizStep", "inspecting")]):
             rows.run("INSERT INTO event_term SELECT ?, number FROM event", (key,))
     index.add([_listing(index, count, event(2, bizStep="storing"))])
-    # PostgreSQL gathers statistics by itself, sooner or later.
+    # PostgreSQL eventually gathers statistics itself, so check with and without them.
     for statement in ("", "ANALYZE event, event_term")[: 1 if database.engine == "sqlite" else 2]:
         if statement:
             with database.writing() as rows:
@@ -247,7 +247,7 @@ def _work(database: Database, search: Callable[[], object]) -> int:
         max_leaves=20,
     )
 )
-def test_any_json_has_facets(value: Any) -> None:
+def test_extracts_facets_from_any_json(value: Any) -> None:
     read = parse(
         json.dumps(
             {
@@ -268,7 +268,7 @@ def test_any_json_has_facets(value: Any) -> None:
     assert canonical(read)
 
 
-def test_deep_fields_end() -> None:
+def test_limits_the_depth_of_fields() -> None:
     leaf = ("/inner/own#a", "leaf")
     for depth, is_found in ((DEPTH_MAX, True), (DEPTH_MAX + 1, False), (60, False)):
         value: Any = "leaf"
@@ -289,11 +289,11 @@ def test_deep_fields_end() -> None:
         ("", None),
     ],
 )
-def test_times(text: str, at_ms: int | None) -> None:
+def test_parses_times(text: str, at_ms: int | None) -> None:
     assert time_ms(text) == at_ms
 
 
-def test_numbers() -> None:
+def test_parses_numbers() -> None:
     assert number("1e3") == 1000
     assert number("abc") is None
     assert number(True) is None

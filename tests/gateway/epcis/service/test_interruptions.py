@@ -1,4 +1,5 @@
-"""Restarts, outages and late or hostile events lose nothing, on both engines."""
+"""Tests that restarts, outages and late or hostile events lose nothing, on both database
+engines."""
 
 import asyncio
 import shutil
@@ -67,7 +68,7 @@ def entry(harness: Harness, number: int) -> EventEntry:
 
 
 def hide(harness: Harness, patch: pytest.MonkeyPatch, digest: bytes) -> Mock:
-    """As if an attachment were not fetched yet; returns what counts the attempts to read it."""
+    """Makes an attachment look missing and returns a mock that counts attempts to read it."""
     store = harness.solo.attachments
     has, read, missing = store.has, store.read, Mock(side_effect=AttachmentMissing(digest))
     patch.setattr(store, "has", lambda each: each != digest and has(each))
@@ -75,7 +76,7 @@ def hide(harness: Harness, patch: pytest.MonkeyPatch, digest: bytes) -> Mock:
     return missing
 
 
-async def test_a_start_opens_no_event_unless_the_database_is_lost(
+async def test_startup_decrypts_events_only_if_the_database_was_lost(
     harness: Harness, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await EpcisClient(harness.a).captured(*map(stored, (1, 2, 3)))
@@ -92,7 +93,7 @@ async def test_a_start_opens_no_event_unless_the_database_is_lost(
         shutil.rmtree(tmp_path / "hospital-b" / "gateway")
 
 
-async def test_an_unconfirmed_delivery_is_repeated_after_a_restart_and_a_rebuild(
+async def test_unconfirmed_delivery_is_repeated_after_a_restart_and_rebuild(
     harness: Harness, tmp_path: Path, receiver: Receiver, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(events, "SCANNED_EVENTS_MAX", 2)
@@ -120,7 +121,7 @@ async def test_an_unconfirmed_delivery_is_repeated_after_a_restart_and_a_rebuild
 
 
 @pytest.mark.parametrize("late", ["document", "key"])
-async def test_subscribers_wait_for_an_event_that_is_fetched_late(
+async def test_subscribers_wait_for_a_late_event(
     harness: Harness, tmp_path: Path, receiver: Receiver, monkeypatch: pytest.MonkeyPatch, late: str
 ) -> None:
     await subscribed(EpcisClient(harness.b), receiver)
@@ -142,7 +143,7 @@ async def test_subscribers_wait_for_an_event_that_is_fetched_late(
     assert receiver.ids == THREE
 
 
-async def test_subscribers_wait_for_a_document_that_was_lost_after_indexing(
+async def test_subscribers_wait_for_a_document_lost_after_indexing(
     harness: Harness, receiver: Receiver, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     client = EpcisClient(harness.a)
@@ -156,7 +157,7 @@ async def test_subscribers_wait_for_a_document_that_was_lost_after_indexing(
     assert receiver.ids == THREE
 
 
-async def test_an_outage_of_the_database_is_a_503_and_loses_nothing(
+async def test_database_outage_returns_503_and_loses_nothing(
     harness: Harness, receiver: Receiver, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     client, gateway = EpcisClient(harness.b), harness.b.gateway
@@ -189,7 +190,7 @@ def down(**_: Any) -> None:
     raise DatabaseProblem("database.unreachable")
 
 
-async def test_the_time_limit_stops_queries_but_no_capture_or_delivery(
+async def test_time_limit_applies_to_queries_but_not_to_capture_or_delivery(
     harness: Harness, receiver: Receiver, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(event_index, "QUERY_S_MAX", 0)
@@ -202,7 +203,7 @@ async def test_the_time_limit_stops_queries_but_no_capture_or_delivery(
     await until(lambda: receiver.ids == [event_id(1)])
 
 
-async def test_an_event_that_cannot_be_indexed_stops_no_other(
+async def test_unindexable_event_does_not_block_others(
     harness: Harness, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     def differs(raw: bytes, *_: Any) -> bool:
@@ -217,10 +218,10 @@ async def test_an_event_that_cannot_be_indexed_stops_no_other(
     await harness.settled()
     assert await EpcisClient(harness.b).ids("") == THREE
     assert indexer.progress == (4, 4, 3)
-    assert "event 2 is not indexed: OverflowError" in caplog.text
+    assert "cannot index event 2: OverflowError" in caplog.text
 
 
-async def test_patients_leave_no_trace_in_the_index_or_in_finished_jobs(
+async def test_index_and_finished_jobs_contain_no_patient_data(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     client, there = EpcisClient(harness.a), harness.a.gateway.supply
@@ -228,7 +229,7 @@ async def test_patients_leave_no_trace_in_the_index_or_in_finished_jobs(
     monkeypatch.setattr(there.index, "add", added)
     await harness.liz()
     await harness.settled()
-    assert not added.called, "blocks without events cost no write"
+    assert not added.called, "blocks without events cause no write"
     given = event(1, bizStep="dispensing", disposition="dispensed")
     reply = await client.post("/capture", document(given), headers={"Medlock-Patient": "Liz Conn"})
     assert (await client.finished(reply.headers["Location"]))["success"]

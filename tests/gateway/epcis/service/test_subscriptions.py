@@ -1,4 +1,4 @@
-"""Named queries and subscriptions to them: webhooks and WebSockets."""
+"""Tests named queries and their webhook and WebSocket subscriptions."""
 
 import asyncio
 import base64
@@ -53,7 +53,7 @@ def stored(number: int) -> dict[str, Any]:
 
 
 async def subscribed(client: EpcisClient, receiver: Receiver, **more: Any) -> str:
-    """Subscribes to a stored query; returns the subscription's address."""
+    """Subscribes `receiver` to the query "stored" and returns the subscription's URL."""
     await client.post("/queries", STORED)
     body = {"dest": receiver.url + "/hook", "stream": True, **more}
     reply = await client.post(
@@ -67,7 +67,7 @@ async def subscribed(client: EpcisClient, receiver: Receiver, **more: Any) -> st
 # Named queries.
 
 
-async def test_a_query_has_a_name(harness: Harness) -> None:
+async def test_named_query_life_cycle(harness: Harness) -> None:
     client = EpcisClient(harness.a)
     await client.captured(stored(1), event(2), stored(3))
     reply = await client.post("/queries", STORED)
@@ -116,13 +116,13 @@ async def test_a_query_has_a_name(harness: Harness) -> None:
         {"name": "x", "query": {}, "more": 1},
     ],
 )
-async def test_what_is_no_query(harness: Harness, body: Any) -> None:
+async def test_rejects_invalid_named_queries(harness: Harness, body: Any) -> None:
     reply = await EpcisClient(harness.a).post("/queries", body)
     assert reply.status == 400
     assert problem(reply)["field"]
 
 
-async def test_only_its_maker_or_an_operator_deletes_a_query(harness: Harness) -> None:
+async def test_only_the_creator_or_an_operator_can_delete_a_query(harness: Harness) -> None:
     clinician, service = EpcisClient(harness.a, "clinician"), EpcisClient(harness.a, "service")
     await service.post("/queries", STORED)
     refused = await clinician.delete("/queries/stored")
@@ -137,7 +137,7 @@ async def test_only_its_maker_or_an_operator_deletes_a_query(harness: Harness) -
 # Webhooks.
 
 
-async def test_a_webhook_is_told_what_comes(harness: Harness, receiver: Receiver) -> None:
+async def test_webhook_receives_new_events(harness: Harness, receiver: Receiver) -> None:
     client = EpcisClient(harness.a)
     await client.captured(stored(1))
     await harness.settled()
@@ -175,7 +175,7 @@ async def test_a_webhook_is_told_what_comes(harness: Harness, receiver: Receiver
         ("No_Preference", "Never_Translates", URN),
     ],
 )
-async def test_a_webhook_is_told_in_the_form_that_it_wants(
+async def test_webhook_uses_the_requested_epc_format(
     harness: Harness, receiver: Receiver, asked: str | None, said: str, pack: str
 ) -> None:
     client = EpcisClient(harness.a)
@@ -205,7 +205,7 @@ async def test_a_webhook_is_told_in_the_form_that_it_wants(
     assert shown["lastNotifiedAt"] > shown["createdAt"]
 
 
-async def test_what_was_recorded_before_where_it_is_wanted(
+async def test_initial_record_time_delivers_earlier_events(
     harness: Harness, receiver: Receiver
 ) -> None:
     client = EpcisClient(harness.a)
@@ -215,7 +215,7 @@ async def test_what_was_recorded_before_where_it_is_wanted(
     await until(lambda: receiver.ids == [event_id(1)])
 
 
-async def test_a_receiver_that_cannot_is_tried_again(harness: Harness, receiver: Receiver) -> None:
+async def test_failed_delivery_is_retried(harness: Harness, receiver: Receiver) -> None:
     client = EpcisClient(harness.a)
     location = await subscribed(client, receiver)
 
@@ -242,7 +242,7 @@ async def test_a_receiver_that_cannot_is_tried_again(harness: Harness, receiver:
     assert "deliveryError" not in (await client.get(location)).document
 
 
-async def test_no_redirect_is_followed(harness: Harness, receiver: Receiver) -> None:
+async def test_redirects_are_not_followed(harness: Harness, receiver: Receiver) -> None:
     client = EpcisClient(harness.a)
     location = await subscribed(client, receiver)
     led: list[str] = []
@@ -260,7 +260,7 @@ async def test_no_redirect_is_followed(harness: Harness, receiver: Receiver) -> 
     assert found["code"] == "epcis.receiver_307"
 
 
-async def test_a_receiver_that_wants_less_at_once(harness: Harness, receiver: Receiver) -> None:
+async def test_batch_is_split_after_a_413(harness: Harness, receiver: Receiver) -> None:
     client = EpcisClient(harness.a)
     await subscribed(client, receiver)
     sizes: list[int] = []
@@ -278,8 +278,8 @@ async def test_a_receiver_that_wants_less_at_once(harness: Harness, receiver: Re
     assert max(sizes) > 1
 
 
-async def test_a_schedule(harness: Harness, receiver: Receiver) -> None:
-    """Blocks have the time of the test clock, which only the test moves."""
+async def test_scheduled_delivery(harness: Harness, receiver: Receiver) -> None:
+    """Block times come from the test clock, which only the test advances."""
     client = EpcisClient(harness.a)
     await subscribed(client, receiver, stream=None, schedule={"minute": "0/10"}, reportIfEmpty=True)
     harness.clock.now_s += 1
@@ -299,7 +299,7 @@ def has_stored_a_delivery(node: Hospital) -> bool:
     return SUBSCRIPTION.decode(raw).notified_ms is not None
 
 
-async def test_a_subscription_outlives_a_restart(
+async def test_subscription_survives_a_restart(
     hospitals: Hospitals, tmp_path: Path, receiver: Receiver
 ) -> None:
     recording = EpcisSettings(binding=False, hosts=("127.0.0.1",))
@@ -308,7 +308,7 @@ async def test_a_subscription_outlives_a_restart(
         location = await subscribed(EpcisClient(harness.b), receiver)
         harness.clock.now_s += 1
         await EpcisClient(harness.b).captured(stored(1))
-        # Until the confirmation is stored, a restart rightly sends the event again.
+        # A restart before the confirmation is stored would correctly resend the event.
         await until(lambda: has_stored_a_delivery(harness.b))
         assert receiver.ids == [event_id(1)]
         await harness.settled()
@@ -348,7 +348,7 @@ async def test_a_subscription_outlives_a_restart(
         {"secret": "x"},
     ],
 )
-async def test_what_is_no_subscription(harness: Harness, change: dict[str, Any]) -> None:
+async def test_rejects_invalid_subscriptions(harness: Harness, change: dict[str, Any]) -> None:
     client = EpcisClient(harness.a)
     await client.post("/queries", STORED)
     body = {"dest": "http://127.0.0.1:1/", "stream": True, **change}
@@ -361,7 +361,7 @@ async def test_what_is_no_subscription(harness: Harness, change: dict[str, Any])
     assert (await client.get("/queries/stored/subscriptions")).document == []
 
 
-async def test_only_hosts_that_the_operator_lists_are_told(
+async def test_rejects_hosts_that_the_operator_has_not_listed(
     hospitals: Hospitals, tmp_path: Path
 ) -> None:
     async with served(hospitals, tmp_path, epcis=EpcisSettings(binding=False)) as harness:
@@ -385,7 +385,7 @@ async def listening(client: EpcisClient, query: str) -> aiohttp.ClientWebSocketR
     )
 
 
-async def test_a_web_socket_hears_what_comes(harness: Harness) -> None:
+async def test_websocket_receives_new_events(harness: Harness) -> None:
     client = EpcisClient(harness.a)
     await client.post("/queries", STORED)
     await client.captured(stored(1))
@@ -399,7 +399,7 @@ async def test_a_web_socket_hears_what_comes(harness: Harness) -> None:
         assert (await socket.receive(timeout=10)).type is aiohttp.WSMsgType.CLOSE
 
 
-async def test_a_web_socket_hears_what_was(harness: Harness) -> None:
+async def test_websocket_receives_earlier_events(harness: Harness) -> None:
     client = EpcisClient(harness.a)
     await client.post("/queries", STORED)
     await client.captured(stored(1))
@@ -421,7 +421,7 @@ async def test_a_web_socket_hears_what_was(harness: Harness) -> None:
         "stream=true&stream=true",
     ],
 )
-async def test_a_web_socket_that_is_not_understood(harness: Harness, query: str) -> None:
+async def test_rejects_invalid_websocket_parameters(harness: Harness, query: str) -> None:
     client = EpcisClient(harness.a)
     await client.post("/queries", STORED)
     with pytest.raises(aiohttp.WSServerHandshakeError) as refused:

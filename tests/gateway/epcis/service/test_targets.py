@@ -1,4 +1,4 @@
-"""Webhooks go to the hosts that the operator lists, and nowhere else."""
+"""Tests that webhooks can target only the hosts that the operator lists."""
 
 import pytest
 
@@ -18,7 +18,7 @@ HOSTS = ("erp.example.org", "10.0.0.7", "2001:db8::7", "127.0.0.1")
         "http://127.0.0.1:8080/",
     ],
 )
-def test_listed_hosts(url: str) -> None:
+def test_accepts_listed_hosts(url: str) -> None:
     check_target(url, HOSTS)
     with pytest.raises(InvalidMessage):
         check_target(url, ())
@@ -30,7 +30,7 @@ def test_listed_hosts(url: str) -> None:
         # Without TLS.
         "http://erp.example.org/",
         "http://10.0.0.7/",
-        # Other hosts, and other ways to write some that are reachable from inside only.
+        # Unlisted hosts, including other notations for internal addresses.
         "https://example.org/",
         "https://erp.example.org.evil.example/",
         "https://erp.example.org./",
@@ -43,7 +43,7 @@ def test_listed_hosts(url: str) -> None:
         "https://[::ffff:10.0.0.7]/",
         "https://[::1]/",
         "https://[fe80::1%25eth0]/",
-        # Ways to hide the host.
+        # Attempts to disguise the host.
         "https://erp.example.org@evil.example/",
         "https://evil.example\\@erp.example.org/",
         "https://erp.example.org:443@evil.example/",
@@ -61,7 +61,7 @@ def test_listed_hosts(url: str) -> None:
         "",
     ],
 )
-def test_all_else_is_refused(url: str) -> None:
+def test_rejects_all_other_urls(url: str) -> None:
     with pytest.raises(InvalidMessage) as refused:
         check_target(url, HOSTS)
     assert refused.value.code == "epcis.target"
