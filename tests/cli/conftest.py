@@ -1,4 +1,4 @@
-"""A consortium for the tests of a module, and a node for the supply commands."""
+"""Fixtures for running commands, with or without a node."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -28,7 +28,7 @@ def supply_node(
 def cli(
     supply_node: tuple[Path, CommandNode, str], capsys: pytest.CaptureFixture[str]
 ) -> Iterator[SupplyCommands]:
-    """The parties and the product are registered."""
+    """Runs supply commands, with the parties and the product already registered."""
     path, command_node, address = supply_node
     with settings(path, address):
         made = SupplyCommands(Terminal(capsys), path, command_node)

@@ -1,7 +1,7 @@
-"""Runs members' commands against one validator in this process, with their wallets in a folder.
+"""Runs commands against an in-process validator, with the members' wallets in a folder.
 
-The node belongs to hospital A. If a test asks for it, the node releases the key after a logged
-access, as a gateway would.
+The node belongs to hospital A. By default it grants the key after a logged access, as a gateway
+would.
 """
 
 import asyncio
@@ -52,7 +52,7 @@ HALF_AN_HOUR_MS = 1_800_000
 
 
 class WallClock(Clock):
-    """The commands' own clock, since these sign with it."""
+    """The real clock, because commands use it when they sign."""
 
     def __call__(self) -> float:
         return time.time()
@@ -63,7 +63,7 @@ class WallClock(Clock):
 
 
 class StaffedConsortium(Consortium):
-    """`wallets` are those of the members' staff: hospital-a, hospital-a-doctor, …"""
+    """A consortium with staff `wallets` named hospital-a, hospital-a-doctor, and so on."""
 
     members: ClassVar[tuple[tuple[str, Any], ...]] = MEMBERS
 
@@ -91,7 +91,8 @@ class StaffedConsortium(Consortium):
 
 
 class CommandNode(Solo):
-    """Commits at once; while `releases`, an access is answered with hospital A's key."""
+    """A node that commits immediately and, if `grants_keys`, grants hospital A's key for each
+    access."""
 
     releases: bool = True
 
@@ -158,13 +159,13 @@ class CommandNode(Solo):
         return Recipient(organization_owner(member.id), member.encryption_key)
 
     def people(self) -> list[Wallet]:
-        """The wallets in the folder."""
+        """Loads every wallet in the folder."""
         folder = self.directory / "wallets"
         return [load_wallet(path, b"secret") for path in folder.glob("*.wallet")]
 
 
 def save_wallets(path: Path, staffed_consortium: StaffedConsortium) -> None:
-    """The staff's wallets, as a test network keeps them."""
+    """Saves the staff wallets the way a test network stores them."""
     folder = path / "wallets"
     folder.mkdir()
     (folder / PASSPHRASE).write_bytes(b"secret\n")
@@ -174,7 +175,7 @@ def save_wallets(path: Path, staffed_consortium: StaffedConsortium) -> None:
 
 @contextmanager
 def settings(path: Path, address: str) -> Iterator[None]:
-    """The environment for commands with the wallets in `path` and the node at `address`."""
+    """Sets the environment so that commands use the wallets in `path` and the node at `address`."""
     with pytest.MonkeyPatch.context() as patch:
         forget_settings(patch)
         patch.setenv("MEDLOCK_API", address)
@@ -186,7 +187,7 @@ def settings(path: Path, address: str) -> Iterator[None]:
 def serve_node(
     staffed_consortium: StaffedConsortium, path: Path
 ) -> Iterator[tuple[CommandNode, str]]:
-    """A node with a new chain, in a thread of its own, and its address."""
+    """Serves a new chain in a separate thread, and yields the node and its address."""
     clock = WallClock()
     command_node = CommandNode(staffed_consortium, path, clock)
     command_node.autocommit = True
@@ -209,7 +210,7 @@ def serve_node(
     thread = threading.Thread(target=lambda: asyncio.run(run()))
     thread.start()
     try:
-        assert started.wait(10), "the node does not start"
+        assert started.wait(10), "the node did not start"
         node = TestnetNode(ME, ME, "hospital", address, "")
         names = tuple(name for name, _ in staffed_consortium.members)
         save_testnet(
@@ -242,19 +243,19 @@ class MemberCommands:
         return self.terminal.run(*arguments)
 
     def ok(self, *arguments: object) -> Any:
-        """The document of a command that succeeds."""
+        """Runs a command that must succeed, and returns its JSON output."""
         outcome = self.run(*arguments, "--json")
         assert outcome.code == 0, outcome.err
         return outcome.document
 
     def output(self, *arguments: object) -> str:
-        """The text output of a command that succeeds."""
+        """Runs a command that must succeed, and returns its text output."""
         outcome = self.run(*arguments)
         assert outcome.code == 0, outcome.err
         return outcome.out
 
     def refused(self, *arguments: object) -> Any:
-        """The error of a command that fails."""
+        """Runs a command that must fail, and returns its JSON error."""
         outcome = self.run(*arguments, "--json")
         assert outcome.code != 0, outcome.out
         assert outcome.out == ""
@@ -270,8 +271,7 @@ class MemberCommands:
 
     @contextmanager
     def cosigning(self, name: str) -> Iterator[tuple[str, str]]:
-        """While a command waits for another device, the wallet `name` takes its steps at the node.
-        Gives the option with its fingerprint."""
+        """Makes wallet `name` co-sign for a waiting command. Yields the `--fingerprint` option."""
         wallet = load_wallet(self.path / "wallets" / f"{name}.wallet", b"secret")
 
         class Answered(CosigningApi):

@@ -23,7 +23,7 @@ PRODUCT = names.gtin(10_101)
 LOT = "L1"
 EXPIRY = "2031-06-30"
 EXPIRES_MS = 1_940_630_400_000
-"""The end of that day, UTC."""
+"""The end of `EXPIRY` in UTC."""
 _NUMBERS = count(1)
 
 
@@ -39,7 +39,7 @@ class SupplyConsortium(StaffedConsortium):
 
 @contextmanager
 def serve_supply_node(path: Path) -> Iterator[tuple[CommandNode, str]]:
-    """A node of a new supply consortium, and its address."""
+    """Serves a new supply consortium, and yields the node and its address."""
     staffed_consortium = SupplyConsortium()
     save_wallets(path, staffed_consortium)
     save_genesis(path / "genesis.json", staffed_consortium.genesis)
@@ -49,10 +49,10 @@ def serve_supply_node(path: Path) -> Iterator[tuple[CommandNode, str]]:
 
 @dataclass
 class SupplyCommands(MemberCommands):
-    """Runs supply commands. Every test has its own goods."""
+    """A runner for supply commands that gives every test its own goods."""
 
     def register(self) -> None:
-        """The parties, and a product that is kept cool."""
+        """Registers the parties and a refrigerated product."""
         for member in ("manufacturer", "wholesaler", "hospital-a", "hospital-b"):
             number = names.gln(member)
             self.ok("supply", "party", "register", number, "--as", f"{member}-administrator")
@@ -62,7 +62,7 @@ class SupplyCommands(MemberCommands):
         )
 
     def fresh(self, size: int) -> list[str]:
-        """Identifiers of packs that are not commissioned yet."""
+        """Returns identifiers of packs that have not been commissioned."""
         return [names.pack(PRODUCT, f"T{next(_NUMBERS):06}") for _ in range(size)]
 
     def unit(self) -> str:
@@ -85,7 +85,7 @@ class SupplyCommands(MemberCommands):
         return packs
 
     def delivered(self, size: int = 1) -> list[str]:
-        """Packs that the manufacturer has shipped to hospital A, which has received them."""
+        """Commissions packs and delivers them to hospital A."""
         packs = self.commission(size)
         self.capture(
             "manufacturer", events.shipping("manufacturer", packs, "hospital-a", 1_700_000_000_001)

@@ -1,4 +1,4 @@
-"""Runs `medlock` inside the test's process, through its entry point."""
+"""Runs `medlock` in the test's process, through its entry point."""
 
 import json
 import os
@@ -30,7 +30,7 @@ class Outcome:
 
 
 def forget_settings(patch: pytest.MonkeyPatch) -> None:
-    """Removes settings from the environment in which the tests run."""
+    """Removes all `MEDLOCK_*` variables from the environment."""
     for name in list(os.environ):
         if name.startswith("MEDLOCK_"):
             patch.delenv(name)
@@ -43,7 +43,6 @@ class Terminal:
         self._capture = capture
 
     def run(self, *arguments: object) -> Outcome:
-        """Runs `medlock` with `arguments`."""
         self._capture.readouterr()
         with pytest.raises(SystemExit) as ended:
             main([str(each) for each in arguments])

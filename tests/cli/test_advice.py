@@ -1,4 +1,4 @@
-"""Where the API tells programs to use a route, a command tells its user what to type."""
+"""Errors that point programs to an API route point command-line users to a command instead."""
 
 import ast
 import re
@@ -16,7 +16,7 @@ ROUTE = re.compile(r"/v1/|\b(GET|POST|PUT) /")
 
 
 def problems_that_name_a_route() -> Iterator[tuple[str, str]]:
-    """Code and fix of each, from the source of the node's API."""
+    """Yields the code and fix of each API problem whose fix mentions a route."""
     for path in (ROOT / "node" / "api").rglob("*.py"):
         source = path.read_text("utf-8")
         if "fix" not in source or not ROUTE.search(source):
@@ -45,16 +45,16 @@ def printed() -> Iterator[OperatorError]:
         yield explain(ApiError(code, "", fix, status=400))
 
 
-def test_no_refusal_that_a_command_prints_names_a_route() -> None:
+def test_printed_errors_never_mention_a_route() -> None:
     assert "transaction.timeout" in dict(problems_that_name_a_route())
     assert [each.cause for each in printed() if ROUTE.search(each.why + each.fix)] == []
 
 
-def test_the_commands_that_refusals_name_exist() -> None:
+def test_commands_mentioned_in_errors_exist() -> None:
     for each in printed():
         for named in re.findall(r"medlock ([a-z].*)", each.fix):
             assert any(named.startswith(name) for name in COMMANDS), each.fix
 
 
-def test_a_vote_without_readiness_is_told_the_option_that_fetches_it() -> None:
+def test_not_ready_rejection_suggests_the_ask_option() -> None:
     assert "--ask URL" in rejection_error("validator.not_ready", "actions[0].readiness").fix

@@ -1,4 +1,4 @@
-"""A node for a member that is there already, and the key that a node is to vote with next."""
+"""Adding a node for an existing member, rotating its consensus key, and announcing it."""
 
 import os
 import shlex
@@ -29,7 +29,7 @@ def medlock(
 
 @pytest.fixture
 def testnet(tmp_path: Path) -> Path:
-    """Directories as a test network has them; no node has run."""
+    """The directories of a test network whose nodes have never run."""
     make_testnet(tmp_path / "net", Settings())
     return tmp_path / "net"
 
@@ -40,7 +40,7 @@ def keys_of(path: Path) -> list[bytes]:
 
 
 def begin(path: Path) -> Genesis:
-    """The store as the node's first start makes it."""
+    """Creates the store, as the node's first start would."""
     directory = Directory(path)
     genesis = directory.genesis()
     store = create_store(directory.data_path, genesis.parameters.state_buckets)
@@ -50,7 +50,7 @@ def begin(path: Path) -> Genesis:
 
 
 class TestInit:
-    def test_with_genesis_it_makes_a_node_and_no_member(
+    def test_with_genesis_creates_a_node_but_no_member(
         self, medlock: Terminal, testnet: Path, tmp_path: Path
     ) -> None:
         path, genesis = tmp_path / "node", testnet / "genesis.json"
@@ -67,7 +67,7 @@ class TestInit:
         assert not (path / "card.json").exists()
         assert Directory(path).address() == "pharmacy.example:7071"
 
-    def test_a_member_that_was_made_without_a_node_gets_one_beside_its_wallets(
+    def test_adds_a_node_to_an_existing_member_directory(
         self, medlock: Terminal, testnet: Path
     ) -> None:
         path = testnet / "pharmacy"
@@ -75,7 +75,7 @@ class TestInit:
         join = ("init", "--org", "pharmacy", "--genesis", testnet / "genesis.json", "--dir", path)
         assert medlock.run(*join).code == 0
         assert before == {each: each.read_bytes() for each in before}
-        assert len(keys_of(path)) == 1, "under the passphrase that was there"
+        assert len(keys_of(path)) == 1, "the existing passphrase must unlock it"
         again = medlock.run(*join, "--json")
         assert (again.code, again.error["code"]) == (3, "E008")
 
@@ -88,7 +88,7 @@ class TestInit:
             (("--org", "pharmacy", "--no-node"), "E070"),
         ],
     )
-    def test_it_refuses_what_contradicts_genesis_and_leaves_nothing(
+    def test_rejects_options_that_contradict_genesis(
         self, medlock: Terminal, testnet: Path, tmp_path: Path, options: tuple[str, ...], code: str
     ) -> None:
         path = tmp_path / "node"
@@ -98,7 +98,7 @@ class TestInit:
         assert refused.error["code"] == code
         assert not path.exists()
 
-    def test_the_directory_of_another_member_is_left_alone(
+    def test_leaves_another_members_directory_unchanged(
         self, medlock: Terminal, testnet: Path
     ) -> None:
         path = testnet / "regulator"
@@ -108,13 +108,13 @@ class TestInit:
         assert refused.code == 3
         assert not (path / "keys" / "node.keys").exists()
 
-    def test_without_genesis_a_role_is_needed(self, medlock: Terminal, tmp_path: Path) -> None:
+    def test_requires_a_role_without_genesis(self, medlock: Terminal, tmp_path: Path) -> None:
         refused = medlock.run("init", "--org", "pharmacy", "--dir", tmp_path / "n", "--json")
         assert (refused.code, refused.error["cause"]) == (2, "Missing option '--role'.")
 
 
 class TestRotateKey:
-    def test_the_next_key_stands_beside_the_one_in_use_and_is_made_once(
+    def test_adds_one_pending_key_next_to_the_current_key(
         self, medlock: Terminal, testnet: Path
     ) -> None:
         path = testnet / "hospital-a"
@@ -127,15 +127,13 @@ class TestRotateKey:
         assert again["consensus_key"] == made["consensus_key"]
         assert (path / "keys" / "node.keys").stat().st_mode & 0o077 == 0
 
-    def test_before_the_first_start_too(self, medlock: Terminal, testnet: Path) -> None:
+    def test_works_before_the_first_start(self, medlock: Terminal, testnet: Path) -> None:
         path = testnet / "hospital-a"
         before = keys_of(path)
         assert medlock.run("node", "rotate-key", "--dir", path).code == 0
         assert keys_of(path)[:1] == before
 
-    def test_the_one_before_goes_only_once_the_chain_names_the_one_after(
-        self, testnet: Path
-    ) -> None:
+    def test_drops_the_old_key_only_after_the_new_one_is_on_the_chain(self, testnet: Path) -> None:
         keys_path = testnet / "hospital-a" / "keys"
         passphrase = find_passphrase(keys_path)
         (first,) = keys_of(keys_path.parent)
@@ -154,7 +152,7 @@ class TestRotateKey:
         assert held[0] == second
         assert held[1] not in {first, second}
 
-    def test_a_node_that_runs_is_left_alone(self, medlock: Terminal, testnet: Path) -> None:
+    def test_rejects_a_running_node(self, medlock: Terminal, testnet: Path) -> None:
         path = testnet / "hospital-a"
         with Directory(path).lock("http://127.0.0.1:1"):
             refused = medlock.run("node", "rotate-key", "--dir", path, "--json")
@@ -163,21 +161,19 @@ class TestRotateKey:
 
 
 class TestAnnounce:
-    def test_a_wrong_address_is_refused_at_once(self, medlock: Terminal, testnet: Path) -> None:
+    def test_rejects_an_invalid_address(self, medlock: Terminal, testnet: Path) -> None:
         path = testnet / "hospital-a"
         refused = medlock.run("node", "announce", "--dir", path, "--address", "nowhere", "--json")
         assert (refused.code, refused.error["code"]) == (2, "E070")
 
-    def test_without_an_administrators_wallet_it_says_which_file_is_missing(
-        self, medlock: Terminal, testnet: Path
-    ) -> None:
+    def test_reports_a_missing_administrator_wallet(self, medlock: Terminal, testnet: Path) -> None:
         path = testnet / "hospital-a"
         (path / "keys" / "administrator.wallet").unlink()
         refused = medlock.run("node", "announce", "--dir", path, "--json")
         assert refused.error["code"] == "E009"
         assert "administrator.wallet" in refused.error["cause"]
 
-    def test_a_node_that_cannot_be_reached_is_named(self, medlock: Terminal, testnet: Path) -> None:
+    def test_reports_an_unreachable_node(self, medlock: Terminal, testnet: Path) -> None:
         path = testnet / "hospital-a"
         options = ("--api", "http://127.0.0.1:1", "--timeout", "0.1", "--json")
         refused = medlock.run("node", "announce", "--dir", path, *options)
@@ -192,8 +188,8 @@ def commands_of_the_page() -> list[list[str]]:
 
 
 @pytest.mark.parametrize("words", commands_of_the_page(), ids=" ".join)
-def test_every_command_of_the_operators_page_is_one(words: list[str]) -> None:
-    """With these options; what they do in this order, the network's tests show."""
+def test_commands_in_the_membership_guide_parse(words: list[str]) -> None:
+    """Checks only the syntax; the network tests check the effects."""
     command: click.Command = cli
     while isinstance(command, click.Group):
         found = command.get_command(click.Context(command), words[0])

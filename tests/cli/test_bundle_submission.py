@@ -1,4 +1,4 @@
-"""Putting a bundle whose outcome stays unknown: put again, it is finished, never put twice."""
+"""Repeating a put whose outcome is unknown completes it instead of writing the bundle twice."""
 
 import asyncio
 import json
@@ -36,7 +36,7 @@ PASSPHRASE = b"correct horse"
 
 
 class Clinic:
-    """A hospital's wallet file and the node that it speaks to."""
+    """A hospital's wallet file and the node that it connects to."""
 
     def __init__(self, path: Path, node: Node, consortium: Consortium) -> None:
         self.node = node
@@ -65,7 +65,7 @@ class Clinic:
         return [each for each in loaded if each is not None]
 
     def patients(self) -> list[bytes]:
-        """Those of whom the wallet has keys."""
+        """Returns the patients for whom the wallet has keys."""
         return list({key.name.owner: None for key in self.wallet.category_keys})
 
     def wallets(self) -> list[Path]:
@@ -107,7 +107,7 @@ async def clinic(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterat
 
 
 def on_submission(status: int, code: str) -> list[Interruption]:
-    """The node refuses what is submitted, and answers everything else."""
+    """Returns interruptions that reject submissions and let other requests through."""
 
     def refuse(request: web.Request) -> web.StreamResponse | None:
         is_submission = request.path == "/v1/transactions"
@@ -117,7 +117,7 @@ def on_submission(status: int, code: str) -> list[Interruption]:
 
 
 async def refusal(clinic: Clinic, status: int, code: str, **options: str) -> OperatorError:
-    """A put that the node refuses."""
+    """Makes a put that the node rejects, and returns the error."""
     clinic.node.interruptions += on_submission(status, code)
     error = await clinic.refused(**options)
     clinic.node.interruptions.clear()
@@ -125,7 +125,7 @@ async def refusal(clinic: Clinic, status: int, code: str, **options: str) -> Ope
 
 
 async def stall(clinic: Clinic, **options: str) -> bytes:
-    """A put that times out; what was sent."""
+    """Makes a put that times out, and returns the transaction that was sent."""
     error = await refusal(clinic, 504, "transaction.not_committed_in_time", **options)
     assert (error.code, error.exit_code) == ("E040", 6)
     sent = [_submission(each) for each in clinic.node.bodies]
@@ -133,7 +133,7 @@ async def stall(clinic: Clinic, **options: str) -> bytes:
 
 
 def commit(clinic: Clinic, raw: bytes) -> Result:
-    """What the network does once it has its quorum back."""
+    """Commits a stalled transaction, as the network would once it has a quorum again."""
     submission = next(
         each
         for each in map(_submission, clinic.node.bodies)
@@ -153,7 +153,7 @@ def transaction_id(clinic: Clinic, raw: bytes) -> str:
     return prepare(raw, clinic.node.ledger.genesis.parameters).id.hex()
 
 
-async def test_a_put_leaves_nothing_open(clinic: Clinic) -> None:
+async def test_successful_put_leaves_no_intent(clinic: Clinic) -> None:
     printed = await clinic.put()
     assert [each["type"] for each in printed["records"]] == ["Patient", "Observation"]
     assert clinic.left_open == []
@@ -161,10 +161,10 @@ async def test_a_put_leaves_nothing_open(clinic: Clinic) -> None:
     assert len(clinic.wallets()) == 1
 
 
-async def test_what_committed_after_the_timeout_is_found_by_its_id(clinic: Clinic) -> None:
+async def test_finds_a_transaction_that_committed_after_the_timeout(clinic: Clinic) -> None:
     raw = await stall(clinic)
     (intent,) = clinic.left_open
-    assert clinic.patients() == [], "not before the ledger has said ok"
+    assert clinic.patients() == [], "keys are stored only after the commit"
     assert commit(clinic, raw).ok
     clinic.node.requests.clear()
     printed = await clinic.put()
@@ -178,7 +178,7 @@ async def test_what_committed_after_the_timeout_is_found_by_its_id(clinic: Clini
     assert len(clinic.node.ledger.committed) == 1
 
 
-async def test_what_is_still_waiting_is_sent_again_under_its_id(clinic: Clinic) -> None:
+async def test_resends_a_pending_transaction_with_the_same_id(clinic: Clinic) -> None:
     raw = await stall(clinic)
     assert await stall(clinic) == raw
     printed = await clinic.put()
@@ -187,7 +187,7 @@ async def test_what_is_still_waiting_is_sent_again_under_its_id(clinic: Clinic) 
     assert len(clinic.wallets()) == 1
 
 
-async def test_what_expired_is_sent_again_with_a_later_expiry(clinic: Clinic) -> None:
+async def test_renews_an_expired_transaction(clinic: Clinic) -> None:
     raw = await stall(clinic)
     clinic.node.ledger.now_ms += bundle_submission.VALIDITY_MS
     printed = await clinic.put()
@@ -201,7 +201,7 @@ async def test_what_expired_is_sent_again_with_a_later_expiry(clinic: Clinic) ->
     assert clinic.left_open == []
 
 
-async def test_where_the_chain_is_ahead_a_put_is_valid_by_its_time(
+async def test_expiry_follows_the_chain_time_when_it_is_ahead(
     clinic: Clinic, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     ledger = clinic.node.ledger
@@ -215,7 +215,7 @@ async def test_where_the_chain_is_ahead_a_put_is_valid_by_its_time(
     assert signed.transaction.valid_until_ms == ledger.tip_ms + bundle_submission.VALIDITY_MS
 
 
-async def test_what_was_signed_for_a_time_that_nobody_else_has_is_sent_with_an_earlier_expiry(
+async def test_shortens_an_expiry_signed_against_a_false_chain_time(
     clinic: Clinic,
 ) -> None:
     ledger = clinic.node.ledger
@@ -228,8 +228,8 @@ async def test_what_was_signed_for_a_time_that_nobody_else_has_is_sent_with_an_e
     assert clinic.left_open == []
 
 
-async def test_of_two_attempts_only_one_takes_effect(clinic: Clinic) -> None:
-    """A block that was prepared long ago is decided late, with the old transaction in it."""
+async def test_only_one_of_two_attempts_takes_effect(clinic: Clinic) -> None:
+    """A block that was prepared long ago, with the first attempt in it, is decided late."""
     raw = await stall(clinic)
     clinic.node.ledger.now_ms += bundle_submission.VALIDITY_MS
     renewed = await stall(clinic)
@@ -248,7 +248,7 @@ async def test_of_two_attempts_only_one_takes_effect(clinic: Clinic) -> None:
 
 
 async def overtaken(clinic: Clinic) -> bytes:
-    """A first attempt that commits just before its renewed one is sent; its bytes."""
+    """Stalls a first attempt and lets it expire locally. Returns its bytes."""
     raw = await stall(clinic)
     clinic.node.ledger.now_ms += bundle_submission.VALIDITY_MS
     return raw
@@ -258,10 +258,10 @@ async def overtaken(clinic: Clinic) -> bytes:
     ("status", "code"),
     [(409, "attachment.committed_already"), (504, "transaction.not_committed_in_time")],
 )
-async def test_a_renewed_attempt_finds_the_one_that_overtook_it(
+async def test_renewed_attempt_finds_the_earlier_one_that_committed(
     clinic: Clinic, status: int, code: str
 ) -> None:
-    """A node refuses what names committed attachments; one that had taken it never answers."""
+    """A node rejects already committed attachments, or never responds if it had accepted them."""
     raw = await overtaken(clinic)
 
     def overtake(request: web.Request) -> web.StreamResponse | None:
@@ -280,7 +280,7 @@ async def test_a_renewed_attempt_finds_the_one_that_overtook_it(
     assert len(clinic.node.ledger.committed) == 1
 
 
-async def test_another_bundle_of_the_same_patient_waits_for_the_first(clinic: Clinic) -> None:
+async def test_second_bundle_for_a_patient_completes_the_first(clinic: Clinic) -> None:
     raw = await stall(clinic)
     other = bundle("ana").replace(b'"Observation"', b'"Condition"')
     unlocked = UnlockedWallet(clinic.wallet, clinic.file, PASSPHRASE)
@@ -294,7 +294,7 @@ async def test_another_bundle_of_the_same_patient_waits_for_the_first(clinic: Cl
 
 
 @pytest.mark.parametrize("has_another_testnet", [False, True])
-async def test_outside_a_test_network_the_hospital_makes_no_keys_for_a_patient(
+async def test_creates_no_patient_keys_outside_a_test_network(
     clinic: Clinic, has_another_testnet: bool
 ) -> None:
     assert clinic.testnet is not None
@@ -305,13 +305,13 @@ async def test_outside_a_test_network_the_hospital_makes_no_keys_for_a_patient(
     assert (entry.signing_keys, entry.encryption_key, clinic.wallets()) == ((), None, [])
 
 
-async def test_a_refusal_leaves_nothing_behind(clinic: Clinic) -> None:
+async def test_rejection_leaves_no_intent_or_wallet(clinic: Clinic) -> None:
     assert (await refusal(clinic, 422, "record.exists")).code == "E033"
     assert (clinic.left_open, clinic.wallets()) == ([], [])
     await clinic.put()
 
 
-async def test_a_refusal_after_a_timeout_keeps_what_may_still_commit(clinic: Clinic) -> None:
+async def test_rejection_after_a_timeout_keeps_the_intent(clinic: Clinic) -> None:
     raw = await stall(clinic)
     assert (await refusal(clinic, 403, "auth.denied")).code == "E030"
     assert len(clinic.left_open) == 1
@@ -320,8 +320,8 @@ async def test_a_refusal_after_a_timeout_keeps_what_may_still_commit(clinic: Cli
     assert printed["transaction"] == transaction_id(clinic, raw)
 
 
-async def test_what_the_chain_rejects_is_given_up_and_put_afresh(clinic: Clinic) -> None:
-    """The ledger knows the pseudonym by other means: nothing of this intent can take effect."""
+async def test_abandons_a_rejected_intent_and_submits_again(clinic: Clinic) -> None:
+    """The pseudonym is already taken on the ledger, so the intent can never take effect."""
     raw = await stall(clinic)
     ledger = clinic.node.ledger
     ledger.committed[bytes.fromhex(transaction_id(clinic, raw))] = (
@@ -337,11 +337,11 @@ async def test_what_the_chain_rejects_is_given_up_and_put_afresh(clinic: Clinic)
     printed = await clinic.put()
     assert len(printed["records"]) == 2
     second = f"patient-{printed['records'][0]['patient']}"
-    assert [each.stem for each in clinic.wallets()] == [second], "the first one's patient never was"
+    assert [each.stem for each in clinic.wallets()] == [second], "the first wallet is deleted"
     assert clinic.left_open == []
 
 
-async def test_a_crash_before_the_patients_wallet_was_written_loses_no_key(clinic: Clinic) -> None:
+async def test_crash_before_saving_the_patient_wallet_loses_no_key(clinic: Clinic) -> None:
     raw = await stall(clinic)
     clinic.wallets()[0].unlink()
     assert commit(clinic, raw).ok
@@ -350,7 +350,7 @@ async def test_a_crash_before_the_patients_wallet_was_written_loses_no_key(clini
     assert load_wallet(intent_wallet, PASSPHRASE).kind == "patient"
 
 
-async def test_what_is_kept_shows_nothing(clinic: Clinic) -> None:
+async def test_saved_intent_reveals_no_content(clinic: Clinic) -> None:
     await stall(clinic, patient="marisol-vasquez")
     (path,) = [each for each in clinic.path.iterdir() if ".intent-" in each.name]
     assert path.stat().st_mode & 0o777 == 0o600
@@ -364,7 +364,7 @@ async def test_what_is_kept_shows_nothing(clinic: Clinic) -> None:
     assert intent.digest.hex() not in path.name
 
 
-async def test_two_commands_at_once_put_once(clinic: Clinic) -> None:
+async def test_concurrent_commands_commit_once(clinic: Clinic) -> None:
     raw = await stall(clinic)
     first, second = await asyncio.gather(clinic.put(), clinic.put())
     assert first == second

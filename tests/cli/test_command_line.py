@@ -45,7 +45,7 @@ def test_every_command_has_help_and_takes_json(medlock: Terminal, name: str) -> 
 @pytest.mark.parametrize("name", COMMANDS)
 def test_every_command_reports_usage_errors_as_json(medlock: Terminal, name: str) -> None:
     outcome = medlock.run(*name.split(), "--json", "--no-such-option")
-    # Of `simulate`, 2 says that a goal was not reached.
+    # For `simulate`, exit code 2 means that a coverage goal was not reached.
     assert (outcome.code, outcome.out) == (4 if name == "simulate" else 2, "")
     assert outcome.error["code"] == ("E080" if name == "simulate" else "E070")
     assert outcome.error["exit_code"] == outcome.code
@@ -67,7 +67,7 @@ def test_the_names_that_tools_call_are_there() -> None:
     assert set(wanted.split()) <= {name.replace(" ", ".") for name in COMMANDS}
 
 
-def test_the_summaries_match_the_commands() -> None:
+def test_summaries_are_the_first_line_of_each_commands_help() -> None:
     for name, (_, summary) in ALL_COMMANDS.items():
         command = cli.get_command(click.Context(cli), name)
         assert command is not None
@@ -76,8 +76,7 @@ def test_the_summaries_match_the_commands() -> None:
         assert (command.help or "").split("\n")[0] == summary
 
 
-def test_help_imports_no_other_package(tmp_path: Path) -> None:
-    """So that it is there at once."""
+def test_help_imports_no_heavy_packages(tmp_path: Path) -> None:
     code = (
         "import sys\nfrom cli.main import main\n"
         "try:\n    main(['--help'])\n"
@@ -115,7 +114,7 @@ def test_an_unknown_command_suggests_the_right_one(
     assert f"  fix: {fix}" in outcome.err
 
 
-def test_no_arguments_show_the_help(medlock: Terminal) -> None:
+def test_no_arguments_shows_the_help(medlock: Terminal) -> None:
     outcome = medlock.run()
     assert outcome.code == 2
     assert "why-stalled" in outcome.err
@@ -127,9 +126,7 @@ def member(medlock: Terminal, path: Path, org: str, *options: str) -> Path:
     return path
 
 
-def test_init_makes_a_directory_from_which_genesis_is_made(
-    medlock: Terminal, tmp_path: Path
-) -> None:
+def test_init_creates_a_card_that_genesis_accepts(medlock: Terminal, tmp_path: Path) -> None:
     a = member(medlock, tmp_path / "a", "hospital-a", "--address", "a.example:7071")
     b = member(medlock, tmp_path / "b", "hospital-b", "--no-node")
     card = read_card(a / "card.json")
@@ -147,7 +144,7 @@ def test_init_makes_a_directory_from_which_genesis_is_made(
     assert read_genesis(Path("genesis.json")).hash.hex() == made.document["genesis_hash"]
 
 
-def test_genesis_is_not_replaced_by_accident(medlock: Terminal, tmp_path: Path) -> None:
+def test_genesis_is_replaced_only_with_force(medlock: Terminal, tmp_path: Path) -> None:
     a = member(medlock, tmp_path / "a", "hospital-a")
     create = ("genesis", "create", a / "card.json", "-o", "genesis.json")
     assert medlock.run(*create).code == 0
@@ -169,16 +166,14 @@ def test_genesis_is_not_replaced_by_accident(medlock: Terminal, tmp_path: Path) 
         ("--org", "a", "--role", "hospital", "--passphrase-file", "/nowhere"),
     ],
 )
-def test_init_refuses_bad_input_and_leaves_nothing(
+def test_init_rejects_bad_input_and_creates_nothing(
     medlock: Terminal, tmp_path: Path, arguments: tuple[str, ...]
 ) -> None:
     assert medlock.run("init", "--dir", tmp_path / "n", *arguments, "--json").code == 2
     assert not (tmp_path / "n").exists()
 
 
-def test_what_init_makes_below_the_directory_is_for_its_owner_only(
-    medlock: Terminal, tmp_path: Path
-) -> None:
+def test_init_creates_private_subdirectories(medlock: Terminal, tmp_path: Path) -> None:
     before = os.umask(0)
     try:
         a = member(medlock, tmp_path / "a", "hospital-a")
@@ -188,27 +183,27 @@ def test_what_init_makes_below_the_directory_is_for_its_owner_only(
     assert modes == dict.fromkeys(("keys", "attachments", "log", "votes", "blocks"), 0o700)
 
 
-def test_a_refused_address_names_its_option(medlock: Terminal, tmp_path: Path) -> None:
+def test_invalid_address_error_names_the_option(medlock: Terminal, tmp_path: Path) -> None:
     refused = medlock.run(
         "init", "--org", "a", "--role", "clinic", "--dir", tmp_path / "n", "--p2p-listen", "h:x1"
     )
-    assert "--p2p-listen h:x1 is invalid: expected HOST:PORT" in refused.err
+    assert "invalid --p2p-listen h:x1: expected HOST:PORT" in refused.err
 
 
-def test_a_hint_to_the_help_names_the_command(medlock: Terminal) -> None:
+def test_usage_error_points_to_the_commands_help(medlock: Terminal) -> None:
     refused = medlock.run("receipt", "get", "zz", "-o", "x", "--api", "http://127.0.0.1:1")
     assert refused.code == 2
     assert "fix: medlock receipt get --help" in refused.err
 
 
-def test_two_cards_of_one_member_make_no_genesis(medlock: Terminal, tmp_path: Path) -> None:
+def test_genesis_rejects_two_cards_of_one_member(medlock: Terminal, tmp_path: Path) -> None:
     card = member(medlock, tmp_path / "a", "hospital-a") / "card.json"
     refused = medlock.run("genesis", "create", card, card, "-o", "genesis.json", "--json")
     assert refused.error["cause"] == "two cards belong to 'hospital-a'"
     assert "once" in refused.error["fix"]
 
 
-def test_init_leaves_an_existing_directory_alone(medlock: Terminal, tmp_path: Path) -> None:
+def test_init_does_not_overwrite_an_existing_directory(medlock: Terminal, tmp_path: Path) -> None:
     a = member(medlock, tmp_path / "a", "hospital-a")
     before = {path: path.read_bytes() for path in a.rglob("*") if path.is_file()}
     again = medlock.run("init", "--org", "b", "--role", "clinic", "--dir", a, "--json")
@@ -216,7 +211,7 @@ def test_init_leaves_an_existing_directory_alone(medlock: Terminal, tmp_path: Pa
     assert before == {path: path.read_bytes() for path in a.rglob("*") if path.is_file()}
 
 
-def test_keys_can_lie_under_the_operators_passphrase(medlock: Terminal, tmp_path: Path) -> None:
+def test_init_accepts_a_passphrase_file(medlock: Terminal, tmp_path: Path) -> None:
     passphrase = tmp_path / "passphrase"
     passphrase.write_text("correct horse\n", "utf-8")
     passphrase.chmod(0o600)
@@ -228,18 +223,18 @@ def test_keys_can_lie_under_the_operators_passphrase(medlock: Terminal, tmp_path
     assert not (a / "keys" / "passphrase").exists()
 
 
-def test_init_warns_of_a_passphrase_beside_the_keys(medlock: Terminal, tmp_path: Path) -> None:
+def test_init_warns_about_a_stored_passphrase(medlock: Terminal, tmp_path: Path) -> None:
     directory = Directory(tmp_path / "a")
     outcome = medlock.run("init", "--org", "a", "--role", "clinic", "--dir", directory.path)
     beside = directory.keys_path / "passphrase"
-    assert f"Warning: the passphrase is stored beside the keys, in {beside}" in outcome.err
+    assert f"Warning: the passphrase is stored next to the keys, in {beside}" in outcome.err
     moved = beside.rename(tmp_path / "elsewhere")
     with directory.config_path.open("a") as file:
         file.write(f'\n[keys]\npassphrase_file = "{moved}"\n')
     assert directory.load_keys(directory.load_config({}, {}).config).member == "a"
 
 
-def test_run_without_genesis_says_what_is_missing(medlock: Terminal, tmp_path: Path) -> None:
+def test_run_reports_a_missing_genesis_file(medlock: Terminal, tmp_path: Path) -> None:
     a = member(medlock, tmp_path / "a", "hospital-a", "--api-listen", "127.0.0.1:1")
     outcome = subprocess.run(
         [sys.executable, "-m", "cli", "run", "--dir", str(a), "--json"],
@@ -252,9 +247,7 @@ def test_run_without_genesis_says_what_is_missing(medlock: Terminal, tmp_path: P
     assert json.loads(outcome.stderr.splitlines()[-1])["error"]["code"] == "E006"
 
 
-def test_keys_that_would_not_count_are_an_error_at_start_and_found_before(
-    medlock: Terminal, tmp_path: Path
-) -> None:
+def test_invalid_client_keys_fail_validation_and_startup(medlock: Terminal, tmp_path: Path) -> None:
     a = member(medlock, tmp_path / "a", "hospital-a", "--api-listen", "127.0.0.1:1")
     create = ("genesis", "create", a / "card.json", "-o", a / "genesis.json")
     assert medlock.run(*create).code == 0
@@ -283,7 +276,7 @@ def test_keys_that_would_not_count_are_an_error_at_start_and_found_before(
     ("command", "code"),
     [("run --dir .", 3), ("receipt verify README.md --genesis README.md", 3), ("simulate", 4)],
 )
-def test_no_command_runs_on_a_python_without_assertions(command: str, code: int) -> None:
+def test_commands_do_not_run_with_assertions_disabled(command: str, code: int) -> None:
     outcome = subprocess.run(
         [sys.executable, "-O", "-m", "cli", *command.split()],
         capture_output=True,
@@ -295,7 +288,7 @@ def test_no_command_runs_on_a_python_without_assertions(command: str, code: int)
     assert outcome.stderr.startswith("error[E015]")
 
 
-def test_stop_and_status_of_a_node_that_does_not_run(medlock: Terminal, tmp_path: Path) -> None:
+def test_stop_and_status_report_a_stopped_node(medlock: Terminal, tmp_path: Path) -> None:
     a = member(medlock, tmp_path / "a", "hospital-a", "--api-listen", "127.0.0.1:1")
     assert (stopped := medlock.run("stop", "--dir", a, "--json")).code == 4
     assert stopped.error["code"] == "E021"
@@ -303,7 +296,7 @@ def test_stop_and_status_of_a_node_that_does_not_run(medlock: Terminal, tmp_path
     assert (status.code, status.error["code"]) == (4, "E020")
 
 
-def test_which_node_and_as_whom_have_to_be_said(medlock: Terminal) -> None:
+def test_node_and_wallet_must_be_specified(medlock: Terminal) -> None:
     for arguments in (
         ("status",),
         ("status", "--node", "hospital-a"),
@@ -315,7 +308,7 @@ def test_which_node_and_as_whom_have_to_be_said(medlock: Terminal) -> None:
         assert (outcome.code, bool(outcome.error["fix"])) == (2, True), arguments
 
 
-def test_inspect_of_a_node_that_has_not_run(medlock: Terminal, tmp_path: Path) -> None:
+def test_inspect_checks_a_node_that_has_never_run(medlock: Terminal, tmp_path: Path) -> None:
     a = member(medlock, tmp_path / "a", "hospital-a")
     assert medlock.run("inspect", "--dir", a, "--json").error["code"] == "E006"
     medlock.run("genesis", "create", a / "card.json", "-o", a / "genesis.json")
@@ -328,7 +321,7 @@ def test_inspect_of_a_node_that_has_not_run(medlock: Terminal, tmp_path: Path) -
     assert (damaged.code, damaged.document["votes"]["condition"]) == (7, "corrupt")
 
 
-def test_inspect_counts_the_attachments_that_are_missing(medlock: Terminal, tmp_path: Path) -> None:
+def test_inspect_counts_missing_attachments(medlock: Terminal, tmp_path: Path) -> None:
     a = member(medlock, tmp_path / "a", "hospital-a")
     medlock.run("genesis", "create", a / "card.json", "-o", a / "genesis.json")
     attachments = AttachmentStore.create(a / "attachments", lambda: 0)
@@ -344,34 +337,36 @@ def accepting(path: Path, *options: str) -> tuple[str, ...]:
     return ("votes", "accept-loss", "--dir", str(path), *why, *options)
 
 
-def test_a_lost_vote_record_is_given_up_on_a_persons_word_only(
+def test_accept_loss_requires_confirmation(
     medlock: Terminal, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     a = member(medlock, tmp_path / "a", "hospital-a")
     medlock.run("genesis", "create", a / "card.json", "-o", a / "genesis.json")
     refused = medlock.run(*accepting(a, "--yes", "--json"))
-    assert (refused.code, refused.error["code"]) == (1, "E054"), "nothing is lost"
+    assert (refused.code, refused.error["code"]) == (1, "E054"), "the vote record is intact"
     for slot in ("slot-0", "slot-1"):
         (a / "votes" / slot).write_bytes(b"")
     lost = sorted((path.name, path.stat().st_size) for path in (a / "votes").rglob("*"))
-    assert medlock.run(*accepting(a, "--json")).error["code"] == "E070", "machines say --yes"
+    assert medlock.run(*accepting(a, "--json")).error["code"] == "E070", "--json requires --yes"
     for answer in ("n\n", ""):
         monkeypatch.setattr("sys.stdin", io.StringIO(answer))
         unsaid = medlock.run(*accepting(a))
         assert unsaid.code == 130
-        assert "may have voted already at any height" in unsaid.err
+        assert "may already have voted at any height" in unsaid.err
     assert lost == sorted((path.name, path.stat().st_size) for path in (a / "votes").rglob("*"))
     monkeypatch.setattr("sys.stdin", io.StringIO("y\n"))
     assert "Ada allowed this node to vote" in medlock.run(*accepting(a)).out
     assert medlock.run("inspect", "--dir", a, "--json").document["votes"]["condition"] == "ok"
-    assert medlock.run(*accepting(a, "--yes", "--json")).error["code"] == "E054", "it is used up"
+    assert medlock.run(*accepting(a, "--yes", "--json")).error["code"] == "E054", (
+        "the record is intact again"
+    )
     shutil.rmtree(a / "votes")
     again = medlock.run(*accepting(a, "--yes", "--json")).document
     assert (again["operator"], again["reason"]) == ("Ada", "two disks died")
     assert (again["condition"], again["tip_height"], again["risky_to"]) == ("missing", None, None)
 
 
-def test_an_override_names_the_heights_that_it_risks(medlock: Terminal, tmp_path: Path) -> None:
+def test_accept_loss_shows_the_heights_at_risk(medlock: Terminal, tmp_path: Path) -> None:
     a = member(medlock, tmp_path / "a", "hospital-a")
     medlock.run("genesis", "create", a / "card.json", "-o", a / "genesis.json")
     genesis = read_genesis(a / "genesis.json")
@@ -381,15 +376,17 @@ def test_an_override_names_the_heights_that_it_risks(medlock: Terminal, tmp_path
     shutil.rmtree(a / "votes")
     done = medlock.run(*accepting(a, "--yes"))
     assert done.code == 0, done.err
-    assert "voted already at heights up to 1" in done.err
+    assert "already have voted at heights up to 1" in done.err
     (a / "votes" / "mark").unlink()
     data = a / "data" / "CURRENT"
     data.unlink()
     damaged = medlock.run(*accepting(a, "--yes", "--json"))
-    assert (damaged.code, damaged.error["code"]) == (7, "E051"), "the store first"
+    assert (damaged.code, damaged.error["code"]) == (7, "E051"), "the store must be repaired first"
 
 
-def test_an_override_needs_a_stopped_node_and_words(medlock: Terminal, tmp_path: Path) -> None:
+def test_accept_loss_requires_a_stopped_node_and_a_reason(
+    medlock: Terminal, tmp_path: Path
+) -> None:
     a = member(medlock, tmp_path / "a", "hospital-a")
     shutil.rmtree(a / "votes")
     with Directory(a).lock("http://127.0.0.1:1"):
@@ -403,7 +400,7 @@ def test_an_override_needs_a_stopped_node_and_words(medlock: Terminal, tmp_path:
     assert not (a / "votes").exists()
 
 
-def test_config_show_tells_origins(
+def test_config_show_reports_origins(
     medlock: Terminal, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     a = member(medlock, tmp_path / "a", "hospital-a")
@@ -429,7 +426,7 @@ def descriptor(text: bytes) -> int:
     return readable
 
 
-def test_a_wallet_is_made_shown_and_exported(medlock: Terminal, tmp_path: Path) -> None:
+def test_wallet_can_be_created_shown_and_exported(medlock: Terminal, tmp_path: Path) -> None:
     path = tmp_path / "marisol.wallet"
     made = medlock.run("wallet", "new", path, "--passphrase-fd", descriptor(b"one\n"), "--json")
     assert made.code == 0, made.err
@@ -452,14 +449,14 @@ def test_a_wallet_is_made_shown_and_exported(medlock: Terminal, tmp_path: Path) 
     assert original.signing_seed.hex() not in text
 
 
-def test_a_stopped_node_of_a_test_network_is_not_paused(medlock: Terminal, tmp_path: Path) -> None:
+def test_pause_rejects_a_stopped_node(medlock: Terminal, tmp_path: Path) -> None:
     make_testnet(tmp_path / "net", Settings(1))
     refused = medlock.run("testnet", "pause", "hospital-a", "--dir", tmp_path / "net", "--json")
     assert (refused.code, refused.error["code"]) == (4, "E021")
-    assert refused.error["fix"].startswith("medlock testnet restart hospital-a")
+    assert refused.error["fix"].startswith("start it with medlock testnet restart hospital-a")
 
 
-def test_a_wallet_is_never_replaced(medlock: Terminal, tmp_path: Path) -> None:
+def test_wallet_new_never_overwrites_a_file(medlock: Terminal, tmp_path: Path) -> None:
     path = tmp_path / "a.wallet"
     path.write_bytes(b"precious")
     new = medlock.run("wallet", "new", path, "--passphrase-fd", descriptor(b"x"), "--json")
@@ -491,7 +488,7 @@ def test_bad_arguments_are_usage_errors_and_change_nothing(
     assert not list(tmp_path.iterdir())
 
 
-def test_what_is_no_receipt_and_no_chain_is_an_integrity_failure(
+def test_invalid_receipt_or_export_is_an_integrity_failure(
     medlock: Terminal, tmp_path: Path
 ) -> None:
     a = member(medlock, tmp_path / "a", "hospital-a")

@@ -1,4 +1,4 @@
-"""Errors: one table, every exception of the rooms ends in it, and what the operator reads."""
+"""The error classes, how exceptions map to them, and how they are printed."""
 
 import errno
 import subprocess
@@ -16,7 +16,7 @@ from node.operator.errors import ERRORS, DirectoryInUse, Exit, GenesisMismatch
 from storage.errors import StoreBusy, StoreDamaged, StoreExists, StoreMissing
 
 
-def test_every_code_says_what_why_and_how_to_go_on() -> None:
+def test_every_error_has_a_cause_reason_and_fix() -> None:
     for code, entry in ERRORS.items():
         error = entry()
         assert code[0] == "E"
@@ -36,7 +36,7 @@ def test_every_code_says_what_why_and_how_to_go_on() -> None:
         }
 
 
-def test_an_error_prints_as_code_why_and_fix(capsys: pytest.CaptureFixture[str]) -> None:
+def test_error_prints_code_reason_and_fix(capsys: pytest.CaptureFixture[str]) -> None:
     error = DirectoryInUse("data directory is in use by process 4121", fix="stop it")
     assert print_error(error, as_json=False) == 3
     assert capsys.readouterr().err == (
@@ -46,7 +46,7 @@ def test_an_error_prints_as_code_why_and_fix(capsys: pytest.CaptureFixture[str])
     )
 
 
-def test_a_passphrase_that_was_not_read_is_not_called_wrong() -> None:
+def test_unreadable_passphrase_is_not_reported_as_wrong() -> None:
     for code in ("passphrase.none", "passphrase.unreadable", "passphrase.empty"):
         assert "wrong" not in explain(WalletError(code, "x")).why
     assert "wrong" in explain(WalletError("wallet.does_not_open", "x")).why
@@ -82,23 +82,23 @@ def test_a_passphrase_that_was_not_read_is_not_called_wrong() -> None:
         (FileNotFoundError(errno.ENOENT, "No such file", "somewhere"), "E016", 3),
         (ExceptionGroup("tasks", [StoreBusy("store.busy", "x")]), "E014", 3),
         (GenesisMismatch(), "E007", 3),
-        (RuntimeError("content of somebody"), "E099", 1),
+        (RuntimeError("personal data"), "E099", 1),
     ],
 )
-def test_what_rooms_raise_becomes_a_code_and_an_exit(
+def test_exceptions_map_to_error_codes_and_exit_codes(
     raised: Exception, code: str, exit_code: int
 ) -> None:
     error = explain(raised)
     assert (error.code, int(error.exit_code)) == (code, exit_code)
 
 
-def test_an_unexpected_exception_does_not_show_its_message() -> None:
+def test_unexpected_exception_hides_its_message() -> None:
     error = explain(KeyError("Marisol Quillfeather"))
     assert "Quillfeather" not in f"{error.cause}{error.why}{error.fix}"
     assert "KeyError" in error.cause
 
 
-def test_the_exit_code_does_not_depend_on_room_for_words(tmp_path: Path) -> None:
+def test_exit_code_survives_unwritable_output(tmp_path: Path) -> None:
     command = [sys.executable, "-P", "-m", "cli", "run", "--dir", str(tmp_path)]
     with Path("/dev/full").open("wb") as full:
         for environment in ({}, {"PYTHONUNBUFFERED": "1"}):

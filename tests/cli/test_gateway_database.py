@@ -1,4 +1,4 @@
-"""The setting `gateway.database`, and `medlock gateway backup` and `restore`."""
+"""The `gateway.database` setting, and `medlock gateway backup` and `restore`."""
 
 import json
 import os
@@ -34,7 +34,7 @@ def opened(node: Path, url: str | None = None) -> closing[Vault]:
 
 @pytest.fixture
 def node(tmp_path: Path, terminal: Terminal) -> Path:
-    """A node's directory with a file `backup`, made while the database was in use."""
+    """A node directory with a `backup` file that was written while the database was open."""
     (tmp_path / "keys").mkdir()
     made = new_organization("hospital-a", "Hospital A", "hospital", os.urandom, with_node=False)
     save_organization(tmp_path / "keys", made, None, os.urandom)
@@ -50,7 +50,7 @@ def node(tmp_path: Path, terminal: Terminal) -> Path:
     return tmp_path
 
 
-def test_a_restore_adds_what_is_missing_and_nothing_of_patients(
+def test_restore_adds_missing_entries_and_no_patient_data(
     node: Path, terminal: Terminal, engine: str
 ) -> None:
     assert b"canary" not in (node / "backup").read_bytes()
@@ -67,7 +67,7 @@ def test_a_restore_adds_what_is_missing_and_nothing_of_patients(
         assert all_rows(vault) == []
 
 
-def test_what_backup_and_restore_refuse(
+def test_backup_and_restore_reject_bad_input(
     node: Path, terminal: Terminal, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def refusal(command: str, name: str) -> str:
@@ -103,7 +103,7 @@ def test_what_backup_and_restore_refuse(
         (["canary"], None),
     ],
 )
-def test_the_password_is_never_shown(
+def test_database_password_is_never_shown(
     tmp_path: Path, terminal: Terminal, url: object, shown: str | None
 ) -> None:
     configure(tmp_path, url)

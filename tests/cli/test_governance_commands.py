@@ -1,4 +1,4 @@
-"""What the members decide, command by command, against a node of one validator."""
+"""The `medlock consortium` commands, against a single validator."""
 
 import asyncio
 import json
@@ -42,12 +42,12 @@ B_KEY = SigningKey(b"b" * 32)
 OTHER_KEY = SigningKey(b"o" * 32)
 MEMBERS = ("hospital-a", "hospital-b", "regulator")
 NO_NODE = "http://192.0.2.1:1"
-"""Where no token is sent: it would travel readable. So nothing is waited for."""
+"""Plain HTTP to another host, which the client rejects immediately, so tests do not wait."""
 
 
 @dataclass
 class GovernanceCommands(MemberCommands):
-    """Three members, of whom hospital A's node alone votes; administrators type commands."""
+    """Runs administrators' commands in a consortium of three, where only hospital A validates."""
 
     staffed_consortium: StaffedConsortium
     address: str
@@ -91,7 +91,7 @@ class GovernanceCommands(MemberCommands):
         return {each["id"]: each for each in listed}
 
     def announce(self) -> None:
-        """Hospital B names its node, as the command of its operator does."""
+        """Announces hospital B's node, as `medlock node announce` would."""
         node = NodeEntry(B_KEY.public, transport_certificate(B_KEY), ("127.0.0.1:2",))
         wallet = self.staffed_consortium.wallets["hospital-b-administrator"]
         builder = TransactionBuilder(self.staffed_consortium.network, wallet, os.urandom)
@@ -111,7 +111,7 @@ class GovernanceCommands(MemberCommands):
         return sign_readiness(said, key, self.staffed_consortium.genesis.hash)
 
     def shown(self, *readiness: SignedReadiness) -> Path:
-        """A file with what a node answers."""
+        """Writes the statements to a file in the format of a node's response."""
         return self.file("readiness.json", json.dumps(answer(*readiness)))
 
 
@@ -121,7 +121,7 @@ def answer(*readiness: SignedReadiness) -> dict[str, Any]:
 
 @contextmanager
 def saying(document: dict[str, Any]) -> Iterator[str]:
-    """The address of a node that signs everybody in, and shows this of itself."""
+    """Yields the address of a fake node that accepts any sign-in and returns `document`."""
 
     async def respond(request: web.Request) -> web.Response:
         if request.path == DISCOVERY_PATH:
@@ -149,7 +149,7 @@ def saying(document: dict[str, Any]) -> Iterator[str]:
 
     thread = threading.Thread(target=run)
     thread.start()
-    assert started.wait(10), "the node does not start"
+    assert started.wait(10), "the node did not start"
     try:
         yield f"http://127.0.0.1:{ports[0]}"
     finally:
@@ -173,7 +173,7 @@ def cli(
         )
 
 
-def test_members_suspend_one_of_theirs_and_let_it_back_in(cli: GovernanceCommands) -> None:
+def test_members_suspend_and_reinstate_a_member(cli: GovernanceCommands) -> None:
     assert cli.output("consortium", "proposal", "list", "--as", "hospital-b") == "no proposals\n"
     out = cli.proposed("consortium", "organization", "suspend", "hospital-b")
     assert cli.vote(out, "regulator")["status"] == "open"
@@ -201,13 +201,13 @@ def test_members_suspend_one_of_theirs_and_let_it_back_in(cli: GovernanceCommand
     assert not cli.organizations()["hospital-b"]["suspended"]
 
 
-def test_a_vote_against_ends_what_needs_all(cli: GovernanceCommands) -> None:
+def test_one_vote_against_declines_a_unanimous_proposal(cli: GovernanceCommands) -> None:
     out = cli.proposed("consortium", "organization", "suspend", "hospital-b")
     assert cli.vote(out, "hospital-a", side="against")["status"] == "declined"
     assert cli.refused_vote(out, "regulator") == "rejected: proposal.ended at actions[0].proposal"
 
 
-def test_a_validator_is_admitted_with_readiness_from_a_file(cli: GovernanceCommands) -> None:
+def test_validator_is_admitted_with_a_readiness_file(cli: GovernanceCommands) -> None:
     cli.announce()
     before = cli.organizations()["hospital-b"]
     assert before["node"] == {"consensus_key": B_KEY.public.hex(), "addresses": ["127.0.0.1:2"]}
@@ -216,7 +216,7 @@ def test_a_validator_is_admitted_with_readiness_from_a_file(cli: GovernanceComma
     assert cli.vote(opened, "regulator", "--ask", NO_NODE)["ready"] == []
     unready = cli.refused_vote(opened, "hospital-a", "--ask", NO_NODE)
     assert unready == "rejected: validator.not_ready at actions[0].readiness"
-    # Of two keys that a node holds, the one that is asked for is shown; the latest word of it.
+    # The command picks the latest statement that is signed with the required key.
     files = cli.shown(cli.readiness(OTHER_KEY), cli.readiness(late_ms=-700_000), cli.readiness())
     done = cli.vote(opened, "hospital-a", "--readiness", files)
     assert (done["ready"], done["status"]) == (["hospital-b"], "enacted")
@@ -225,7 +225,7 @@ def test_a_validator_is_admitted_with_readiness_from_a_file(cli: GovernanceComma
     assert [line.split()[3] for line in listing.splitlines()[1:]] == ["votes", "votes", "-"]
 
 
-def test_nodes_are_asked_and_those_that_do_not_answer_are_named(cli: GovernanceCommands) -> None:
+def test_vote_fetches_readiness_and_reports_unreachable_nodes(cli: GovernanceCommands) -> None:
     cli.announce()
     opened = cli.proposed("consortium", "validator", "admit", "hospital-b")
     cli.vote(opened, "regulator", "--ask", NO_NODE)
@@ -237,11 +237,11 @@ def test_nodes_are_asked_and_those_that_do_not_answer_are_named(cli: GovernanceC
     assert voted.code == 0, voted.err
     assert voted.out.endswith("the proposal is enacted\n")
     first, second = voted.err.splitlines()
-    assert first.startswith(f"{NO_NODE} did not prove readiness: ")
-    assert second.startswith("hospital-b has the chain up to height ")
+    assert first.startswith(f"no readiness statement from {NO_NODE}: ")
+    assert second.startswith("hospital-b is at height ")
 
 
-def test_a_forged_word_and_a_nonsensical_answer_are_left_out(cli: GovernanceCommands) -> None:
+def test_forged_and_malformed_statements_are_ignored(cli: GovernanceCommands) -> None:
     cli.announce()
     opened = cli.proposed("consortium", "validator", "admit", "hospital-b")
     true = cli.readiness()
@@ -251,7 +251,7 @@ def test_a_forged_word_and_a_nonsensical_answer_are_left_out(cli: GovernanceComm
         *("--as", "regulator-administrator"),
     )
     assert voted.code == 0, voted.err
-    assert "hospital-b is not signed with its key" in voted.err
+    assert "the readiness statement of hospital-b: invalid signature" in voted.err
     with saying({"readiness": "soon"}) as node:
         cause = cli.refused_vote(opened, "hospital-a", "--ask", node)
     assert cause == "rejected: validator.not_ready at actions[0].readiness"
@@ -261,7 +261,7 @@ def replace_height(readiness: Readiness) -> Readiness:
     return Readiness(readiness.member, readiness.consensus_key, 9_999, readiness.at_ms, 1)
 
 
-def test_a_validator_is_removed(cli: GovernanceCommands) -> None:
+def test_validator_can_be_removed(cli: GovernanceCommands) -> None:
     cli.announce()
     admitted = cli.proposed("consortium", "validator", "admit", "hospital-b")
     for voter in ("regulator", "hospital-a"):
@@ -284,7 +284,7 @@ def test_a_validator_is_removed(cli: GovernanceCommands) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "[]", "{}", '{"readiness": [{}]}', "[" * 99_999])
-def test_a_file_that_shows_no_readiness_is_refused(cli: GovernanceCommands, text: str) -> None:
+def test_rejects_a_malformed_readiness_file(cli: GovernanceCommands, text: str) -> None:
     cli.announce()
     opened = cli.proposed("consortium", "validator", "admit", "hospital-b")
     said = cli.refused(
@@ -302,7 +302,7 @@ def test_a_file_that_shows_no_readiness_is_refused(cli: GovernanceCommands, text
     assert said["code"] == "E018"
 
 
-def test_what_is_mistyped_is_a_usage_error(cli: GovernanceCommands) -> None:
+def test_invalid_arguments_are_usage_errors(cli: GovernanceCommands) -> None:
     for arguments in (
         ("consortium", "validator", "admit", "hospital-c"),
         ("consortium", "organization", "suspend", "nobody"),
@@ -322,7 +322,7 @@ def test_what_is_mistyped_is_a_usage_error(cli: GovernanceCommands) -> None:
     assert by_doctor["cause"].startswith("rejected: proposal.not_administrator")
 
 
-def test_members_admit_the_organization_of_a_card(cli: GovernanceCommands) -> None:
+def test_members_admit_an_organization_by_its_card(cli: GovernanceCommands) -> None:
     card, path = card_of("clinic"), cli.file("card.json", "")
     save_card(path, card)
     admitting = (
@@ -365,21 +365,21 @@ def test_members_change_parameters(cli: GovernanceCommands) -> None:
 @pytest.mark.parametrize(
     ("setting", "cause"),
     [
-        ("timeout_ms_max=1", "timeout_ms_max has to be at least timeout_base_ms"),
-        ("term_blocks=0", "term_blocks has to be between 1 and 1000000"),
-        (f"term_blocks={10**30}", "term_blocks is at most 1000000"),
-        ("term_blocks=many", "term_blocks=many is refused"),
-        ("state_buckets=16", "no parameter that a vote can change is named 'state_buckets'"),
+        ("timeout_ms_max=1", "timeout_ms_max must be at least timeout_base_ms"),
+        ("term_blocks=0", "term_blocks must be between 1 and 1000000"),
+        (f"term_blocks={10**30}", "term_blocks must be at most 1000000"),
+        ("term_blocks=many", "invalid setting: term_blocks=many"),
+        ("state_buckets=16", "'state_buckets' is not a parameter that can be changed by vote"),
     ],
 )
-def test_a_parameter_outside_its_limits_is_refused_with_them(
+def test_rejects_an_invalid_parameter_and_shows_its_limits(
     cli: GovernanceCommands, setting: str, cause: str
 ) -> None:
     proposing = ("consortium", "parameters", "propose", setting, "--as", "regulator-administrator")
     assert cli.refused(*proposing)["cause"] == cause
 
 
-def test_rules_are_proposed_by_a_release_that_has_them(cli: GovernanceCommands) -> None:
+def test_proposing_rules_requires_software_that_supports_them(cli: GovernanceCommands) -> None:
     activating = ("consortium", "rules", "activate", 2, "--as", "regulator-administrator")
     assert "up to version 1, not 2" in cli.refused(*activating)["cause"]
     with next_version.installed():

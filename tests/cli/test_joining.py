@@ -1,4 +1,4 @@
-"""Fingerprints that people compare, and the directories of members that genesis does not name."""
+"""Fingerprints of cards and genesis files, and `init` for members that join later."""
 
 import json
 from pathlib import Path
@@ -18,7 +18,7 @@ GENESIS = Path("genesis.json")
 def medlock(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> Terminal:
-    """In a folder with the genesis of `a`, which has a node, and of `b`, which has none."""
+    """Runs in a folder with a genesis file for `a`, which has a node, and `b`, which has none."""
     monkeypatch.chdir(tmp_path)
     forget_settings(monkeypatch)
     terminal = Terminal(capsys)
@@ -29,7 +29,7 @@ def medlock(
 
 
 def init(medlock: Terminal, org: str, *options: object, path: str | None = None) -> Any:
-    """The document, or the error."""
+    """Runs `init` and returns its JSON output or error."""
     outcome = medlock.run("init", "--org", org, "--dir", path or org, *options, "--json")
     return outcome.error if outcome.code else outcome.document
 
@@ -47,7 +47,7 @@ def files(path: str) -> set[str]:
 
 
 class TestFingerprints:
-    def test_init_and_the_card_command_print_that_of_the_card(self, medlock: Terminal) -> None:
+    def test_init_and_card_print_the_card_fingerprint(self, medlock: Terminal) -> None:
         made = medlock.run("init", "--org", "c", "--role", "clinic", "--dir", "c")
         assert of_card("c") in made.out
         for where in (("c/card.json",), ("--dir", "c")):
@@ -55,14 +55,14 @@ class TestFingerprints:
             assert (shown["org"], shown["role"]) == ("c", "clinic")
             assert shown["fingerprint"] == of_card("c") != of_card("a")
 
-    def test_an_altered_card_has_none(self, medlock: Terminal) -> None:
+    def test_modified_card_is_rejected(self, medlock: Terminal) -> None:
         card = Path("a/card.json")
         card.write_text(json.dumps(json.loads(card.read_bytes()) | {"role": "regulator"}), "utf-8")
         refused = medlock.run("consortium", "organization", "card", card)
         assert (refused.code, refused.out) == (3, "")
         assert "modified after signing" in refused.err
 
-    def test_genesis_shows_its_own_and_that_of_each_card(self, medlock: Terminal) -> None:
+    def test_genesis_show_prints_all_fingerprints(self, medlock: Terminal) -> None:
         shown = medlock.run("genesis", "show", GENESIS, "--json").document
         assert (shown["chain_id"], shown["fingerprint"]) == ("medlock", of_genesis())
         assert [(each["org"], each["role"], each["fingerprint"]) for each in shown["members"]] == [
@@ -74,14 +74,12 @@ class TestFingerprints:
         for expected in (of_genesis(), of_card("a"), of_card("b"), "a.example:7071", "term_blocks"):
             assert expected in text
 
-    def test_who_creates_genesis_sees_the_same(self, medlock: Terminal) -> None:
+    def test_genesis_create_prints_the_same_fingerprints(self, medlock: Terminal) -> None:
         made = medlock.run("genesis", "create", "a/card.json", "-o", GENESIS, "--force").out
         assert of_genesis() in made
         assert of_card("a") in made
 
-    def test_a_founder_learns_that_genesis_has_another_card_in_their_name(
-        self, medlock: Terminal
-    ) -> None:
+    def test_founder_detects_an_impostors_card_in_genesis(self, medlock: Terminal) -> None:
         Path("a/genesis.json").write_bytes(GENESIS.read_bytes())
         assert of_genesis() in medlock.run("genesis", "show", "--dir", "a").out
         init(medlock, "a", "--role", "hospital", path="impostor")
@@ -91,12 +89,12 @@ class TestFingerprints:
         assert of_card("impostor") in refused["cause"]
 
     @pytest.mark.parametrize("command", ["genesis show", "consortium organization card"])
-    def test_a_file_or_a_directory_is_needed(self, medlock: Terminal, command: str) -> None:
+    def test_requires_a_file_or_a_directory(self, medlock: Terminal, command: str) -> None:
         assert "--dir DIR" in medlock.run(*command.split(), "--json").error["fix"]
 
 
 class TestNewcomer:
-    def test_gets_everything_before_it_is_admitted(self, medlock: Terminal) -> None:
+    def test_init_creates_a_complete_directory_before_admission(self, medlock: Terminal) -> None:
         made = medlock.run(
             *("init", "--org", "lab", "--role", "clinic", "--dir", "lab", "--genesis", GENESIS)
         )
@@ -108,9 +106,7 @@ class TestNewcomer:
         assert medlock.run("inspect", "--dir", "lab").code == 0
         assert of_genesis() in medlock.run("genesis", "show", "--dir", "lab").out
 
-    def test_another_genesis_than_the_one_it_was_told_of_is_refused(
-        self, medlock: Terminal
-    ) -> None:
+    def test_rejects_a_genesis_file_with_another_fingerprint(self, medlock: Terminal) -> None:
         options = ("--role", "clinic", "--genesis", GENESIS, "--fingerprint")
         refused = init(medlock, "lab", *options, of_card("a"))
         assert (refused["code"], Path("lab").exists()) == ("E006", False)
@@ -118,13 +114,13 @@ class TestNewcomer:
         as_dictated = of_genesis().upper().replace("-", " ")
         assert init(medlock, "lab", *options, as_dictated)["genesis_fingerprint"] == of_genesis()
 
-    def test_without_a_role_it_is_told_both_ways(self, medlock: Terminal) -> None:
+    def test_missing_role_error_suggests_both_options(self, medlock: Terminal) -> None:
         refused = init(medlock, "lab", "--genesis", GENESIS)
         assert "--role" in refused["fix"]
         assert "--admitted" in refused["fix"]
         assert not Path("lab").exists()
 
-    def test_adds_a_node_later_and_keeps_its_card(self, medlock: Terminal) -> None:
+    def test_adds_a_node_later_and_keeps_the_card(self, medlock: Terminal) -> None:
         init(medlock, "lab", "--role", "clinic", "--genesis", GENESIS, "--no-node")
         before = of_card("lab")
         assert "node.keys" not in files("lab/keys")
@@ -133,14 +129,14 @@ class TestNewcomer:
         assert Directory(Path("lab")).address() == "lab.example:7071"
         assert of_card("lab") == before
 
-    def test_makes_a_node_again_after_losing_its_directory(self, medlock: Terminal) -> None:
+    def test_recreates_a_node_after_losing_the_directory(self, medlock: Terminal) -> None:
         init(medlock, "lab", "--genesis", GENESIS, "--admitted")
         assert files("lab/keys") == {"node.keys", "passphrase"}
         assert Directory(Path("lab")).genesis() == read_genesis(GENESIS)
         assert medlock.run("inspect", "--dir", "lab").code == 0
 
     @pytest.mark.slow
-    def test_an_added_node_gets_the_passphrase_that_was_moved_away(self, medlock: Terminal) -> None:
+    def test_added_node_uses_the_configured_passphrase_file(self, medlock: Terminal) -> None:
         moved = Path("b/keys/passphrase").rename("secret").resolve()
         with Path("b/node.toml").open("a") as file:
             file.write(f'\n[keys]\npassphrase_file = "{moved}"\n')

@@ -1,4 +1,4 @@
-"""The member's side of consent and care, command by command, against a node of one validator."""
+"""The commands for records, consent and care, against a single validator."""
 
 import asyncio
 import json
@@ -33,7 +33,7 @@ CANARY = "CANARY she asked about her mother"
 
 @dataclass
 class PatientCommands(MemberCommands):
-    """Hospital A has registered a patient."""
+    """Runs commands after hospital A has registered a patient."""
 
     pseudonym: str
     patient: str
@@ -73,7 +73,7 @@ def cli(
         )
 
 
-def test_asked_denied_permitted_read_seen_and_revoked(cli: PatientCommands) -> None:
+def test_access_is_requested_permitted_logged_and_revoked(cli: PatientCommands) -> None:
     denied = cli.refused("record", "get", cli.record, "--as", "hospital-b")
     assert (denied["code"], denied["exit_code"]) == ("E032", 5)
     assert denied["cause"].startswith("key.not_sealed_to_us: No consent in force fits")
@@ -117,15 +117,15 @@ def test_asked_denied_permitted_read_seen_and_revoked(cli: PatientCommands) -> N
     assert ended["status"] == "ended"
 
 
-def test_a_reader_of_another_organization_is_refused_by_the_ledger(cli: PatientCommands) -> None:
-    """Hospital A's clinician may read; hospital B may not read in his name."""
+def test_ledger_rejects_a_reader_from_another_organization(cli: PatientCommands) -> None:
+    """Hospital A's clinician may read, but hospital B may not read on their behalf."""
     foreign = cli.id_of("hospital-a-doctor")
     refused = cli.refused("record", "get", cli.record, "--actor", foreign, "--as", "hospital-b")
     assert (refused["code"], "access.not_reader" in refused["cause"]) == ("E033", True)
 
 
-def test_a_clinician_is_told_where_to_read_before_anything_is_logged(cli: PatientCommands) -> None:
-    """This node has no gateway, and their wallet has no key of their organization."""
+def test_clinician_without_a_gateway_is_redirected_before_logging(cli: PatientCommands) -> None:
+    """This node has no gateway, and a clinician's wallet lacks the organization's key."""
     cli.permit()
     read = ("record", "get", cli.record, "--as", "hospital-b-doctor")
     refused = cli.refused(*read)
@@ -135,7 +135,7 @@ def test_a_clinician_is_told_where_to_read_before_anything_is_logged(cli: Patien
     assert cli.ok("access", "log", "--as", cli.patient)["accesses"] == []
 
 
-def test_anothers_words_do_not_steer_the_terminal(cli: PatientCommands) -> None:
+def test_notes_cannot_control_the_terminal(cli: PatientCommands) -> None:
     note = cli.file("note", "one\x1b[2J\x9b1m\ntwo")
     cli.ok(
         *("access", "request", "--patient", cli.pseudonym, "--note-file", note),
@@ -145,7 +145,7 @@ def test_anothers_words_do_not_steer_the_terminal(cli: PatientCommands) -> None:
     assert said.splitlines()[1].endswith("one [2J 1m two")
 
 
-def test_whoever_cannot_open_a_note_is_named(cli: PatientCommands) -> None:
+def test_warns_when_a_recipient_cannot_decrypt_a_note(cli: PatientCommands) -> None:
     unusable = EncryptionKey(1, bytes(32))
     set_encryption_key(cli.command_node, bytes.fromhex(cli.pseudonym), unusable)
     note = cli.file("note", CANARY)
@@ -154,10 +154,10 @@ def test_whoever_cannot_open_a_note_is_named(cli: PatientCommands) -> None:
         *("--as", "hospital-b"),
     )
     assert asked.code == 0
-    assert f"{cli.pseudonym} cannot open this" in asked.err
+    assert f"{cli.pseudonym} cannot decrypt this" in asked.err
 
 
-def test_a_request_is_denied_and_stays_so(cli: PatientCommands) -> None:
+def test_denied_request_cannot_be_decided_again(cli: PatientCommands) -> None:
     asked = cli.ok("access", "request", "--patient", cli.pseudonym, "--as", "hospital-b")
     decide = ("access", "decide", asked["request"])
     assert cli.refused(*decide, "--as", cli.patient)["code"] == "E070"
@@ -172,7 +172,7 @@ def test_a_request_is_denied_and_stays_so(cli: PatientCommands) -> None:
     assert (listed["effect"], listed["consent"]) == ("deny", None)
 
 
-def test_the_author_that_does_not_answer_is_named(cli: PatientCommands) -> None:
+def test_key_grant_timeout_names_the_author(cli: PatientCommands) -> None:
     cli.permit()
     cli.command_node.releases = False
     late = cli.refused("record", "get", cli.record, "--as", "hospital-b", "--wait", "0.1")
@@ -181,7 +181,7 @@ def test_the_author_that_does_not_answer_is_named(cli: PatientCommands) -> None:
     assert len(cli.ok("access", "log", "--as", cli.patient)["accesses"]) == 1
 
 
-def test_where_the_chain_is_ahead_what_is_in_force_is_judged_by_its_time(
+def test_status_follows_the_chain_time_when_it_is_ahead(
     cli: PatientCommands, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cli.permit("--days", "30")
@@ -194,10 +194,10 @@ def test_where_the_chain_is_ahead_what_is_in_force_is_judged_by_its_time(
     monkeypatch.setattr(bundle_submission, "now_ms", lambda: right() - 3_600_000)
     (consent,) = cli.ok("consent", "list", "--as", cli.patient)["consents"]
     (proxy,) = cli.ok("proxy", "list", "--as", cli.patient)["proxies"]
-    assert (consent["status"], proxy["status"]) == ("in force", "in force")
+    assert (consent["status"], proxy["status"]) == ("active", "active")
 
 
-def test_a_standing_consent_brings_its_keys(cli: PatientCommands) -> None:
+def test_standing_consent_includes_the_keys(cli: PatientCommands) -> None:
     cli.command_node.releases = False
     cli.permit("--standing", "--category", "general", "--purpose", "TREAT")
     opened = cli.run("record", "get", cli.record, "--as", "hospital-b", "--wait", "1")
@@ -212,7 +212,7 @@ def test_a_standing_consent_brings_its_keys(cli: PatientCommands) -> None:
     assert refused["code"] == "E070"
 
 
-def test_a_decision_is_explained_with_every_consent_that_speaks_to_it(cli: PatientCommands) -> None:
+def test_explain_lists_every_applicable_consent(cli: PatientCommands) -> None:
     doctor, patient = cli.id_of("hospital-b-doctor"), cli.pseudonym
     explain = ("consent", "explain", cli.record, "--actor", doctor, "--as", cli.patient)
     assert cli.ok(*explain)["why"] == "nothing_permits"
@@ -228,8 +228,8 @@ def test_a_decision_is_explained_with_every_consent_that_speaks_to_it(cli: Patie
     assert {each["consent"] for each in found["considered"]} == {permit, deny}
     words = cli.output(*explain)
     assert f"{doctor} may not read this for treatment (TREAT)" in words
-    assert f"{permit} permits hospital-b; it names the purpose" in words
-    assert f"{deny} denies hospital-b; it names the purpose" in words
+    assert f"{permit} permits hospital-b; it specifies the purpose" in words
+    assert f"{deny} denies hospital-b; it specifies the purpose" in words
     closer = cli.ok(
         *("consent", "grant", doctor, "--purpose", "TREAT", "--category", "general"),
         *("--as", cli.patient),
@@ -246,13 +246,13 @@ def test_a_decision_is_explained_with_every_consent_that_speaks_to_it(cli: Patie
     assert json.loads(opened.out)["resourceType"] == "Observation"
 
 
-def test_a_denial_binds_the_own_hospital_and_says_what_it_does_not_stop(
+def test_denial_applies_to_the_home_hospital_and_lists_exemptions(
     cli: PatientCommands,
 ) -> None:
     doctor = cli.id_of("hospital-a-doctor")
     deny = ("--deny", "--as", cli.patient)
     whole = cli.output("consent", "grant", "hospital-a", *deny)
-    assert "This does not stop everything:" in whole
+    assert "This does not block all access:" in whole
     assert "can still read the records it wrote in order to treat you" in whole
     explain = ("consent", "explain", cli.record, "--actor", doctor, "--as", cli.patient)
     assert cli.ok(*explain)["why"] == "author.duty_to_treat"
@@ -264,7 +264,7 @@ def test_a_denial_binds_the_own_hospital_and_says_what_it_does_not_stop(
     assert not cli.ok(*explain)["permit"]
 
 
-def test_an_emergency_opens_the_summary_and_nothing_else_and_is_reviewed(
+def test_emergency_access_covers_only_the_summary_and_is_reviewed(
     cli: PatientCommands,
 ) -> None:
     put = cli.ok(
@@ -296,7 +296,7 @@ def test_an_emergency_opens_the_summary_and_nothing_else_and_is_reviewed(
     for partial in ("hospital-b-doctor", "hospital-b-auditor"):
         assert "emergency.not_reviewer" in cli.refused(*review, partial)["cause"]
     seen = cli.ok("emergency", "list", "--patient", cli.pseudonym, "--as", "hospital-a")
-    assert seen["emergencies"][0]["reason"] == CANARY, "who reviews it reads why"
+    assert seen["emergencies"][0]["reason"] == CANARY, "the reviewer can read the reason"
     words = cli.file("words", "She was unconscious.")
     cli.ok(*review, "hospital-a-auditor", "--note-file", words)
     seen = cli.ok("emergency", "list", "--patient", cli.pseudonym, "--as", "hospital-b")
@@ -306,7 +306,7 @@ def test_an_emergency_opens_the_summary_and_nothing_else_and_is_reviewed(
     assert CANARY in cli.output("emergency", "list", "--as", cli.patient)
 
 
-def test_a_care_plan_is_proposed_shown_answered_and_revised(cli: PatientCommands) -> None:
+def test_care_plan_is_proposed_answered_and_revised(cli: PatientCommands) -> None:
     plan = cli.ok(
         *("careplan", "propose", SAMPLES / "care-plan.json", "--patient", cli.pseudonym),
         *("--as", "hospital-a-doctor"),
@@ -325,7 +325,7 @@ def test_a_care_plan_is_proposed_shown_answered_and_revised(cli: PatientCommands
     assert (access["actor"], access["basis"]) == (cli.id_of("hospital-a"), "author")
     foreign = cli.ok("careplan", "show", plan, "--as", "hospital-b")
     assert (foreign["document"], foreign["versions"][0]["note"]) == (None, None)
-    assert "not readable with this wallet" in cli.output(
+    assert "this wallet cannot read the plan's content" in cli.output(
         "careplan", "show", plan, "--as", "hospital-b"
     )
 
@@ -343,7 +343,7 @@ def test_a_care_plan_is_proposed_shown_answered_and_revised(cli: PatientCommands
 
     records = cli.ok("record", "list", "--as", cli.patient)["records"]
     ours = {each["category"] for each in records if each["signer"] == signer(cli)}
-    assert len(ours) == 1, "both versions in one category of their own"
+    assert len(ours) == 1, "both versions share a separate category"
     assert ours != {cli.category}
 
 
@@ -351,15 +351,15 @@ def signer(cli: PatientCommands) -> str:
     return cli.id_of("hospital-a-doctor")
 
 
-def test_the_general_category_is_known_to_who_can_tell_it_from_others(cli: PatientCommands) -> None:
-    """Once the hospital has opened a second category, its ids tell nobody else which is which."""
+def test_general_category_resolves_only_for_wallets_with_its_key(cli: PatientCommands) -> None:
+    """Once the hospital has opened a second category, the IDs alone do not identify either."""
     ask = ("access", "request", "--patient", cli.pseudonym, "--category", "general", "--as")
     cli.ok(*ask, "hospital-b")
     propose = ("careplan", "propose", SAMPLES / "care-plan.json", "--patient", cli.pseudonym)
     cli.ok(*propose, "--as", "hospital-a-doctor")
     for wallet in ("hospital-b", "hospital-a-doctor"):
         refused = cli.refused(*ask, wallet)
-        assert (refused["code"], "the category's id" in refused["fix"]) == ("E070", True)
+        assert (refused["code"], "the category's ID" in refused["fix"]) == ("E070", True)
     cli.ok(*ask, "hospital-a")
     consent = cli.permit("--category", "general")
     (listed,) = cli.ok("consent", "list", "--as", cli.patient)["consents"]
@@ -369,7 +369,7 @@ def test_the_general_category_is_known_to_who_can_tell_it_from_others(cli: Patie
     assert cli.category in theirs
 
 
-def test_what_is_no_care_plan_is_not_proposed(cli: PatientCommands) -> None:
+def test_propose_rejects_other_resources_and_non_clinicians(cli: PatientCommands) -> None:
     propose = ("--patient", cli.pseudonym, "--as", "hospital-a-doctor")
     refused = cli.refused("careplan", "propose", SAMPLES / "follow-up.json", *propose)
     assert (refused["code"], refused["exit_code"]) == ("E018", 1)
@@ -380,7 +380,7 @@ def test_what_is_no_care_plan_is_not_proposed(cli: PatientCommands) -> None:
     assert by_service["code"] == "E033"
 
 
-def test_an_erasure_waits_for_a_hold_and_is_then_granted(cli: PatientCommands) -> None:
+def test_legal_hold_blocks_erasure_until_it_is_lifted(cli: PatientCommands) -> None:
     held = cli.ok(
         *("legal-hold", "place", "--patient", cli.pseudonym, "--category", "general"),
         *("--note-file", cli.file("why", CANARY), "--as", "hospital-a-administrator"),
@@ -410,7 +410,7 @@ def test_an_erasure_waits_for_a_hold_and_is_then_granted(cli: PatientCommands) -
 
 
 @pytest.mark.parametrize("scope", [(), ("--category", "general")])
-def test_the_status_of_an_erasure_reminds_until_the_wallet_has_forgotten(
+def test_erasure_status_reminds_until_the_wallet_forgets_the_keys(
     cli: PatientCommands, scope: tuple[str, ...]
 ) -> None:
     asked = cli.ok("erasure", "request", *scope, "--as", cli.patient)
@@ -427,7 +427,7 @@ def test_the_status_of_an_erasure_reminds_until_the_wallet_has_forgotten(
     assert "medlock wallet forget" not in cli.output(*status, "hospital-a")
 
 
-def test_a_large_erasure_takes_as_many_steps_as_it_needs(cli: PatientCommands) -> None:
+def test_large_erasure_takes_several_steps(cli: PatientCommands) -> None:
     entry = {
         "resourceType": "Observation",
         "subject": {"reference": "Patient/p"},
@@ -446,7 +446,7 @@ def test_a_large_erasure_takes_as_many_steps_as_it_needs(cli: PatientCommands) -
     assert done["hashes"] > 70
 
 
-def test_an_access_is_doubted_and_answered(cli: PatientCommands) -> None:
+def test_access_is_disputed_and_resolved(cli: PatientCommands) -> None:
     cli.permit()
     cli.run("record", "get", cli.record, "--as", "hospital-b")
     (access,) = cli.ok("access", "log", "--as", cli.patient)["accesses"]
@@ -465,7 +465,7 @@ def test_an_access_is_doubted_and_answered(cli: PatientCommands) -> None:
     assert "unjustified" in cli.output("access", "log", "--as", cli.patient)
 
 
-def test_a_hospital_logs_who_reads_what_it_wrote_and_obeys_a_denial(cli: PatientCommands) -> None:
+def test_authors_reads_are_logged_and_subject_to_denial(cli: PatientCommands) -> None:
     doctor = cli.id_of("hospital-a-doctor")
     read = ("record", "get", cli.record, "--actor", doctor, "--as", "hospital-a")
     assert json.loads(cli.run(*read).out)["resourceType"] == "Observation"
@@ -476,7 +476,7 @@ def test_a_hospital_logs_who_reads_what_it_wrote_and_obeys_a_denial(cli: Patient
     assert len(cli.ok("access", "log", "--as", cli.patient)["accesses"]) == 1
 
 
-def test_a_patient_reads_who_looked_in_words(cli: PatientCommands) -> None:
+def test_access_log_describes_readers_to_the_patient(cli: PatientCommands) -> None:
     doctor = cli.id_of("hospital-b-doctor")
     cli.permit()
     cli.run("record", "get", cli.record, "--as", "hospital-b")
@@ -499,10 +499,10 @@ def test_a_patient_reads_who_looked_in_words(cli: PatientCommands) -> None:
     assert "emergency treatment" not in words
     assert "treatment" in words
     staff = cli.output("access", "log", "--patient", cli.pseudonym, "--as", "hospital-a")
-    assert f"{doctor}, a doctor or nurse of Hospital-B" in staff, "who may ask for the person"
+    assert f"{doctor}, a doctor or nurse of Hospital-B" in staff, "staff see the reader's ID"
 
 
-def test_an_auditor_finds_what_is_to_do_without_knowing_an_id(cli: PatientCommands) -> None:
+def test_auditor_lists_open_tasks_without_a_patient_id(cli: PatientCommands) -> None:
     cli.permit()
     reader = cli.id_of("hospital-b")
     cli.run("record", "get", cli.record, "--as", "hospital-b")
@@ -536,10 +536,10 @@ def test_an_auditor_finds_what_is_to_do_without_knowing_an_id(cli: PatientComman
         assert cli.refused(*command, "--as", "hospital-b-doctor")["code"] == "E070"
 
 
-def test_a_proxy_acts_within_his_appointment_and_reads_by_it(cli: PatientCommands) -> None:
+def test_proxy_acts_only_within_the_appointment(cli: PatientCommands) -> None:
     cli.ok("wallet", "new", "aunt", "--demo", "--kind", "proxy", "--suite", "1")
     about = ("--patient", cli.pseudonym, "--as", "aunt")
-    assert cli.run("record", "list", *about, "--json").code != 0, "nobody knows her yet"
+    assert cli.run("record", "list", *about, "--json").code != 0, "the proxy is not enrolled yet"
     with cli.cosigning("aunt") as aunt:
         made = cli.ok(
             *("proxy", "appoint", *aunt, "--permission", "read", "--permission", "consent"),
@@ -547,7 +547,7 @@ def test_a_proxy_acts_within_his_appointment_and_reads_by_it(cli: PatientCommand
         )
     (listed,) = cli.ok("proxy", "list", "--as", cli.patient)["proxies"]
     assert (listed["id"], listed["powers"]) == (made["proxy"], ["consent", "read"])
-    assert listed["status"] == "in force"
+    assert listed["status"] == "active"
     opened = cli.run("record", "get", cli.record, "--as", "aunt")
     assert json.loads(opened.out)["resourceType"] == "Observation"
     (access,) = cli.ok("access", "log", *about)["accesses"]
@@ -556,7 +556,7 @@ def test_a_proxy_acts_within_his_appointment_and_reads_by_it(cli: PatientCommand
     assert cli.ok("consent", "list", *about)["consents"][0]["id"] == consent
     beyond = cli.refused("erasure", "request", *about)
     assert "proxy.beyond_scope" in beyond["cause"]
-    # Appointed anew, she is known already.
+    # On the second appointment, the proxy is already enrolled.
     with cli.cosigning("aunt") as aunt:
         cli.ok("proxy", "appoint", *aunt, "--permission", "care", "--as", cli.patient)
     assert cli.refused("consent", "revoke", consent, "--as", "aunt")["code"] == "E033"
@@ -566,7 +566,7 @@ def test_a_proxy_acts_within_his_appointment_and_reads_by_it(cli: PatientCommand
     assert cli.refused("record", "list", *about)["code"] == "E034"
 
 
-def test_staff_is_enrolled_by_its_administrator_from_a_card(cli: PatientCommands) -> None:
+def test_administrator_enrolls_staff_from_a_card(cli: PatientCommands) -> None:
     card = cli.ok(
         *("wallet", "new", "nurse", "--demo", "--kind", "clinician", "--org", "hospital-b")
     )["card"]
@@ -587,7 +587,7 @@ def test_staff_is_enrolled_by_its_administrator_from_a_card(cli: PatientCommands
         assert refused["code"] == "E018"
 
 
-def test_another_hospital_writes_about_who_handed_it_her_pseudonym(cli: PatientCommands) -> None:
+def test_another_hospital_writes_under_a_known_pseudonym(cli: PatientCommands) -> None:
     put = cli.ok(
         *("record", "put", SAMPLES / "follow-up.json", "--patient", cli.pseudonym),
         *("--as", "hospital-b"),
@@ -599,7 +599,7 @@ def test_another_hospital_writes_about_who_handed_it_her_pseudonym(cli: PatientC
     assert cli.refused("record", "get", record["id"], "--as", "hospital-a")["code"] == "E032"
     listed = cli.ok("record", "list", "--as", cli.patient)["records"]
     categories = {each["category"] for each in listed}
-    assert categories == {cli.category}, "the general one, under a key of its own"
+    assert categories == {cli.category}, "the general category, under a separate key"
     summary = cli.ok(
         *("record", "put", SAMPLES / "emergency-summary.json", "--category", "emergency-summary"),
         *("--patient", cli.pseudonym, "--as", "hospital-b"),
@@ -607,7 +607,7 @@ def test_another_hospital_writes_about_who_handed_it_her_pseudonym(cli: PatientC
     assert {each["patient"] for each in summary["records"]} == {cli.pseudonym}
 
 
-def test_after_a_revocation_records_go_under_a_new_epoch(cli: PatientCommands) -> None:
+def test_records_use_a_new_epoch_after_a_revocation(cli: PatientCommands) -> None:
     consent = cli.permit()
     cli.run("record", "get", cli.record, "--as", "hospital-b")
     cli.ok("consent", "revoke", consent, "--as", cli.patient)
@@ -619,7 +619,7 @@ def test_after_a_revocation_records_go_under_a_new_epoch(cli: PatientCommands) -
     assert again["records"][0]["id"] != put["records"][0]["id"]
 
 
-def test_an_organizations_wallet_forgets_a_patient(cli: PatientCommands) -> None:
+def test_organization_wallet_forgets_a_patient(cli: PatientCommands) -> None:
     assert cli.ok("wallet", "show", "hospital-a")["patients"] == 1
     cli.ok("wallet", "forget", cli.pseudonym, "--as", "hospital-a")
     shown = cli.ok("wallet", "show", "hospital-a")
@@ -628,7 +628,7 @@ def test_an_organizations_wallet_forgets_a_patient(cli: PatientCommands) -> None
     assert own["code"] == "E070"
 
 
-def test_a_patient_off_the_test_network_needs_no_genesis_file(
+def test_commands_outside_a_test_network_need_no_genesis_file(
     cli: PatientCommands, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     wallet = cli.path / "wallets" / f"{cli.patient}.wallet"
@@ -695,7 +695,9 @@ def test_bad_input_is_a_usage_error_and_changes_nothing(cli: PatientCommands) ->
         )
         assert refused["code"] == "E070"
     for group in ("consent list", "access requests", "access log", "emergency list"):
-        assert cli.refused(*group.split(), "--as", "hospital-a")["code"] == "E070", "about whom?"
+        assert cli.refused(*group.split(), "--as", "hospital-a")["code"] == "E070", (
+            "no patient specified"
+        )
     after = cli.command_node.store.tip()
     assert after is not None
     assert after.header.height == tip.header.height
@@ -713,7 +715,7 @@ REFUSED: tuple[tuple[tuple[str, ...], str], ...] = (
 )
 
 
-def test_the_ledgers_no_is_told_with_its_rule(cli: PatientCommands) -> None:
+def test_ledger_rejections_include_the_rule(cli: PatientCommands) -> None:
     with cli.cosigning(cli.patient) as own:
         itself = cli.refused("proxy", "appoint", *own, "--permission", "read", "--as", cli.patient)
     assert "proxy.self_appointed" in itself["cause"]
@@ -725,18 +727,17 @@ def test_the_ledgers_no_is_told_with_its_rule(cli: PatientCommands) -> None:
         assert refused["fix"] == REJECTIONS[code].fix
 
 
-def test_a_story_that_breaks_says_where_and_fails(cli: PatientCommands) -> None:
-    """This network has no node of hospital B, where the story reads."""
+def test_failing_demo_reports_the_step_and_exits_with_1(cli: PatientCommands) -> None:
+    """The demo reads through hospital B's node, which this network does not have."""
     outcome = cli.run("testnet", "demo", "--dir", cli.path)
     assert outcome.code == 1
     assert outcome.out.count("FAILED:") == 1
     *_, last, _, verdict = outcome.out.splitlines()
     assert last.startswith("    FAILED: exit 3: [E001]")
-    assert verdict.endswith(" steps: broken")
+    assert verdict.endswith(" steps: failed")
 
 
-def test_words_are_on_no_command_line_and_in_no_error(cli: PatientCommands) -> None:
-    """Reasons come from files only: no command takes one as an argument."""
+def test_notes_never_appear_in_output_or_in_plaintext(cli: PatientCommands) -> None:
     note = cli.file("note", CANARY)
     asked = cli.run(
         *("access", "request", "--patient", cli.pseudonym, "--note-file", note),
@@ -757,7 +758,7 @@ def test_words_are_on_no_command_line_and_in_no_error(cli: PatientCommands) -> N
     assert b"CANARY" not in attachments
 
 
-def test_status_has_a_line_for_each_action_that_a_gateway_could_not_process(
+def test_status_lists_actions_that_the_gateway_failed_to_process(
     cli: PatientCommands, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     known = cli.command_node.status()

@@ -1,4 +1,4 @@
-"""What others have written is printed without doing anything to the terminal."""
+"""Text written by others is printed without letting it control the terminal."""
 
 import ast
 import json
@@ -29,7 +29,7 @@ ODD = "a\x1b[2Jb\x9b2Jc\rd\u202ee\x00f\x7f"
 
 
 @pytest.mark.parametrize("arguments", [[], ["--json"]])
-def test_control_characters_reach_no_terminal(arguments: list[str]) -> None:
+def test_control_characters_are_never_printed(arguments: list[str]) -> None:
     @click.command()
     @json_option
     def show() -> None:
@@ -44,10 +44,12 @@ def test_control_characters_reach_no_terminal(arguments: list[str]) -> None:
     shown = result.stdout + result.stderr
     assert all(each.isprintable() or each == "\n" for each in shown)
     if arguments:
-        assert json.loads(result.stdout.splitlines()[0]) == {"name": ODD}, "and says the same"
+        assert json.loads(result.stdout.splitlines()[0]) == {"name": ODD}, (
+            "escaping preserves the content"
+        )
 
 
-def test_a_record_on_a_terminal_says_the_same(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_record_on_a_terminal_is_escaped_but_equivalent(monkeypatch: pytest.MonkeyPatch) -> None:
     content = json.dumps({"note": ODD}, ensure_ascii=False).encode()
     master, terminal = pty.openpty()
     with os.fdopen(terminal, "w") as stdout:
@@ -59,7 +61,7 @@ def test_a_record_on_a_terminal_says_the_same(monkeypatch: pytest.MonkeyPatch) -
     assert json.loads(shown) == {"note": ODD}
 
 
-def test_a_record_in_a_file_is_what_its_author_sealed(
+def test_record_in_a_file_is_byte_exact(
     capfdbinary: pytest.CaptureFixture[bytes],
 ) -> None:
     content = json.dumps({"note": ODD}, ensure_ascii=False).encode()
@@ -68,7 +70,6 @@ def test_a_record_in_a_file_is_what_its_author_sealed(
 
 
 def test_all_commands_print_through_one_module() -> None:
-    """No other module of the command line writes to the terminal."""
     writers = {"print", "click.echo", "click.secho", "sys.stdout.write", "sys.stdout.buffer.write"}
     direct = [
         f"{path.name}:{node.lineno}"
@@ -80,7 +81,7 @@ def test_all_commands_print_through_one_module() -> None:
     assert direct == []
 
 
-def test_a_cell_cannot_pretend_to_be_a_row() -> None:
+def test_cell_cannot_fake_a_row() -> None:
     assert len(table(("name",), [("a\nb",)]).splitlines()) == 2
     assert lines({"name": "a\nb", "list": ["a\nb"]}).splitlines() == [
         "name  a b",
@@ -89,6 +90,6 @@ def test_a_cell_cannot_pretend_to_be_a_row() -> None:
     ]
 
 
-def test_every_time_on_the_ledger_can_be_printed() -> None:
+def test_every_ledger_timestamp_can_be_formatted() -> None:
     assert format_time(2**63 - 1) == "9999-12-31T23:59:59+00:00"
     assert format_time(1_999) == "1970-01-01T00:00:01+00:00"

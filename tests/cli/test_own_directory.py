@@ -1,5 +1,4 @@
-"""`--dir DIR` is enough for every command: it finds the node, the right wallet and the
-passphrase."""
+"""`--dir DIR` is enough for any command to find the node, the right wallet and the passphrase."""
 
 import asyncio
 import json
@@ -57,7 +56,7 @@ BY_PERSONS = {
     *("emergency close", "emergency open", "emergency review", "erasure request"),
     *("proxy appoint", "proxy revoke", "recovery overrule", "recovery sheet"),
 }
-"""Patients, proxies, clinicians and auditors: a node's directory has no wallet of theirs."""
+"""Commands for patients, proxies, clinicians and auditors, whose wallets a node does not have."""
 WITHOUT_DIRECTORY = {"bench", "wallet cosign", "genesis create", "recovery restore", "simulate"}
 OFFLINE = {"wallet export", "wallet forget", "wallet show"}
 WITH_WALLET = {name for name in COMMANDS if "--as" in options_of(name)}
@@ -86,7 +85,7 @@ VALUES = {
     "card": "principal.json",
     "file": str(ROOT / "configs" / "samples" / "demo-patient.json"),
 }
-"""What a required argument is given, by its name, where it is no choice."""
+"""The value to pass for each required argument that is not a choice, by parameter name."""
 ARGUMENTS = {
     "gateway allow-sign-in": ["clinician"],
     "consortium organization admit": ["node/card.json"],
@@ -95,7 +94,7 @@ ARGUMENTS = {
     "consortium rules activate": ["1"],
     "supply capture": ["event.json"],
 }
-"""All arguments of the commands for which `VALUES` are not enough."""
+"""The full arguments of the commands for which `VALUES` is not enough."""
 
 
 def arguments_of(name: str) -> list[str]:
@@ -112,7 +111,7 @@ def arguments_of(name: str) -> list[str]:
 
 @dataclass
 class Doorman:
-    """Stands in for a node: notes who signs in, and refuses them."""
+    """A fake node that records who signs in and then denies them."""
 
     url: str = ""
     callers: list[str] = field(default_factory=list)
@@ -145,7 +144,7 @@ def doorman() -> Iterator[Doorman]:
 
 @pytest.fixture(scope="module")
 def founded(doorman: Doorman, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A node's directory whose passphrase lies elsewhere, as `init` advises."""
+    """A node directory whose passphrase is stored elsewhere, as `init` advises."""
     path = tmp_path_factory.mktemp("founded") / "hospital-a"
     listen = doorman.url.removeprefix("http://")
     for command in (
@@ -162,7 +161,7 @@ def founded(doorman: Doorman, tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @dataclass
 class Operator:
-    """Types commands beside a copy of the directory."""
+    """Runs commands next to a copy of the node directory."""
 
     terminal: Terminal
     doorman: Doorman
@@ -178,7 +177,7 @@ class Operator:
         return self.terminal.run(*name.split(), *arguments_of(name), *options, "--json")
 
     def caller(self, name: str, *options: object) -> str:
-        """The principal as which a command signs in."""
+        """Runs a command and returns the principal that it signed in as."""
         outcome = self.run(name, *options)
         assert self.doorman.callers, outcome.err
         return self.doorman.callers[0]
@@ -210,12 +209,12 @@ def descriptor(passphrase: bytes) -> int:
     return readable
 
 
-def test_every_command_that_has_to_do_with_a_node_takes_its_directory() -> None:
+def test_every_node_related_command_accepts_dir() -> None:
     assert {name for name in COMMANDS if "--dir" not in options_of(name)} == WITHOUT_DIRECTORY
 
 
 @pytest.mark.parametrize("name", sorted(WITH_WALLET - BY_PERSONS - OFFLINE))
-def test_every_command_signs_in_with_the_right_wallet_of_the_directory(
+def test_every_command_signs_in_with_the_right_default_wallet(
     operator: Operator, name: str
 ) -> None:
     kind = "administrator" if name in BY_ADMINISTRATORS else "service"
@@ -223,20 +222,22 @@ def test_every_command_signs_in_with_the_right_wallet_of_the_directory(
     assert operator.caller(name, "--dir", operator.path, *elsewhere) == operator.id_of(kind)
 
 
-def test_what_the_help_leaves_to_administrators_is_signed_by_one() -> None:
+def test_commands_documented_for_administrators_default_to_that_wallet() -> None:
     for name in WITH_WALLET - BY_ADMINISTRATORS:
         words = " ".join((COMMANDS[name].help or "").split())
         assert not any(f"as {who} administrator" in words for who in ("an", "its", "their")), name
 
 
 @pytest.mark.parametrize("name", sorted(BY_PERSONS))
-def test_the_organization_never_stands_in_for_a_person(operator: Operator, name: str) -> None:
+def test_personal_commands_never_default_to_an_organization_wallet(
+    operator: Operator, name: str
+) -> None:
     refused = operator.run(name, "--dir", operator.path)
     assert (refused.code, operator.doorman.callers) == (2, [])
     assert "--as" in refused.error["fix"] + refused.error["cause"]
 
 
-def test_the_wallet_commands_need_no_passphrase_for_the_directory(operator: Operator) -> None:
+def test_wallet_commands_use_the_directorys_passphrase(operator: Operator) -> None:
     here = ("--dir", operator.path)
     assert operator.run("wallet show", "--card", *here).document["kind"] == "administrator"
     assert operator.run("wallet show", "service", "--card", *here).document["kind"] == "service"
@@ -244,20 +245,20 @@ def test_the_wallet_commands_need_no_passphrase_for_the_directory(operator: Oper
 
 
 @pytest.mark.parametrize("kind", ["service", "administrator"])
-def test_as_names_a_wallet_of_the_directory_by_kind_or_file(operator: Operator, kind: str) -> None:
+def test_as_accepts_a_wallet_kind_or_file(operator: Operator, kind: str) -> None:
     for named in (kind, operator.path / "keys" / f"{kind}.wallet", f"node/keys/{kind}.wallet"):
         options = ("--dir", operator.path, "--as", named)
         assert operator.caller("consortium organization list", *options) == operator.id_of(kind)
 
 
-def test_the_file_of_a_wallet_leads_to_the_passphrase_of_its_directory(operator: Operator) -> None:
+def test_wallet_file_is_unlocked_with_its_directorys_passphrase(operator: Operator) -> None:
     options = ("--api", operator.doorman.url, "--as", "node/keys/administrator.wallet")
     assert operator.caller("consortium organization list", *options) == operator.id_of(
         "administrator"
     )
 
 
-def test_the_directory_signs_at_another_members_node(operator: Operator) -> None:
+def test_directory_wallet_works_with_another_members_node(operator: Operator) -> None:
     config = operator.path / "node.toml"
     listen = operator.doorman.url.removeprefix("http://")
     config.write_text(config.read_text("utf-8").replace(listen, "127.0.0.1:1"), "utf-8")
@@ -265,7 +266,7 @@ def test_the_directory_signs_at_another_members_node(operator: Operator) -> None
     assert operator.caller("consortium proposal vote", *options) == operator.id_of("administrator")
 
 
-def test_an_administrators_own_passphrase_is_asked_for(operator: Operator) -> None:
+def test_administrators_own_passphrase_is_required(operator: Operator) -> None:
     administrator = operator.wallet("administrator")
     path = operator.path / "keys" / "administrator.wallet"
     path.unlink()
@@ -276,7 +277,7 @@ def test_an_administrators_own_passphrase_is_asked_for(operator: Operator) -> No
     assert operator.caller("consortium proposal vote", *options) == administrator.principal.hex()
 
 
-def test_without_the_administrators_wallet_it_still_reads(operator: Operator) -> None:
+def test_reads_work_without_the_administrator_wallet(operator: Operator) -> None:
     (operator.path / "keys" / "administrator.wallet").unlink()
     assert operator.caller("consortium proposal list", "--dir", operator.path) == operator.id_of(
         "service"
@@ -286,18 +287,16 @@ def test_without_the_administrators_wallet_it_still_reads(operator: Operator) ->
     assert "--as" in refused["fix"]
 
 
-def test_a_member_without_a_node_is_told_to_name_one(operator: Operator) -> None:
+def test_member_without_a_node_must_pass_api(operator: Operator) -> None:
     operator.terminal.run("init", "--org", "b", "--role", "clinic", "--no-node", "--dir", "b")
     refused = operator.run("consortium organization list", "--dir", "b", "--timeout", "0.1").error
-    assert "--api URL" in refused["fix"]
+    assert "--api with the URL" in refused["fix"]
     assert operator.caller(
         "consortium organization list", "--dir", "b", "--api", operator.doorman.url
     )
 
 
 @pytest.mark.parametrize("group", ["receipt", "chain"])
-def test_proofs_are_verified_against_the_genesis_of_the_directory(
-    operator: Operator, group: str
-) -> None:
+def test_proofs_are_verified_against_the_directorys_genesis(operator: Operator, group: str) -> None:
     assert operator.run(f"{group} verify", "--dir", operator.path).error["code"] == "E050"
     assert "--genesis" in operator.run(f"{group} verify").error["fix"]

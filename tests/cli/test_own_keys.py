@@ -1,4 +1,4 @@
-"""Patients and proxies make their keys on their own machines, by commands."""
+"""Patients and proxies create and recover keys on their own machines."""
 
 import json
 import os
@@ -31,7 +31,7 @@ DESK = ("--as", "hospital-a-doctor")
 def home(
     tmp_path_factory: pytest.TempPathFactory, cli: PatientCommands, monkeypatch: pytest.MonkeyPatch
 ) -> Path:
-    """A patient's own machine."""
+    """The home directory on a patient's machine."""
     monkeypatch.setenv("MEDLOCK_PASSPHRASE_FILE", str(cli.file("own passphrase", "own")))
     (cli.path / "own passphrase").chmod(0o600)
     return tmp_path_factory.mktemp("home")
@@ -48,9 +48,7 @@ def last_word(process: "subprocess.Popen[str]", of: str) -> str:
     return next(line for line in process.stderr if of in line).split()[-1]
 
 
-def test_two_people_at_two_terminals_give_a_patient_their_first_keys(
-    cli: PatientCommands, home: Path
-) -> None:
+def test_patient_is_activated_from_two_terminals(cli: PatientCommands, home: Path) -> None:
     before = set(cli.path.rglob("*.wallet"))
     bundle = cli.file("new.json", json.dumps({"resourceType": "Patient", "id": "new"}))
     put = cli.ok("record", "put", bundle, "--no-demo-wallet", "--as", "hospital-a")
@@ -60,7 +58,7 @@ def test_two_people_at_two_terminals_give_a_patient_their_first_keys(
             with started("wallet", "cosign", last_word(desk, "http"), home / "own.wallet") as own:
                 assert desk.stdin is not None
                 print(last_word(own, "fingerprint").lower(), file=desk.stdin, flush=True)
-                assert "count from" in own.communicate("y\n", timeout=60)[0]
+                assert "are valid from" in own.communicate("y\n", timeout=60)[0]
             assert desk.wait(60) == 0
         finally:
             desk.kill()
@@ -69,7 +67,7 @@ def test_two_people_at_two_terminals_give_a_patient_their_first_keys(
     assert "patient.has_keys" in cli.refused("patient", "activate", patient, *DESK)["cause"]
 
 
-def test_a_recovery_is_seen_objected_to_overruled_and_completed(cli: PatientCommands) -> None:
+def test_recovery_is_opened_canceled_overruled_and_completed(cli: PatientCommands) -> None:
     phone = replace(new_wallet("patient", None, os.urandom), principal=bytes.fromhex(cli.pseudonym))
     save_wallet(cli.path / "wallets" / "phone.wallet", phone, b"secret", os.urandom, FAST)
     old, about = ("--as", cli.patient), ("--patient", cli.pseudonym)
@@ -90,14 +88,14 @@ def test_a_recovery_is_seen_objected_to_overruled_and_completed(cli: PatientComm
     assert cli.ok("recovery", "show", "--as", "phone")["recovery"]["status"] == "completed"
 
 
-def test_a_sheet_restores_a_wallet_that_opens_the_record(cli: PatientCommands, home: Path) -> None:
+def test_recovery_sheet_restores_a_working_wallet(cli: PatientCommands, home: Path) -> None:
     assert cli.refused("recovery", "sheet", *DESK)["code"] == "E070"
     with started("recovery", "restore", home / "again.wallet") as restoring:
         restoring.communicate(cli.output("recovery", "sheet", "--as", cli.patient), timeout=60)
     assert "Observation" in cli.output("record", "get", cli.record, "--as", home / "again.wallet")
 
 
-def test_a_sheet_forgives_case_and_look_alikes_and_notices_typing_errors() -> None:
+def test_recovery_sheet_tolerates_case_and_lookalikes_but_detects_typos() -> None:
     wallet = new_wallet("proxy", None, random.Random(1).randbytes)
     code = sheet_code(wallet).replace(" ", "")
     assert wallet_from_sheet(code.replace("O", "0").replace("I", "1").lower()) == wallet
@@ -107,12 +105,12 @@ def test_a_sheet_forgives_case_and_look_alikes_and_notices_typing_errors() -> No
             wallet_from_sheet(each)
 
 
-async def test_a_draft_with_another_encryption_key_is_not_signed() -> None:
+async def test_draft_with_another_encryption_key_is_not_signed() -> None:
     wallet, spy = (new_wallet("patient", None, os.urandom) for _ in range(2))
     action = PatientActivate(wallet.principal, wallet.signing_key.public, card(spy).encryption_key)
     remote = AsyncMock()
     remote.wait_for.return_value = Draft(bytes(16), action)
     opened = Mock(purpose="patient.activate", patient=wallet.principal)
-    with pytest.raises(OperatorError, match="something else"):
+    with pytest.raises(OperatorError, match="does not match the link"):
         await sign_draft(remote, opened, wallet, ask=False)
     remote.post.assert_awaited_once_with("card", card(wallet))

@@ -1,4 +1,4 @@
-"""`medlock status` shows what is public where it has no wallet that the node knows."""
+"""`medlock status` shows public information if it has no wallet that the node knows."""
 
 import threading
 from collections.abc import Iterator
@@ -18,7 +18,7 @@ CLOCK = Reason("clock.differs", "the clock is behind", "set it")
 
 @dataclass
 class Watched:
-    """A node, and somebody who has none of its wallets."""
+    """A node, and a terminal without any of its members' wallets."""
 
     terminal: Terminal
     node: CommandNode
@@ -29,7 +29,7 @@ class Watched:
         return self.terminal.run("status", *options)
 
     def stranger(self) -> Path:
-        """The directory of an organization that is no member, as if this were its node."""
+        """Creates a non-member's directory that points at this node."""
         listen = ("--api-listen", self.url.removeprefix("http://"))
         self.terminal.run("init", "--org", "new", "--role", "clinic", "--dir", "new", *listen)
         return Path("new")
@@ -50,7 +50,7 @@ def watched(
         yield made
 
 
-def test_an_address_alone_tells_that_a_node_is_ready(watched: Watched) -> None:
+def test_address_alone_shows_readiness(watched: Watched) -> None:
     shown = watched.status("--api", watched.url, "--json")
     assert shown.code == 0
     assert shown.document == {
@@ -62,7 +62,7 @@ def test_an_address_alone_tells_that_a_node_is_ready(watched: Watched) -> None:
     }
 
 
-def test_a_node_that_is_not_ready_gives_all_reasons_and_exit_code_1(watched: Watched) -> None:
+def test_unready_node_lists_all_reasons_and_exits_with_1(watched: Watched) -> None:
     watched.reasons = (OUT_OF_REACH, CLOCK)
     shown = watched.status("--api", watched.url)
     assert shown.code == 1
@@ -71,25 +71,25 @@ def test_a_node_that_is_not_ready_gives_all_reasons_and_exit_code_1(watched: Wat
     assert "clock.differs: the clock is behind; set it" in shown.out
 
 
-def test_a_directory_whose_wallet_is_not_known_yet_shows_what_is_public(watched: Watched) -> None:
+def test_unknown_wallet_gets_the_public_status_of_an_unready_node(watched: Watched) -> None:
     watched.reasons = (OUT_OF_REACH,)
     shown = watched.status("--dir", watched.stranger(), "--json")
     assert (shown.code, shown.document["reasons"][0]["code"]) == (1, "quorum.out_of_reach")
 
 
-def test_a_ready_node_that_refuses_the_wallet_is_an_error(watched: Watched) -> None:
+def test_unknown_wallet_is_an_error_at_a_ready_node(watched: Watched) -> None:
     refused = watched.status("--dir", watched.stranger(), "--json")
     assert (refused.code, refused.error["code"]) == (5, "E030")
     assert "admitted" in refused.error["fix"]
 
 
-def test_a_directory_without_wallets_shows_what_is_public(watched: Watched) -> None:
+def test_directory_without_wallets_gets_the_public_status(watched: Watched) -> None:
     path = watched.stranger()
     (path / "keys" / "service.wallet").unlink()
     assert watched.status("--dir", path, "--json").document["ready"]
 
 
-def test_a_member_is_told_the_same_in_the_full_status(
+def test_full_status_includes_readiness(
     watched: Watched, staffed_consortium: StaffedConsortium
 ) -> None:
     save_wallets(Path(), staffed_consortium)
@@ -97,7 +97,7 @@ def test_a_member_is_told_the_same_in_the_full_status(
     assert shown.out.split()[:2] == ["ready", "yes"]
 
 
-def test_wait_returns_when_the_node_is_ready_or_says_why_it_is_not(watched: Watched) -> None:
+def test_wait_returns_when_ready_or_reports_the_reason(watched: Watched) -> None:
     watched.reasons = (OUT_OF_REACH,)
     late = watched.status("--api", watched.url, "--wait", "--timeout", "0.2", "--json")
     assert (late.code, late.error["code"]) == (6, "E041")

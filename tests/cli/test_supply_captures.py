@@ -1,4 +1,4 @@
-"""Goods captured from the command line: once, all of a file or nothing, and what is refused."""
+"""`medlock supply capture`: idempotence, atomicity and rejected input."""
 
 import json
 import time
@@ -18,7 +18,7 @@ AT_MS = 1_700_000_000_000
 HOUR_MS = 3_600_000
 
 
-def test_a_capture_says_where_it_stands_and_what_it_captured(cli: SupplyCommands) -> None:
+def test_capture_reports_its_transaction_and_events(cli: SupplyCommands) -> None:
     (pack,) = cli.fresh(1)
     made = events.commissioning("manufacturer", [pack], LOT, EXPIRY, AT_MS)
     done = cli.capture("manufacturer", {**made, "eventID": "urn:uuid:11111111-aaaa-4000-8000-1"})
@@ -30,7 +30,7 @@ def test_a_capture_says_where_it_stands_and_what_it_captured(cli: SupplyCommands
     assert [each["event"]["step"] for each in found["events"]] == ["commissioning"]
 
 
-def test_an_event_without_an_id_goes_by_the_hash_of_what_it_says(cli: SupplyCommands) -> None:
+def test_event_without_an_id_is_identified_by_its_hash(cli: SupplyCommands) -> None:
     made = events.commissioning("manufacturer", cli.fresh(1), LOT, EXPIRY, AT_MS)
     done = cli.capture("manufacturer", made)
     assert done["events"][0]["id"].startswith("ni:///sha-256;")
@@ -38,7 +38,7 @@ def test_an_event_without_an_id_goes_by_the_hash_of_what_it_says(cli: SupplyComm
     assert again["events"] == [{**done["events"][0], "captured": False}]
 
 
-def test_what_stands_on_the_chain_already_is_left_out_and_all_of_it_is_no_transaction(
+def test_events_already_on_the_chain_are_skipped(
     cli: SupplyCommands,
 ) -> None:
     one, two = (
@@ -59,7 +59,7 @@ def test_what_stands_on_the_chain_already_is_left_out_and_all_of_it_is_no_transa
     assert cli.ok("status", "--as", "regulator")["height"] == height
 
 
-def test_how_an_event_is_spelled_does_not_make_it_another(cli: SupplyCommands) -> None:
+def test_equivalent_identifier_forms_are_the_same_event(cli: SupplyCommands) -> None:
     (pack,) = cli.fresh(1)
     made = {
         **events.commissioning("manufacturer", [pack], LOT, EXPIRY, AT_MS),
@@ -74,7 +74,7 @@ def test_how_an_event_is_spelled_does_not_make_it_another(cli: SupplyCommands) -
     assert not told["captured"]
 
 
-def test_another_event_under_an_id_that_stands_is_refused_with_its_place(
+def test_reused_event_id_is_rejected_with_its_position(
     cli: SupplyCommands,
 ) -> None:
     ours = "urn:uuid:33333333-aaaa-4000-8000-1"
@@ -89,7 +89,7 @@ def test_another_event_under_an_id_that_stands_is_refused_with_its_place(
     assert error["cause"] == (
         "rejected: supply.event_exists at events[1].eventID: the document on the chain differs"
     )
-    assert "another eventID" in error["fix"]
+    assert "change or remove its eventID" in error["fix"]
     same = cli.document({**one, "eventID": ours})
     for more, member, why in (
         (("--recording",), "manufacturer", "captured as binding"),
@@ -101,7 +101,7 @@ def test_another_event_under_an_id_that_stands_is_refused_with_its_place(
     assert cli.ok("status", "--as", "regulator")["height"] == height, "nothing was sent"
 
 
-def test_a_dispense_captured_again_is_the_same_for_the_same_patient_only(
+def test_repeated_dispensing_must_name_the_same_patient(
     cli: SupplyCommands,
 ) -> None:
     (pack,) = cli.delivered()
@@ -113,7 +113,7 @@ def test_a_dispense_captured_again_is_the_same_for_the_same_patient_only(
     assert "another patient" in error["cause"]
 
 
-def test_what_was_captured_for_its_parties_is_found_again(cli: SupplyCommands) -> None:
+def test_parties_only_event_is_recognized_when_repeated(cli: SupplyCommands) -> None:
     (pack,) = cli.commission()
     sent = events.shipping("manufacturer", [pack], "wholesaler", AT_MS)
     cli.capture("manufacturer", sent, more=("--visibility", "parties"))
@@ -122,7 +122,7 @@ def test_what_was_captured_for_its_parties_is_found_again(cli: SupplyCommands) -
         assert again["transaction"] is None, visibility
 
 
-def test_a_declaration_of_an_error_is_another_event_than_the_one_that_it_takes_back(
+def test_error_declaration_is_a_separate_event(
     cli: SupplyCommands,
 ) -> None:
     made = {
@@ -138,7 +138,7 @@ def test_a_declaration_of_an_error_is_another_event_than_the_one_that_it_takes_b
     assert again["transaction"] is None
 
 
-def test_what_a_file_says_twice_is_captured_once(cli: SupplyCommands) -> None:
+def test_duplicate_events_in_a_file_are_captured_once(cli: SupplyCommands) -> None:
     one, two = (
         events.commissioning("manufacturer", cli.fresh(1), LOT, EXPIRY, AT_MS) for _ in range(2)
     )
@@ -149,7 +149,7 @@ def test_what_a_file_says_twice_is_captured_once(cli: SupplyCommands) -> None:
     assert (error["code"], "/epcisBody/eventList/1/eventID" in error["cause"]) == ("E018", True)
 
 
-def test_a_refusal_counts_events_as_the_file_does(cli: SupplyCommands) -> None:
+def test_rejection_uses_the_files_event_numbers(cli: SupplyCommands) -> None:
     known, fresh = (
         events.commissioning("manufacturer", cli.fresh(1), LOT, EXPIRY, AT_MS) for _ in range(2)
     )
@@ -160,7 +160,7 @@ def test_a_refusal_counts_events_as_the_file_does(cli: SupplyCommands) -> None:
     assert "events[2].items[0].names[0]" in error["cause"]
 
 
-def test_the_standards_own_documents_that_share_an_event_are_captured_one_after_the_other(
+def test_standard_examples_that_share_an_event_can_both_be_captured(
     cli: SupplyCommands, epcis: Path
 ) -> None:
     shared = 0
@@ -171,7 +171,7 @@ def test_the_standards_own_documents_that_share_an_event_are_captured_one_after_
     assert shared == 1
 
 
-def test_many_events_are_one_transaction_and_all_of_it_or_nothing(cli: SupplyCommands) -> None:
+def test_events_of_a_file_commit_atomically(cli: SupplyCommands) -> None:
     packs, case = cli.fresh(2), cli.unit()
     made = events.commissioning("manufacturer", packs, LOT, EXPIRY, AT_MS)
     boxed = events.packing("manufacturer", case, packs, AT_MS + 1)
@@ -190,7 +190,7 @@ def test_many_events_are_one_transaction_and_all_of_it_or_nothing(cli: SupplyCom
     ]
 
 
-def test_what_is_only_recorded_moves_nothing(cli: SupplyCommands) -> None:
+def test_recorded_event_does_not_change_custody(cli: SupplyCommands) -> None:
     (pack,) = cli.commission()
     sent = events.shipping("manufacturer", [pack], "wholesaler", AT_MS)
     cli.capture("manufacturer", sent, more=("--recording",))
@@ -198,7 +198,7 @@ def test_what_is_only_recorded_moves_nothing(cli: SupplyCommands) -> None:
     assert (found["custodian"], found["shipment"]) == ("manufacturer", None)
 
 
-def test_a_pack_that_its_holder_reports_as_stolen_must_not_be_dispensed(
+def test_pack_reported_as_stolen_cannot_be_dispensed(
     cli: SupplyCommands,
 ) -> None:
     (pack,) = cli.delivered()
@@ -216,14 +216,14 @@ def test_a_pack_that_its_holder_reports_as_stolen_must_not_be_dispensed(
     assert cli.ok("supply", "verify", pack, "--as", "hospital-a")["dispensable"]
 
 
-def test_a_later_capture_uses_the_key_that_the_first_one_made(cli: SupplyCommands) -> None:
+def test_later_capture_reuses_the_key(cli: SupplyCommands) -> None:
     cli.commission()
     before = load_wallet(cli.path / "wallets" / "manufacturer.wallet", b"secret")
     cli.commission()
     assert load_wallet(cli.path / "wallets" / "manufacturer.wallet", b"secret") == before
 
 
-def test_a_colleague_without_the_organizations_key_captures_too(cli: SupplyCommands) -> None:
+def test_staff_without_the_organization_key_can_capture(cli: SupplyCommands) -> None:
     cli.commission()
     packs = cli.fresh(1)
     made = events.commissioning("manufacturer", packs, LOT, EXPIRY, AT_MS)
@@ -233,7 +233,7 @@ def test_a_colleague_without_the_organizations_key_captures_too(cli: SupplyComma
     assert told["trace"]["legs"][0]["steps"][0]["document"]["differs"] == []
 
 
-def test_a_capture_that_was_left_open_is_finished_by_the_next_command(
+def test_unfinished_capture_is_completed_by_the_next_command(
     cli: SupplyCommands, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     file = cli.document(events.commissioning("manufacturer", cli.fresh(1), "LATER", EXPIRY, AT_MS))
@@ -253,7 +253,7 @@ def test_a_capture_that_was_left_open_is_finished_by_the_next_command(
     assert not list(IntentFile.all_of(wallet, b"secret"))
 
 
-def test_a_slip_of_the_pen_is_refused_at_the_door_and_leaves_nothing(cli: SupplyCommands) -> None:
+def test_future_event_is_rejected_before_it_reaches_the_chain(cli: SupplyCommands) -> None:
     height = cli.ok("status", "--as", "regulator")["height"]
     (pack,) = cli.fresh(1)
     late = events.commissioning(
@@ -273,7 +273,7 @@ def test_a_slip_of_the_pen_is_refused_at_the_door_and_leaves_nothing(cli: Supply
         (json.dumps(events.document([], AT_MS)), "0 events; a transaction takes 1 to 64"),
     ],
 )
-def test_a_file_that_is_no_document_is_refused_with_the_place(
+def test_invalid_document_is_rejected_with_a_position(
     cli: SupplyCommands, text: str, place: str
 ) -> None:
     error = cli.refused("supply", "capture", cli.file("wrong.json", text), "--as", "manufacturer")
@@ -281,7 +281,7 @@ def test_a_file_that_is_no_document_is_refused_with_the_place(
     assert place in error["cause"]
 
 
-def test_faults_of_events_are_listed_each_with_its_place(cli: SupplyCommands) -> None:
+def test_each_error_is_listed_with_its_position(cli: SupplyCommands) -> None:
     (pack,) = cli.fresh(1)
     made: dict[str, Any] = events.commissioning("manufacturer", [pack], LOT, EXPIRY, AT_MS)
     wrong = {**made, "eventTime": "yesterday", "action": "MAKE"}
@@ -292,10 +292,10 @@ def test_faults_of_events_are_listed_each_with_its_place(cli: SupplyCommands) ->
     ran = cli.run("supply", "capture", cli.document(wrong), "--as", "manufacturer")
     lines = ran.err.splitlines()
     faults = [each for each in lines if each.startswith("  /epcisBody/eventList/0/")]
-    assert len(faults) == 3, "one a line, and one more for the action: no ilmd goes with it"
+    assert len(faults) == 3, "one per line; the action also conflicts with ilmd"
 
 
-def test_a_wallet_writes_on_when_a_member_has_replaced_its_key(cli: SupplyCommands) -> None:
+def test_capture_works_after_a_member_rotates_its_key(cli: SupplyCommands) -> None:
     (pack,) = cli.commission()
     sent = {
         **events.shipping("manufacturer", [pack], "wholesaler", AT_MS),

@@ -1,4 +1,4 @@
-"""Goods, command by command: found, traced, checked, recalled; and what is refused."""
+"""The supply commands that locate, trace, verify and recall goods."""
 
 import io
 import json
@@ -21,7 +21,7 @@ def barcode(pack: str, lot: str = LOT, expiry: str = "310630") -> str:
     return f"(01){PRODUCT}(21){pack.rpartition('/')[2]}(17){expiry}(10){lot}"
 
 
-def test_in_transit_it_says_from_whom_to_whom_and_until_when(cli: SupplyCommands) -> None:
+def test_locate_shows_sender_receiver_and_due_time_in_transit(cli: SupplyCommands) -> None:
     (pack,) = cli.commission()
     cli.capture("manufacturer", events.shipping("manufacturer", [pack], "wholesaler", AT_MS))
     found = cli.locate(barcode(pack))
@@ -33,7 +33,7 @@ def test_in_transit_it_says_from_whom_to_whom_and_until_when(cli: SupplyCommands
     assert "in transit  manufacturer to wholesaler" in said
 
 
-def test_of_a_lot_it_says_who_has_how_many(cli: SupplyCommands) -> None:
+def test_locate_shows_the_holders_of_a_lot(cli: SupplyCommands) -> None:
     lot = "HOLDERS"
     packs = cli.commission(5, lot)
     cli.capture("manufacturer", events.shipping("manufacturer", packs[:2], "wholesaler", AT_MS))
@@ -50,13 +50,13 @@ def test_of_a_lot_it_says_who_has_how_many(cli: SupplyCommands) -> None:
     }
 
 
-def test_of_a_product_it_says_who_has_how_many_of_all_lots(cli: SupplyCommands) -> None:
+def test_locate_shows_the_holders_of_all_lots_of_a_product(cli: SupplyCommands) -> None:
     gtin = names.gtin(10_202)
     named = f"(01){gtin}"
     missing = cli.refused("supply", "locate", named, "--as", "regulator")
     assert missing["cause"].startswith("lot.unknown")
     cli.ok("supply", "product", "register", gtin, "--as", "manufacturer-administrator")
-    assert "nobody holds any of it" in cli.output("supply", "locate", named, "--as", "regulator")
+    assert "no member has any of it" in cli.output("supply", "locate", named, "--as", "regulator")
     packs = {lot: [names.pack(gtin, f"{lot}{n}") for n in range(3)] for lot in ("A", "B", "C")}
     for lot, expiry in (("A", EXPIRY), ("B", EXPIRY), ("C", "2030-01-31")):
         made = events.commissioning("manufacturer", packs[lot], lot, expiry, AT_MS)
@@ -82,7 +82,7 @@ def test_of_a_product_it_says_who_has_how_many_of_all_lots(cli: SupplyCommands) 
     assert "item.names_a_product" in error["cause"]
 
 
-def test_a_trace_leads_from_the_line_to_the_patient_with_receipts_and_documents(
+def test_trace_covers_production_to_dispensing_with_receipts_and_documents(
     cli: SupplyCommands,
 ) -> None:
     packs, case, pallet = cli.fresh(2), cli.unit(), cli.unit()
@@ -119,10 +119,10 @@ def test_a_trace_leads_from_the_line_to_the_patient_with_receipts_and_documents(
     said = cli.output("supply", "trace", packs[0], "--as", "wholesaler")
     assert f"shipping by manufacturer to hospital-a  [{pallet}]" in said
     assert said.count("receipt ") == 8
-    assert "our 4711" not in json.dumps(told), "the site alone knows whom a tag is for"
+    assert "our 4711" not in json.dumps(told), "only the site can link a tag to a patient"
 
 
-def test_a_document_for_its_parties_opens_for_them_and_for_nobody_else(cli: SupplyCommands) -> None:
+def test_parties_only_document_is_readable_only_by_the_parties(cli: SupplyCommands) -> None:
     (pack,) = cli.commission()
     sent = events.shipping("manufacturer", [pack], "wholesaler", AT_MS)
     done = cli.capture("manufacturer", sent, more=("--visibility", "parties"))
@@ -133,16 +133,16 @@ def test_a_document_for_its_parties_opens_for_them_and_for_nobody_else(cli: Supp
         if sees:
             assert shown["differs"] == []
         said = cli.output("supply", "trace", pack, "--documents", "--as", member)
-        assert ("its document is not readable with this wallet" in said) != sees
+        assert ("this wallet cannot decrypt the document" in said) != sees
     wallet = load_wallet(cli.path / "wallets" / "manufacturer.wallet", b"secret")
     kept = {key.name.category for key in wallet.category_keys}
     parties = event_category(organization_owner(each) for each in ("manufacturer", "wholesaler"))
-    assert {event_category(), parties} <= kept, "opened once, remembered"
+    assert {event_category(), parties} <= kept, "the wallet stores both category keys"
     guessed = done["events"][0]["key"]
     assert guessed != sha256(done["events"][0]["id"].encode()).hexdigest()
 
 
-def test_a_trace_shows_places_measurements_and_certificates_of_the_documents(
+def test_trace_shows_locations_measurements_and_certificates(
     cli: SupplyCommands,
 ) -> None:
     (pack,) = cli.fresh(1)
@@ -186,7 +186,7 @@ def test_a_trace_shows_places_measurements_and_certificates_of_the_documents(
         ({"expiry": "310629"}, "expiry_differs"),
     ],
 )
-def test_a_scan_before_dispensing_compares_the_label_with_the_ledger(
+def test_verify_compares_the_label_with_the_ledger(
     cli: SupplyCommands, change: dict[str, str], code: str | None
 ) -> None:
     (pack,) = cli.delivered()
@@ -197,7 +197,7 @@ def test_a_scan_before_dispensing_compares_the_label_with_the_ledger(
     assert ran.document["dispensable"] == (code is None)
 
 
-def test_what_a_scan_does_not_say_is_told_to_be_uncompared(cli: SupplyCommands) -> None:
+def test_verify_reports_fields_that_were_not_compared(cli: SupplyCommands) -> None:
     (pack,) = cli.delivered()
     for name, missing in (
         (pack, "lot and expiry"),
@@ -208,14 +208,14 @@ def test_what_a_scan_does_not_say_is_told_to_be_uncompared(cli: SupplyCommands) 
     assert "not compared" not in cli.output("supply", "verify", barcode(pack), "--as", "hospital-a")
 
 
-def test_a_case_is_no_pack_and_is_not_dispensed(cli: SupplyCommands) -> None:
+def test_case_cannot_be_dispensed(cli: SupplyCommands) -> None:
     packs, case = cli.delivered(), cli.unit()
     cli.capture("hospital-a", events.packing("hospital-a", case, packs, AT_MS))
     ran = cli.run("supply", "verify", case, "--as", "hospital-a", "--json")
     assert (ran.code, ran.document["findings"][0]["code"]) == (1, "no_pack")
 
 
-def test_dates_and_amounts_read_as_labels_do(cli: SupplyCommands) -> None:
+def test_dates_and_amounts_are_formatted_like_labels(cli: SupplyCommands) -> None:
     packs, case = cli.commission(2), cli.unit()
     cli.capture("manufacturer", events.packing("manufacturer", case, packs, AT_MS))
     for name in (packs[0], f"01/{PRODUCT}/10/{LOT}"):
@@ -227,7 +227,7 @@ def test_dates_and_amounts_read_as_labels_do(cli: SupplyCommands) -> None:
     assert "according to the ledger: good until the end of 2031-06-30" in wrong.out
 
 
-def test_a_scan_says_why_a_pack_must_not_be_dispensed(cli: SupplyCommands) -> None:
+def test_verify_explains_why_a_pack_must_not_be_dispensed(cli: SupplyCommands) -> None:
     def codes(pack: str, member: str = "hospital-a") -> list[str]:
         ran = cli.run("supply", "verify", pack, "--as", member, "--json")
         assert ran.code == 1
@@ -249,7 +249,7 @@ def test_a_scan_says_why_a_pack_must_not_be_dispensed(cli: SupplyCommands) -> No
     assert (said.code, "must NOT be dispensed" in said.out) == (1, True)
 
 
-def test_a_scan_names_the_most_urgent_next_step(cli: SupplyCommands) -> None:
+def test_verify_gives_the_most_urgent_next_step(cli: SupplyCommands) -> None:
     def step(code: str, member: str = "hospital-a") -> str:
         ran = cli.run("supply", "verify", code, "--as", member, "--json")
         return str(ran.document["next_step"]["code"])
@@ -269,7 +269,7 @@ def test_a_scan_names_the_most_urgent_next_step(cli: SupplyCommands) -> None:
     assert step(stolen, "hospital-b") == "report"
 
 
-def test_a_scan_gives_the_reason_of_the_report_that_holds_a_pack(cli: SupplyCommands) -> None:
+def test_verify_shows_the_reason_of_the_blocking_report(cli: SupplyCommands) -> None:
     (pack,) = cli.delivered()
     cli.ok("supply", "suspect", "report", pack, "--reason", "stolen", "--as", "hospital-a")
     cli.ok("supply", "suspect", "report", pack, "--reason", "other", "--as", "wholesaler")
@@ -287,7 +287,7 @@ def test_a_scan_gives_the_reason_of_the_report_that_holds_a_pack(cli: SupplyComm
         ("W/7", "W/7", None),
     ],
 )
-def test_a_scan_says_how_the_label_differs(
+def test_verify_explains_how_the_label_differs(
     cli: SupplyCommands, lot: str, label: str, words: str | None
 ) -> None:
     (pack,) = cli.commission(1, lot)
@@ -295,7 +295,7 @@ def test_a_scan_says_how_the_label_differs(
     assert ("may be dispensed" in said) if words is None else (words in said), said
 
 
-def test_a_serial_number_that_was_joined_with_what_follows_is_explained(
+def test_verify_detects_a_missing_separator_after_the_serial_number(
     cli: SupplyCommands,
 ) -> None:
     (pack,) = cli.commission()
@@ -307,7 +307,7 @@ def test_a_serial_number_that_was_joined_with_what_follows_is_explained(
         assert (f"but {pack}: a separator is missing" in said) == is_explained
 
 
-def test_a_scan_says_when_and_where_a_pack_was_dispensed(cli: SupplyCommands) -> None:
+def test_verify_shows_when_and_where_a_pack_was_dispensed(cli: SupplyCommands) -> None:
     (pack,) = cli.delivered()
     given = events.dispensing("hospital-a", [pack], AT_MS)
     cli.capture("hospital-a", given, more=("--patient", "x"))
@@ -322,7 +322,7 @@ def test_a_scan_says_when_and_where_a_pack_was_dispensed(cli: SupplyCommands) ->
     cli.ok("supply", "capture", file, "--patient", "x", "--as", "hospital-a")
 
 
-def test_a_scan_of_goods_without_serial_numbers_says_whether_they_may_be_dispensed(
+def test_verify_handles_goods_without_serial_numbers(
     cli: SupplyCommands,
 ) -> None:
     lot = f"01/{PRODUCT}/10/BAGS"
@@ -357,7 +357,7 @@ def test_a_scan_of_goods_without_serial_numbers_says_whether_they_may_be_dispens
     assert codes(label) == ["recalled"]
 
 
-def test_what_a_pharmacy_mixed_is_verified_like_a_pack(cli: SupplyCommands) -> None:
+def test_compounded_item_is_verified_like_a_pack(cli: SupplyCommands) -> None:
     (pack,), bag = cli.delivered(), "https://hospital-a.example/bags/1"
     mixed = {
         "type": "TransformationEvent",
@@ -371,7 +371,7 @@ def test_what_a_pharmacy_mixed_is_verified_like_a_pack(cli: SupplyCommands) -> N
     assert "may be dispensed" in cli.output("supply", "verify", bag, "--as", "hospital-a")
 
 
-def test_a_dispense_needs_to_say_to_whom_and_a_wallet_that_speaks_for_its_site(
+def test_dispensing_requires_a_patient_and_a_service_wallet(
     cli: SupplyCommands,
 ) -> None:
     (pack,) = cli.delivered()
@@ -382,7 +382,7 @@ def test_a_dispense_needs_to_say_to_whom_and_a_wallet_that_speaks_for_its_site(
     assert (error["code"], "--patient" in error["cause"]) == ("E070", True)
 
 
-def test_a_recall_is_opened_answered_shown_closed_and_lifted(cli: SupplyCommands) -> None:
+def test_recall_is_opened_acknowledged_closed_and_lifted(cli: SupplyCommands) -> None:
     lot = "RECALLED"
     packs = cli.commission(3, lot)
     cli.capture("manufacturer", events.shipping("manufacturer", packs, "hospital-a", AT_MS))
@@ -411,7 +411,7 @@ def test_a_recall_is_opened_answered_shown_closed_and_lifted(cli: SupplyCommands
         *("--resolved", 1, "--notified", 1, "--as", "hospital-a"),
     )
     shown = cli.ok("supply", "recall", "show", recall, "--as", "wholesaler")
-    assert shown["note"] == CANARY, "a recall's note is for everybody"
+    assert shown["note"] == CANARY, "every member can read a recall's note"
     (progress,) = (each for each in shown["progress"] if each["organization"] == "hospital-a")
     counted = [each[0]["mantissa"] for each in (progress["held"], progress["dispensed"])]
     assert (counted, progress["dispensings"]) == ([2, 1], 1)
@@ -422,7 +422,7 @@ def test_a_recall_is_opened_answered_shown_closed_and_lifted(cli: SupplyCommands
     error = cli.refused("supply", "recall", "close", recall, "--as", "hospital-a-administrator")
     assert "recall.not_permitted" in error["cause"]
     cli.ok("supply", "recall", "close", recall, "--as", "manufacturer-administrator")
-    assert cli.locate(packs[1])["holds"] == ["recalled"], "what is caught stays caught"
+    assert cli.locate(packs[1])["holds"] == ["recalled"], "closing does not unblock the goods"
     cli.ok("supply", "recall", "close", recall, "--lift", "--as", "manufacturer-administrator")
     assert cli.locate(packs[1])["holds"] == []
     said = cli.output("supply", "recall", "show", recall, "--as", "regulator")
@@ -432,14 +432,14 @@ def test_a_recall_is_opened_answered_shown_closed_and_lifted(cli: SupplyCommands
 @pytest.mark.parametrize(
     ("answer", "option", "code"), [("y\n", None, 1), ("n\n", None, 0), ("", "--outcomes", 1)]
 )
-def test_the_author_of_a_recall_decides_about_what_was_made_from_the_goods(
+def test_recall_author_decides_about_derived_lots(
     cli: SupplyCommands,
     monkeypatch: pytest.MonkeyPatch,
     answer: str,
     option: str | None,
     code: int,
 ) -> None:
-    """`code` is that of `supply verify` for a pack that was made from the recalled substance."""
+    """`code` is the exit code of `supply verify` for a pack made from the recalled substance."""
     run = cli.unit()[-6:]
     bulk, made = f"01/{PRODUCT}/10/B{run}", f"01/{PRODUCT}/10/M{run}"
     (pack,) = cli.fresh(1)
@@ -466,7 +466,7 @@ def test_the_author_of_a_recall_decides_about_what_was_made_from_the_goods(
     monkeypatch.setattr("sys.stdin", io.StringIO(answer))
     opened = cli.run(*command, *(() if option is None else (option,)))
     assert opened.code == 0, opened.err
-    assert (made in opened.err) == (option is None), "it lists what it asks about"
+    assert (made in opened.err) == (option is None), "the prompt lists the derived lots"
     recall = opened.out.split()[1]
     checked = cli.run("supply", "verify", pack, "--as", "manufacturer")
     assert checked.code == code
@@ -476,7 +476,7 @@ def test_the_author_of_a_recall_decides_about_what_was_made_from_the_goods(
     assert ("1, 4 KGM" if code else "4 KGM") in shown
 
 
-def test_quarantine_is_placed_seen_and_released(cli: SupplyCommands) -> None:
+def test_quarantine_is_placed_and_released(cli: SupplyCommands) -> None:
     (pack,) = cli.delivered()
     cli.ok(
         *("supply", "quarantine", "place", barcode(pack), "--reason", "damage"),
@@ -492,7 +492,7 @@ def test_quarantine_is_placed_seen_and_released(cli: SupplyCommands) -> None:
     assert cli.locate(pack)["holds"] == []
 
 
-def test_a_suspicion_is_reported_asked_about_and_ended(cli: SupplyCommands) -> None:
+def test_suspect_report_is_resolved_by_a_verification(cli: SupplyCommands) -> None:
     (pack,) = cli.delivered()
     cli.ok(
         *("supply", "suspect", "report", barcode(pack), "--reason", "tampered"),
@@ -512,7 +512,7 @@ def test_a_suspicion_is_reported_asked_about_and_ended(cli: SupplyCommands) -> N
     assert cli.locate(pack)["holds"] == []
 
 
-def test_goods_without_serial_numbers_are_doubted_and_released_by_lot(cli: SupplyCommands) -> None:
+def test_unserialized_goods_are_reported_and_released_by_lot(cli: SupplyCommands) -> None:
     lot = f"01/{PRODUCT}/10/DOUBTED"
     label = f"(01){PRODUCT}(17)310630(10)DOUBTED"
     made = events.making("manufacturer", lot, "9", "", EXPIRY, AT_MS)
@@ -532,7 +532,7 @@ def test_goods_without_serial_numbers_are_doubted_and_released_by_lot(cli: Suppl
     assert held() == [None]
 
 
-def test_alerts_name_who_tried_what_and_what_an_organization_should_see_to(
+def test_alerts_list_rejected_attempts_and_open_issues(
     cli: SupplyCommands,
 ) -> None:
     (pack,) = cli.delivered()
@@ -555,10 +555,10 @@ def test_alerts_name_who_tried_what_and_what_an_organization_should_see_to(
     assert others["alerts"] == own["alerts"]
     assert "rejected.wrong_party" in cli.output("supply", "alerts", "--as", "regulator")
     said = cli.output("supply", "alerts", "--as", "hospital-a")
-    assert "attempts against the rules since height 1:" in said
-    assert "it is in quarantine" in said
+    assert "rejected attempts since height 1:" in said
+    assert "the goods are in quarantine" in said
     quiet = cli.output("supply", "alerts", "--since", 10**9, "--as", "wholesaler")
-    assert "no attempts against the rules since height 1000000000" in quiet
+    assert "no rejected attempts since height 1000000000" in quiet
     cli.ok("supply", "quarantine", "release", pack, "--as", "hospital-a-doctor")
 
 
@@ -573,19 +573,19 @@ def test_alerts_name_who_tried_what_and_what_an_organization_should_see_to(
         (("recall", "open", f"01/{PRODUCT}/21/1", "--class", "I"), "identifies a single item"),
         (("recall", "show", "12"), "32 hex digits"),
         (("recall", "close", "x" * 32), "hex expected"),
-        (("product", "register", "123"), "GTIN is invalid"),
+        (("product", "register", "123"), "invalid GTIN"),
         (("product", "register", PRODUCT, "--temperature", "8", "2"), "--temperature"),
-        (("party", "register", "00/395211410001100011"), "GLN is invalid"),
-        (("party", "show", "9521141000015"), "GLN is invalid"),
+        (("party", "register", "00/395211410001100011"), "invalid GLN"),
+        (("party", "show", "9521141000015"), "invalid GLN"),
         (("verification", "request", f"01/{PRODUCT}/21/1", "--expiry", "2027-06-30"), "lot"),
         (
             ("verification", "request", f"01/{PRODUCT}/21/1", "--lot", "L", "--expiry", "x"),
             "2027-06-30",
         ),
-        (("quarantine", "release", f"01/{PRODUCT}/21/1", "--of", "nobody"), "no organization"),
+        (("quarantine", "release", f"01/{PRODUCT}/21/1", "--of", "nobody"), "unknown organization"),
     ],
 )
-def test_what_names_nothing_is_a_usage_error_with_a_fix(
+def test_invalid_identifier_is_a_usage_error_with_a_fix(
     cli: SupplyCommands, arguments: tuple[str, ...], cause: str
 ) -> None:
     error = cli.refused("supply", *arguments, "--as", "hospital-a")
@@ -593,7 +593,7 @@ def test_what_names_nothing_is_a_usage_error_with_a_fix(
     assert cause in error["cause"]
 
 
-def test_whom_nobody_knows_is_not_found(cli: SupplyCommands) -> None:
+def test_unknown_identifier_is_not_found(cli: SupplyCommands) -> None:
     for arguments in (
         ("locate", f"01/{PRODUCT}/21/NOBODY"),
         ("locate", f"01/{PRODUCT}/10/NOTHING"),
@@ -605,4 +605,4 @@ def test_whom_nobody_knows_is_not_found(cli: SupplyCommands) -> None:
         error = cli.refused("supply", *arguments, "--as", "hospital-a")
         assert error["code"] == "E034"
         if arguments[0] in {"locate", "trace"}:
-            assert f"the ledger knows no {arguments[1]}" in error["cause"]
+            assert f"{arguments[1]} is not on the ledger" in error["cause"]

@@ -1,4 +1,4 @@
-"""The supply demo, against a node of one validator."""
+"""The supply demo, against a single validator."""
 
 from collections.abc import Iterator
 from pathlib import Path

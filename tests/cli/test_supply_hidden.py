@@ -1,5 +1,4 @@
-"""Products whose serial numbers are hidden, command by command: who has the key follows a pack by
-what is printed on it, and nobody else learns a serial number."""
+"""Hidden serial numbers: only members with the product key can track a pack by its label."""
 
 import json
 from typing import Any
@@ -18,7 +17,7 @@ ADMINISTRATOR = "manufacturer-administrator"
 
 @pytest.fixture
 def cli(cli: SupplyCommands) -> SupplyCommands:
-    """The wholesaler has the key of the hidden product; the hospitals have not."""
+    """Registers the hidden product and shares its key with the wholesaler only."""
     if cli.run("supply", "product", "show", HIDDEN, "--as", "regulator").code != 0:
         cli.ok("supply", "product", "register", HIDDEN, "--hidden", "--as", ADMINISTRATOR)
         cli.ok("supply", "product", "share", HIDDEN, "wholesaler", "--as", ADMINISTRATOR)
@@ -26,7 +25,7 @@ def cli(cli: SupplyCommands) -> SupplyCommands:
 
 
 def hidden_packs(cli: SupplyCommands, size: int) -> list[str]:
-    """Fresh packs of the hidden product, commissioned for their parties."""
+    """Commissions new packs of the hidden product with parties-only visibility."""
     packs = [pack.replace(PRODUCT, HIDDEN) for pack in cli.fresh(size)]
     made = events.commissioning("manufacturer", packs, LOT, EXPIRY, AT_MS)
     cli.capture("manufacturer", made, more=("--visibility", "parties"))
@@ -42,7 +41,7 @@ def everything_on_the_chain(cli: SupplyCommands) -> bytes:
     return b"\n".join([raw for block in blocks if block for raw in block.transactions] + state)
 
 
-def test_registering_says_who_has_the_key(cli: SupplyCommands) -> None:
+def test_product_shows_who_has_the_key(cli: SupplyCommands) -> None:
     shown = cli.ok("supply", "product", "show", HIDDEN, "--as", "regulator")
     assert len(shown["product"]["seals"]) == 64
     (share,) = shown["shares"]
@@ -52,7 +51,7 @@ def test_registering_says_who_has_the_key(cli: SupplyCommands) -> None:
     assert (plain["product"]["seals"], plain["shares"]) == (None, [])
 
 
-def test_a_pack_is_followed_by_its_serial_number_which_the_chain_never_has(
+def test_pack_is_tracked_without_its_serial_number_on_the_chain(
     cli: SupplyCommands,
 ) -> None:
     (pack,) = hidden_packs(cli, 1)
@@ -76,11 +75,11 @@ def test_a_pack_is_followed_by_its_serial_number_which_the_chain_never_has(
     assert (checked["item"], checked["dispensable"]) == (pack, True)
     kept = everything_on_the_chain(cli)
     assert serial.encode() not in kept
-    assert f"01/{HIDDEN}/21".encode() in kept, "else this test looks at nothing"
+    assert f"01/{HIDDEN}/21".encode() in kept, "otherwise the check above proves nothing"
 
 
 @pytest.mark.parametrize("what", [("locate",), ("trace",), ("verify",)])
-def test_who_has_no_key_is_told_so_and_asks_the_node_nothing(
+def test_member_without_the_key_never_sends_the_serial_number(
     cli: SupplyCommands, what: tuple[str, ...], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (pack,) = hidden_packs(cli, 1)
@@ -102,7 +101,7 @@ def test_who_has_no_key_is_told_so_and_asks_the_node_nothing(
     assert not [path for path in asked if pack.rpartition("/")[2] in path]
 
 
-def test_a_site_reads_the_serial_numbers_of_recalled_packs(cli: SupplyCommands) -> None:
+def test_site_sees_the_serial_numbers_of_recalled_packs(cli: SupplyCommands) -> None:
     gtin, maker = names.gtin(10_150), "manufacturer-administrator"
     cli.ok("supply", "product", "register", gtin, "--hidden", "--as", maker)
     cli.ok("supply", "product", "share", gtin, "hospital-a", "--as", maker)
@@ -121,7 +120,7 @@ def test_a_site_reads_the_serial_numbers_of_recalled_packs(cli: SupplyCommands) 
     assert [(each["items"], each["patient"]) for each in told["given"]] == [([pack], "anna")]
 
 
-def test_its_tag_names_a_pack_for_whoever_read_it_off_the_chain(cli: SupplyCommands) -> None:
+def test_tag_from_the_chain_identifies_a_pack(cli: SupplyCommands) -> None:
     (pack,) = hidden_packs(cli, 1)
     case = cli.unit()
     boxed = events.packing("manufacturer", case, [pack], AT_MS)
@@ -138,7 +137,7 @@ def test_its_tag_names_a_pack_for_whoever_read_it_off_the_chain(cli: SupplyComma
     assert error["code"] == "E070"
 
 
-def test_capturing_without_the_key_is_refused_and_counts_need_none(cli: SupplyCommands) -> None:
+def test_capture_needs_the_key_but_counts_do_not(cli: SupplyCommands) -> None:
     (pack,) = hidden_packs(cli, 1)
     sent = events.shipping("manufacturer", [pack], "hospital-b", AT_MS)
     cli.capture("manufacturer", sent, more=("--visibility", "parties"))
@@ -149,10 +148,10 @@ def test_capturing_without_the_key_is_refused_and_counts_need_none(cli: SupplyCo
     cli.ok("supply", "product", "share", HIDDEN, "hospital-b", "--as", ADMINISTRATOR)
     assert cli.ok("supply", "capture", file, "--as", "hospital-b")["events"]
     lot = cli.ok("supply", "locate", f"01/{HIDDEN}/10/{LOT}", "--as", "hospital-a")
-    assert lot["holders"], "how much is where is no secret"
+    assert lot["holders"], "quantities are not hidden"
 
 
-def test_a_reader_without_the_key_judges_all_but_the_serial_numbers(cli: SupplyCommands) -> None:
+def test_reader_without_the_key_checks_all_but_serial_numbers(cli: SupplyCommands) -> None:
     packs = [pack.replace(PRODUCT, HIDDEN) for pack in cli.fresh(2)]
     case = cli.unit()
     cli.capture(
@@ -169,7 +168,7 @@ def test_a_reader_without_the_key_judges_all_but_the_serial_numbers(cli: SupplyC
     assert "OTHERWISE" not in said
 
 
-def test_what_is_wrong_with_a_hidden_pack_is_said_of_its_tag(cli: SupplyCommands) -> None:
+def test_quality_actions_use_the_tag_of_a_hidden_pack(cli: SupplyCommands) -> None:
     (pack,) = hidden_packs(cli, 1)
     placed = cli.ok(
         *("supply", "quarantine", "place", pack, "--reason", "damage", "--as", "manufacturer")
@@ -195,21 +194,21 @@ def test_what_is_wrong_with_a_hidden_pack_is_said_of_its_tag(cli: SupplyCommands
     [
         (HIDDEN, "wholesaler", "wholesaler", "only its manufacturer can share its key"),
         (PRODUCT, "wholesaler", ADMINISTRATOR, "not hidden"),
-        (HIDDEN, "nobody", ADMINISTRATOR, "there is no organization"),
+        (HIDDEN, "nobody", ADMINISTRATOR, "unknown organization"),
         (names.gtin(10_199), "wholesaler", ADMINISTRATOR, "product.unknown"),
     ],
 )
-def test_only_the_manufacturer_shares_and_only_what_there_is(
+def test_only_the_manufacturer_can_share_an_existing_key(
     cli: SupplyCommands, gtin: str, member: str, wallet: str, said: str
 ) -> None:
     error = cli.refused("supply", "product", "share", gtin, member, "--as", wallet)
     assert said in error["cause"]
 
 
-def test_the_service_of_a_manufacturer_shares_too(cli: SupplyCommands) -> None:
+def test_manufacturer_service_can_share_the_key(cli: SupplyCommands) -> None:
     done = cli.ok("supply", "product", "share", HIDDEN, "wholesaler", "--as", "manufacturer")
     assert done["shared_with"] == "wholesaler"
     secret = load_wallet(cli.path / "wallets" / "wholesaler.wallet", b"secret")
-    assert secret.organization_keys, "who opens it, by this key"
+    assert secret.organization_keys, "the share is sealed to this key"
     (pack,) = hidden_packs(cli, 1)
     assert cli.ok("supply", "locate", pack, "--as", "wholesaler")["id"] == pack

@@ -1,4 +1,4 @@
-"""Recalled goods and the patients who got them: found at their own site, from its own list."""
+"""`medlock supply recall patients`: a site finds affected patients with its own patient list."""
 
 import json
 from typing import Any
@@ -41,7 +41,7 @@ def ask(cli: SupplyCommands, recall: str, *names: str, member: str = "hospital-a
     return cli.ok("supply", "recall", "patients", recall, "--patients", file, "--as", member)
 
 
-def test_a_site_finds_its_patients_and_the_counts_to_acknowledge(cli: SupplyCommands) -> None:
+def test_site_finds_its_patients_and_the_counts_to_acknowledge(cli: SupplyCommands) -> None:
     packs = sold(cli, "PA", 6)
     others = sold(cli, "PA", 1, "hospital-b")
     give(cli, packs[:2], "anna, née Öst")
@@ -70,10 +70,10 @@ def test_a_site_finds_its_patients_and_the_counts_to_acknowledge(cli: SupplyComm
     )
 
 
-def test_who_got_goods_without_serial_numbers_is_found_and_the_counts_are_true(
+def test_finds_patients_and_counts_for_unserialized_goods(
     cli: SupplyCommands,
 ) -> None:
-    """A hundred and a half bags of a lot; the hospital gives one patient two, the other a half."""
+    """Of 100.5 bags, one patient receives two and another receives half a bag."""
     lot = f"01/{PRODUCT}/10/SALINE"
     made = events.making("manufacturer", lot, "100.5", "EA", "2031-06-30", AT_MS)
     sent = events.shipping_of_amount("manufacturer", lot, "100.5", "EA", "hospital-a", AT_MS)
@@ -97,7 +97,7 @@ def test_who_got_goods_without_serial_numbers_is_found_and_the_counts_are_true(
     assert "hospital-a    98     2.5        2" in shown
 
 
-def test_all_patients_of_a_pack_in_use_are_found(cli: SupplyCommands) -> None:
+def test_finds_all_patients_of_a_partially_dispensed_pack(cli: SupplyCommands) -> None:
     (pack,) = sold(cli, "PP", 1)
     for number, patient in enumerate(("bed 12", "bed 14")):
         part = {
@@ -105,7 +105,7 @@ def test_all_patients_of_a_pack_in_use_are_found(cli: SupplyCommands) -> None:
             "disposition": "partially_dispensed",
         }
         cli.capture("hospital-a", part, more=("--patient", patient))
-    assert "active, in use: given in part 2 times" in cli.output(
+    assert "active, partially dispensed 2 times" in cli.output(
         "supply", "locate", pack, "--as", "hospital-a"
     )
     assert "may be dispensed" in cli.output("supply", "verify", pack, "--as", "hospital-a")
@@ -117,7 +117,7 @@ def test_all_patients_of_a_pack_in_use_are_found(cli: SupplyCommands) -> None:
     assert told["counts"] == {"held": [pieces(1)], "dispensed": [], "resolved": 2}
 
 
-def test_another_site_learns_nothing_of_whom_a_tag_is_for(cli: SupplyCommands) -> None:
+def test_another_site_cannot_link_a_tag_to_a_patient(cli: SupplyCommands) -> None:
     (pack,) = sold(cli, "PC", 1)
     give(cli, [pack], "carl")
     recall = recalled(cli, "PC")
@@ -127,11 +127,11 @@ def test_another_site_learns_nothing_of_whom_a_tag_is_for(cli: SupplyCommands) -
         *("supply", "recall", "patients", recall, "--as", "hospital-b"),
         *("--patients", cli.file("p", "carl\n")),
     )
-    assert "hospital-b has given nothing of it to patients" in said
+    assert "hospital-b has not dispensed any of the recalled goods" in said
     assert "--held 0 --dispensed 0 --resolved 0" in said
 
 
-def test_a_dispense_that_was_taken_back_counts_no_more(cli: SupplyCommands) -> None:
+def test_reversed_dispensing_is_not_counted(cli: SupplyCommands) -> None:
     (pack,) = sold(cli, "PD", 1)
     given = {
         **events.dispensing("hospital-a", [pack], AT_MS + 2),
@@ -146,7 +146,7 @@ def test_a_dispense_that_was_taken_back_counts_no_more(cli: SupplyCommands) -> N
     assert told["patient"] == "the right one"
 
 
-def test_names_stay_on_the_machine(cli: SupplyCommands) -> None:
+def test_patient_names_never_reach_the_node(cli: SupplyCommands) -> None:
     (pack,) = sold(cli, "PE", 1)
     give(cli, [pack], "CANARY-PATIENT")
     ask(cli, recalled(cli, "PE"), "CANARY-PATIENT")
@@ -164,7 +164,7 @@ def test_names_stay_on_the_machine(cli: SupplyCommands) -> None:
         (b"anna\nb\xffrt\n", "line 2: not UTF-8"),
     ],
 )
-def test_a_list_that_names_nobody_is_refused(
+def test_rejects_an_empty_or_invalid_patient_list(
     cli: SupplyCommands, content: bytes, cause: str
 ) -> None:
     file = cli.path / "list"
@@ -176,7 +176,7 @@ def test_a_list_that_names_nobody_is_refused(
     assert cause in error["cause"]
 
 
-def test_who_may_not_and_what_is_not_there_is_told(cli: SupplyCommands) -> None:
+def test_reports_unknown_recalls_and_unsuitable_wallets(cli: SupplyCommands) -> None:
     file = cli.file("p", "anna\n")
     for recall, member, code in (
         ("12", "hospital-a", "E070"),

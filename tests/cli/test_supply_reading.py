@@ -1,4 +1,4 @@
-"""Goods over HTTP: one item in every spelling, listings page by page, a time of its own."""
+"""Supply queries over HTTP: identifier forms, pagination and scopes."""
 
 import asyncio
 import json
@@ -31,7 +31,7 @@ def cli(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Iterator[tuple[Su
 def ask(
     cli: tuple[SupplyCommands, str], name: str, look: Callable[[Client], Awaitable[None]]
 ) -> None:
-    """Has `look` ask the node as the wallet `name`."""
+    """Runs `look` with a client that is signed in as the wallet `name`."""
     supply_node, address = cli
     wallet = load_wallet(supply_node.path / "wallets" / f"{name}.wallet", b"secret")
 
@@ -42,7 +42,7 @@ def ask(
     asyncio.run(connected())
 
 
-def test_one_pack_is_found_by_every_name_that_it_has(cli: tuple[SupplyCommands, str]) -> None:
+def test_pack_is_found_by_every_identifier_form(cli: tuple[SupplyCommands, str]) -> None:
     supply_node, _ = cli
     (pack,) = supply_node.commission()
     serial = pack.rpartition("/")[2]
@@ -63,7 +63,7 @@ def test_one_pack_is_found_by_every_name_that_it_has(cli: tuple[SupplyCommands, 
     ask(cli, "regulator", look)
 
 
-def test_holders_shipments_and_recalls_come_page_by_page(cli: tuple[SupplyCommands, str]) -> None:
+def test_holders_shipments_and_recalls_are_paginated(cli: tuple[SupplyCommands, str]) -> None:
     supply_node, _ = cli
     lot = f"01/{PRODUCT}/10/PAGES"
     packs = supply_node.commission(4, "PAGES")
@@ -105,7 +105,7 @@ def test_holders_shipments_and_recalls_come_page_by_page(cli: tuple[SupplyComman
     ask(cli, "regulator", look)
 
 
-def test_what_a_device_asks_is_denied(cli: tuple[SupplyCommands, str]) -> None:
+def test_device_is_denied_supply_queries(cli: tuple[SupplyCommands, str]) -> None:
     supply_node, _ = cli
     supply_node.ok(
         *("wallet", "new", "logger", "--demo", "--kind", "device", "--org", "hospital-a"),

@@ -1,4 +1,4 @@
-"""`medlock wallet token`: what it prints opens the node's API, and no more than was asked for."""
+"""`medlock wallet token` prints a working token with only the requested scopes."""
 
 import asyncio
 import time
@@ -20,7 +20,7 @@ async def _status(address: str, path: str, token: str) -> int:
         return reply.status
 
 
-def test_only_the_token_is_printed_and_it_opens_the_api(
+def test_prints_only_a_token_that_the_api_accepts(
     cli: SupplyCommands, supply_node: tuple[object, object, str]
 ) -> None:
     printed = cli.run("wallet", "token", "--as", "wholesaler")
@@ -30,7 +30,7 @@ def test_only_the_token_is_printed_and_it_opens_the_api(
     assert asyncio.run(_status(supply_node[2], "/v1/members", token)) == HTTPStatus.OK
 
 
-def test_json_says_what_the_token_is_good_for_and_until_when(cli: SupplyCommands) -> None:
+def test_json_includes_scopes_and_expiry(cli: SupplyCommands) -> None:
     before_ms = int(time.time() * 1_000)
     made = cli.ok("wallet", "token", "--as", "wholesaler")
     assert made["scopes"] == sorted(made["scopes"])

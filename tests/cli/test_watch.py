@@ -1,4 +1,4 @@
-"""What commands say about a running node."""
+"""`medlock node evidence` lists equivocating validators."""
 
 from consensus.evidence import Evidence, SignedVote, VerifiedEvidence
 from consensus.messages import Prepare
@@ -7,7 +7,9 @@ from tests.cli.supply_commands import SupplyCommands
 
 def test_evidence_names_the_member_and_both_votes(cli: SupplyCommands) -> None:
     node = cli.command_node
-    assert "no member is known" in cli.output("node", "evidence", "--as", "hospital-a")
+    assert "no equivocation has been detected" in cli.output(
+        "node", "evidence", "--as", "hospital-a"
+    )
     votes = [
         SignedVote("hospital-b", Prepare(7, 1, each), bytes(64)) for each in (b"x" * 32, b"y" * 32)
     ]
