@@ -31,15 +31,15 @@ def test_documents_every_error_code() -> None:
 
 def test_documented_limits_are_correct() -> None:
     for words, limit in (
-        ("entries of a bundle", bundles.ENTRIES_MAX),
-        ("conditions of a bundle", planning.LOOKUPS_MAX),
-        ("levels of elements in a resource", DEPTH_MAX),
-        ("values in a resource", ELEMENTS_MAX),
-        ("levels of JSON", fhir_json.DEPTH_MAX),
-        ("characters of a string", primitives.STRING_LENGTH_MAX),
-        ("levels of a narrative", narrative.DEPTH_MAX),
-        ("issues in one answer", outcome.ISSUES_MAX),
-        ("categories in a Consent", CATEGORIES_MAX),
+        ("Entries in a bundle", bundles.ENTRIES_MAX),
+        ("Conditions in a bundle", planning.LOOKUPS_MAX),
+        ("Nesting depth of a resource", DEPTH_MAX),
+        ("Values in a resource", ELEMENTS_MAX),
+        ("Nesting depth of JSON", fhir_json.DEPTH_MAX),
+        ("Characters in a string", primitives.STRING_LENGTH_MAX),
+        ("Nesting depth of a narrative", narrative.DEPTH_MAX),
+        ("Issues in one response", outcome.ISSUES_MAX),
+        ("Categories in a Consent", CATEGORIES_MAX),
     ):
         assert f"| {words} | {limit:,} |" in PAGE
     assert f"±{primitives.DECIMAL_EXPONENT_MAX}" in PAGE
