@@ -169,10 +169,3 @@ def record_versions(
     if current is not None and len(versions) < limit and current.version > after:
         versions.append(current)
     return tuple(versions)
-
-
-def records_of(
-    state: StateReader, owner: bytes, limit: int, after: bytes = b""
-) -> tuple[tuple[bytes, RecordEntry], ...]:
-    """Up to `limit` of (record id, current version) of `owner`, by id, above record `after`."""
-    return RECORD.page(state, owner, limit, after)

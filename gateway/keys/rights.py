@@ -27,7 +27,7 @@ from ledger.ids import OWNER_BYTES, grantee_of, organization_owner, owner_of
 from ledger.records.scopes import check_fresh, is_erased, scope_of
 from ledger.schema.consent import ACCESS, CONSENT, AccessedContent, AccessEntry, ConsentEntry
 from ledger.schema.fields import Purpose
-from ledger.schema.record import CATEGORY, EPOCH, RELEASE, RecordEntry, ReleaseEntry
+from ledger.schema.record import CATEGORY, EPOCH, RECORD, RELEASE, RecordEntry, ReleaseEntry
 from ledger.state import DecodedState, decoded
 
 PAGE: Final = 256
@@ -106,7 +106,7 @@ def epochs_in_use(state: DecodedState, patient: bytes, content: AccessedContent)
     """Returns the epochs of a category key that encrypt at least one record version."""
     found: set[int] = set()
     after = b""
-    while page := queries.records_of(state, patient, PAGE, after):
+    while page := RECORD.page(state, patient, PAGE, after):
         for record, entry in page:
             if author_of(record, entry) != content.author:
                 continue

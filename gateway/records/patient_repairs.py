@@ -30,7 +30,7 @@ from ledger.ids import emergency_summary, new_record_id, owner_of
 from ledger.records.legal_holds import is_held
 from ledger.records.scopes import is_record_erased
 from ledger.schema.person import PatientMerge, PatientSeparate, RecordMove
-from ledger.schema.record import RecordEntry
+from ledger.schema.record import RECORD, RecordEntry
 from ledger.state import DecodedState
 from node.backend import Busy
 
@@ -163,7 +163,7 @@ class PatientRepairs:
                 raise Rejected("erasure.on_hold", "records")
             ours = [
                 record
-                for record, entry in queries.records_of(state, patient, RECORDS_MAX)
+                for record, entry in RECORD.page(state, patient, RECORDS_MAX)
                 if entry.organization == self._submitter.member
                 and not is_record_erased(state, record)
             ]

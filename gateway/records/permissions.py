@@ -16,7 +16,7 @@ from ledger.ids import organization_owner
 from ledger.records.scopes import is_record_erased
 from ledger.schema.consent import ACTIVE_CONSENTS, CONSENT
 from ledger.schema.fields import BasisKind, Cited, Purpose
-from ledger.schema.record import RecordEntry
+from ledger.schema.record import RECORD, RecordEntry
 from ledger.state import StateReader, decoded
 
 PAGE: Final = 256
@@ -203,7 +203,7 @@ class Permissions:
     def _records(self, owner: bytes) -> Iterator[tuple[bytes, RecordEntry]]:
         after = b""
         for _ in range(0, RECORDS_MAX, PAGE):
-            page = queries.records_of(self._state, owner, PAGE, after)
+            page = RECORD.page(self._state, owner, PAGE, after)
             yield from page
             if len(page) < PAGE:
                 return

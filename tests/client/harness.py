@@ -35,7 +35,7 @@ from ledger.execute import BlockContext, execute
 from ledger.genesis import genesis_writes
 from ledger.prepare import check_embedded_signatures, prepare
 from ledger.schema.consent import CONSENT
-from ledger.schema.record import CategoryEntry
+from ledger.schema.record import RECORD, CategoryEntry
 from tests.ledger.harness import DictState
 
 FAST = KdfLimits(1, 8_192)
@@ -294,7 +294,7 @@ class Node:
     def _records(self, owner: bytes, request: web.Request) -> web.StreamResponse:
         limit = min(int(request.query["limit"]), self.page_max)
         after = bytes.fromhex(request.query.get("after", ""))
-        found = queries.records_of(self.ledger, owner, limit + 1, after)
+        found = RECORD.page(self.ledger, owner, limit + 1, after)
         page = [to_document(RecordPreview(*each, False, None, None)) for each in found[:limit]]
         following = page[-1]["id"] if len(found) > limit else None
         return web.json_response({"items": page, "next": following})

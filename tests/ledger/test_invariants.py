@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
 from ledger import queries
-from ledger.schema.record import RecordAmend, RecordRetract
+from ledger.schema.record import RECORD, RecordAmend, RecordRetract
 from tests.ledger.harness import (
     GENERAL,
     Harness,
@@ -98,7 +98,7 @@ class Records(RuleBasedStateMachine):
         stored = {
             record: entry
             for patient in PATIENTS
-            for record, entry in queries.records_of(state, person(patient), limit=100)
+            for record, entry in RECORD.page(state, person(patient), limit=100)
         }
         assert stored.keys() == self.model.keys()
         for record, model in self.model.items():

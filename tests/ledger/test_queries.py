@@ -65,7 +65,7 @@ def test_what_is_not_there_is_none(harness: Harness) -> None:
     assert queries.record(harness.state, X_RAY) is None
     assert queries.record_version(harness.state, X_RAY, 1) is None
     assert queries.record_versions(harness.state, X_RAY, limit=9) == ()
-    assert queries.records_of(harness.state, nobody, limit=9) == ()
+    assert RECORD.page(harness.state, nobody, limit=9) == ()
 
 
 def test_a_release_refuses_the_rules_of_another(harness: Harness) -> None:
@@ -98,7 +98,7 @@ def test_records_of_an_owner_come_in_pages_and_are_nobody_elses(harness: Harness
             harness.submit("doctor-a", put(record_of(patient, str(number))))
     expected = sorted(record_of("anna", str(number)) for number in range(5))
     found: list[bytes] = []
-    while page := queries.records_of(
+    while page := RECORD.page(
         harness.state, person("anna"), limit=2, after=found[-1] if found else b""
     ):
         assert len(page) <= 2

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from chain.block import OK, Result
 from ledger import queries
 from ledger.ids import organization_owner
-from ledger.schema.record import CategoryRotate, RecordAmend, RecordRetract
+from ledger.schema.record import RECORD, CategoryRotate, RecordAmend, RecordRetract
 from tests.ledger.harness import (
     GENERAL,
     Harness,
@@ -150,7 +150,7 @@ def test_an_organization_owns_records_that_no_other_writes(harness: Harness) -> 
     owned = record_by("hospital-a", "formulary")
     hospital = organization_owner("hospital-a")
     assert harness.submit("doctor-a", opening(hospital), put(owned)) == OK
-    assert [record for record, _ in queries.records_of(harness.state, hospital, limit=9)] == [owned]
+    assert [record for record, _ in RECORD.page(harness.state, hospital, limit=9)] == [owned]
     assert harness.submit("doctor-b", opening(hospital)).code == "owner.foreign"
     assert harness.submit("doctor-b", put(record_by("hospital-a", "fake"))).code == "owner.foreign"
 
@@ -216,7 +216,7 @@ def test_a_bundle_with_its_new_patient_is_one_transaction(harness: Harness) -> N
         approvals=[("anna", signing_key("anna"))],
     )
     assert result == OK
-    assert len(queries.records_of(harness.state, person("anna"), limit=1_000)) == 300
+    assert len(RECORD.page(harness.state, person("anna"), limit=1_000)) == 300
 
 
 def test_actions_of_one_transaction_build_on_each_other(harness: Harness) -> None:

@@ -44,7 +44,7 @@ EVIDENCE: Final[Mapping[str, tuple[str, tuple[Effect, ...]]]] = MappingProxyType
 )
 """Maps each rejection code that counts as evidence to its kind and the effects it applies to."""
 
-_PLACE: Final = re.compile(
+_PATH: Final = re.compile(
     r"actions\[(?P<action>[0-9]{1,6})\]\."
     r"(?P<list>[a-z_]+)(?:\[(?P<index>[0-9]{1,6})\])?(?:\.names\[(?P<name>[0-9]{1,6})\])?"
 )
@@ -54,12 +54,12 @@ class Attempt(NamedTuple):
     """The kind of an attempt (such as `rejected.counterfeit`) and the items or classes involved."""
 
     kind: str
-    things: tuple[str, ...]
+    subjects: tuple[str, ...]
 
 
 def evidence_in(actions: Mapping[int, Action], result: Result) -> Iterator[Attempt]:
     """Yields the attempt that a rejected transaction is evidence of, if any."""
-    path = _PLACE.match(result.field)
+    path = _PATH.match(result.field)
     if path is None or result.code not in EVIDENCE:
         return
     action = actions.get(int(path["action"]))
@@ -67,10 +67,10 @@ def evidence_in(actions: Mapping[int, Action], result: Result) -> Iterator[Attem
         return
     kind, effects = EVIDENCE[result.code]
     if rule_of(action).effect in effects:
-        yield Attempt(kind, _things(action, path))
+        yield Attempt(kind, _subjects(action, path))
 
 
-def _things(action: SupplyCapture, path: re.Match[str]) -> tuple[str, ...]:
+def _subjects(action: SupplyCapture, path: re.Match[str]) -> tuple[str, ...]:
     """Returns the item or class at a rejection's field path, or nothing if it is ambiguous."""
     match path["list"]:
         case "items":

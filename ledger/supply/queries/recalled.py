@@ -25,7 +25,7 @@ _PIECE: Final = 10**-EXPONENT_MIN
 """One piece, in millionths."""
 
 
-class Place(NamedTuple):
+class DispensingCursor(NamedTuple):
     """A cursor into a recall's dispensings: event `number` of the `lot` covered at `position`."""
 
     position: int
@@ -33,7 +33,7 @@ class Place(NamedTuple):
     number: int
 
 
-BEGINNING: Final = Place(0, "", 0)
+BEGINNING: Final = DispensingCursor(0, "", 0)
 
 
 class Dispensing(NamedTuple):
@@ -50,7 +50,7 @@ class DispensingsPage(NamedTuple):
     """A page of dispensings, which can be empty. `next` is the next cursor, or None at the end."""
 
     dispensings: tuple[Dispensing, ...]
-    next: Place | None
+    next: DispensingCursor | None
 
 
 class Progress(NamedTuple):
@@ -141,30 +141,30 @@ def _add(sums: dict[str, int], pieces: int, amount: Amount | None) -> None:
 
 
 def dispensings(
-    state: StateReader, recall: bytes, member: str, limit: int, after: Place = BEGINNING
+    state: StateReader, recall: bytes, member: str, limit: int, after: DispensingCursor = BEGINNING
 ) -> DispensingsPage:
     """Returns up to `limit` dispensings of recalled goods by `member`, one per event and lot."""
     found: list[Dispensing] = []
-    place = after
+    cursor = after
     for examined, (position, lot) in enumerate(_from(state, recall, after)):
         if examined > LOTS_READ_MAX:
-            return DispensingsPage(tuple(found), place)
+            return DispensingsPage(tuple(found), cursor)
         prefix = DISPENSING.prefix_for(lot, member)
         start = DISPENSING.key(lot, member, after.number) if lot == after.lot else b""
         for key, raw in state.scan(prefix, start):
             if len(found) == limit:
-                return DispensingsPage(tuple(found), place)
+                return DispensingsPage(tuple(found), cursor)
             number = int.from_bytes(key[len(prefix) :], "big")
             captured, entry = event(state, number), DISPENSING.decode(raw)
             assert captured is not None, "the index names events that exist"
             found.append(Dispensing(lot, number, captured, entry.pieces, entry.amount))
-            place = Place(position, lot, number)
-        place = Place(position, lot, LAST)
+            cursor = DispensingCursor(position, lot, number)
+        cursor = DispensingCursor(position, lot, LAST)
     return DispensingsPage(tuple(found), None)
 
 
-def _from(state: StateReader, recall: bytes, place: Place) -> Iterator[tuple[int, str]]:
+def _from(state: StateReader, recall: bytes, cursor: DispensingCursor) -> Iterator[tuple[int, str]]:
     """Yields the lots from `cursor` on, including the one that may be only partly read."""
-    if place.lot:
-        yield place.position, place.lot
-    yield from covered_lots(state, recall, place.position, place.lot)
+    if cursor.lot:
+        yield cursor.position, cursor.lot
+    yield from covered_lots(state, recall, cursor.position, cursor.lot)

@@ -205,7 +205,7 @@ def _goods_alerts(
 
 def _attempted(actions: Mapping[int, Action], result: Result) -> Iterator[_Details]:
     for attempt in evidence_in(actions, result):
-        yield _Details(attempt.kind, None, attempt.things)
+        yield _Details(attempt.kind, None, attempt.subjects)
 
 
 def subject_of(action: Action, timestamp_ms: int) -> bytes:  # noqa: PLR0911 - one visible match

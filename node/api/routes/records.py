@@ -11,7 +11,7 @@ from ledger.access import patient_queries
 from ledger.access.patient_queries import release_cursor
 from ledger.ids import owner_of
 from ledger.records.scopes import is_erased, is_record_erased, scope_of
-from ledger.schema.record import CategoryEntry, RecordEntry
+from ledger.schema.record import RECORD, CategoryEntry, RecordEntry
 from ledger.state import StateReader, decoded
 from node.api.auth.access import PATIENT_DATA
 from node.api.auth.visibility import check_owner, may_see
@@ -61,7 +61,7 @@ async def list_records(call: Call) -> Page[RecordPreview]:
         scope = scope_of(view, owner)
         # A search for one category stops early instead of scanning all records of a large owner.
         scan_max = RECORDS_SCAN_MAX if category else limit + 1
-        scanned = queries.records_of(view, owner, scan_max, call.arguments["after"])
+        scanned = RECORD.page(view, owner, scan_max, call.arguments["after"])
         found = [each for each in scanned if not category or _category_of(each[1]) == category]
         page = to_page(found, limit, lambda row: row[0].hex())
         items = []

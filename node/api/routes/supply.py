@@ -46,7 +46,7 @@ from ledger.supply.custody import gtin_of, holds_of_class
 from ledger.supply.naming import is_class, is_lot, is_product, names_in
 from ledger.supply.outcomes import all_outcomes
 from ledger.supply.quality.roles import classes_in, manufacturer_of_class
-from ledger.supply.queries import items, quality, reading, recalled
+from ledger.supply.queries import items, quality, recalled, summaries
 from ledger.supply.queries.alerts import alerts as open_alerts
 from ledger.supply.queries.evidence import EVIDENCE, evidence_in
 from ledger.supply.queries.stocks import Stock, stocks
@@ -168,8 +168,10 @@ async def get_item(call: Call) -> ItemDetails:
     name = call.arguments["epc"]
 
     def read(state: StateSnapshot) -> ItemDetails:
-        found = or_404(reading.where_is(state, name, call.next_block_ms(state)), "item", "path.epc")
-        custody, container = found.stands, found.container
+        found = or_404(
+            summaries.item_summary(state, name, call.next_block_ms(state)), "item", "path.epc"
+        )
+        custody, container = found.custody, found.container
         return ItemDetails(
             name,
             found.product,
@@ -228,7 +230,7 @@ async def list_holders(call: Call) -> LotHolders:
         if lot is None and (is_lot(name) or items.product(state, gtin_of(name)) is None):
             raise not_found("lot", "path.class")
         found = [each for each in stocks(state, name, now_ms) if each.cursor > after]
-        reasons = () if lot is None else reading.class_reasons(view, name, lot, now_ms)
+        reasons = () if lot is None else summaries.class_reasons(view, name, lot, now_ms)
         return LotHolders(
             name,
             lot,
@@ -345,7 +347,7 @@ async def dispensings_of(call: Call, member: str) -> Page[Dispensing]:
     recall, limit, start = call.arguments["id"], call.arguments["limit"], recalled.BEGINNING
     if after := call.arguments["after"]:
         position, lot, event = after.split(" ")
-        start = recalled.Place(int(position, 16), lot, int(event, 16))
+        start = recalled.DispensingCursor(int(position, 16), lot, int(event, 16))
 
     def read(state: StateSnapshot) -> Page[Dispensing]:
         or_404(quality.recall(state, recall), "recall", "path.id")
@@ -384,7 +386,7 @@ def _dispensed_items(
 @ROUTES.get(endpoints.VERIFICATIONS, COMMON_DATA, *paginated(16))
 async def list_verifications(call: Call) -> Page[Any]:
     """Lists the verification requests to manufacturers, with their responses."""
-    return await read_page(call, reading.verifications, endpoints.VERIFICATIONS.item)
+    return await read_page(call, summaries.verifications, endpoints.VERIFICATIONS.item)
 
 
 @ROUTES.get(
@@ -455,7 +457,7 @@ def _attempts_at(store: Store, state: StateReader, height: int) -> Iterator[Reje
         }
         position = (ids[index], height, index, block.header.timestamp_ms)
         for it in evidence_in(captures, result):
-            rejection = (it.kind, result.code, result.field, it.things)
+            rejection = (it.kind, result.code, result.field, it.subjects)
             yield RejectedAttempt(*position, sender.organization, body.sender, *rejection)
 
 

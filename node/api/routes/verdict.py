@@ -20,8 +20,8 @@ from ledger.supply.custody import holds_of_class
 from ledger.supply.naming import is_lot
 from ledger.supply.queries import items
 from ledger.supply.queries.inventory import IN_HAND
-from ledger.supply.queries.reading import Reason, Where, class_reasons, where_is
 from ledger.supply.queries.stocks import stocks
+from ledger.supply.queries.summaries import ItemSummary, Reason, class_reasons, item_summary
 
 STEPS: Final[Mapping[StepCode, str]] = {
     "report": "lock it away, do not send it back, and tell your quality officer now",
@@ -104,7 +104,7 @@ class Examiner:
         if name is None:
             says = "its serial number is hidden on the ledger, and this node has no key for you"
             return Examined((Finding("serial_hidden", says),))
-        found = where_is(self.state, name, self.now_ms)
+        found = item_summary(self.state, name, self.now_ms)
         if found is None:
             return Examined((self._unknown(label),))
         findings = tuple(self._findings(label, found))
@@ -177,7 +177,7 @@ class Examiner:
         for each in possible_splits(label.identifier.serial, year) if label.shows_serial else ():
             meant = scan(f"01{label.identifier.gtin}21{each.value}", year)
             name = self._ledger_name(meant)
-            found = None if name is None else where_is(self.state, name, self.now_ms)
+            found = None if name is None else item_summary(self.state, name, self.now_ms)
             if found is None:
                 continue
             expires_ms = None if each.expiry is None else day_after_ms(each.expiry)
@@ -186,8 +186,8 @@ class Examiner:
                 return Finding("unknown", says, scanner="separator")
         return Finding("unknown", f"{says}: its manufacturer has not commissioned it")
 
-    def _findings(self, label: Scanned, found: Where) -> Iterator[Finding]:
-        custody = found.stands
+    def _findings(self, label: Scanned, found: ItemSummary) -> Iterator[Finding]:
+        custody = found.custody
         if label.lot is not None and label.lot != _lot_of(found):
             yield self._wrong_lot(label.lot, _lot_of(found))
         yield from _expiry_findings(label, _expiry_of(found))
@@ -217,12 +217,12 @@ class Examiner:
             return Finding("lot_differs", says, scanner="separator")
         return Finding("lot_differs", says)
 
-    def _ended(self, status: FindingCode, found: Where) -> Finding:
+    def _ended(self, status: FindingCode, found: ItemSummary) -> Finding:
         """What became of a pack, when, and by whom."""
         in_force = [event for _, event in found.events if event.error is None]
-        if found.stands.containers or not in_force:
+        if found.custody.containers or not in_force:
             # It came to its end with a container, whose events are not its own.
-            return Finding(status, f"it was {status}", found.stands.custodian)
+            return Finding(status, f"it was {status}", found.custody.custodian)
         last = in_force[0]
         who = "your own site" if last.organization == self.organization else last.organization
         says = f"it was {status} {format_time_ago(last.recorded_ms, self.now_ms)} by {who}"
@@ -245,10 +245,10 @@ def _held(hold: Hold, reasons: Sequence[Reason]) -> Finding:
     return Finding(hold, f"{says}: {'; '.join(given)}" if given else says)
 
 
-def _lot_of(found: Where) -> str:
+def _lot_of(found: ItemSummary) -> str:
     """The lot of a pack, as on its label."""
-    return unquote(found.stands.entry.lot.partition("/10/")[2])
+    return unquote(found.custody.entry.lot.partition("/10/")[2])
 
 
-def _expiry_of(found: Where) -> int | None:
+def _expiry_of(found: ItemSummary) -> int | None:
     return None if found.lot is None else found.lot.expires_ms

@@ -9,8 +9,8 @@ from client.epcis.vocabulary import BIZ_STEPS, DISPOSITIONS, SENSOR_ALERTS
 from ledger.schema.quality import QuarantineRelease
 from ledger.schema.supply_fields import ENDS, Amount, ClassQuantities
 from ledger.supply.quality import conditions, verdicts
-from ledger.supply.queries.reading import where_is
 from ledger.supply.queries.stocks import stocks
+from ledger.supply.queries.summaries import item_summary
 from tests.ledger.supply.harness import TAG, SupplyHarness, groups, lot, pack, quantities
 from tests.ledger.supply.quality_harness import quarantine
 
@@ -28,7 +28,7 @@ def made(chain: SupplyHarness) -> SupplyHarness:
 
 def is_held(chain: SupplyHarness, item: str = ONE) -> bool:
     """Whether its custodian could not send the item on."""
-    found = where_is(chain.state, item, chain.timestamp_ms)
+    found = item_summary(chain.state, item, chain.timestamp_ms)
     assert found is not None
     return "quarantined" in found.holds
 
@@ -193,7 +193,7 @@ def test_the_reason_names_the_word_and_who_said_it(made: SupplyHarness) -> None:
     assert made.observe("maker", "inspecting", ONE, disposition="stolen") == OK
     said_ms = made.timestamp_ms
     assert made.observe("maker", "storing", ONE) == OK
-    found = where_is(made.state, ONE, made.timestamp_ms)
+    found = item_summary(made.state, ONE, made.timestamp_ms)
     assert found is not None
     (reason,) = found.reasons
     assert (reason.organization, reason.since_ms, reason.reason) == ("maker", said_ms, "stolen")

@@ -11,8 +11,8 @@ from ledger.execute import execute
 from ledger.schema.goods import SupplyCapture
 from ledger.schema.supply_fields import Disposal, Verdict
 from ledger.supply.queries import quality as queries
-from ledger.supply.queries.reading import where_is
 from ledger.supply.queries.recalled import progress_of
+from ledger.supply.queries.summaries import item_summary
 from tests.ledger.harness import person
 from tests.ledger.supply.harness import (
     COLD,
@@ -495,7 +495,7 @@ class Quality(RuleBasedStateMachine):
     def the_ledger_says_why_and_who(self) -> None:
         now_ms = self.chain.next_block.timestamp_ms
         for name in self.active():
-            found = where_is(self.chain.state, name, now_ms)
+            found = item_summary(self.chain.state, name, now_ms)
             assert found is not None
             assert {each.hold for each in found.reasons} == self.holds(name), name
             assert self.chain.stands(name).custodian == self.custodian(name)

@@ -1,6 +1,6 @@
 """Why something may not go on: every cause, where it stands, the worst first."""
 
-from ledger.supply.queries.reading import where_is
+from ledger.supply.queries.summaries import item_summary
 from tests.ledger.supply.harness import SupplyHarness, lot, pack
 from tests.ledger.supply.quality_harness import (
     CASE,
@@ -18,7 +18,7 @@ ONE = pack("1")
 
 
 def why(chain: SupplyHarness, item: str) -> list[tuple[str, str, str | None]]:
-    found = where_is(chain.state, item, chain.timestamp_ms)
+    found = item_summary(chain.state, item, chain.timestamp_ms)
     reasons = () if found is None else found.reasons
     return [(each.hold, each.subject, each.organization) for each in reasons]
 

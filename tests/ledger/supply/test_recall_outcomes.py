@@ -9,8 +9,8 @@ from ledger.state import DecodedState
 from ledger.supply.outcomes import LINKS_MAX, all_outcomes
 from ledger.supply.quality import recalls
 from ledger.supply.queries import quality, recalled
-from ledger.supply.queries.reading import where_is
 from ledger.supply.queries.recalled import covered_lots, dispensings
+from ledger.supply.queries.summaries import item_summary
 from tests.ledger.harness import digest
 from tests.ledger.supply.harness import (
     COLD,
@@ -87,7 +87,7 @@ def test_what_was_made_from_recalled_goods_is_refused_and_says_from_what(
     assert made.submit("maker-admin", recall(API)) == OK
     assert made.dispense("pharmacy", item).code == "supply.recalled"
     assert made.dispense("pharmacy", other) == OK
-    found = where_is(made.state, item, made.timestamp_ms)
+    found = item_summary(made.state, item, made.timestamp_ms)
     assert found is not None
     (reason,) = found.reasons
     assert (reason.subject, reason.source, reason.recall) == (lot(gtin=COLD), API, RECALL)

@@ -65,10 +65,10 @@ class Reason(NamedTuple):
     source: str | None = None
 
 
-class Where(NamedTuple):
+class ItemSummary(NamedTuple):
     """Everything that the API shows about an item, at one height."""
 
-    stands: Custody
+    custody: Custody
     product: str | None
     lot: LotEntry | None
     holds: tuple[Hold, ...]
@@ -78,7 +78,7 @@ class Where(NamedTuple):
     events: tuple[tuple[int, EventEntry], ...]
 
 
-def where_is(state: StateReader, item: str, now_ms: int) -> Where | None:
+def item_summary(state: StateReader, item: str, now_ms: int) -> ItemSummary | None:
     """Returns an item's summary as of `now_ms` (UTC milliseconds), or None if it is unknown."""
     base = decoded(state)
     custody = custody_of(base, item)
@@ -89,7 +89,7 @@ def where_is(state: StateReader, item: str, now_ms: int) -> Where | None:
     if custody.shipment is not None:
         entry = SHIPMENT.get(base, custody.shipment)
         shipment = None if entry is None else (custody.shipment, entry)
-    return Where(
+    return ItemSummary(
         custody,
         gtin_of(item) or None,
         lot,
