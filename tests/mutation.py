@@ -42,7 +42,7 @@ TESTS: Final = (
     "tests/node/test_engine.py",
     "tests/node/test_admission.py",
     "tests/ledger/test_prepare.py",
-    "tests/ledger/test_amendments.py",
+    "tests/ledger/governance/test_amendments.py",
     "tests/node/test_amendments.py",
     "tests/consensus/test_view_change.py",
     "tests/consensus/test_rules.py",

@@ -25,7 +25,7 @@ from tests.ledger.harness import GENERAL, START_MS, DictState, Harness, person
 CONSENTS_ALL = 10_000
 ROUNDS = 300
 AT_MS = START_MS + 1_000_000
-IN_FORCE = Policies().active_consents_max
+ACTIVE = Policies().active_consents_max
 
 
 class LevelState(DictState):
@@ -58,10 +58,10 @@ def patient_with_consents() -> dict[bytes, bytes]:
     harness = Harness()
     harness.register("anna")
     entries = dict(harness.state.entries)
-    entries |= consents(person("doctor-b"), IN_FORCE) | consents(HOSPITAL_B, IN_FORCE)
-    others = (CONSENTS_ALL - 2 * IN_FORCE) // IN_FORCE + 1
+    entries |= consents(person("doctor-b"), ACTIVE) | consents(HOSPITAL_B, ACTIVE)
+    others = (CONSENTS_ALL - 2 * ACTIVE) // ACTIVE + 1
     for number in range(others):
-        entries |= consents(number.to_bytes(16, "little"), IN_FORCE)
+        entries |= consents(number.to_bytes(16, "little"), ACTIVE)
     return entries
 
 
@@ -77,7 +77,7 @@ def microseconds(state: DictState, *, cold: bool) -> list[float]:
         decision = decide(view, actor, target, "TREAT", AT_MS)
         times.append((time.perf_counter() - start) * 1e6)
         assert decision.permit
-        assert len(decision.considered) == 2 * IN_FORCE
+        assert len(decision.considered) == 2 * ACTIVE
     return times
 
 
@@ -86,7 +86,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as folder:
         store = LevelKeyValues.create(Path(folder) / "data")
         store.write_batch(entries.items(), sync=False)
-        print(f"{CONSENTS_ALL} consents of one patient, {2 * IN_FORCE} of them for this reader")  # noqa: T201
+        print(f"{CONSENTS_ALL} consents of one patient, {2 * ACTIVE} of them for this reader")  # noqa: T201
         with store.snapshot() as reader:
             for name, cold in (("cold", True), ("warm", False)):
                 times = sorted(microseconds(LevelState(entries, reader), cold=cold))

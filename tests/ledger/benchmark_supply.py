@@ -42,14 +42,14 @@ class Step(NamedTuple):
 
 
 ON_PALLET = {"parent": PALLET}
-STORY = (
-    Step("commission", "maker", "object", "ADD", "commissioning"),
-    Step("observe", "maker", "object", "OBSERVE", "storing"),
-    Step("pack", "maker", "aggregation", "ADD", "packing", ON_PALLET),
-    Step("observe packed", "maker", "aggregation", "OBSERVE", "inspecting", ON_PALLET),
+SCENARIO = (
+    Step("commission", "manufacturer", "object", "ADD", "commissioning"),
+    Step("observe", "manufacturer", "object", "OBSERVE", "storing"),
+    Step("pack", "manufacturer", "aggregation", "ADD", "packing", ON_PALLET),
+    Step("observe packed", "manufacturer", "aggregation", "OBSERVE", "inspecting", ON_PALLET),
     Step(
         "ship the pallet",
-        "maker",
+        "manufacturer",
         "object",
         "OBSERVE",
         "shipping",
@@ -101,10 +101,10 @@ def milliseconds(stage: Stage, state: DictState, prepared: Prepared) -> float:
     return statistics.median(times)
 
 
-def tell(title: str, stage: Stage, folder: Path | None) -> None:
+def submit(title: str, stage: Stage, folder: Path | None) -> None:
     """One line for every event of the story."""
     print(title)  # noqa: T201
-    for number, step in enumerate(STORY):
+    for number, step in enumerate(SCENARIO):
         prepared = stage.prepared(step)
         if folder is None:
             took = milliseconds(stage, stage.chain.state, prepared)
@@ -122,19 +122,19 @@ def crowd(stage: Stage) -> None:
     """`OTHERS` more packs of the same lot."""
     for start in range(0, OTHERS, 2_000):
         others = [pack(f"{number:022}") for number in range(start, start + 2_000)]
-        assert stage.chain.commission("maker", *others).ok
+        assert stage.chain.commission("manufacturer", *others).ok
     amounts = quantities((lot(), 1_000, 0, ""))
-    assert stage.chain.commission("maker", quantities=amounts).ok
+    assert stage.chain.commission("manufacturer", quantities=amounts).ok
 
 
 def main() -> None:
-    tell(f"{THINGS} things, one event a block; a dict", Stage(), None)
+    submit(f"{THINGS} things, one event a block; a dict", Stage(), None)
     with tempfile.TemporaryDirectory() as folder:
-        tell(f"{THINGS} things, LevelDB", Stage(), Path(folder))
+        submit(f"{THINGS} things, LevelDB", Stage(), Path(folder))
     stage = Stage()
     crowd(stage)
     with tempfile.TemporaryDirectory() as folder:
-        tell(f"{THINGS} things beside {OTHERS} more, LevelDB", stage, Path(folder))
+        submit(f"{THINGS} things beside {OTHERS} more, LevelDB", stage, Path(folder))
 
 
 if __name__ == "__main__":

@@ -17,7 +17,7 @@ from ledger.schema.goods import ITEM, History, ItemEntry
 from ledger.supply.queries.trace import trace
 from storage.leveldb import LevelKeyValues
 from storage.protocols import KeyValueReader
-from tests.ledger.test_trace import Tale
+from tests.ledger.supply.queries.trace_state import TraceState
 
 ITEMS_ALL = 1_000_000
 BATCH = 20_000
@@ -25,8 +25,8 @@ ROUNDS = 200
 HANDOVERS = 6
 
 
-class LevelTale(Tale):
-    """What a `Tale` told, read from LevelDB."""
+class LevelTraceState(TraceState):
+    """What a `TraceState` told, read from LevelDB."""
 
     reader: KeyValueReader
 
@@ -35,28 +35,36 @@ class LevelTale(Tale):
         return self.reader.get(key)
 
 
-def told() -> LevelTale:
+def build_state() -> LevelTraceState:
     """The way of one pack."""
-    tale = LevelTale()
-    tale.tell("commissioning", "pack", action="ADD")
-    tale.pack("bundle", "pack")
+    state = LevelTraceState()
+    state.add_event("commissioning", "pack", action="ADD")
+    state.pack("bundle", "pack")
     for handover in range(HANDOVERS):
         case, pallet = f"case-{handover}", f"pallet-{handover}"
-        tale.pack(case, "bundle")
-        tale.pack(pallet, case)
-        tale.tell("shipping", pallet)
-        tale.tell("receiving", pallet)
-        tale.empty(pallet)
-        tale.empty(case)
-    tale.empty("bundle")
-    tale.tell("dispensing", "pack")
-    return tale
+        state.pack(case, "bundle")
+        state.pack(pallet, case)
+        state.add_event("shipping", pallet)
+        state.add_event("receiving", pallet)
+        state.empty(pallet)
+        state.empty(case)
+    state.empty("bundle")
+    state.add_event("dispensing", "pack")
+    return state
 
 
 def main() -> None:
-    tale = told()
+    state = build_state()
     entry = ItemEntry(
-        "01/09521141101018/10/L1", "maker", None, None, "active", 0, 0, False, History((1,), 0)
+        "01/09521141101018/10/L1",
+        "manufacturer",
+        None,
+        None,
+        "active",
+        0,
+        0,
+        False,
+        History((1,), 0),
     )
     encoded = ITEM.encode(entry)
     with tempfile.TemporaryDirectory() as folder:
@@ -66,21 +74,21 @@ def main() -> None:
         )
         while batch := list(islice(others, BATCH)):
             store.write_batch(batch, sync=False)
-        store.write_batch(tale.state.items(), sync=False)
+        store.write_batch(state.state.items(), sync=False)
         times = []
         with store.snapshot() as reader:
-            tale.reader = reader
+            state.reader = reader
             for _ in range(ROUNDS):
-                tale.reads = tale.asked = 0
+                state.reads = state.lookups = 0
                 started = time.perf_counter()
-                found = trace(tale, "pack", tale.action_at)
+                found = trace(state, "pack", state.action_at)
                 times.append((time.perf_counter() - started) * 1_000)
         store.close()
     assert found is not None
     print(  # noqa: T201
         f"{ITEMS_ALL:,} items: a trace of {len(found.legs[0].steps)} steps takes "
         f"{statistics.median(times):.2f} ms (median of {ROUNDS}; slowest {max(times):.2f} ms), "
-        f"{tale.reads} reads, {tale.asked} looks at the chain"
+        f"{state.reads} reads, {state.lookups} action lookups"
     )
 
 

@@ -176,13 +176,13 @@ def hand_over(harness: Harness, proposal: bytes, member: str, successor: str) ->
     assert harness.submit(administrator_of(harness, successor), accept) == OK
 
 
-def unseat(harness: Harness, member: str) -> None:
+def remove_validator(harness: Harness, member: str) -> None:
     if member in queries.validators(harness.state):
-        agree(harness, removal(f"seat of {member}", member, forced=True), member)
+        agree(harness, removal(f"validator {member}", member, forced=True), member)
 
 
 def leave(harness: Harness, member: str, successor: str | None = None) -> None:
     """Takes the member's seat, and releases it."""
-    unseat(harness, member)
+    remove_validator(harness, member)
     agree(harness, departure(f"departure of {member}", member, successor), member)
     assert member in [each.organization for each in queries.former_members(harness.state)]

@@ -199,7 +199,7 @@ class Harness:
         self.height, self.timestamp_ms = block.height, block.timestamp_ms
         return execution
 
-    def obey(self, policies: Policies) -> None:
+    def set_policies(self, policies: Policies) -> None:
         """Puts the consortium's policies into the state, as a vote would."""
         self.state.entries[POLICIES.key()] = POLICIES.encode(policies)
 

@@ -16,6 +16,7 @@ from ledger.actions import Action
 from ledger.rules import RULES, TABLES
 from ledger.schema.goods import PartyRegister, ProductShare
 from ledger.state import DecodedState, Overlay
+from tests.ledger.care_scenario import care_scenario
 from tests.ledger.governance_harness import agree, card_of, change, decide, joining, leave
 from tests.ledger.harness import Harness, digest
 from tests.ledger.supply.harness import (
@@ -30,13 +31,12 @@ from tests.ledger.supply.harness import (
 from tests.ledger.supply.quality_harness import (
     CASE,
     acknowledgement,
-    answer,
-    doubt,
     quarantine,
-    question,
     recall,
+    suspect_report,
+    verification_request,
+    verification_response,
 )
-from tests.ledger.test_execute import a_year_of_care
 
 ROOT: Final = Path(__file__).parents[2]
 PAGE: Final = (ROOT / "docs" / "ledger.md").read_text()
@@ -90,10 +90,10 @@ def test_every_entry_is_listed_with_its_key(monkeypatch: pytest.MonkeyPatch) -> 
     monkeypatch.setattr(DecodedState, "read", watch(DecodedState.read))
     monkeypatch.setattr(Overlay, "write", watch(Overlay.write))
     care = Harness()
-    for block in a_year_of_care(Harness()):
+    for block in care_scenario(Harness()):
         care.commit(*block)
     local_log(care.state, "hospital-a")
-    a_year_of_goods(SupplyHarness())
+    supply_scenario(SupplyHarness())
     changing = Harness()
     agree(changing, joining("in", card_of("clinic")), "clinic")
     leave(changing, "hospital-a", "clinic")
@@ -101,38 +101,38 @@ def test_every_entry_is_listed_with_its_key(monkeypatch: pytest.MonkeyPatch) -> 
     assert seen == {each.prefix: {each.shape} for each in TABLES.values()}
 
 
-def a_year_of_goods(chain: SupplyHarness) -> None:
+def supply_scenario(chain: SupplyHarness) -> None:
     """Goods that leave an entry of every kind."""
     one, two = pack("1", COLD), pack("2", COLD)
     bulk = quantities((lot("bulk", COLD), 5, 0, "KGM"))
-    assert chain.submit("maker-service", PartyRegister("9521141000014")).ok
-    assert chain.submit("maker-service", ProductShare(COLD, "hospital", digest("sealed"))).ok
+    assert chain.submit("manufacturer-service", PartyRegister("9521141000014")).ok
+    assert chain.submit("manufacturer-service", ProductShare(COLD, "hospital", digest("sealed"))).ok
     expires_ms = chain.timestamp_ms + 900_000_000
-    assert chain.commission("maker", one, two, expires_ms=expires_ms, quantities=bulk).ok
-    assert chain.pack("maker", CASE, one).ok
-    assert chain.attach("maker", CASE, "maker-logger").ok
+    assert chain.commission("manufacturer", one, two, expires_ms=expires_ms, quantities=bulk).ok
+    assert chain.pack("manufacturer", CASE, one).ok
+    assert chain.attach("manufacturer", CASE, "manufacturer-logger").ok
     start_ms = chain.timestamp_ms
     chain.pass_time(4_000_000)
-    warm = reading("maker-logger", start_ms, start_ms + 4_000_000, 12_000, 12_000)
-    assert chain.observe("maker", "sensor_reporting", CASE, readings=(warm,)).ok
-    assert chain.unpack("maker", CASE).ok
+    warm = reading("manufacturer-logger", start_ms, start_ms + 4_000_000, 12_000, 12_000)
+    assert chain.observe("manufacturer", "sensor_reporting", CASE, readings=(warm,)).ok
+    assert chain.unpack("manufacturer", CASE).ok
     mixed = chain.event("transformation", None, "x", quantities=bulk, outputs=groups(["urn:bag"]))
-    assert chain.capture("maker", mixed).ok
-    assert chain.commission("maker", quantities=bulk).ok
-    assert chain.ship("maker", "hospital", two, quantities=bulk).ok
+    assert chain.capture("manufacturer", mixed).ok
+    assert chain.commission("manufacturer", quantities=bulk).ok
+    assert chain.ship("manufacturer", "hospital", two, quantities=bulk).ok
     assert chain.receive("hospital", two).ok
     assert chain.dispense("hospital", two).ok
     for _ in range(16):
-        assert chain.observe("maker", "inspecting", one).ok
+        assert chain.observe("manufacturer", "inspecting", one).ok
     actions = (
         recall(lot(gtin=COLD)),
         acknowledgement(),
         quarantine(one),
-        doubt(one),
-        question(one),
-        answer("genuine"),
+        suspect_report(one),
+        verification_request(one),
+        verification_response("genuine"),
     )
-    assert chain.submit("maker-admin", *actions).ok
+    assert chain.submit("manufacturer-admin", *actions).ok
 
 
 def test_invariants_are_numbered_and_each_is_cited_by_a_test_that_it_names() -> None:

@@ -14,19 +14,19 @@ import pytest
 
 from chain.keys import EncryptionKey
 from ledger.actions import Action
-from tests.ledger.edge_cases.trials import Tried, try_all
+from tests.ledger.edge_cases.trials import Trial, try_all
 from tests.ledger.edge_cases.values import fields_of
 
 OUTCOMES = Path(__file__).with_name("edge_cases.txt")
 
 
 @pytest.fixture(scope="module")
-def tried() -> list[Tried]:
+def tried() -> list[Trial]:
     return try_all()
 
 
-def test_every_field_of_every_action_is_tried_with_odd_values(tried: list[Tried]) -> None:
-    """A new kind of action needs an example in `odd_stories.STORIES`; the rest is generated."""
+def test_every_field_of_every_action_is_tried_with_odd_values(tried: list[Trial]) -> None:
+    """A new kind of action needs an example in `odd_stories.SCENARIOS`; the rest is generated."""
     fields = {
         f"{kind.__struct_config__.tag} {field}"
         for kind in get_args(Action)
@@ -36,7 +36,7 @@ def test_every_field_of_every_action_is_tried_with_odd_values(tried: list[Tried]
 
 
 def test_odd_values_have_the_outcome_that_they_always_had(
-    tried: list[Tried], request: pytest.FixtureRequest
+    tried: list[Trial], request: pytest.FixtureRequest
 ) -> None:
     now = "".join(
         f"\n{tag}\n" + "".join(map(described, group(of_kind, lambda each: each.case.field)))
@@ -47,36 +47,36 @@ def test_odd_values_have_the_outcome_that_they_always_had(
     assert now == OUTCOMES.read_text("utf-8")
 
 
-def group(tried: list[Tried], key: Any) -> list[tuple[str, list[Tried]]]:
+def group(tried: list[Trial], key: Any) -> list[tuple[str, list[Trial]]]:
     return [(name, list(each)) for name, each in groupby(sorted(tried, key=key), key)]
 
 
-def described(field: tuple[str, list[Tried]]) -> str:
+def described(field: tuple[str, list[Trial]]) -> str:
     """A line for the field, and one for each outcome."""
     name, tried = field
     lines = [f"  {name}\n"]
     for outcome, values in group(tried, lambda each: each.outcome):
-        spelled = dict.fromkeys(spell(each.value) for each in values)
-        lines.append(f"    {outcome}: {' '.join(spelled)}\n")
+        abbreviated = dict.fromkeys(abbreviate(each.value) for each in values)
+        lines.append(f"    {outcome}: {' '.join(abbreviated)}\n")
     return "".join(lines)
 
 
-def spell(value: Any) -> str:
+def abbreviate(value: Any) -> str:
     """A value in a few characters."""
     match value:
         case bytes():
-            return spell_bytes(value)
+            return abbreviate_bytes(value)
         case str() if len(value) > 30:
             return f'"{value[0]}"*{len(value)}'
         case tuple():
             return f"[{len(value)}]"
         case EncryptionKey(suite, public):
-            return f"{suite}:{spell_bytes(public)}"
+            return f"{suite}:{abbreviate_bytes(public)}"
         case _:
             return json.dumps(value)
 
 
-def spell_bytes(value: bytes) -> str:
+def abbreviate_bytes(value: bytes) -> str:
     """In hex, the last byte once if it is repeated: `01 00*31`."""
     start = value.rstrip(value[-1:])
     repeated = f"{value[-1]:02x}*{len(value) - len(start)}" if value else "empty"

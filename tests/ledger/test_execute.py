@@ -13,81 +13,21 @@ import pytest
 from chain.block import OK, Result
 from chain.errors import InvalidMessage, Rejected
 from chain.genesis import Parameters
-from chain.keys import EncryptionKey
 from ledger.actions import Action
 from ledger.execute import BlockContext, admissible, check, execute
-from ledger.ids import access_id
 from ledger.prepare import Prepared, prepare
-from ledger.schema.care import (
-    CarePlanRespond,
-    CarePlanRevise,
-    EmergencyClose,
-    EmergencyReview,
-    ErasureApprove,
-    ErasureAttest,
-    GoalReport,
-    HoldRelease,
-)
-from ledger.schema.consent import (
-    AccessDecide,
-    AccessDispute,
-    AccessResolve,
-    ProxyRevoke,
-    ReaderIntroduce,
-)
-from ledger.schema.fields import StandingKey
 from ledger.schema.goods import GoodsAction
-from ledger.schema.identity import (
-    KeyLease,
-    KeyRotate,
-    LeaseDelegate,
-    OrganizationRekey,
-    PatientRegister,
-    PrincipalEnroll,
-)
-from ledger.schema.person import PatientMerge, PatientSeparate, RecordMove
 from ledger.schema.quality import QualityAction
 from ledger.schema.record import RecordAmend, RecordRetract
-from ledger.schema.recovery import (
-    KeyReseal,
-    PatientActivate,
-    RecoveryCancel,
-    RecoveryComplete,
-    RecoveryOpen,
-    RecoveryOverrule,
-)
-from ledger.schema.succession import HandoverAccept, HandoverOffer, KeyInherited
 from ledger.state import DecodedState
-from tests.ledger.consent_harness import (
-    HOSPITAL_A,
-    access,
-    appointment,
-    case_of,
-    consent_of,
-    emergency,
-    erasure,
-    grant,
-    hold,
-    plan,
-    release,
-    request,
-    revoke,
-    rotation,
-)
-from tests.ledger.governance_harness import (
-    admission,
-    announcement,
-    departure,
-    ready,
-    removal,
-    suspension,
-    vote,
+from tests.ledger.care_scenario import (
+    ANNA_SIGNS,
+    RECORD,
+    care_scenario,
+    scenario_digest,
 )
 from tests.ledger.harness import (
-    BLOCK_MS,
-    ENCRYPTION,
     GENERAL,
-    START_MS,
     DictState,
     Harness,
     digest,
@@ -96,194 +36,16 @@ from tests.ledger.harness import (
     opening,
     person,
     put,
-    record_by,
     record_of,
     registration,
 )
 
-ANNA_SIGNS = [("anna", key("anna"))]
-CAROL_SIGNS = [("carol", key("carol"))]
-FOR_B = consent_of("anna", "hospital-b")
 FIRST_STATE = "c4b9c04f4ba297c23df80bcd2750b665d4e8ae86945a0db811d3a37f6f71f9a7"
-RECORD = record_of("anna", "x-ray")
-
-
-def a_year_of_care(harness: Harness) -> list[list[Prepared]]:
-    """Blocks that use every kind of action, refused ones among them.
-
-    An access has its id from the time of its block, so `harness` is one that commits nothing.
-    """
-    amend = RecordAmend(RECORD, 2, GENERAL, 0, digest("new"), digest("k"))
-    enrol = PrincipalEnroll(person("doctor-new"), "clinician", key("x").public, ENCRYPTION)
-    rotate = KeyRotate(person("nurse-a"), key("new").public, None, 5_000)
-    return [
-        [
-            harness.prepared("doctor-a", registration("anna"), put(RECORD), approvals=ANNA_SIGNS),
-            harness.prepared("admin-a", enrol),
-            harness.prepared("doctor-b", put(RECORD)),
-        ],
-        [
-            harness.prepared("nurse-a", amend),
-            harness.prepared("nurse-a", rotate, approvals=[("nurse-a", key("new"))]),
-            harness.prepared("doctor-b", opening(person("anna"))),
-            harness.prepared("doctor-b", put(record_of("anna", "b"), "b"), amend),
-            harness.prepared("doctor-b", put(record_of("anna", "b"), "b")),
-        ],
-        [harness.prepared("doctor-a", RecordRetract(RECORD, 3))],
-        *_consents_and_accesses(harness),
-        *_lost_phone(harness),
-        *_care_and_erasure(harness),
-        *_who_is_who(harness),
-    ]
-
-
-def _who_is_who(harness: Harness) -> list[list[Prepared]]:
-    bert, carl, doctor = person("bert"), person("carl"), person("doctor-a")
-    old, new = record_of("bert", "x-ray"), record_of("carl", "x-ray")
-    return [
-        [
-            harness.prepared("doctor-a", registration(name), approvals=[(name, key(name))])
-            for name in ("bert", "carl")
-        ],
-        [
-            harness.prepared("doctor-a", put(old, "bert's"), put(new, "carl's")),
-            harness.prepared("gateway-a", PatientMerge(bert, carl, doctor)),
-            harness.prepared("doctor-a", RecordMove(old, 1, new)),
-            harness.prepared("gateway-a", PatientSeparate(bert, carl, doctor)),
-            harness.prepared("doctor-a", RecordMove(old, 1, new)),
-        ],
-    ]
-
-
-def _lost_phone(harness: Harness) -> list[list[Prepared]]:
-    dora, old, new = person("dora"), key("dora"), key("dora's new phone")
-    return [
-        [
-            harness.prepared(
-                "doctor-a", PatientRegister(dora, None, None, GENERAL, digest("dora"))
-            ),
-            harness.prepared(
-                "doctor-a", PatientActivate(dora, old.public, ENCRYPTION), approvals=[("dora", old)]
-            ),
-            harness.prepared(
-                "doctor-a", RecoveryOpen(dora, new.public, ENCRYPTION), approvals=[("dora", new)]
-            ),
-        ],
-        [
-            harness.prepared(
-                "gateway-a", KeyReseal(dora, START_MS + 8 * BLOCK_MS, GENERAL, 0, digest("again"))
-            ),
-            harness.prepared("dora", RecoveryCancel(dora)),
-            harness.prepared("auditor-r", RecoveryOverrule(dora, new.public)),
-            harness.prepared("gateway-a", RecoveryComplete(dora, new.public)),
-            harness.prepared("dora", RecoveryComplete(dora, new.public)),
-        ],
-    ]
-
-
-def _consents_and_accesses(harness: Harness) -> list[list[Prepared]]:
-    by_carol = consent_of("anna", "doctor-b")
-    standing = StandingKey(GENERAL, HOSPITAL_A, 0, digest("standing"))
-    claim = access("read", RECORD, actor="doctor-b", cited=FOR_B)
-    read_at = access_id(claim.access, START_MS + 6 * BLOCK_MS)
-    return [
-        [
-            harness.prepared("anna", appointment("carol", new=True), approvals=CAROL_SIGNS),
-        ],
-        [
-            harness.prepared("carol", grant(by_carol, purposes=("HRESCH",), standing=(standing,))),
-            harness.prepared("doctor-b", request("please")),
-            harness.prepared(
-                "anna", grant(FOR_B), AccessDecide(case_of("anna", "please"), "permit", FOR_B)
-            ),
-            harness.prepared("anna", ProxyRevoke(person("anna"), person("carol"))),
-            harness.prepared("carol", revoke(FOR_B)),
-        ],
-        [harness.prepared("doctor-b", claim)],
-        [
-            harness.prepared("gateway-a", rotation(1), release(read_at, epoch=1)),
-            harness.prepared("gateway-b", ReaderIntroduce(read_at, digest("Dr B"))),
-            harness.prepared("anna", revoke(FOR_B), AccessDispute(read_at, None)),
-            harness.prepared("auditor-a", AccessResolve(read_at, "justified", digest("fine"))),
-        ],
-    ]
-
-
-def _care_and_erasure(harness: Harness) -> list[list[Prepared]]:
-    crash, knee = case_of("anna", "crash"), case_of("anna", "knee")
-    gone = case_of("anna", "erasure")
-    rekeyed = EncryptionKey(1, b"f" * 32)
-    resealed = KeyReseal(person("anna"), 1, GENERAL, 0, digest("resealed too late"))
-    return [
-        [
-            harness.prepared("doctor-b", emergency("crash")),
-            harness.prepared("nurse-b", EmergencyClose(crash)),
-            harness.prepared("auditor-a", EmergencyReview(crash, "justified", None)),
-            harness.prepared("doctor-a", plan("knee"), CarePlanRevise(knee, 2, digest("better"))),
-            harness.prepared(
-                "anna",
-                CarePlanRespond(knee, 2, "accept", digest("gladly")),
-                GoalReport(knee, person("report"), digest("it bends")),
-            ),
-        ],
-        [
-            harness.prepared("admin-r", hold()),
-            harness.prepared("anna", erasure()),
-            harness.prepared("admin-r", HoldRelease(case_of("anna", "hold"))),
-            harness.prepared("anna", erasure()),
-            harness.prepared("admin-a", ErasureApprove(gone)),
-            harness.prepared("gateway-b", ErasureAttest(gone)),
-        ],
-        [
-            harness.prepared("admin-a", suspension("out", "wholesaler"), vote("out")),
-            harness.prepared("admin-w", vote("out")),
-            harness.prepared("admin-b", vote("out")),
-            harness.prepared("admin-r", vote("out")),
-            harness.prepared("gateway-w", put(record_by("wholesaler", "late"))),
-        ],
-        [
-            harness.prepared("admin-r", announcement(harness, "regulator")),
-            harness.prepared("admin-a", admission("in", "regulator"), vote("in")),
-            harness.prepared("admin-b", vote("in")),
-            harness.prepared("admin-b", vote("in", "for", ready(harness, "regulator"))),
-            harness.prepared("admin-w", announcement(harness, "wholesaler", 1)),
-        ],
-        [
-            harness.prepared("admin-b", OrganizationRekey(rekeyed, 0)),
-            harness.prepared("admin-b", LeaseDelegate(person("gateway-b"), ("clinician",))),
-            harness.prepared(
-                "gateway-b", KeyLease(person("ada"), "clinician", key("ada").public, 0)
-            ),
-        ],
-        [
-            harness.prepared("admin-a", removal("seat", "hospital-b", forced=True), vote("seat")),
-            harness.prepared("admin-r", vote("seat")),
-            harness.prepared(
-                "admin-a", departure("gone", "hospital-b", "hospital-a"), vote("gone")
-            ),
-            harness.prepared("gateway-b", HandoverOffer(person("gone"), rekeyed, digest("keys"))),
-            harness.prepared("gateway-a", HandoverAccept(person("gone"), digest("keys"))),
-            harness.prepared("admin-r", vote("gone")),
-            harness.prepared("gateway-a", KeyInherited("hospital-b", resealed)),
-        ],
-    ]
-
-
-def story_digest() -> str:
-    """A digest over every result and every write, in order."""
-    harness = Harness()
-    digest_of_all = sha256()
-    for block in a_year_of_care(Harness()):
-        execution = harness.commit(*block)
-        digest_of_all.update(repr(execution.results).encode())
-        for name, value in execution.writes.items():
-            digest_of_all.update(repr((name, value)).encode())
-    return digest_of_all.hexdigest()
 
 
 def test_the_story_has_all_kinds_but_the_supply_chains_and_both_ends() -> None:
     harness = Harness()
-    blocks = a_year_of_care(harness)
+    blocks = care_scenario(harness)
     results = [harness.commit(*block).results for block in blocks]
     assert [[result.code for result in block] for block in results] == [
         ["ok", "ok", "record.exists"],
@@ -311,7 +73,7 @@ def test_the_story_has_all_kinds_but_the_supply_chains_and_both_ends() -> None:
 def test_the_first_blocks_of_the_story_lead_to_the_state_they_always_led_to() -> None:
     """Blocks from before consents were there replay to the same bytes under the rules of today."""
     harness = Harness()
-    for block in a_year_of_care(Harness())[:3]:
+    for block in care_scenario(Harness())[:3]:
         harness.commit(*block)
     names = (b"record/", b"record-version/", b"category/", b"principal/" + person("anna"))
     entries = {
@@ -326,7 +88,7 @@ def test_the_first_blocks_of_the_story_lead_to_the_state_they_always_led_to() ->
 @pytest.mark.parametrize("hash_seed", ["0", "1"])
 def test_same_blocks_same_writes_under_any_hash_seed(hash_seed: str) -> None:
     root = Path(__file__).parents[2]
-    program = "from tests.ledger.test_execute import story_digest; print(story_digest())"
+    program = "from tests.ledger.care_scenario import scenario_digest; print(scenario_digest())"
     there = subprocess.run(
         [sys.executable, "-c", program],
         cwd=root,
@@ -335,7 +97,7 @@ def test_same_blocks_same_writes_under_any_hash_seed(hash_seed: str) -> None:
         text=True,
         check=True,
     )
-    assert there.stdout.strip() == story_digest()
+    assert there.stdout.strip() == scenario_digest()
 
 
 def test_a_block_equals_its_transactions_one_by_one(harness: Harness) -> None:
@@ -412,7 +174,7 @@ def test_a_key_is_written_once_a_block_however_often_it_changes(harness: Harness
 
 
 def test_no_transaction_writes_more_than_its_weight(harness: Harness) -> None:
-    for block in a_year_of_care(harness):
+    for block in care_scenario(harness):
         at = harness.next_block
         for each in block:
             assert len(execute(harness.state, at, [each]).writes) <= each.weight

@@ -32,9 +32,9 @@ from node.blocks.execution import Executed, Executor
 from node.blocks.mempool import Entry
 from storage.memory import memory_store
 from tests.ledger.edge_cases.harness import EdgeCaseHarness, Step, by, members
-from tests.ledger.edge_cases.scenarios import STORIES, Telling, founding, rekey
+from tests.ledger.edge_cases.scenarios import SCENARIOS, ScenarioFactory, founding, rekey
 from tests.ledger.edge_cases.trials import Case
-from tests.ledger.edge_cases.values import odd_values, spots_of
+from tests.ledger.edge_cases.values import edge_values, locations_of
 from tests.ledger.governance_harness import activation, card_of, change, joining
 from tests.ledger.harness import START_MS, digest, key
 from tests.support import next_version
@@ -96,12 +96,12 @@ class Recorder(EdgeCaseHarness):
         self.recording.blocks.append(self._chain.commit(executed).block)
         return super().commit(*transactions)
 
-    def tell_all(self) -> None:
-        self.enact(self.tell(founding(self)))
+    def run_scenarios(self) -> None:
+        self.apply(self.run_until_example(founding(self)))
         # A new key of an organization ends all epochs, which the other stories do not expect.
-        for run, story in enumerate(sorted(STORIES, key=lambda each: each is rekey), 1):
-            step = self.tell(story(self, str(run)))
-            self._commit_rejected(variants(story, step))
+        for run, scenario in enumerate(sorted(SCENARIOS, key=lambda each: each is rekey), 1):
+            step = self.run_until_example(scenario(self, str(run)))
+            self._commit_rejected(variants(scenario, step))
             self.commit(prepare(self.signed(step), self.parameters))
             self._commit_rejected([step])
 
@@ -115,28 +115,28 @@ class Recorder(EdgeCaseHarness):
 
     def decide(self, proposal, shown=()) -> None:
         """All members that may vote do so, until it is decided."""
-        self.enact(by("hospital-a-admin", proposal))
+        self.apply(by("hospital-a-admin", proposal))
         for member in queries.members(self.state):
             voter = f"{member.id}-admin"
             cast = by(voter, ProposalVote(proposal.proposal, "for", tuple(shown)))
             if self.outcome(cast) == "ok":
-                self.enact(cast)
+                self.apply(cast)
         assert proposal_of(self.state, proposal.proposal).status == "enacted"
 
 
-def variants(story: Telling, step: Step) -> Iterator[Step]:
+def variants(scenario: ScenarioFactory, step: Step) -> Iterator[Step]:
     """The step from other senders, and with each odd value."""
     for sender in ("wholesaler-logger", "hospital-b-nurse", "regulator-admin", "pharmacy-admin"):
         yield step._replace(sender=sender)
-    for spot in spots_of(step.actions[-1]):
-        for number in range(len(odd_values(spot))):
-            yield Case(story, spot.field, number).change(step)
+    for location in locations_of(step.actions[-1]):
+        for number in range(len(edge_values(location))):
+            yield Case(scenario, location.field, number).change(step)
 
 
 def record(version: int) -> Recording:
     harness = Recorder()
     if version == 1:
-        harness.tell_all()
+        harness.run_scenarios()
         harness.decide(joining("in", card_of("clinic")))
         harness.decide(change("terms", term_blocks=7))
     shown = [
@@ -150,12 +150,12 @@ def record(version: int) -> Recording:
     harness.decide(activation("two", 2, after=2), shown)
     harness.commit()
     if version == 2:
-        harness.enact(by("hospital-a-admin", next_version.NoticePost(digest("notice"))))
+        harness.apply(by("hospital-a-admin", next_version.NoticePost(digest("notice"))))
     return harness.recording
 
 
 @pytest.fixture(scope="module", autouse=True)
-def _recorded_anew(request: pytest.FixtureRequest) -> None:
+def _rerecord(request: pytest.FixtureRequest) -> None:
     if request.config.getoption("--rewrite-transcripts"):
         for version, release in ((1, nullcontext), (2, next_version.installed)):
             with release():

@@ -3,12 +3,12 @@
 from pathlib import Path
 
 from client.wallets.wallet import save_wallet
-from ledger import queries
 from ledger.schema.consortium import (
     ProposalVote,
     Subject,
 )
 from testnet.state import PASSPHRASE, Testnet, TestnetNode, save_testnet
+from ledger.schema.record import RECORD
 from tests.cli.member_commands import FAST
 from tests.gateway.http.decision_table import Person
 from tests.gateway.http.harness import (
@@ -22,7 +22,7 @@ from tests.support.randomness import random_bytes
 
 def record_of(harness: Harness, patient: bytes) -> bytes:
     """Returns the patient's most recently written record."""
-    listed = queries.records_of(harness.solo.store.state, patient, 100)
+    listed = RECORD.page(harness.solo.store.state, patient, 100)
     return max(listed, key=lambda each: each[1].timestamp_ms)[0]
 
 

@@ -36,7 +36,7 @@ from tests.ledger.consent_harness import (
     revoke,
 )
 from tests.ledger.edge_cases.harness import HOUR_MS, EdgeCaseHarness
-from tests.ledger.edge_cases.scenarios import STORIES, founding
+from tests.ledger.edge_cases.scenarios import SCENARIOS, founding
 from tests.ledger.harness import (
     GENERAL,
     START_MS,
@@ -345,13 +345,13 @@ def grounds(state: DictState) -> set[object]:
 def test_follows_exactly_the_actions_that_change_a_decision() -> None:
     """Runs an example of every action type, so a new type is classified by its effect."""
     harness = EdgeCaseHarness()
-    harness.enact(harness.tell(founding(harness)))
+    harness.apply(harness.run_until_example(founding(harness)))
     founded, tried, changing = harness.state, set(), set()
-    for story in STORIES:
+    for scenario in SCENARIOS:
         harness.state = DictState(founded.entries)
-        step = harness.tell(story(harness, ""))
+        step = harness.run_until_example(scenario(harness, ""))
         before = grounds(harness.state)
-        harness.enact(step)
+        harness.apply(step)
         *earlier, kind = map(type, step.actions)
         tried.add(kind)
         if grounds(harness.state) != before and AFFECTED_PATIENTS.keys().isdisjoint(earlier):

@@ -70,7 +70,7 @@ NEWCOMER: Final = "laboratory"
 LEAVING, FORMER = "closing-clinic", "closed-clinic"
 """Both are admitted without a seat; the second one has left again, with hospital B as successor."""
 GTIN, COLD = "09521141012345", "09521141012352"
-A_LITTLE_MS: Final = 10
+SHORT_DELAY_MS: Final = 10
 HOUR_MS: Final = 3_600_000
 
 
@@ -84,7 +84,7 @@ class Step(NamedTuple):
     is_example: bool = False
 
 
-Story: TypeAlias = Generator[Step, int, None]
+Scenario: TypeAlias = Generator[Step, int, None]
 
 
 def by(sender: str, *actions: Action, **cosigners: SigningKey) -> Step:
@@ -133,9 +133,11 @@ class EdgeCaseHarness(SupplyHarness):
         """With the signatures and hashes that cover other fields, one of which may be odd."""
         match action:
             case NodeAnnounce():
-                return replace(action, readiness=self._said(action.readiness))
+                return replace(action, readiness=self._signed_readiness(action.readiness))
             case ProposalVote():
-                return replace(action, readiness=tuple(map(self._said, action.readiness)))
+                return replace(
+                    action, readiness=tuple(map(self._signed_readiness, action.readiness))
+                )
             case ProposalOpen(subject=OrganizationAdmit(card=card)) if card.signatures == TO_SIGN:
                 # An odd key cannot sign; the card is then sent as it is.
                 with suppress(KeyError):
@@ -146,7 +148,7 @@ class EdgeCaseHarness(SupplyHarness):
             case _:
                 return action
 
-    def _said(self, signed: SignedReadiness) -> SignedReadiness:
+    def _signed_readiness(self, signed: SignedReadiness) -> SignedReadiness:
         node = key(f"{OBSERVER} votes")
         if signed.signature != UNSIGNED or signed.readiness.consensus_key != node.public:
             return signed
@@ -158,19 +160,19 @@ class EdgeCaseHarness(SupplyHarness):
             prepared = prepare(self.signed(step), self.parameters)
             check_embedded_signatures(prepared, self.genesis_hash)
             check(self.state, self.next_block, prepared)
-        except (InvalidMessage, Rejected) as refusal:
-            return refusal.code
+        except (InvalidMessage, Rejected) as rejection:
+            return rejection.code
         return "ok"
 
-    def tell(self, story: Story) -> Step:
+    def run_until_example(self, scenario: Scenario) -> Step:
         """Commits all steps but the example, which is returned."""
-        step = next(story)
+        step = next(scenario)
         while not step.is_example:
-            self.enact(step)
-            step = story.send(self.timestamp_ms)
+            self.apply(step)
+            step = scenario.send(self.timestamp_ms)
         return step
 
-    def enact(self, step: Step) -> None:
+    def apply(self, step: Step) -> None:
         """Commits a step, which the ledger has to accept."""
         assert self.outcome(step) == "ok", f"{self.outcome(step)}: {step}"
         self.commit(prepare(self.signed(step), self.parameters))

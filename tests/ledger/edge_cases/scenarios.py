@@ -1,4 +1,4 @@
-"""Every kind of action, in a state in which the ledger accepts it: see `STORIES`.
+"""Every kind of action, in a state in which the ledger accepts it: see `SCENARIOS`.
 
 `run` is in all ids, so that a chain can hold the same story many times.
 """
@@ -67,7 +67,6 @@ from tests.ledger.consent_harness import (
     rotation,
 )
 from tests.ledger.edge_cases.harness import (
-    A_LITTLE_MS,
     COLD,
     FORMER,
     GTIN,
@@ -76,12 +75,13 @@ from tests.ledger.edge_cases.harness import (
     NEWCOMER,
     OBSERVER,
     ROLES,
+    SHORT_DELAY_MS,
     SUSPENDED,
     TO_SIGN,
     UNSIGNED,
     EdgeCaseHarness,
+    Scenario,
     Step,
-    Story,
     by,
     example,
     node_of,
@@ -113,20 +113,20 @@ from tests.ledger.harness import (
 from tests.ledger.supply.harness import groups, lot, pack, quantities, reading
 from tests.ledger.supply.quality_harness import (
     acknowledgement,
-    answer,
     closing,
     disposal,
-    doubt,
     quarantine,
-    question,
+    quarantine_release,
     recall,
-    releasing,
+    suspect_report,
+    verification_request,
+    verification_response,
 )
 
 KEYS: Final = digest("keys of a clinic")
 
 
-def founding(harness: EdgeCaseHarness) -> Story:
+def founding(harness: EdgeCaseHarness) -> Scenario:
     """What the stories have in common."""
     yield from succession(harness)
     for name in ROLES:
@@ -142,13 +142,13 @@ def founding(harness: EdgeCaseHarness) -> Story:
     yield example("wholesaler-admin", ProposalVote(proposal.proposal, "for"))
 
 
-def votes_for(proposal: ProposalOpen) -> Story:
+def votes_for(proposal: ProposalOpen) -> Scenario:
     for name in ROLES:
         if name != SUSPENDED:
             yield by(f"{name}-admin", ProposalVote(proposal.proposal, "for"))
 
 
-def succession(harness: EdgeCaseHarness) -> Story:
+def succession(harness: EdgeCaseHarness) -> Scenario:
     """Two clinics join. One registers a patient, whose keys others then wait for, and leaves."""
     for name in (FORMER, LEAVING):
         card = sign_card(replace(card_of(name).member, node=None), keys_of(name))
@@ -175,13 +175,13 @@ def succession(harness: EdgeCaseHarness) -> Story:
 # Identity and records.
 
 
-def enrol(_: EdgeCaseHarness, run: str) -> Story:
+def enroll(_: EdgeCaseHarness, run: str) -> Scenario:
     new = f"new {run}"
     enrolled = PrincipalEnroll(person(new), "clinician", key(new).public, ENCRYPTION)
     yield example("hospital-a-admin", enrolled)
 
 
-def rekey(_: EdgeCaseHarness, __: str) -> Story:
+def rekey(_: EdgeCaseHarness, __: str) -> Scenario:
     yield example("hospital-a-admin", OrganizationRekey(EncryptionKey(1, b"f" * 32), 5_000))
 
 
@@ -192,13 +192,13 @@ def enrolled_service(run: str) -> tuple[str, Step]:
     return service, by("hospital-a-admin", enrolled)
 
 
-def delegate_leases(_: EdgeCaseHarness, run: str) -> Story:
+def delegate_leases(_: EdgeCaseHarness, run: str) -> Scenario:
     service, step = enrolled_service(run)
     yield step
     yield example("hospital-a-admin", LeaseDelegate(person(service), ("clinician",)))
 
 
-def lease_key(_: EdgeCaseHarness, run: str) -> Story:
+def lease_key(_: EdgeCaseHarness, run: str) -> Scenario:
     service, step = enrolled_service(run)
     yield step
     yield by("hospital-a-admin", LeaseDelegate(person(service), ("clinician",)))
@@ -206,7 +206,7 @@ def lease_key(_: EdgeCaseHarness, run: str) -> Story:
     yield example(service, KeyLease(person(new), "clinician", key(new).public, 5_000))
 
 
-def register(_: EdgeCaseHarness, run: str) -> Story:
+def register(_: EdgeCaseHarness, run: str) -> Scenario:
     patient = f"anna {run}"
     yield example("hospital-a-nurse", registration(patient), patient=key(patient))
 
@@ -217,20 +217,20 @@ def registered(run: str) -> tuple[str, Step]:
     return patient, by("hospital-a-nurse", registration(patient), patient=key(patient))
 
 
-def rotate_encryption_key(_: EdgeCaseHarness, run: str) -> Story:
+def rotate_encryption_key(_: EdgeCaseHarness, run: str) -> Scenario:
     patient, step = registered(run)
     yield step
     yield example(patient, KeyRotate(person(patient), None, ENCRYPTION, 0))
 
 
-def rotate_keys(_: EdgeCaseHarness, run: str) -> Story:
+def rotate_keys(_: EdgeCaseHarness, run: str) -> Scenario:
     patient, step = registered(run)
     yield step
     new = key(f"next {run}")
     yield example(patient, KeyRotate(person(patient), new.public, ENCRYPTION, 5_000), principal=new)
 
 
-def activate_patient(_: EdgeCaseHarness, run: str) -> Story:
+def activate_patient(_: EdgeCaseHarness, run: str) -> Scenario:
     patient = f"anna {run}"
     yield by(
         "hospital-a-nurse", replace(registration(patient), signing_key=None, encryption_key=None)
@@ -245,20 +245,20 @@ def recovery(patient: str) -> Step:
     return by("hospital-a-nurse", announced, patient=key("new phone"))
 
 
-def open_recovery(_: EdgeCaseHarness, run: str) -> Story:
+def open_recovery(_: EdgeCaseHarness, run: str) -> Scenario:
     patient, step = registered(run)
     yield step
     yield recovery(patient)._replace(is_example=True)
 
 
-def cancel_recovery(_: EdgeCaseHarness, run: str) -> Story:
+def cancel_recovery(_: EdgeCaseHarness, run: str) -> Scenario:
     patient, step = registered(run)
     yield step
     yield recovery(patient)
     yield example(patient, RecoveryCancel(person(patient)))
 
 
-def overrule_objection(_: EdgeCaseHarness, run: str) -> Story:
+def overrule_objection(_: EdgeCaseHarness, run: str) -> Scenario:
     patient, step = registered(run)
     yield step
     yield recovery(patient)
@@ -266,14 +266,14 @@ def overrule_objection(_: EdgeCaseHarness, run: str) -> Story:
     yield example("regulator-auditor", RecoveryOverrule(person(patient), key("new phone").public))
 
 
-def complete_recovery(_: EdgeCaseHarness, run: str) -> Story:
+def complete_recovery(_: EdgeCaseHarness, run: str) -> Scenario:
     patient, step = registered(run)
     yield step
     yield recovery(patient)
     yield example(patient, RecoveryComplete(person(patient), key("new phone").public))
 
 
-def reseal_key(_: EdgeCaseHarness, run: str) -> Story:
+def reseal_key(_: EdgeCaseHarness, run: str) -> Scenario:
     patient, step = registered(run)
     yield step
     changed_ms = yield by(patient, KeyRotate(person(patient), None, ENCRYPTION, 0))
@@ -281,19 +281,19 @@ def reseal_key(_: EdgeCaseHarness, run: str) -> Story:
     yield example("hospital-a-service", resealed)
 
 
-def open_category(_: EdgeCaseHarness, run: str) -> Story:
+def open_category(_: EdgeCaseHarness, run: str) -> Scenario:
     patient, step = registered(run)
     yield step
     yield example("hospital-b-nurse", opening(person(patient)))
 
 
-def put_record(_: EdgeCaseHarness, run: str) -> Story:
+def put_record(_: EdgeCaseHarness, run: str) -> Scenario:
     patient, step = registered(run)
     yield step
     yield example("hospital-a-nurse", put(record_of(patient, "x-ray"), f"content {run}"))
 
 
-def amend_record(_: EdgeCaseHarness, run: str) -> Story:
+def amend_record(_: EdgeCaseHarness, run: str) -> Scenario:
     patient, step = registered(run)
     record = record_of(patient, "x-ray")
     yield step
@@ -302,7 +302,7 @@ def amend_record(_: EdgeCaseHarness, run: str) -> Story:
     yield example("hospital-a-nurse", amended)
 
 
-def retract_record(_: EdgeCaseHarness, run: str) -> Story:
+def retract_record(_: EdgeCaseHarness, run: str) -> Scenario:
     patient, step = registered(run)
     record = record_of(patient, "x-ray")
     yield step
@@ -319,19 +319,19 @@ def two_registered(run: str) -> Generator[Step, int, tuple[str, str]]:
     return patient, other
 
 
-def merge_patients(_: EdgeCaseHarness, run: str) -> Story:
+def merge_patients(_: EdgeCaseHarness, run: str) -> Scenario:
     patient, other = yield from two_registered(run)
     actor = person("hospital-a-nurse")
     yield example("hospital-a-service", PatientMerge(person(patient), person(other), actor))
 
 
-def separate_patients(_: EdgeCaseHarness, run: str) -> Story:
+def separate_patients(_: EdgeCaseHarness, run: str) -> Scenario:
     patient, other = yield from two_registered(run)
     actor = person("hospital-a-nurse")
     yield example("hospital-a-service", PatientSeparate(person(patient), person(other), actor))
 
 
-def move_record(_: EdgeCaseHarness, run: str) -> Story:
+def move_record(_: EdgeCaseHarness, run: str) -> Scenario:
     patient, other = yield from two_registered(run)
     nurse = "hospital-a-nurse"
     record, to = record_of(patient, "x-ray"), record_of(other, "x-ray")
@@ -341,13 +341,13 @@ def move_record(_: EdgeCaseHarness, run: str) -> Story:
     yield example(nurse, RecordMove(record, 1, to))
 
 
-def rotate_category(_: EdgeCaseHarness, run: str) -> Story:
+def rotate_category(_: EdgeCaseHarness, run: str) -> Scenario:
     patient, step = registered(run)
     yield step
     yield example("hospital-a-service", rotation(1, person(patient)))
 
 
-def change_of_mind(run: str) -> tuple[Step, Step]:
+def reversals(run: str) -> tuple[Step, Step]:
     """The patient of a story, if any, permits something and takes it back: now their hospital
     needs new keys, and seals them to everybody who still has access."""
     patient = f"anna {run}"
@@ -358,7 +358,7 @@ def change_of_mind(run: str) -> tuple[Step, Step]:
 # Proxies, consents and accesses.
 
 
-def appoint_proxy(harness: EdgeCaseHarness, run: str) -> Story:
+def appoint_proxy(harness: EdgeCaseHarness, run: str) -> Scenario:
     patient, step = registered(run)
     proxy = f"carol {run}"
     yield step
@@ -373,7 +373,7 @@ def appoint_proxy(harness: EdgeCaseHarness, run: str) -> Story:
     yield example(patient, appointed, proxy=key(proxy))
 
 
-def revoke_proxy(_: EdgeCaseHarness, run: str) -> Story:
+def revoke_proxy(_: EdgeCaseHarness, run: str) -> Scenario:
     patient, step = registered(run)
     proxy = f"carol {run}"
     yield step
@@ -381,7 +381,7 @@ def revoke_proxy(_: EdgeCaseHarness, run: str) -> Story:
     yield example(patient, ProxyRevoke(person(patient), person(proxy)))
 
 
-def grant_consent(harness: EdgeCaseHarness, run: str) -> Story:
+def grant_consent(harness: EdgeCaseHarness, run: str) -> Scenario:
     patient, step = registered(run)
     yield step
     now_ms = harness.timestamp_ms
@@ -400,7 +400,7 @@ def grant_consent(harness: EdgeCaseHarness, run: str) -> Story:
     )
 
 
-def revoke_consent(_: EdgeCaseHarness, run: str) -> Story:
+def revoke_consent(_: EdgeCaseHarness, run: str) -> Scenario:
     patient, step = registered(run)
     consent = consent_of(patient, "hospital-b")
     yield step
@@ -408,14 +408,14 @@ def revoke_consent(_: EdgeCaseHarness, run: str) -> Story:
     yield example(patient, revoke(consent))
 
 
-def request_access(harness: EdgeCaseHarness, run: str) -> Story:
+def request_access(harness: EdgeCaseHarness, run: str) -> Scenario:
     patient, step = registered(run)
     yield step
     until_ms = harness.timestamp_ms + HOUR_MS
     yield example("hospital-b-nurse", request("please", patient, (GENERAL,), until_ms))
 
 
-def decide_request(_: EdgeCaseHarness, run: str) -> Story:
+def decide_request(_: EdgeCaseHarness, run: str) -> Scenario:
     patient, step = registered(run)
     consent = consent_of(patient, "hospital-b")
     yield step
@@ -434,7 +434,7 @@ def consented(run: str) -> Generator[Step, int, tuple[str, bytes, bytes]]:
     return patient, record, consent
 
 
-def log_access_to_records(_: EdgeCaseHarness, run: str) -> Story:
+def log_access_to_records(_: EdgeCaseHarness, run: str) -> Scenario:
     patient, record, consent = yield from consented(run)
     yield example(
         "hospital-b-nurse",
@@ -442,7 +442,7 @@ def log_access_to_records(_: EdgeCaseHarness, run: str) -> Story:
     )
 
 
-def log_access_to_a_category(harness: EdgeCaseHarness, run: str) -> Story:
+def log_access_to_a_category(harness: EdgeCaseHarness, run: str) -> Scenario:
     """The access was made without a quorum, and is the next one in the local log."""
     patient, step = registered(run)
     yield step
@@ -459,22 +459,22 @@ def accessed(run: str) -> Generator[Step, int, tuple[str, bytes]]:
     return patient, access_id(claim.access, at_ms)
 
 
-def release_key(_: EdgeCaseHarness, run: str) -> Story:
+def release_key(_: EdgeCaseHarness, run: str) -> Scenario:
     _, read = yield from accessed(run)
     yield example("hospital-a-service", release(read))
 
 
-def introduce_reader(_: EdgeCaseHarness, run: str) -> Story:
+def introduce_reader(_: EdgeCaseHarness, run: str) -> Scenario:
     _, read = yield from accessed(run)
     yield example("hospital-b-service", ReaderIntroduce(read, digest(f"name {run}")))
 
 
-def dispute_access(_: EdgeCaseHarness, run: str) -> Story:
+def dispute_access(_: EdgeCaseHarness, run: str) -> Scenario:
     patient, read = yield from accessed(run)
     yield example(patient, AccessDispute(read, digest("why")))
 
 
-def resolve_dispute(_: EdgeCaseHarness, run: str) -> Story:
+def resolve_dispute(_: EdgeCaseHarness, run: str) -> Scenario:
     patient, read = yield from accessed(run)
     yield by(patient, AccessDispute(read, None))
     yield example("hospital-a-auditor", AccessResolve(read, "justified", digest("fine")))
@@ -483,7 +483,7 @@ def resolve_dispute(_: EdgeCaseHarness, run: str) -> Story:
 # Emergencies, care plans, erasures and legal holds.
 
 
-def open_emergency(_: EdgeCaseHarness, run: str) -> Story:
+def open_emergency(_: EdgeCaseHarness, run: str) -> Scenario:
     patient, step = registered(run)
     yield step
     yield example(
@@ -491,14 +491,14 @@ def open_emergency(_: EdgeCaseHarness, run: str) -> Story:
     )
 
 
-def close_emergency(_: EdgeCaseHarness, run: str) -> Story:
+def close_emergency(_: EdgeCaseHarness, run: str) -> Scenario:
     patient, step = registered(run)
     yield step
     yield by("hospital-b-nurse", emergency("crash", patient))
     yield example("hospital-b-nurse", EmergencyClose(case_of(patient, "crash")))
 
 
-def review_emergency(_: EdgeCaseHarness, run: str) -> Story:
+def review_emergency(_: EdgeCaseHarness, run: str) -> Scenario:
     patient, step = registered(run)
     crash = case_of(patient, "crash")
     yield step
@@ -507,13 +507,13 @@ def review_emergency(_: EdgeCaseHarness, run: str) -> Story:
     yield example("hospital-a-auditor", EmergencyReview(crash, "justified", digest("fine")))
 
 
-def propose_plan(_: EdgeCaseHarness, run: str) -> Story:
+def propose_plan(_: EdgeCaseHarness, run: str) -> Scenario:
     patient, step = registered(run)
     yield step
     yield example("hospital-a-nurse", plan("knee", patient))
 
 
-def revise_plan(_: EdgeCaseHarness, run: str) -> Story:
+def revise_plan(_: EdgeCaseHarness, run: str) -> Scenario:
     patient, step = registered(run)
     yield step
     yield by("hospital-a-nurse", plan("knee", patient))
@@ -521,14 +521,14 @@ def revise_plan(_: EdgeCaseHarness, run: str) -> Story:
     yield example("hospital-a-nurse", revised)
 
 
-def respond_to_plan(_: EdgeCaseHarness, run: str) -> Story:
+def respond_to_plan(_: EdgeCaseHarness, run: str) -> Scenario:
     patient, step = registered(run)
     yield step
     yield by("hospital-a-nurse", plan("knee", patient))
     yield example(patient, CarePlanRespond(case_of(patient, "knee"), 1, "accept", digest("gladly")))
 
 
-def report_on_goal(_: EdgeCaseHarness, run: str) -> Story:
+def report_on_goal(_: EdgeCaseHarness, run: str) -> Scenario:
     patient, step = registered(run)
     knee = case_of(patient, "knee")
     yield step
@@ -537,7 +537,7 @@ def report_on_goal(_: EdgeCaseHarness, run: str) -> Story:
     yield example(patient, GoalReport(knee, person("report"), digest("it bends")))
 
 
-def request_erasure_of_a_record(_: EdgeCaseHarness, run: str) -> Story:
+def request_erasure_of_a_record(_: EdgeCaseHarness, run: str) -> Scenario:
     patient, step = registered(run)
     record = record_of(patient, "x-ray")
     yield step
@@ -545,20 +545,20 @@ def request_erasure_of_a_record(_: EdgeCaseHarness, run: str) -> Story:
     yield example(patient, erasure(patient=patient, record=record))
 
 
-def request_erasure_of_a_category(_: EdgeCaseHarness, run: str) -> Story:
+def request_erasure_of_a_category(_: EdgeCaseHarness, run: str) -> Scenario:
     patient, step = registered(run)
     yield step
     yield example(patient, erasure(patient=patient, category=GENERAL))
 
 
-def approve_erasure(_: EdgeCaseHarness, run: str) -> Story:
+def approve_erasure(_: EdgeCaseHarness, run: str) -> Scenario:
     patient, step = registered(run)
     yield step
     yield by(patient, erasure(patient=patient))
     yield example("hospital-a-admin", ErasureApprove(case_of(patient, "erasure")))
 
 
-def attest_erasure(_: EdgeCaseHarness, run: str) -> Story:
+def attest_erasure(_: EdgeCaseHarness, run: str) -> Scenario:
     patient, step = registered(run)
     gone = case_of(patient, "erasure")
     yield step
@@ -567,13 +567,13 @@ def attest_erasure(_: EdgeCaseHarness, run: str) -> Story:
     yield example("hospital-b-admin", ErasureAttest(gone))
 
 
-def place_hold(_: EdgeCaseHarness, run: str) -> Story:
+def place_hold(_: EdgeCaseHarness, run: str) -> Scenario:
     patient, step = registered(run)
     yield step
     yield example("hospital-a-admin", hold(patient=patient, category=GENERAL))
 
 
-def release_hold(_: EdgeCaseHarness, run: str) -> Story:
+def release_hold(_: EdgeCaseHarness, run: str) -> Scenario:
     patient, step = registered(run)
     yield step
     yield by("hospital-a-admin", hold(patient=patient))
@@ -583,71 +583,71 @@ def release_hold(_: EdgeCaseHarness, run: str) -> Story:
 # What the members decide.
 
 
-def propose_newcomer(_: EdgeCaseHarness, run: str) -> Story:
+def propose_newcomer(_: EdgeCaseHarness, run: str) -> Scenario:
     card = replace(card_of(NEWCOMER), signatures=TO_SIGN)
     yield example("hospital-a-admin", joining(f"newcomer {run}", card))
 
 
-def propose_departure(_: EdgeCaseHarness, run: str) -> Story:
+def propose_departure(_: EdgeCaseHarness, run: str) -> Scenario:
     yield example("hospital-a-admin", departure(f"departure {run}", LEAVING))
 
 
-def propose_successor(_: EdgeCaseHarness, run: str) -> Story:
+def propose_successor(_: EdgeCaseHarness, run: str) -> Scenario:
     yield example("hospital-a-admin", departure(f"departure {run}", LEAVING, "hospital-b"))
 
 
-def offer_handover(_: EdgeCaseHarness, run: str) -> Story:
+def offer_handover(_: EdgeCaseHarness, run: str) -> Scenario:
     proposal = departure(f"departure {run}", LEAVING, "hospital-b")
     yield by("hospital-a-admin", proposal)
     yield example(f"{LEAVING} admin", HandoverOffer(proposal.proposal, ENCRYPTION, KEYS))
 
 
-def accept_handover(_: EdgeCaseHarness, run: str) -> Story:
+def accept_handover(_: EdgeCaseHarness, run: str) -> Scenario:
     proposal, sealed = departure(f"departure {run}", LEAVING, "hospital-b"), digest(f"keys {run}")
     yield by("hospital-a-admin", proposal)
     yield by(f"{LEAVING} admin", HandoverOffer(proposal.proposal, ENCRYPTION, sealed))
     yield example("hospital-b-service", HandoverAccept(proposal.proposal, sealed))
 
 
-def release_inherited_key(harness: EdgeCaseHarness, _: str) -> Story:
+def release_inherited_key(harness: EdgeCaseHarness, _: str) -> Scenario:
     yield example("hospital-b-service", KeyInherited(FORMER, harness.inherited[0]))
 
 
-def reseal_inherited_key(harness: EdgeCaseHarness, _: str) -> Story:
+def reseal_inherited_key(harness: EdgeCaseHarness, _: str) -> Scenario:
     yield example("hospital-b-service", KeyInherited(FORMER, harness.inherited[1]))
 
 
-def propose_parameters(_: EdgeCaseHarness, run: str) -> Story:
+def propose_parameters(_: EdgeCaseHarness, run: str) -> Scenario:
     yield example("hospital-a-admin", change(f"parameters {run}", key_overlap_ms_max=HOUR_MS))
 
 
-def propose_rules(_: EdgeCaseHarness, run: str) -> Story:
+def propose_rules(_: EdgeCaseHarness, run: str) -> Scenario:
     yield example("hospital-a-admin", activation(f"rules {run}", 2))
 
 
-def propose_suspension(_: EdgeCaseHarness, run: str) -> Story:
+def propose_suspension(_: EdgeCaseHarness, run: str) -> Scenario:
     yield example("hospital-a-admin", suspension(f"proposal {run}", "wholesaler"))
 
 
-def propose_reinstatement(_: EdgeCaseHarness, run: str) -> Story:
+def propose_reinstatement(_: EdgeCaseHarness, run: str) -> Scenario:
     yield example("hospital-a-admin", reinstatement(f"proposal {run}", SUSPENDED))
 
 
-def propose_admission(_: EdgeCaseHarness, run: str) -> Story:
+def propose_admission(_: EdgeCaseHarness, run: str) -> Scenario:
     yield example("hospital-a-admin", admission(f"proposal {run}", OBSERVER))
 
 
-def propose_removal(_: EdgeCaseHarness, run: str) -> Story:
+def propose_removal(_: EdgeCaseHarness, run: str) -> Scenario:
     yield example("hospital-a-admin", removal(f"proposal {run}", "wholesaler", forced=True))
 
 
-def vote_on_admission(harness: EdgeCaseHarness, run: str) -> Story:
+def vote_on_admission(harness: EdgeCaseHarness, run: str) -> Scenario:
     proposal = admission(f"proposal {run}", OBSERVER)
     yield by("hospital-a-admin", proposal)
     yield example("hospital-b-admin", ProposalVote(proposal.proposal, "for", (readiness(harness),)))
 
 
-def announce_node(harness: EdgeCaseHarness, run: str) -> Story:
+def announce_node(harness: EdgeCaseHarness, run: str) -> Scenario:
     certificate = transport_certificate(key(f"{OBSERVER} connects {run}"))
     node = replace(node_of(OBSERVER), transport_certificate=certificate)
     yield example(f"{OBSERVER}-admin", NodeAnnounce(node, readiness(harness)))
@@ -661,18 +661,18 @@ def numbered(run: str, digits: int) -> str:
     return (run or "0").zfill(digits)
 
 
-def register_party(_: EdgeCaseHarness, run: str) -> Story:
+def register_party(_: EdgeCaseHarness, run: str) -> Scenario:
     yield example("manufacturer-service", PartyRegister(numbered(run, 13)))
 
 
-def register_product(_: EdgeCaseHarness, run: str) -> Story:
+def register_product(_: EdgeCaseHarness, run: str) -> Scenario:
     product = ProductRegister(
         numbered(run, 14), (2_000, 8_000), 1, 1, True, 10**12, digest("seals")
     )
     yield example("manufacturer-service", product)
 
 
-def share_product(_: EdgeCaseHarness, __: str) -> Story:
+def share_product(_: EdgeCaseHarness, __: str) -> Scenario:
     yield example("manufacturer-service", ProductShare(GTIN, "wholesaler", digest("sealed")))
 
 
@@ -684,7 +684,7 @@ def made(harness: EdgeCaseHarness, run: str, gtin: str = GTIN) -> tuple[str, Ste
     return item, by("manufacturer-service", event)
 
 
-def commission(harness: EdgeCaseHarness, run: str) -> Story:
+def commission(harness: EdgeCaseHarness, run: str) -> Scenario:
     facts = LotFacts(f"L{run}", harness.timestamp_ms + HOUR_MS)
     amounts = quantities((lot(f"L{run}"), 5, -1, "KGM"))
     event = harness.event(
@@ -694,21 +694,21 @@ def commission(harness: EdgeCaseHarness, run: str) -> Story:
     yield example("manufacturer-service", event)
 
 
-def pack_goods(harness: EdgeCaseHarness, run: str) -> Story:
+def pack_goods(harness: EdgeCaseHarness, run: str) -> Scenario:
     item, step = made(harness, run)
     yield step
     event = harness.event("aggregation", "ADD", "packing", [item], parent=f"00/{numbered(run, 18)}")
     yield example("manufacturer-service", event)
 
 
-def ship_goods(harness: EdgeCaseHarness, run: str) -> Story:
+def ship_goods(harness: EdgeCaseHarness, run: str) -> Scenario:
     item, step = made(harness, run)
     yield step
     event = harness.event("object", "OBSERVE", "shipping", [item], receiver="wholesaler")
     yield example("manufacturer-service", event)
 
 
-def transform_goods(harness: EdgeCaseHarness, run: str) -> Story:
+def transform_goods(harness: EdgeCaseHarness, run: str) -> Scenario:
     item, step = made(harness, run)
     yield step
     event = harness.event(
@@ -739,7 +739,7 @@ def attached(harness: EdgeCaseHarness, item: str, device: str) -> SupplyCapture:
     return harness.event("association", "ADD", "installing", parent=item, devices=(person(device),))
 
 
-def attach_device(harness: EdgeCaseHarness, run: str) -> Story:
+def attach_device(harness: EdgeCaseHarness, run: str) -> Scenario:
     item, step = made(harness, run, COLD)
     device = f"logger {run}"
     yield step
@@ -750,16 +750,16 @@ def attach_device(harness: EdgeCaseHarness, run: str) -> Story:
 
 def too_warm(harness: EdgeCaseHarness, item: str, device: str) -> SupplyCapture:
     now_ms = harness.timestamp_ms
-    measured = reading(device, now_ms - A_LITTLE_MS, now_ms, 12_000, 12_000)
+    measured = reading(device, now_ms - SHORT_DELAY_MS, now_ms, 12_000, 12_000)
     return harness.event("object", "OBSERVE", "sensor_reporting", [item], readings=(measured,))
 
 
-def report_temperature(harness: EdgeCaseHarness, run: str) -> Story:
+def report_temperature(harness: EdgeCaseHarness, run: str) -> Scenario:
     item, device = yield from tracked(harness, run)
     yield example("manufacturer-service", too_warm(harness, item, device))
 
 
-def dispense(harness: EdgeCaseHarness, run: str) -> Story:
+def dispense(harness: EdgeCaseHarness, run: str) -> Scenario:
     item, step = made(harness, run)
     yield step
     yield by(
@@ -771,7 +771,7 @@ def dispense(harness: EdgeCaseHarness, run: str) -> Story:
     yield example("hospital-a-service", event)
 
 
-def take_back(harness: EdgeCaseHarness, run: str) -> Story:
+def reverse_event(harness: EdgeCaseHarness, run: str) -> Scenario:
     _, step = made(harness, run)
     yield step
     event = step.actions[0]
@@ -781,7 +781,7 @@ def take_back(harness: EdgeCaseHarness, run: str) -> Story:
 # Quality.
 
 
-def open_recall(harness: EdgeCaseHarness, run: str) -> Story:
+def open_recall(harness: EdgeCaseHarness, run: str) -> Scenario:
     _, step = made(harness, run)
     yield step
     name = f"recall {run}"
@@ -797,61 +797,61 @@ def recalled(harness: EdgeCaseHarness, run: str) -> Generator[Step, int, str]:
     return name
 
 
-def acknowledge_recall(harness: EdgeCaseHarness, run: str) -> Story:
+def acknowledge_recall(harness: EdgeCaseHarness, run: str) -> Scenario:
     name = yield from recalled(harness, run)
     yield example("hospital-a-nurse", acknowledgement(3, 2, 1, 1, name))
 
 
-def close_recall(harness: EdgeCaseHarness, run: str) -> Story:
+def close_recall(harness: EdgeCaseHarness, run: str) -> Scenario:
     name = yield from recalled(harness, run)
     yield example("manufacturer-admin", closing(name, lift=True))
 
 
-def place_quarantine(harness: EdgeCaseHarness, run: str) -> Story:
+def place_quarantine(harness: EdgeCaseHarness, run: str) -> Scenario:
     item, step = made(harness, run)
     yield step
     yield example("manufacturer-admin", replace(quarantine(item), note=digest("why")))
 
 
-def release_quarantine(harness: EdgeCaseHarness, run: str) -> Story:
+def release_quarantine(harness: EdgeCaseHarness, run: str) -> Scenario:
     item, step = made(harness, run)
     yield step
     yield by("manufacturer-admin", quarantine(item))
-    yield example("manufacturer-admin", releasing(item, "manufacturer"))
+    yield example("manufacturer-admin", quarantine_release(item, "manufacturer"))
 
 
-def dispose_excursion(harness: EdgeCaseHarness, run: str) -> Story:
+def dispose_excursion(harness: EdgeCaseHarness, run: str) -> Scenario:
     item, device = yield from tracked(harness, run)
     yield by("manufacturer-service", too_warm(harness, item, device))
     yield example("manufacturer-admin", replace(disposal(item), note=digest("why")))
 
 
-def report_suspect(harness: EdgeCaseHarness, run: str) -> Story:
+def report_suspect(harness: EdgeCaseHarness, run: str) -> Scenario:
     item, step = made(harness, run)
     yield step
-    reported = replace(doubt(item, f"report {run}"), note=digest("why"))
+    reported = replace(suspect_report(item, f"report {run}"), note=digest("why"))
     yield example("manufacturer-nurse", reported)
 
 
-def request_verification(harness: EdgeCaseHarness, run: str) -> Story:
+def request_verification(harness: EdgeCaseHarness, run: str) -> Scenario:
     item, step = made(harness, run)
     yield step
     facts = LotFacts(f"L{run}", harness.timestamp_ms)
-    yield example("wholesaler-service", question(item, f"question {run}", facts))
+    yield example("wholesaler-service", verification_request(item, f"question {run}", facts))
 
 
-def respond_to_verification(harness: EdgeCaseHarness, run: str) -> Story:
+def respond_to_verification(harness: EdgeCaseHarness, run: str) -> Scenario:
     item, step = made(harness, run)
     yield step
-    yield by("wholesaler-service", question(item, f"question {run}"))
-    answered = replace(answer("genuine", f"question {run}"), note=digest("fine"))
+    yield by("wholesaler-service", verification_request(item, f"question {run}"))
+    answered = replace(verification_response("genuine", f"question {run}"), note=digest("fine"))
     yield example("manufacturer-admin", answered)
 
 
-Telling: TypeAlias = Callable[[EdgeCaseHarness, str], Story]
+ScenarioFactory: TypeAlias = Callable[[EdgeCaseHarness, str], Scenario]
 
-STORIES: Final[tuple[Telling, ...]] = (
-    enrol,
+SCENARIOS: Final[tuple[ScenarioFactory, ...]] = (
+    enroll,
     rekey,
     delegate_leases,
     lease_key,
@@ -922,7 +922,7 @@ STORIES: Final[tuple[Telling, ...]] = (
     attach_device,
     report_temperature,
     dispense,
-    take_back,
+    reverse_event,
     open_recall,
     acknowledge_recall,
     close_recall,

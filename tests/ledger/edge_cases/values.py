@@ -51,7 +51,7 @@ LONGEST_BYTES: Final = 5_000
 """Where the type has no limit."""
 
 
-class Spot(NamedTuple):
+class FieldLocation(NamedTuple):
     """A value inside of an action. `field` is its place in the type: without indices, and with the
     tags of shapes of which a field can have several."""
 
@@ -67,37 +67,37 @@ def fields_of(shape: Any) -> set[str]:
     return set(_fields(inspect.type_info(shape), ""))
 
 
-def spots_of(action: Any) -> Iterator[Spot]:
+def locations_of(action: Any) -> Iterator[FieldLocation]:
     """Every value inside of `action`; of the elements of a list the first."""
-    return _spots(inspect.type_info(type(action)), action, "", ())
+    return _locations(inspect.type_info(type(action)), action, "", ())
 
 
-def replaced(value: Any, steps: Steps, odd: Any) -> Any:
-    """`value` with `odd` at the place to which `steps` lead."""
+def replaced(value: Any, steps: Steps, changed: Any) -> Any:
+    """`value` with `changed` at the place to which `steps` lead."""
     match steps:
         case ():
-            return odd
+            return changed
         case (str() as name, *rest):
-            return replace(value, **{name: replaced(getattr(value, name), tuple(rest), odd)})
+            return replace(value, **{name: replaced(getattr(value, name), tuple(rest), changed)})
         case (int() as index, *rest):
-            changed = replaced(value[index], tuple(rest), odd)
-            return (*value[:index], changed, *value[index + 1 :])
+            element = replaced(value[index], tuple(rest), changed)
+            return (*value[:index], element, *value[index + 1 :])
         case _:
             raise AssertionError(steps)
 
 
-def odd_values(spot: Spot) -> list[Any]:
+def edge_values(location: FieldLocation) -> list[Any]:
     """Odd values for a place: the same number for every value that can be there, in one order."""
-    found = [None] if _is_optional(spot.kind) else []
-    for kind in _alternatives(spot.kind):
-        found += _odd(kind, spot.value)
+    found = [None] if _is_optional(location.kind) else []
+    for kind in _alternatives(location.kind):
+        found += _edge_values(kind, location.value)
     return found
 
 
-def _odd(kind: inspect.Type, value: Any) -> list[Any]:  # noqa: PLR0911 - one for each type
+def _edge_values(kind: inspect.Type, value: Any) -> list[Any]:  # noqa: PLR0911 - one for each type
     match kind:
         case inspect.BytesType():
-            return _odd_bytes(kind, value)
+            return _edge_bytes(kind, value)
         case inspect.IntType(ge=lowest, le=highest):
             assert lowest is not None
             assert highest is not None
@@ -119,7 +119,7 @@ def _odd(kind: inspect.Type, value: Any) -> list[Any]:  # noqa: PLR0911 - one fo
             return []
 
 
-def _odd_bytes(kind: inspect.BytesType, value: bytes | None) -> list[Any]:
+def _edge_bytes(kind: inspect.BytesType, value: bytes | None) -> list[Any]:
     shortest = kind.min_length or 0
     longest = kind.max_length or LONGEST_BYTES
     found = [bytes(shortest), b"\xff" * longest, bytes(longest + 1)]
@@ -145,7 +145,7 @@ def _alternatives(kind: inspect.Type) -> list[inspect.Type]:
     return [bare for each in kinds if not isinstance(bare := _bare(each), inspect.NoneType)]
 
 
-def _is_shape(kind: inspect.Type) -> bool:
+def _is_struct(kind: inspect.Type) -> bool:
     """True if only shapes can be there, so that nothing is odd but what they contain."""
     kinds = _alternatives(kind)
     return not _is_optional(kind) and all(isinstance(each, inspect.StructType) for each in kinds)
@@ -182,14 +182,14 @@ def _fields(kind: inspect.Type, field: str) -> Iterator[str]:
     for each in kinds:
         place = _tagged(each, field, one_of_several=len(kinds) > 1)
         for inner, _, inner_kind in _inside(each, place):
-            if not _is_shape(inner_kind):
+            if not _is_struct(inner_kind):
                 yield inner
             yield from _fields(inner_kind, inner)
 
 
-def _spots(kind: inspect.Type, value: Any, field: str, steps: Steps) -> Iterator[Spot]:
+def _locations(kind: inspect.Type, value: Any, field: str, steps: Steps) -> Iterator[FieldLocation]:
     if steps:
-        yield Spot(field, steps, kind, value)
+        yield FieldLocation(field, steps, kind, value)
     kinds = _alternatives(kind)
     for each in kinds:
         if value in (None, ()) or (
@@ -199,4 +199,4 @@ def _spots(kind: inspect.Type, value: Any, field: str, steps: Steps) -> Iterator
         place = _tagged(each, field, one_of_several=len(kinds) > 1)
         for inner, step, inner_kind in _inside(each, place):
             at = getattr(value, step) if isinstance(step, str) else value[step]
-            yield from _spots(inner_kind, at, inner, (*steps, step))
+            yield from _locations(inner_kind, at, inner, (*steps, step))

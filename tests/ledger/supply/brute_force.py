@@ -55,7 +55,7 @@ class Sheet:
     box: dict[str, str] = field(default_factory=dict)
     """In what an item is packed."""
     ended: dict[str, str] = field(default_factory=dict)
-    poured: defaultdict[str, Pot] = field(default_factory=lambda: defaultdict(Counter))
+    transferred: defaultdict[str, Pot] = field(default_factory=lambda: defaultdict(Counter))
     """Amounts in boxes."""
     loose: defaultdict[str, Pot] = field(default_factory=lambda: defaultdict(Counter))
     """Unpacked amounts that a member has."""
@@ -84,7 +84,7 @@ class Sheet:
     def lots_in(self, item: str) -> set[str]:
         everything = [item, *self.inside(item)]
         found = {self.lots[each] for each in everything if each in self.lots}
-        return found | {lot for each in everything for lot in +self.poured[each]}
+        return found | {lot for each in everything for lot in +self.transferred[each]}
 
 
 def names(groups: ItemGroups) -> list[str]:
@@ -117,17 +117,17 @@ def _read(sheet: Sheet, who: str, event: SupplyCapture) -> None:  # noqa: C901 -
             assert event.parent is not None
             sheet.holder.setdefault(event.parent, who)
             sheet.box.update(dict.fromkeys(items, event.parent))
-            sheet.poured[event.parent].update(pot)
+            sheet.transferred[event.parent].update(pot)
             sheet.loose[who].subtract(pot)
         case "aggregation", "DELETE", _:
             assert event.parent is not None
             if not items and not pot:
                 items = [each for each, box in sheet.box.items() if box == event.parent]
-                pot = Counter(sheet.poured[event.parent])
+                pot = Counter(sheet.transferred[event.parent])
             for each in items:
                 del sheet.box[each]
                 sheet.holder[each] = who
-            sheet.poured[event.parent].subtract(pot)
+            sheet.transferred[event.parent].subtract(pot)
             sheet.loose[who].update(pot)
         case "object", "OBSERVE", "shipping":
             assert event.receiver is not None
@@ -240,7 +240,7 @@ def _quantities(sheet: Sheet) -> Iterator[tuple[str, str, str, str, Fraction]]:
 
     for item, lot in sheet.lots.items():
         yield *place(item), lot, "", Fraction(1)
-    for box, pot in sheet.poured.items():
+    for box, pot in sheet.transferred.items():
         for lot, amount in pot.items():
             yield *place(box), lot, sheet.units[lot], Fraction(amount)
     unpacked = (("there", sheet.loose), ("there", sheet.coming), ("given", sheet.handed_out))

@@ -44,7 +44,7 @@ from tests.ledger.harness import (
 )
 
 ROLES: dict[str, Role] = {
-    "maker": "manufacturer",
+    "manufacturer": "manufacturer",
     "rival": "manufacturer",
     "wholesaler": "wholesaler",
     "carrier": "carrier",
@@ -103,20 +103,20 @@ class SupplyHarness(Harness):
 
     def __init__(self, parameters: Parameters | None = None) -> None:
         super().__init__(parameters)
-        genesis = Genesis("net", START_MS, self.parameters, members(), "maker")
+        genesis = Genesis("net", START_MS, self.parameters, members(), "manufacturer")
         self.state = DictState(dict(genesis_writes(genesis)))
         self._events = count()
         for name in ROLES:
             assert self.submit(f"{name}-service", opening(organization_owner(name))).ok
-        for maker, gtin, range_mc in (
-            ("maker", GTIN, None),
-            ("maker", COLD, (2_000, 8_000)),
+        for manufacturer, gtin, range_mc in (
+            ("manufacturer", GTIN, None),
+            ("manufacturer", COLD, (2_000, 8_000)),
             ("rival", RIVALS, None),
         ):
             registered = ProductRegister(
                 gtin, range_mc, 3_600_000, 1_800_000, False, 1_000_000_000, digest("seals")
             )
-            assert self.submit(f"{maker}-service", registered).ok
+            assert self.submit(f"{manufacturer}-service", registered).ok
 
     def capture(self, who: str, event: SupplyCapture) -> Result:
         """What becomes of an event that the service of `who` captures."""
@@ -191,7 +191,7 @@ class SupplyHarness(Harness):
     def dispense(self, who: str, *items: str, **fields: Any) -> Result:
         return self.observe(who, "dispensing", *items, **{"tag": TAG, **fields})
 
-    def stands(self, item: str) -> Custody:
+    def custody(self, item: str) -> Custody:
         """How a thing stands."""
         found = custody_of(DecodedState(self.state), item)
         assert found is not None
@@ -235,7 +235,7 @@ class SupplyHarness(Harness):
         number = next(self._events)
         return self.capture(who, replace(event, declaration=digest(f"declaration {number}")))
 
-    def supply_obeys(self, policies: SupplyPolicies) -> None:
+    def set_supply_policies(self, policies: SupplyPolicies) -> None:
         """Puts the policies of the supply chain into the state, as a vote would."""
         self.state.entries[SUPPLY_POLICIES.key()] = SUPPLY_POLICIES.encode(policies)
 

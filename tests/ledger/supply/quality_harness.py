@@ -58,19 +58,23 @@ def quarantine(subject: str, reason: QuarantineReason = "damage") -> QuarantineP
     return QuarantinePlace(subject, reason, None)
 
 
-def releasing(subject: str, organization: str) -> QuarantineRelease:
+def quarantine_release(subject: str, organization: str) -> QuarantineRelease:
     return QuarantineRelease(subject, organization)
 
 
-def doubt(item: str, name: str = "report", reason: SuspectReason = "counterfeit") -> SuspectReport:
+def suspect_report(
+    item: str, name: str = "report", reason: SuspectReason = "counterfeit"
+) -> SuspectReport:
     return SuspectReport(person(name), item, reason, None)
 
 
-def question(item: str, name: str = "question", lot: LotFacts | None = None) -> VerificationRequest:
+def verification_request(
+    item: str, name: str = "question", lot: LotFacts | None = None
+) -> VerificationRequest:
     return VerificationRequest(person(name), item, lot)
 
 
-def answer(verdict: Verdict, name: str = "question") -> VerificationRespond:
+def verification_response(verdict: Verdict, name: str = "question") -> VerificationRespond:
     return VerificationRespond(person(name), verdict, None)
 
 
@@ -78,7 +82,9 @@ def disposal(item: str, what: Disposal = "release") -> ExcursionDispose:
     return ExcursionDispose(item, what, None)
 
 
-def sold_to(chain: SupplyHarness, buyer: str, *packs: str, maker: str = "maker") -> None:
+def sold_to(
+    chain: SupplyHarness, buyer: str, *packs: str, manufacturer: str = "manufacturer"
+) -> None:
     """The packs of the maker are in the hands of `buyer`."""
-    assert chain.ship(maker, buyer, *packs).ok
+    assert chain.ship(manufacturer, buyer, *packs).ok
     assert chain.receive(buyer, *packs).ok

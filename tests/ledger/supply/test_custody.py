@@ -8,20 +8,20 @@ CASE, PALLET = "00/095211410000000010", "00/095211410000000027"
 
 
 def test_a_pack_goes_from_its_maker_to_a_patient_on_a_pallet(chain: SupplyHarness) -> None:
-    assert chain.commission("maker", *PACKS) == OK
-    assert chain.pack("maker", CASE, *PACKS) == OK
-    assert chain.pack("maker", PALLET, CASE) == OK
-    stands = chain.stands(PACKS[0])
-    assert (stands.custodian, stands.containers) == ("maker", (CASE, PALLET))
-    assert chain.ship("maker", "wholesaler", PALLET) == OK
-    assert chain.stands(PACKS[0]).shipment == 4
+    assert chain.commission("manufacturer", *PACKS) == OK
+    assert chain.pack("manufacturer", CASE, *PACKS) == OK
+    assert chain.pack("manufacturer", PALLET, CASE) == OK
+    custody = chain.custody(PACKS[0])
+    assert (custody.custodian, custody.containers) == ("manufacturer", (CASE, PALLET))
+    assert chain.ship("manufacturer", "wholesaler", PALLET) == OK
+    assert chain.custody(PACKS[0]).shipment == 4
     assert chain.receive("wholesaler", PALLET) == OK
-    assert chain.stands(PACKS[0]).custodian == "wholesaler"
+    assert chain.custody(PACKS[0]).custodian == "wholesaler"
     assert chain.unpack("wholesaler", PALLET, CASE) == OK
     assert chain.unpack("wholesaler", CASE) == OK
     assert chain.ship("wholesaler", "pharmacy", *PACKS[:5]) == OK
     assert chain.receive("pharmacy", *PACKS[:5]) == OK
     assert chain.dispense("pharmacy", PACKS[0]) == OK
-    assert chain.stands(PACKS[0]).status == "dispensed"
-    assert chain.stands(PACKS[7]).custodian == "wholesaler"
+    assert chain.custody(PACKS[0]).status == "dispensed"
+    assert chain.custody(PACKS[7]).custodian == "wholesaler"
     assert chain.dispense("pharmacy", PACKS[0]).code == "supply.final"

@@ -10,7 +10,7 @@ from ledger.supply.queries import recalled
 from ledger.supply.queries.recalled import (
     BEGINNING,
     Dispensing,
-    Place,
+    DispensingCursor,
     Progress,
     dispensings,
     progress_of,
@@ -42,8 +42,8 @@ SALINE = lot("SALINE")
 def given(chain: SupplyHarness) -> None:
     """Lot L1: two packs dispensed and one administered at the pharmacy, where one is left; one
     dispensed at the hospital. Lot L2: one dispensed at the pharmacy."""
-    chain.commission("maker", *PACKS[:5])
-    chain.commission("maker", PACKS[5], lot="L2")
+    chain.commission("manufacturer", *PACKS[:5])
+    chain.commission("manufacturer", PACKS[5], lot="L2")
     sold_to(chain, "pharmacy", *PACKS[:4], PACKS[5])
     sold_to(chain, "hospital", PACKS[4])
     assert chain.dispense("pharmacy", *PACKS[:2], PACKS[5]).ok
@@ -66,7 +66,7 @@ def told(chain: SupplyHarness, member: str) -> Progress:
 
 def test_of_a_lot_each_site_finds_its_own_events(chain: SupplyHarness) -> None:
     given(chain)
-    chain.submit("maker-admin", recall(lot()))
+    chain.submit("manufacturer-admin", recall(lot()))
     first, second = found(chain, "pharmacy")
     assert [(each.lot, each.pieces, each.amount) for each in (first, second)] == [
         (lot(), 2, None),
@@ -75,7 +75,7 @@ def test_of_a_lot_each_site_finds_its_own_events(chain: SupplyHarness) -> None:
     assert [each.event.step for each in (first, second)] == ["dispensing", "administering"]
     assert first.event.tag == second.event.tag == TAG
     assert [each.pieces for each in found(chain, "hospital")] == [1]
-    assert found(chain, "maker") == []
+    assert found(chain, "manufacturer") == []
     assert told(chain, "pharmacy") == Progress("pharmacy", pieces(1), pieces(3), 2, None)
 
 
@@ -84,12 +84,12 @@ def test_of_a_product_every_lot_is_looked_at_and_of_several_products_each(
 ) -> None:
     given(chain)
     cold, foreign = pack("c", COLD), pack("r", RIVALS)
-    chain.commission("maker", cold)
+    chain.commission("manufacturer", cold)
     sold_to(chain, "pharmacy", cold)
     chain.commission("rival", foreign)
-    sold_to(chain, "pharmacy", foreign, maker="rival")
+    sold_to(chain, "pharmacy", foreign, manufacturer="rival")
     assert chain.dispense("pharmacy", cold, foreign).ok
-    chain.submit("maker-admin", recall(PRODUCT, lot(), lot(gtin=COLD)))
+    chain.submit("manufacturer-admin", recall(PRODUCT, lot(), lot(gtin=COLD)))
     lots = [each.lot for each in found(chain, "pharmacy")]
     assert lots == [lot(), lot(), lot("L2"), lot(gtin=COLD)], "a lot beside its product once"
 
@@ -98,12 +98,12 @@ def test_who_got_goods_without_serial_numbers_is_found(chain: SupplyHarness) -> 
     """Bags by the piece, and half a litre of another lot of the product."""
     bags, syrup = quantities((SALINE, 100, 0, "")), quantities((lot("SYRUP"), 25, -1, "LTR"))
     for amount in (bags, syrup):
-        assert chain.commission("maker", quantities=amount).ok
-        assert chain.ship("maker", "hospital", quantities=amount).ok
+        assert chain.commission("manufacturer", quantities=amount).ok
+        assert chain.ship("manufacturer", "hospital", quantities=amount).ok
         assert chain.receive("hospital", quantities=amount).ok
     assert chain.dispense("hospital", quantities=quantities((SALINE, 2, 0, ""))).ok
     assert chain.dispense("hospital", quantities=quantities((lot("SYRUP"), 5, -1, "LTR"))).ok
-    chain.submit("maker-admin", recall(PRODUCT))
+    chain.submit("manufacturer-admin", recall(PRODUCT))
     assert [(each.lot, each.pieces, each.amount) for each in found(chain, "hospital")] == [
         (SALINE, 0, Amount(2, 0, "")),
         (lot("SYRUP"), 0, Amount(5, -1, "LTR")),
@@ -123,24 +123,24 @@ def test_who_got_a_pack_on_a_prescription_is_found(
     chain: SupplyHarness, action: EventAction
 ) -> None:
     """Pharmacies that link packs to prescriptions send transaction events."""
-    chain.commission("maker", PACKS[0])
+    chain.commission("manufacturer", PACKS[0])
     sold_to(chain, "pharmacy", PACKS[0])
     event = chain.event("transaction", action, "dispensing", PACKS[:1], tag=TAG)
     assert chain.capture("pharmacy", event) == OK
-    assert chain.stands(PACKS[0]).status == "dispensed"
-    chain.submit("maker-admin", recall(lot()))
+    assert chain.custody(PACKS[0]).status == "dispensed"
+    chain.submit("manufacturer-admin", recall(lot()))
     assert [each.event.tag for each in found(chain, "pharmacy")] == [TAG]
 
 
 def test_who_got_a_whole_container_is_found(chain: SupplyHarness) -> None:
     tablets = quantities((lot("L2"), 7, 0, ""))
-    chain.commission("maker", *PACKS[:2], quantities=tablets)
+    chain.commission("manufacturer", *PACKS[:2], quantities=tablets)
     sold_to(chain, "hospital", *PACKS[:2])
-    assert chain.ship("maker", "hospital", quantities=tablets).ok
+    assert chain.ship("manufacturer", "hospital", quantities=tablets).ok
     assert chain.receive("hospital", quantities=tablets).ok
     assert chain.pack("hospital", CASE, *PACKS[:2], quantities=tablets).ok
     assert chain.dispense("hospital", CASE).ok
-    chain.submit("maker-admin", recall(PRODUCT))
+    chain.submit("manufacturer-admin", recall(PRODUCT))
     assert [(each.lot, each.pieces, each.amount) for each in found(chain, "hospital")] == [
         (lot(), 2, None),
         (lot("L2"), 0, Amount(7, 0, "")),
@@ -150,17 +150,17 @@ def test_who_got_a_whole_container_is_found(chain: SupplyHarness) -> None:
 def test_every_patient_of_a_pack_in_use_is_found_wherever_the_rest_went(
     chain: SupplyHarness,
 ) -> None:
-    chain.commission("maker", *PACKS[:2])
+    chain.commission("manufacturer", *PACKS[:2])
     sold_to(chain, "hospital", *PACKS[:2])
     tags = [bytes([number]) * 16 for number in range(3)]
     for tag in tags:
         part = {"disposition": "partially_dispensed", "tag": tag}
         assert chain.dispense("hospital", PACKS[0], **part) == OK
-    chain.submit("maker-admin", recall(lot()))
+    chain.submit("manufacturer-admin", recall(lot()))
     assert [each.event.tag for each in found(chain, "hospital")] == tags
     assert told(chain, "hospital") == Progress("hospital", pieces(2), (), 3, None)
-    assert chain.ship("hospital", "maker", *PACKS[:2], disposition="returned").ok
-    assert chain.receive("maker", *PACKS[:2]).ok
+    assert chain.ship("hospital", "manufacturer", *PACKS[:2], disposition="returned").ok
+    assert chain.receive("manufacturer", *PACKS[:2]).ok
     assert len(found(chain, "hospital")) == 3
     assert told(chain, "hospital") == Progress("hospital", (), (), 3, None)
 
@@ -172,15 +172,15 @@ def test_pages_join_to_the_whole_however_little_each_looks_at(
 ) -> None:
     given(chain)
     cold = pack("c", COLD)
-    chain.commission("maker", cold)
+    chain.commission("manufacturer", cold)
     sold_to(chain, "pharmacy", cold)
     assert chain.dispense("pharmacy", cold).ok
-    chain.submit("maker-admin", recall(PRODUCT, f"01/{COLD}"))
+    chain.submit("manufacturer-admin", recall(PRODUCT, f"01/{COLD}"))
     whole = found(chain, "pharmacy")
     assert len(whole) == 4
     monkeypatch.setattr(recalled, "LOTS_READ_MAX", lots_read)
     joined: list[Dispensing] = []
-    after: Place | None = BEGINNING
+    after: DispensingCursor | None = BEGINNING
     while after is not None:
         page = dispensings(chain.state, RECALL, "pharmacy", limit, after)
         assert page.next is None or page.next > after, "every page goes on"
@@ -192,9 +192,9 @@ def test_pages_join_to_the_whole_however_little_each_looks_at(
 
 def test_a_dispensing_that_was_an_error_is_none(chain: SupplyHarness) -> None:
     amount = quantities((SALINE, 5, 0, ""))
-    chain.commission("maker", *PACKS[:2], quantities=amount)
+    chain.commission("manufacturer", *PACKS[:2], quantities=amount)
     sold_to(chain, "pharmacy", *PACKS[:2])
-    assert chain.ship("maker", "pharmacy", quantities=amount).ok
+    assert chain.ship("manufacturer", "pharmacy", quantities=amount).ok
     assert chain.receive("pharmacy", quantities=amount).ok
     for disposition in ("partially_dispensed", None):
         event = chain.event(
@@ -205,7 +205,7 @@ def test_a_dispensing_that_was_an_error_is_none(chain: SupplyHarness) -> None:
         )
         assert chain.capture("pharmacy", event) == OK
         assert chain.declare("pharmacy", event) == OK
-    chain.submit("maker-admin", recall(PRODUCT))
+    chain.submit("manufacturer-admin", recall(PRODUCT))
     assert found(chain, "pharmacy") == []
     assert told(chain, "pharmacy") == Progress("pharmacy", pieces(7), (), 0, None)
     left = [
@@ -220,7 +220,7 @@ def test_patients_of_a_site_that_only_states_what_it_dispenses_are_found(
     chain: SupplyHarness,
 ) -> None:
     """What the ledger knows of the goods does not change, and may be nothing."""
-    chain.commission("maker", PACKS[0])
+    chain.commission("manufacturer", PACKS[0])
     unknown = quantities((SALINE, 2, 0, ""))
     event = chain.event(
         *("object", "OBSERVE", "dispensing", [PACKS[0], pack("unknown")]),
@@ -229,7 +229,7 @@ def test_patients_of_a_site_that_only_states_what_it_dispenses_are_found(
         binding=False,
     )
     assert chain.capture("hospital", event) == OK
-    chain.submit("maker-admin", recall(lot(), SALINE))
+    chain.submit("manufacturer-admin", recall(lot(), SALINE))
     assert [each.lot for each in found(chain, "hospital")] == [lot(), SALINE]
     assert told(chain, "hospital") == Progress("hospital", (), (), 2, None)
     assert chain.declare("hospital", event) == OK
@@ -237,22 +237,22 @@ def test_patients_of_a_site_that_only_states_what_it_dispenses_are_found(
 
 
 def test_a_statement_about_a_container_counts_for_what_is_in_it(chain: SupplyHarness) -> None:
-    chain.commission("maker", *PACKS[:2])
-    assert chain.pack("maker", CASE, PACKS[0]) == OK
+    chain.commission("manufacturer", *PACKS[:2])
+    assert chain.pack("manufacturer", CASE, PACKS[0]) == OK
     event = chain.event(
         *("aggregation", "OBSERVE", "dispensing"), parent=CASE, tag=TAG, binding=False
     )
     assert chain.capture("hospital", event) == OK
-    chain.submit("maker-admin", recall(lot()))
+    chain.submit("manufacturer-admin", recall(lot()))
     assert [(each.lot, each.pieces) for each in found(chain, "hospital")] == [(lot(), 1)]
 
 
 def test_a_statement_has_an_amount_that_can_be_kept(chain: SupplyHarness) -> None:
     """The most that a lot can have, in a case that is named beside the pallet around it."""
     most = quantities((SALINE, 10**15 - 1, -6, "KGM"))
-    assert chain.commission("maker", quantities=most) == OK
-    assert chain.pack("maker", CASE, quantities=most) == OK
-    assert chain.pack("maker", PALLET, CASE) == OK
+    assert chain.commission("manufacturer", quantities=most) == OK
+    assert chain.pack("manufacturer", CASE, quantities=most) == OK
+    assert chain.pack("manufacturer", PALLET, CASE) == OK
     event = chain.event("object", "OBSERVE", "dispensing", [CASE, PALLET], tag=TAG, binding=False)
     assert chain.capture("hospital", event).code == "supply.amount_too_large"
 
@@ -262,7 +262,7 @@ def test_the_progress_of_a_recall_names_whoever_is_concerned_or_has_answered(
 ) -> None:
     given(chain)
     assert chain.ship("pharmacy", "wholesaler", PACKS[3]).ok
-    chain.submit("maker-admin", recall(lot()))
+    chain.submit("manufacturer-admin", recall(lot()))
     chain.submit("rival-nurse", acknowledgement())
     progress, _ = progress_of(chain.state, RECALL)
     assert [(each.organization, each.held) for each in progress] == [
@@ -279,6 +279,6 @@ def test_figures_say_that_not_all_lots_were_read(
     chain: SupplyHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     given(chain)
-    chain.submit("maker-admin", recall(PRODUCT))
+    chain.submit("manufacturer-admin", recall(PRODUCT))
     monkeypatch.setattr(recalled, "LOTS_READ_MAX", 2)
     assert progress_of(chain.state, RECALL)[1]

@@ -12,14 +12,14 @@ ONE = pack("1")
 
 @pytest.mark.parametrize("events", [1, 16, 17, 33, 50])
 def test_all_events_of_a_thing_are_found(chain: SupplyHarness, events: int) -> None:
-    chain.commission("maker", ONE)
+    chain.commission("manufacturer", ONE)
     for _ in range(events - 1):
-        assert chain.observe("maker", "storing", ONE) == OK
+        assert chain.observe("manufacturer", "storing", ONE) == OK
     numbers = tuple(range(1, events + 1))
     state = chain.state
     assert items.history_ascending(state, ONE, limit=99) == numbers
     assert items.history(state, ONE, limit=99) == numbers[::-1]
-    assert len(chain.stands(ONE).entry.history.events) <= 16
+    assert len(chain.custody(ONE).entry.history.events) <= 16
     pages = (events - 1) // 16
     assert HISTORY_PAGE.key(ONE, pages) not in state.entries
     assert all(HISTORY_PAGE.key(ONE, page) in state.entries for page in range(pages))
@@ -37,6 +37,6 @@ def test_nobody_knows_of_what_was_never_there(chain: SupplyHarness) -> None:
     assert items.history(chain.state, ONE, limit=9) == ()
     assert items.item(chain.state, ONE, chain.timestamp_ms) is None
     assert items.event(chain.state, 1) is None
-    assert items.event_number(chain.state, bytes(32), "maker", binding=True) is None
+    assert items.event_number(chain.state, bytes(32), "manufacturer", binding=True) is None
     assert items.shipment(chain.state, 1) is None
     assert items.lot(chain.state, "01/1") is None

@@ -14,7 +14,7 @@ from tests.support import campaign
 
 LOTS = (lot("L1"), lot("L2"))
 BOXES = ("00/1", "00/2")
-MEMBERS = ("maker", "wholesaler", "pharmacy")
+MEMBERS = ("manufacturer", "wholesaler", "pharmacy")
 AMOUNTS = st.dictionaries(st.sampled_from(LOTS), st.integers(1, 4_000_000), min_size=1)
 WHO = st.sampled_from(MEMBERS)
 
@@ -57,7 +57,7 @@ class Amounts(RuleBasedStateMachine):
         return self.loose[who] - self.held[who]
 
     @rule(who=WHO, pot=AMOUNTS, against=st.booleans())
-    def say(self, who: str, pot: dict[str, int], against: bool) -> None:
+    def report_condition(self, who: str, pot: dict[str, int], against: bool) -> None:
         """That some of it is damaged, or good after all."""
         there = Counter(self.loose[who])
         for box, inside in self.boxes.items():
@@ -85,10 +85,10 @@ class Amounts(RuleBasedStateMachine):
     @rule(who=WHO, pot=AMOUNTS)
     def commission(self, who: str, pot: dict[str, int]) -> None:
         result = self.chain.commission(who, quantities=quantities(pot))
-        assert result.ok == (who == "maker")
+        assert result.ok == (who == "manufacturer")
         if result.ok:
             self.made.update(pot)
-            self.loose["maker"].update(pot)
+            self.loose["manufacturer"].update(pot)
 
     @rule(who=WHO, receiver=WHO, pot=AMOUNTS)
     def ship(self, who: str, receiver: str, pot: dict[str, int]) -> None:
@@ -102,12 +102,12 @@ class Amounts(RuleBasedStateMachine):
     def receive(self, sender: str, who: str, share: int) -> None:
         """A part of what one sender sent, or a little more; the oldest comes first."""
         pot = {each: max(1, count * share // 4) for each, count in self.sent[sender, who].items()}
-        under_way: Pot = Counter()
+        in_transit: Pot = Counter()
         for member in MEMBERS:
-            under_way.update(self.sent[member, who])
+            in_transit.update(self.sent[member, who])
         if not pot:
             return
-        allowed = self.known(pot) and Counter(pot) <= under_way
+        allowed = self.known(pot) and Counter(pot) <= in_transit
         before = self.holdings()
         assert self.chain.receive(who, quantities=quantities(pot)).ok == allowed
         if allowed:
@@ -179,7 +179,7 @@ class Amounts(RuleBasedStateMachine):
         return found
 
     @invariant()
-    def every_drop_is_where_the_model_has_it(self) -> None:
+    def amounts_match_model(self) -> None:
         expected: Counter[tuple[str, str]] = Counter()
         for each in LOTS:
             for member in MEMBERS:
@@ -199,7 +199,7 @@ class Amounts(RuleBasedStateMachine):
             assert made == self.made[each]
 
     @invariant()
-    def what_is_open_is_what_is_under_way(self) -> None:
+    def open_shipments_match_model(self) -> None:
         for receiver in MEMBERS:
             expected: Pot = Counter()
             for sender in MEMBERS:

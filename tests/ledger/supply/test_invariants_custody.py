@@ -19,13 +19,13 @@ from tests.support import campaign
 PACKS = tuple(pack(str(number)) for number in range(6))
 BOXES = ("00/1", "00/2", "urn:tote")
 THINGS = (*PACKS, *BOXES)
-MEMBERS = ("maker", "wholesaler", "pharmacy", "hospital")
+MEMBERS = ("manufacturer", "wholesaler", "pharmacy", "hospital")
 SITES = ("pharmacy", "hospital")
 LOTS = ("L1", "L2")
 
 
 @dataclass(frozen=True)
-class Thing:
+class ModelItem:
     """What everybody would write on a sheet of paper about one thing."""
 
     custodian: str
@@ -45,7 +45,7 @@ class Event:
     captured: SupplyCapture
     effect: str
     touched: tuple[str, ...]
-    before: dict[str, Thing | None]
+    before: dict[str, ModelItem | None]
 
 
 class Custody(RuleBasedStateMachine):
@@ -54,7 +54,7 @@ class Custody(RuleBasedStateMachine):
     def __init__(self) -> None:
         super().__init__()
         self.chain = SupplyHarness()
-        self.things: dict[str, Thing] = {}
+        self.items: dict[str, ModelItem] = {}
         self.held: set[str] = set()
         self.events: list[Event] = []
         self.touches: dict[str, list[int]] = {name: [] for name in THINGS}
@@ -64,36 +64,36 @@ class Custody(RuleBasedStateMachine):
 
     def around(self, name: str) -> list[str]:
         found = []
-        parent = self.things[name].parent
+        parent = self.items[name].parent
         while parent is not None:
             found.append(parent)
-            parent = self.things[parent].parent
+            parent = self.items[parent].parent
         return found
 
     def inside(self, name: str) -> list[str]:
-        return [each for each in self.things if name in self.around(each)]
+        return [each for each in self.items if name in self.around(each)]
 
-    def outermost(self, name: str) -> Thing:
-        return self.things[[name, *self.around(name)][-1]]
+    def outermost(self, name: str) -> ModelItem:
+        return self.items[[name, *self.around(name)][-1]]
 
     def there(self, name: str) -> bool:
-        return name in self.things and self.things[name].status == "active"
+        return name in self.items and self.items[name].status == "active"
 
     def in_hand(self, who: str, name: str) -> bool:
-        thing = self.things.get(name)
+        model = self.items.get(name)
         return (
-            thing is not None
-            and thing.status == "active"
-            and thing.parent is None
-            and thing.receiver is None
-            and thing.custodian == who
+            model is not None
+            and model.status == "active"
+            and model.parent is None
+            and model.receiver is None
+            and model.custodian == who
         )
 
     def free(self, name: str) -> bool:
         return not ({name, *self.inside(name)} & self.held)
 
-    def unlabelled(self, name: str) -> bool:
-        gone = name not in self.things or self.things[name].status == "decommissioned"
+    def unlabeled(self, name: str) -> bool:
+        gone = name not in self.items or self.items[name].status == "decommissioned"
         return name in BOXES and gone
 
     def pick(
@@ -104,36 +104,36 @@ class Custody(RuleBasedStateMachine):
         likely = [who for who in MEMBERS if able[who]]
         if likely and data.draw(st.integers(0, 4), label="rightly"):
             who = data.draw(st.sampled_from(likely))
-            things = st.sampled_from(able[who])
+            items = st.sampled_from(able[who])
         else:
-            who, things = data.draw(st.sampled_from(MEMBERS)), st.sampled_from(THINGS)
-        return who, data.draw(st.lists(things, min_size=1, max_size=most, unique=True))
+            who, items = data.draw(st.sampled_from(MEMBERS)), st.sampled_from(THINGS)
+        return who, data.draw(st.lists(items, min_size=1, max_size=most, unique=True))
 
-    def try_it(
+    def attempt(
         self,
         who: str,
         event: SupplyCapture,
         allowed: bool,
         effect: str,
-        changes: dict[str, Thing],
+        changes: dict[str, ModelItem],
         touched: list[str],
     ) -> bool:
         result = self.chain.capture(who, event)
         assert result.ok == allowed, (result, effect, who, touched)
         if allowed:
             self.number += 1
-            before = {name: self.things.get(name) for name in touched}
+            before = {name: self.items.get(name) for name in touched}
             self.events.append(Event(self.number, who, event, effect, tuple(touched), before))
-            self.things.update(changes)
+            self.items.update(changes)
             for name in touched:
                 self.touches[name].append(self.number)
         return allowed
 
-    def free_from(self, parent: str, who: str, names: list[str]) -> dict[str, Thing]:
+    def free_from(self, parent: str, who: str, names: list[str]) -> dict[str, ModelItem]:
         """What comes out of a container takes its hold along."""
         if parent in self.held:
             self.held.update(names)
-        return {name: replace(self.things[name], parent=None, custodian=who) for name in names}
+        return {name: replace(self.items[name], parent=None, custodian=who) for name in names}
 
     # What anybody tries.
 
@@ -141,12 +141,12 @@ class Custody(RuleBasedStateMachine):
     def begin(self) -> None:
         facts = LotFacts("L1", None)
         event = self.chain.event("object", "ADD", "commissioning", PACKS[:4], lot=facts)
-        made = {name: Thing("maker", "L1") for name in PACKS[:4]}
-        self.try_it("maker", event, True, "commission", made, list(PACKS[:4]))
+        made = {name: ModelItem("manufacturer", "L1") for name in PACKS[:4]}
+        self.attempt("manufacturer", event, True, "commission", made, list(PACKS[:4]))
 
     def may_commission(self, who: str, name: str) -> bool:
-        new = name not in self.things
-        return self.unlabelled(name) or (name in PACKS and who == "maker" and new)
+        new = name not in self.items
+        return self.unlabeled(name) or (name in PACKS and who == "manufacturer" and new)
 
     @rule(data=st.data(), lot_name=st.sampled_from(LOTS))
     def commission(self, data: st.DataObject, lot_name: str) -> None:
@@ -154,8 +154,8 @@ class Custody(RuleBasedStateMachine):
         facts = LotFacts(lot_name, None)
         event = self.chain.event("object", "ADD", "commissioning", names, lot=facts)
         allowed = all(self.may_commission(who, name) for name in names)
-        made = {name: Thing(who, lot_name if name in PACKS else None) for name in names}
-        self.try_it(who, event, allowed, "commission", made if allowed else {}, names)
+        made = {name: ModelItem(who, lot_name if name in PACKS else None) for name in names}
+        self.attempt(who, event, allowed, "commission", made if allowed else {}, names)
 
     @rule(data=st.data(), parent=st.sampled_from((*BOXES, *BOXES, *THINGS)))
     def pack(self, data: st.DataObject, parent: str) -> None:
@@ -163,15 +163,15 @@ class Custody(RuleBasedStateMachine):
         event = self.chain.event("aggregation", "ADD", "packing", names, parent=parent)
         allowed = (
             parent not in names
-            and (self.unlabelled(parent) or self.in_hand(who, parent))
+            and (self.unlabeled(parent) or self.in_hand(who, parent))
             and all(self.in_hand(who, name) for name in names)
         )
         changes = {}
         if allowed:
-            changes = {name: replace(self.things[name], parent=parent) for name in names}
-            if self.unlabelled(parent):
-                changes[parent] = Thing(who, None)
-        self.try_it(who, event, allowed, "pack", changes, [*names, parent])
+            changes = {name: replace(self.items[name], parent=parent) for name in names}
+            if self.unlabeled(parent):
+                changes[parent] = ModelItem(who, None)
+        self.attempt(who, event, allowed, "pack", changes, [*names, parent])
 
     def may_unpack(self, who: str, name: str) -> bool:
         return self.in_hand(who, name) and bool(self.inside(name))
@@ -179,18 +179,18 @@ class Custody(RuleBasedStateMachine):
     @rule(data=st.data(), wrong=st.sampled_from((True, False, False)), part=st.booleans())
     def unpack(self, data: st.DataObject, wrong: bool, part: bool) -> None:
         who, (parent,) = self.pick(data, self.may_unpack, most=1)
-        children = [name for name in self.things if self.things[name].parent == parent]
+        children = [name for name in self.items if self.items[name].parent == parent]
         names = children[: 1 + len(children) // 2] if part else []
         if wrong:
             names = [*names, data.draw(st.sampled_from(THINGS))]
         names = list(dict.fromkeys(names))
         event = self.chain.event("aggregation", "DELETE", "unpacking", names, parent=parent)
         allowed = self.in_hand(who, parent) and all(
-            self.there(name) and self.things[name].parent == parent for name in names
+            self.there(name) and self.items[name].parent == parent for name in names
         )
         freed = self.free_from(parent, who, names or children) if allowed else {}
         effect = "unpack" if names else "empty"
-        self.try_it(who, event, allowed, effect, freed, [*names, parent])
+        self.attempt(who, event, allowed, effect, freed, [*names, parent])
 
     @rule(data=st.data(), receiver=st.sampled_from(MEMBERS), back=st.booleans())
     def ship(self, data: st.DataObject, receiver: str, back: bool) -> None:
@@ -205,33 +205,33 @@ class Custody(RuleBasedStateMachine):
         )
         allowed = all(self.in_hand(who, name) and (back or self.free(name)) for name in names)
         sent = {
-            name: replace(self.things[name], receiver=receiver, shipment=self.number + 1)
+            name: replace(self.items[name], receiver=receiver, shipment=self.number + 1)
             for name in names
             if allowed
         }
-        self.try_it(who, event, allowed, "ship", sent, names)
+        self.attempt(who, event, allowed, "ship", sent, names)
 
-    def may_end_the_way(self, who: str, name: str, step: str) -> bool:
-        thing = self.things.get(name)
+    def may_receive(self, who: str, name: str, step: str) -> bool:
+        model = self.items.get(name)
         return (
-            thing is not None
+            model is not None
             and self.there(name)
-            and thing.parent is None
-            and thing.receiver is not None
-            and who == (thing.receiver if step == "receiving" else thing.custodian)
+            and model.parent is None
+            and model.receiver is not None
+            and who == (model.receiver if step == "receiving" else model.custodian)
         )
 
     @rule(data=st.data(), step=st.sampled_from(("receiving", "receiving", "void_shipping")))
-    def end_the_way(self, data: st.DataObject, step: str) -> None:
-        who, names = self.pick(data, lambda who, name: self.may_end_the_way(who, name, step))
+    def receive(self, data: st.DataObject, step: str) -> None:
+        who, names = self.pick(data, lambda who, name: self.may_receive(who, name, step))
         event = self.chain.event("object", "OBSERVE", step, names)
-        allowed = all(self.may_end_the_way(who, name, step) for name in names)
+        allowed = all(self.may_receive(who, name, step) for name in names)
         here = {
-            name: replace(self.things[name], custodian=who, receiver=None, shipment=None)
+            name: replace(self.items[name], custodian=who, receiver=None, shipment=None)
             for name in names
             if allowed
         }
-        self.try_it(who, event, allowed, step, here, names)
+        self.attempt(who, event, allowed, step, here, names)
 
     def has_to_wait(self, who: str, name: str) -> bool:
         """It is in a container or in transit, so a word against it can only hold it."""
@@ -255,27 +255,27 @@ class Custody(RuleBasedStateMachine):
         }[step]
         allowed, waiting = True, []
         for name in names:
-            thing = self.things.get(name)
+            model = self.items.get(name)
             if step in {"destroying", "decommissioning"} and self.has_to_wait(who, name):
                 waiting.append(name)
             was_dispensed = (
                 step == "administering"
-                and thing is not None
-                and thing.status == "dispensed"
-                and thing.custodian == who
+                and model is not None
+                and model.status == "dispensed"
+                and model.custodian == who
             )
             allowed = allowed and (self.in_hand(who, name) or was_dispensed or name in waiting)
             if step in {"dispensing", "administering"}:
                 allowed = allowed and who in SITES and self.free(name)
-            if step == "decommissioning" and thing is not None:
-                children = any(each.parent == name for each in self.things.values())
+            if step == "decommissioning" and model is not None:
+                children = any(each.parent == name for each in self.items.values())
                 allowed = allowed and not children
         ended = {
-            name: replace(self.things[name], status=status)
+            name: replace(self.items[name], status=status)
             for name in names
             if allowed and name not in waiting
         }
-        if self.try_it(who, event, allowed, "hold" if waiting else "finish", ended, names):
+        if self.attempt(who, event, allowed, "hold" if waiting else "finish", ended, names):
             # What is named beside its container ended with it.
             self.held.update(name for name in waiting if self.outermost(name).status == "active")
 
@@ -295,7 +295,7 @@ class Custody(RuleBasedStateMachine):
         who=st.sampled_from(MEMBERS),
         own=st.sampled_from((True, True, False)),
     )
-    def take_back(self, recent: int, who: str, own: bool) -> None:
+    def reverse(self, recent: int, who: str, own: bool) -> None:
         if len(self.events) < recent:
             return
         event = self.events[-recent]
@@ -308,13 +308,13 @@ class Custody(RuleBasedStateMachine):
             and event.effect not in {"empty", "hold", "void_shipping"}
             and not (
                 event.effect == "receiving"
-                and len({thing.shipment for thing in was if thing is not None}) > 1
+                and len({model.shipment for model in was if model is not None}) > 1
             )
             and not (
                 event.effect == "finish"
                 and (
-                    len({thing.status for thing in was if thing is not None}) > 1
-                    or any(self.is_labelled_anew(name) for name in event.touched)
+                    len({model.status for model in was if model is not None}) > 1
+                    or any(self.is_relabeled(name) for name in event.touched)
                 )
             )
         )
@@ -328,48 +328,48 @@ class Custody(RuleBasedStateMachine):
             self.touches[name].pop()
         if event.effect == "pack":
             *names, parent = event.touched
-            self.things.update(self.free_from(parent, who, names))
+            self.items.update(self.free_from(parent, who, names))
             return
         for name in event.touched:
             before = event.before[name]
             if before is None or (event.effect == "commission"):
-                del self.things[name]
+                del self.items[name]
             else:
-                self.things[name] = before
+                self.items[name] = before
 
-    def is_labelled_anew(self, name: str) -> bool:
+    def is_relabeled(self, name: str) -> bool:
         """Its label was taken off, and put on again since, be it by an error that was taken back:
         then it is not given back to whoever had it before."""
-        return name not in self.things or self.things[name].status == "active"
+        return name not in self.items or self.items[name].status == "active"
 
     # What the state has to say.
 
     @invariant()
-    def every_thing_stands_where_the_model_has_it(self) -> None:
+    def custody_matches_model(self) -> None:
         state = DecodedState(self.chain.state)
         for name in THINGS:
-            stands = custody_of(state, name)
-            if name not in self.things:
-                assert stands is None or stands.status == "undone"
+            custody = custody_of(state, name)
+            if name not in self.items:
+                assert custody is None or custody.status == "undone"
                 continue
-            assert stands is not None
-            thing, outer = self.things[name], self.outermost(name)
-            assert stands.containers == tuple(self.around(name))
-            assert stands.custodian == outer.custodian
-            assert (stands.shipment is not None) == (outer.receiver is not None)
-            assert stands.status == (thing.status if thing.status != "active" else outer.status)
+            assert custody is not None
+            model, outer = self.items[name], self.outermost(name)
+            assert custody.containers == tuple(self.around(name))
+            assert custody.custodian == outer.custodian
+            assert (custody.shipment is not None) == (outer.receiver is not None)
+            assert custody.status == (model.status if model.status != "active" else outer.status)
             held = bool({name, *self.around(name)} & self.held)
-            assert bool(stands.holds & HELD_QUARANTINED) == held
+            assert bool(custody.holds & HELD_QUARANTINED) == held
             view = items.item(self.chain.state, name, self.chain.timestamp_ms)
             assert view is not None
             assert view.receiver == outer.receiver
 
     @invariant()
-    def the_places_of_a_lot_hold_what_was_commissioned(self) -> None:
+    def holdings_sum_to_commissioned_total(self) -> None:
         for name in LOTS:
             expected: Counter[str] = Counter()
-            for each, thing in self.things.items():
-                if thing.lot == name:
+            for each, model in self.items.items():
+                if model.lot == name:
                     expected[self.place(each)] += 1
             holders = items.holders(self.chain.state, lot(name), limit=99)
             assert {place: held.pieces for place, held in holders} == dict(expected)
@@ -377,33 +377,33 @@ class Custody(RuleBasedStateMachine):
             assert (0 if entry is None else entry.pieces) == expected.total()
 
     def place(self, name: str) -> str:
-        thing, outer = self.things[name], self.outermost(name)
+        model, outer = self.items[name], self.outermost(name)
         if outer.receiver is not None:
             return f"{outer.custodian}>{outer.receiver}"
-        status = thing.status if thing.status != "active" else outer.status
+        status = model.status if model.status != "active" else outer.status
         return outer.custodian if status == "active" else f"{outer.custodian}!{status}"
 
     @invariant()
-    def containers_sum_up_what_lies_in_them(self) -> None:
+    def container_totals_match_contents(self) -> None:
         state = self.chain.state
         for key, raw in state.scan(CONTAINER.prefix):
             name, entry = key[len(CONTAINER.prefix) :].decode(), CONTAINER.decode(raw)
-            if name not in self.things:
+            if name not in self.items:
                 assert entry.contents == ()
                 continue
             inside = self.inside(name)
-            children = [each for each in inside if self.things[each].parent == name]
+            children = [each for each in inside if self.items[each].parent == name]
             counted = Counter(
-                lot(found) for each in inside if (found := self.things[each].lot) is not None
+                lot(found) for each in inside if (found := self.items[each].lot) is not None
             )
             assert {each.item_class: each.pieces for each in entry.contents} == dict(counted)
             assert entry.children == len(children)
             assert entry.held == len(set(inside) & self.held)
 
     @invariant()
-    def what_is_open_is_what_is_under_way(self) -> None:
+    def open_shipments_match_model(self) -> None:
         moving = Counter(
-            thing.receiver for thing in self.things.values() if thing.receiver is not None
+            model.receiver for model in self.items.values() if model.receiver is not None
         )
         for member in MEMBERS:
             shipments = items.shipments_to(self.chain.state, member, limit=99)

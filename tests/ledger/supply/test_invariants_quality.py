@@ -24,22 +24,22 @@ from tests.ledger.supply.harness import (
 )
 from tests.ledger.supply.quality_harness import (
     acknowledgement,
-    answer,
     closing,
     disposal,
-    doubt,
     pieces,
     quarantine,
-    question,
+    quarantine_release,
     recall,
-    releasing,
+    suspect_report,
+    verification_request,
+    verification_response,
 )
 from tests.support import campaign
 
 PRODUCT = f"01/{COLD}"
 LOTS = ("L1", "L2")
 CASES = ("00/095211410000000010", "00/095211410000000027")
-HOLDERS = ("maker", "wholesaler", "pharmacy", "hospital")
+HOLDERS = ("manufacturer", "wholesaler", "pharmacy", "hospital")
 DISPENSERS = ("pharmacy", "hospital")
 STAFF = (*HOLDERS, "regulator", "rival")
 EXPIRES_IN_MS = 30_000_000
@@ -55,7 +55,7 @@ HELD = {
 
 
 @dataclass
-class Thing:
+class ModelItem:
     """A pack or a case: who has it, where it goes, in which case it lies, what holds it itself."""
 
     custodian: str
@@ -81,11 +81,11 @@ class Quality(RuleBasedStateMachine):
         super().__init__()
         self.chain = SupplyHarness()
         self.count = 0
-        self.things: dict[str, Thing] = {}
+        self.items: dict[str, ModelItem] = {}
         self.lots: dict[str, dict[str, str]] = {lot(each, COLD): {} for each in LOTS}
         self.recalls: dict[str, tuple[str, ...]] = {}
         self.closed: set[str] = set()
-        self.said: dict[tuple[str, str], int] = {}
+        self.statement: dict[tuple[str, str], int] = {}
         self.first_expiry_ms = self.chain.timestamp_ms + EXPIRES_IN_MS
 
     @initialize()
@@ -95,14 +95,14 @@ class Quality(RuleBasedStateMachine):
         self.commission("L2", 3)
         packs = self.free()
         for case, inside in ((CASES[0], packs[1:3]), (CASES[1], packs[4:])):
-            assert self.chain.pack("maker", case, *inside).ok
-            self.things[case] = Thing("maker")
+            assert self.chain.pack("manufacturer", case, *inside).ok
+            self.items[case] = ModelItem("manufacturer")
             for each in inside:
-                self.things[each].case = case
+                self.items[each].case = case
         for name, buyer in ((packs[0], "pharmacy"), (CASES[0], "wholesaler")):
-            assert self.chain.ship("maker", buyer, name).ok
+            assert self.chain.ship("manufacturer", buyer, name).ok
             assert self.chain.receive(buyer, name).ok
-            self.things[name].custodian = buyer
+            self.items[name].custodian = buyer
 
     # What is so.
 
@@ -111,7 +111,7 @@ class Quality(RuleBasedStateMachine):
         return str(self.count)
 
     def inside(self, case: str) -> list[str]:
-        return sorted(name for name, each in self.things.items() if each.case == case)
+        return sorted(name for name, each in self.items.items() if each.case == case)
 
     def of_class(self, item_class: str) -> set[str]:
         """What holds a lot, from now on."""
@@ -127,16 +127,16 @@ class Quality(RuleBasedStateMachine):
 
     def own(self, name: str) -> set[str]:
         quarantined = (*RIGHTS, "said")
-        return {"quarantined" if each in quarantined else each for each in self.things[name].bits}
+        return {"quarantined" if each in quarantined else each for each in self.items[name].bits}
 
     def holds(self, name: str) -> set[str]:
         """Why it may not go on, as far as it, its case, its lot and its product know."""
-        thing = self.things[name]
+        model = self.items[name]
         found = self.own(name)
-        if thing.lot is not None:
-            found |= self.of_class(thing.lot)
-        if thing.case is not None:
-            found |= self.own(thing.case)
+        if model.lot is not None:
+            found |= self.of_class(model.lot)
+        if model.case is not None:
+            found |= self.own(model.case)
         return found
 
     def stopped(self, name: str) -> bool:
@@ -144,18 +144,18 @@ class Quality(RuleBasedStateMachine):
         return bool(self.holds(name)) or any(self.holds(each) for each in self.inside(name))
 
     def custodian(self, name: str) -> str:
-        thing = self.things[name]
-        return thing.custodian if thing.case is None else self.things[thing.case].custodian
+        model = self.items[name]
+        return model.custodian if model.case is None else self.items[model.case].custodian
 
-    def under_way(self, name: str) -> bool:
-        thing = self.things[name]
-        return (thing if thing.case is None else self.things[thing.case]).receiver is not None
+    def in_transit(self, name: str) -> bool:
+        model = self.items[name]
+        return (model if model.case is None else self.items[model.case]).receiver is not None
 
     def free(self, *, cases: bool = True) -> list[str]:
         """What lies in nothing, is in somebody's hands and has not come to its end."""
         return sorted(
             name
-            for name, each in self.things.items()
+            for name, each in self.items.items()
             if each.case is None
             and each.receiver is None
             and each.status == "active"
@@ -163,13 +163,13 @@ class Quality(RuleBasedStateMachine):
         )
 
     def active(self) -> list[str]:
-        return sorted(name for name, each in self.things.items() if each.status == "active")
+        return sorted(name for name, each in self.items.items() if each.status == "active")
 
     def rights(self, who: str, name: str) -> list[str]:
         """By which rights somebody may hold a thing, the strongest first."""
-        made = self.things[name].lot is not None or bool(self.inside(name))
+        made = self.items[name].lot is not None or bool(self.inside(name))
         found = ["regulator"] if who == "regulator" else []
-        if who == "maker" and made:
+        if who == "manufacturer" and made:
             found.append("manufacturer")
         if who == self.custodian(name):
             found.append("custodian")
@@ -189,38 +189,38 @@ class Quality(RuleBasedStateMachine):
     def commission(self, which: str, many: int) -> None:
         packs = [pack(self.name(), COLD) for _ in range(many)]
         expires_ms = self.first_expiry_ms if which == "L1" else None
-        assert self.chain.commission("maker", *packs, lot=which, expires_ms=expires_ms).ok
+        assert self.chain.commission("manufacturer", *packs, lot=which, expires_ms=expires_ms).ok
         for each in packs:
-            self.things[each] = Thing("maker", lot=lot(which, COLD))
+            self.items[each] = ModelItem("manufacturer", lot=lot(which, COLD))
 
     @precondition(lambda self: self.free(cases=False))
     @rule(data=st.data(), case=st.sampled_from(CASES))
     def fill(self, data: st.DataObject, case: str) -> None:
         name = data.draw(st.sampled_from(self.free(cases=False)))
-        thing = self.things[name]
-        known = self.things.get(case)
+        model = self.items[name]
+        known = self.items.get(case)
         allowed = known is None or (
             known.receiver is None
-            and known.custodian == thing.custodian
+            and known.custodian == model.custodian
             and known.status == "active"
         )
-        assert self.chain.pack(thing.custodian, case, name).ok == allowed
+        assert self.chain.pack(model.custodian, case, name).ok == allowed
         if allowed:
-            self.things.setdefault(case, Thing(thing.custodian))
-            thing.case = case
+            self.items.setdefault(case, ModelItem(model.custodian))
+            model.case = case
 
     @rule(data=st.data(), case=st.sampled_from(CASES), at_once=st.booleans())
     def empty(self, data: st.DataObject, case: str, at_once: bool) -> None:
-        inside, known = self.inside(case), self.things.get(case)
+        inside, known = self.inside(case), self.items.get(case)
         if known is None or not inside or known.receiver is not None or known.status != "active":
             return
         out = inside if at_once else [data.draw(st.sampled_from(inside))]
         assert self.chain.unpack(known.custodian, case, *([] if at_once else out)).ok
         for each in out:
-            thing = self.things[each]
-            thing.case, thing.custodian = None, known.custodian
-            thing.condemned |= known.condemned and not at_once and "excursion" not in thing.bits
-            thing.bits |= known.bits
+            model = self.items[each]
+            model.case, model.custodian = None, known.custodian
+            model.condemned |= known.condemned and not at_once and "excursion" not in model.bits
+            model.bits |= known.bits
         if not self.inside(case):
             known.bits.discard("excursion")
             known.condemned = False
@@ -229,28 +229,28 @@ class Quality(RuleBasedStateMachine):
     @rule(data=st.data(), receiver=st.sampled_from(HOLDERS), back=st.booleans())
     def ship(self, data: st.DataObject, receiver: str, back: bool) -> None:
         name = data.draw(st.sampled_from(self.free()))
-        thing = self.things[name]
-        if receiver == thing.custodian:
+        model = self.items[name]
+        if receiver == model.custodian:
             return
         stopped = self.stopped(name) and not back
         result = self.chain.ship(
-            thing.custodian, receiver, name, disposition="returned" if back else None
+            model.custodian, receiver, name, disposition="returned" if back else None
         )
         assert (result.code in HELD) == stopped, result
         assert result.ok != stopped
         if result.ok:
-            thing.receiver = receiver
+            model.receiver = receiver
 
     @rule(data=st.data(), who=st.sampled_from(HOLDERS))
     def receive(self, data: st.DataObject, who: str) -> None:
-        sent = sorted(name for name, each in self.things.items() if each.receiver)
+        sent = sorted(name for name, each in self.items.items() if each.receiver)
         if not sent:
             return
         name = data.draw(st.sampled_from(sent))
-        thing = self.things[name]
-        assert self.chain.receive(who, name).ok == (who == thing.receiver)
-        if who == thing.receiver:
-            thing.custodian, thing.receiver = who, None
+        model = self.items[name]
+        assert self.chain.receive(who, name).ok == (who == model.receiver)
+        if who == model.receiver:
+            model.custodian, model.receiver = who, None
 
     @precondition(lambda self: self.free(cases=False))
     @rule(
@@ -261,12 +261,12 @@ class Quality(RuleBasedStateMachine):
     def give(self, data: st.DataObject, step: str, tagged: bool) -> None:
         """To a patient: by who may, what is not held, with a tag."""
         name = data.draw(st.sampled_from(self.free(cases=False)))
-        thing = self.things[name]
-        allowed = thing.custodian in DISPENSERS and tagged and not self.holds(name)
-        result = self.chain.observe(thing.custodian, step, name, tag=TAG if tagged else None)
+        model = self.items[name]
+        allowed = model.custodian in DISPENSERS and tagged and not self.holds(name)
+        result = self.chain.observe(model.custodian, step, name, tag=TAG if tagged else None)
         assert result.ok == allowed, result
         if allowed:
-            thing.status = "administered" if step == "administering" else "dispensed"
+            model.status = "administered" if step == "administering" else "dispensed"
 
     @precondition(lambda self: self.free(cases=False))
     @rule(data=st.data(), seldom=st.integers(0, 4))
@@ -274,17 +274,17 @@ class Quality(RuleBasedStateMachine):
         name = data.draw(st.sampled_from(self.free(cases=False)))
         if seldom:
             return
-        thing = self.things[name]
-        assert self.chain.observe(thing.custodian, "destroying", name).ok
-        thing.status = "destroyed"
+        model = self.items[name]
+        assert self.chain.observe(model.custodian, "destroying", name).ok
+        model.status = "destroyed"
 
     # Recalls.
 
     @rule(
         scope=st.sets(st.sampled_from((PRODUCT, *(lot(each, COLD) for each in LOTS))), min_size=1),
-        who=st.sampled_from(("maker", "regulator", "pharmacy")),
+        who=st.sampled_from(("manufacturer", "regulator", "pharmacy")),
     )
-    def call_back(self, scope: set[str], who: str) -> None:
+    def issue_recall(self, scope: set[str], who: str) -> None:
         name = self.name()
         allowed = who != "pharmacy"
         assert self.chain.submit(f"{who}-admin", recall(*scope, name=name)).ok == allowed
@@ -310,7 +310,7 @@ class Quality(RuleBasedStateMachine):
         result = self.chain.submit(f"{who}-nurse", acknowledgement(held, name=name))
         assert result.ok == allowed
         if allowed:
-            self.said[name, who] = held
+            self.statement[name, who] = held
 
     # Quarantines, doubts, excursions.
 
@@ -318,36 +318,36 @@ class Quality(RuleBasedStateMachine):
     @rule(data=st.data(), who=st.sampled_from(STAFF))
     def hold(self, data: st.DataObject, who: str) -> None:
         name = data.draw(st.sampled_from(self.active()))
-        thing, rights = self.things[name], self.rights(who, name)
-        allowed = bool(rights) and who not in thing.placed
+        model, rights = self.items[name], self.rights(who, name)
+        allowed = bool(rights) and who not in model.placed
         assert self.chain.submit(f"{who}-service", quarantine(name)).ok == allowed
         if allowed:
-            thing.placed[who] = rights[0]
-            thing.bits.add(rights[0])
+            model.placed[who] = rights[0]
+            model.bits.add(rights[0])
 
     @precondition(lambda self: self.active())
     @rule(data=st.data(), by_others=st.booleans())
-    def let_go(self, data: st.DataObject, by_others: bool) -> None:
-        quarantined = [each for each in self.active() if self.things[each].bits & set(RIGHTS)]
+    def lift_quarantine(self, data: st.DataObject, by_others: bool) -> None:
+        quarantined = [each for each in self.active() if self.items[each].bits & set(RIGHTS)]
         name = data.draw(st.sampled_from(quarantined or self.active()))
-        thing = self.things[name]
-        placed_by = sorted(thing.placed)
+        model = self.items[name]
+        placed_by = sorted(model.placed)
         who = data.draw(st.sampled_from(placed_by if placed_by and not by_others else STAFF))
-        placed = thing.placed.pop(who, None)
+        placed = model.placed.pop(who, None)
         if placed is not None:
-            lifted = {placed} - set(thing.placed.values())
+            lifted = {placed} - set(model.placed.values())
         else:
             rights = set(RIGHTS) if who == "regulator" else set(self.rights(who, name))
-            lifted = (rights & thing.bits) - set(thing.placed.values())
+            lifted = (rights & model.bits) - set(model.placed.values())
         if who in {"regulator", self.custodian(name)}:
-            lifted |= {"said"} & thing.bits
-        result = self.chain.submit(f"{who}-nurse", releasing(name, who))
+            lifted |= {"said"} & model.bits
+        result = self.chain.submit(f"{who}-nurse", quarantine_release(name, who))
         assert result.ok == (placed is not None or bool(lifted)), result
-        thing.bits -= lifted
+        model.bits -= lifted
 
     @rule(
         which=st.sampled_from(LOTS),
-        who=st.sampled_from(("maker", "regulator", "pharmacy")),
+        who=st.sampled_from(("manufacturer", "regulator", "pharmacy")),
         held=st.booleans(),
     )
     def hold_a_lot(self, which: str, who: str, held: bool) -> None:
@@ -359,7 +359,7 @@ class Quality(RuleBasedStateMachine):
             if allowed:
                 placed[who] = who
         else:
-            result = self.chain.submit(f"{who}-admin", releasing(item_class, who))
+            result = self.chain.submit(f"{who}-admin", quarantine_release(item_class, who))
             assert result.ok == (who in placed)
             placed.pop(who, None)
 
@@ -367,31 +367,33 @@ class Quality(RuleBasedStateMachine):
     @rule(data=st.data(), who=st.sampled_from(STAFF))
     def suspect(self, data: st.DataObject, who: str) -> None:
         name = data.draw(st.sampled_from(self.active()))
-        assert self.chain.submit(f"{who}-nurse", doubt(name, self.name())).ok
+        assert self.chain.submit(f"{who}-nurse", suspect_report(name, self.name())).ok
         if self.rights(who, name):
-            self.things[name].bits.add("suspect")
+            self.items[name].bits.add("suspect")
 
     @precondition(lambda self: self.active())
     @rule(data=st.data(), verdict=st.sampled_from(("genuine", "unknown", "counterfeit")))
     def verify(self, data: st.DataObject, verdict: Verdict) -> None:
-        doubted = [each for each in self.active() if "suspect" in self.things[each].bits]
-        name, asked = data.draw(st.sampled_from(doubted or self.active())), self.name()
-        thing = self.things[name]
-        made = thing.lot is not None or bool(self.inside(name))
-        assert self.chain.submit("wholesaler-service", question(name, asked)).ok == made
+        suspected = [each for each in self.active() if "suspect" in self.items[each].bits]
+        name, asked = data.draw(st.sampled_from(suspected or self.active())), self.name()
+        model = self.items[name]
+        made = model.lot is not None or bool(self.inside(name))
+        assert self.chain.submit("wholesaler-service", verification_request(name, asked)).ok == made
         if made:
-            if verdict == "genuine" and "suspect" in thing.bits:
-                assert not self.chain.submit("maker-service", answer(verdict, asked)).ok
-            assert self.chain.submit("maker-admin", answer(verdict, asked)).ok
+            if verdict == "genuine" and "suspect" in model.bits:
+                assert not self.chain.submit(
+                    "manufacturer-service", verification_response(verdict, asked)
+                ).ok
+            assert self.chain.submit("manufacturer-admin", verification_response(verdict, asked)).ok
             if verdict == "genuine":
-                thing.bits.discard("suspect")
+                model.bits.discard("suspect")
             elif verdict == "counterfeit":
-                thing.bits.add("suspect")
+                model.bits.add("suspect")
 
     @rule(case=st.sampled_from(CASES))
     def warm(self, case: str) -> None:
         """The holder's logger is attached, measures too much for too long, and is taken off."""
-        known = self.things.get(case)
+        known = self.items.get(case)
         if known is None or not self.inside(case) or known.receiver is not None:
             return
         chain, who = self.chain, known.custodian
@@ -414,7 +416,7 @@ class Quality(RuleBasedStateMachine):
 
     @precondition(lambda self: self.active())
     @rule(data=st.data(), who=st.sampled_from(HOLDERS), sender=st.sampled_from(HOLDERS))
-    def measure_from_afar(self, data: st.DataObject, who: str, sender: str) -> None:
+    def measure_remotely(self, data: st.DataObject, who: str, sender: str) -> None:
         """No device is attached between two `warm`s: only what custodians say against their own
         goods counts."""
         name = data.draw(st.sampled_from(self.active()))
@@ -423,62 +425,66 @@ class Quality(RuleBasedStateMachine):
         told = self.chain.event(
             "object", "OBSERVE", "sensor_reporting", [name], readings=(measured,)
         )
-        thing, custodian = self.things[name], self.custodian(name)
-        outer = thing if thing.case is None else self.things[thing.case]
-        is_cold = thing.lot is not None or bool(self.inside(name))
+        model, custodian = self.items[name], self.custodian(name)
+        outer = model if model.case is None else self.items[model.case]
+        is_cold = model.lot is not None or bool(self.inside(name))
         allowed = is_cold and sender in {custodian, outer.receiver}
         assert self.chain.submit(f"{sender}-logger", told).ok == allowed
         if allowed and sender == custodian:
-            thing.bits.add("said")
+            model.bits.add("said")
 
     @precondition(lambda self: self.active())
     @rule(data=st.data(), who=st.sampled_from(HOLDERS), against=st.booleans())
-    def say(self, data: st.DataObject, who: str, against: bool) -> None:
+    def report_condition(self, data: st.DataObject, who: str, against: bool) -> None:
         """An event that says something against its goods, or in their favour."""
         name = data.draw(st.sampled_from(self.active()))
         word = "damaged" if against else "sellable_accessible"
-        allowed = who == self.custodian(name) and (against or not self.under_way(name))
+        allowed = who == self.custodian(name) and (against or not self.in_transit(name))
         assert self.chain.observe(who, "inspecting", name, disposition=word).ok == allowed
         if allowed:
-            self.things[name].bits -= {"said"}
-            self.things[name].bits |= {"said"} if against else set()
+            self.items[name].bits -= {"said"}
+            self.items[name].bits |= {"said"} if against else set()
 
     @precondition(lambda self: self.active())
     @rule(
         data=st.data(),
-        who=st.sampled_from(("maker", "maker", "maker", "wholesaler", "regulator")),
+        who=st.sampled_from(
+            ("manufacturer", "manufacturer", "manufacturer", "wholesaler", "regulator")
+        ),
         what=st.sampled_from(("release", "release", "destroy")),
     )
     def decide(self, data: st.DataObject, who: str, what: Disposal) -> None:
-        waiting = [each for each in self.active() if "excursion" in self.things[each].bits]
+        waiting = [each for each in self.active() if "excursion" in self.items[each].bits]
         name = data.draw(st.sampled_from(waiting or self.active()))
-        thing = self.things[name]
-        made = thing.lot is not None or bool(self.inside(name))
-        allowed = who == "maker" and made and "excursion" in thing.bits and not thing.condemned
+        model = self.items[name]
+        made = model.lot is not None or bool(self.inside(name))
+        allowed = (
+            who == "manufacturer" and made and "excursion" in model.bits and not model.condemned
+        )
         assert self.chain.submit(f"{who}-auditor", disposal(name, what)).ok == allowed
         if allowed and what == "destroy":
-            thing.condemned = True
+            model.condemned = True
         elif allowed:
-            thing.bits.discard("excursion")
+            model.bits.discard("excursion")
 
     # What must be so.
 
     @invariant()
-    def what_is_held_goes_to_nobody_and_the_rest_does(self) -> None:
+    def only_unheld_items_can_move(self) -> None:
         for name in self.free():
-            who = self.things[name].custodian
+            who = self.items[name].custodian
             to = "pharmacy" if who != "pharmacy" else "hospital"
             result = self.attempt(who, self.shipping(name, to))
             assert (result.code in HELD) == self.stopped(name) == (not result.ok), result
-            if who in DISPENSERS and self.things[name].lot is not None:
+            if who in DISPENSERS and self.items[name].lot is not None:
                 given = self.chain.event("object", "OBSERVE", "dispensing", [name], tag=TAG)
                 result = self.attempt(who, given)
                 assert (result.code in HELD) == self.stopped(name) == (not result.ok), result
 
     @invariant()
-    def what_comes_out_of_a_case_is_held_as_it_was_inside(self) -> None:
+    def unpacked_items_keep_their_holds(self) -> None:
         for case in CASES:
-            known = self.things.get(case)
+            known = self.items.get(case)
             if known is None or known.receiver is not None or known.status != "active":
                 continue
             to = "pharmacy" if known.custodian != "pharmacy" else "hospital"
@@ -492,34 +498,38 @@ class Quality(RuleBasedStateMachine):
                     assert (result.code in HELD) == held == (not result.ok), result
 
     @invariant()
-    def the_ledger_says_why_and_who(self) -> None:
+    def hold_reasons_match_model(self) -> None:
         now_ms = self.chain.next_block.timestamp_ms
         for name in self.active():
             found = item_summary(self.chain.state, name, now_ms)
             assert found is not None
             assert {each.hold for each in found.reasons} == self.holds(name), name
-            assert self.chain.stands(name).custodian == self.custodian(name)
+            assert self.chain.custody(name).custodian == self.custodian(name)
             placed = queries.quarantines_of(self.chain.state, name)
-            assert {each.organization: each.right for each in placed} == self.things[name].placed
+            assert {each.organization: each.right for each in placed} == self.items[name].placed
 
     @invariant()
-    def recalls_reach_everything_and_everybody(self) -> None:
+    def recalls_cover_all_goods_and_members(self) -> None:
         for name, scope in self.recalls.items():
             progress, _ = progress_of(self.chain.state, person(name))
             expected: dict[str, list[int]] = {}
-            for item, each in self.things.items():
+            for item, each in self.items.items():
                 if each.lot is not None and {each.lot, PRODUCT} & set(scope):
-                    outer = each if each.case is None else self.things[each.case]
+                    outer = each if each.case is None else self.items[each.case]
                     own = expected.setdefault(outer.receiver or self.custodian(item), [0, 0])
                     own[0] += each.status == "active"
                     own[1] += each.status in {"dispensed", "administered"}
-            said = {who: pieces(held) for (which, who), held in self.said.items() if which == name}
-            assert {each.organization for each in progress} == set(expected) | set(said)
+            statement = {
+                who: pieces(held) for (which, who), held in self.statement.items() if which == name
+            }
+            assert {each.organization for each in progress} == set(expected) | set(statement)
             for told in progress:
                 held, given = expected.get(told.organization, (0, 0))
                 assert (told.held, told.dispensed) == (pieces(held), pieces(given))
-                answer = told.acknowledgement
-                assert (None if answer is None else answer.held) == said.get(told.organization)
+                verification_response = told.acknowledgement
+                assert (
+                    None if verification_response is None else verification_response.held
+                ) == statement.get(told.organization)
 
 
 TestQuality = Quality.TestCase

@@ -22,16 +22,16 @@ from tests.ledger.supply.harness import GTIN, RIVALS, SupplyHarness, groups, lot
 from tests.ledger.supply.quality_harness import recall
 from tests.support import campaign
 
-MAKERS = {"maker": GTIN, "rival": RIVALS}
-MEMBERS = ("maker", "rival", "pharmacy", "hospital")
+MANUFACTURERS = {"manufacturer": GTIN, "rival": RIVALS}
+MEMBERS = ("manufacturer", "rival", "pharmacy", "hospital")
 SITES = ("pharmacy", "hospital")
 LOTS = ("L1", "L2", None)
-BULK = {gtin: lot("BULK", gtin) for gtin in MAKERS.values()}
+BULK = {gtin: lot("BULK", gtin) for gtin in MANUFACTURERS.values()}
 """Lots that are measured in litres."""
 BOXES = ("00/1", "00/2")
 SCOPES = tuple(
     each
-    for gtin in MAKERS.values()
+    for gtin in MANUFACTURERS.values()
     for each in (f"01/{gtin}", *(lot(name, gtin) for name in ("L1", "L2", "BULK")))
 )
 SHARE = st.sampled_from((1_000_000, 500_000, 250_001))
@@ -69,15 +69,19 @@ class Recalls(RuleBasedStateMachine):
                 free.setdefault(holder, []).append(item)
         who = data.draw(st.sampled_from(sorted(free) or members), label="who")
         there = sorted(item for item, amount in sheet.loose[who].items() if amount > 0)
-        poured = data.draw(st.sampled_from([None, *there]), label="amount")
+        transferred = data.draw(st.sampled_from([None, *there]), label="amount")
         items = st.sampled_from(free.get(who) or ["urn:nothing"])
         named = data.draw(
-            st.lists(items, min_size=poured is None, max_size=2, unique=True), label="items"
+            st.lists(items, min_size=transferred is None, max_size=2, unique=True), label="items"
         )
-        amount = () if poured is None else quantity(poured, data.draw(SHARE, label="millionths"))
+        amount = (
+            ()
+            if transferred is None
+            else quantity(transferred, data.draw(SHARE, label="millionths"))
+        )
         return who, named, amount
 
-    def tell(self, who: str, event: SupplyCapture) -> Result:
+    def submit(self, who: str, event: SupplyCapture) -> Result:
         result = self.chain.capture(who, event)
         if result.ok:
             self.events.append(Captured(who, event))
@@ -91,9 +95,9 @@ class Recalls(RuleBasedStateMachine):
     @initialize()
     def begin(self) -> None:
         """Everybody has something of both makers."""
-        for maker, gtin in MAKERS.items():
+        for manufacturer, gtin in MANUFACTURERS.items():
             packs = [pack(self.name(), gtin) for _ in range(9)]
-            self.make(maker, packs, "L1", 9_000_000)
+            self.make(manufacturer, packs, "L1", 9_000_000)
             for index, site in enumerate(SITES):
                 amount = quantity(BULK[gtin], 3_000_000)
                 sent = self.chain.event(
@@ -101,21 +105,26 @@ class Recalls(RuleBasedStateMachine):
                     quantities=amount,
                     receiver=site,
                 )
-                assert self.tell(maker, sent).ok
+                assert self.submit(manufacturer, sent).ok
         for site in SITES:
             self.receive(site)
 
     def make(self, who: str, packs: list[str], name: str | None, millionths: int) -> None:
         facts = None if name is None else LotFacts(name, None)
-        amount = quantity(BULK[MAKERS[who]], millionths)
+        amount = quantity(BULK[MANUFACTURERS[who]], millionths)
         made = self.chain.event(
             "object", "ADD", "commissioning", packs, quantities=amount, lot=facts
         )
-        assert self.tell(who, made).ok
+        assert self.submit(who, made).ok
 
-    @rule(who=st.sampled_from(tuple(MAKERS)), many=FEW, name=st.sampled_from(LOTS), amount=SHARE)
+    @rule(
+        who=st.sampled_from(tuple(MANUFACTURERS)),
+        many=FEW,
+        name=st.sampled_from(LOTS),
+        amount=SHARE,
+    )
     def commission(self, who: str, many: int, name: str | None, amount: int) -> None:
-        self.make(who, [pack(self.name(), MAKERS[who]) for _ in range(many)], name, amount)
+        self.make(who, [pack(self.name(), MANUFACTURERS[who]) for _ in range(many)], name, amount)
 
     @rule(data=st.data(), box=st.sampled_from(BOXES))
     def fill(self, data: st.DataObject, box: str) -> None:
@@ -123,7 +132,7 @@ class Recalls(RuleBasedStateMachine):
         packed = self.chain.event(
             "aggregation", "ADD", "packing", items, quantities=amount, parent=box
         )
-        self.tell(who, packed)
+        self.submit(who, packed)
 
     @rule(data=st.data(), box=st.sampled_from(BOXES), everything=st.booleans())
     def empty(self, data: st.DataObject, box: str, everything: bool) -> None:
@@ -132,7 +141,7 @@ class Recalls(RuleBasedStateMachine):
         if box in sheet.holder:
             out = [] if everything or not inside else [data.draw(st.sampled_from(inside))]
             event = self.chain.event("aggregation", "DELETE", "unpacking", out, parent=box)
-            self.tell(sheet.holder[box], event)
+            self.submit(sheet.holder[box], event)
 
     @rule(data=st.data(), to=st.sampled_from(MEMBERS), back=st.booleans())
     def ship(self, data: st.DataObject, to: str, back: bool) -> None:
@@ -143,7 +152,7 @@ class Recalls(RuleBasedStateMachine):
             receiver=to,
             disposition="returned" if back else "in_transit",
         )
-        self.tell(who, sent)
+        self.submit(who, sent)
 
     @rule(who=st.sampled_from(MEMBERS))
     def receive(self, who: str) -> None:
@@ -156,17 +165,17 @@ class Recalls(RuleBasedStateMachine):
         )
         if items or found:
             event = self.chain.event("object", "OBSERVE", "receiving", items, quantities=found)
-            assert self.tell(who, event).ok
+            assert self.submit(who, event).ok
 
     @rule(data=st.data(), name=st.sampled_from(LOTS), how=st.integers(0, 5))
     def transform(self, data: st.DataObject, name: str | None, how: int) -> None:
         """Into packs, an amount, or a bag without a GTIN; described by one event, or by two."""
         who, items, amount = self.goods(data)
-        outputs, poured = [f"urn:bag:{self.name()}"], ()
-        if who in MAKERS and how % 3:
-            outputs = [pack(self.name(), MAKERS[who])] if how % 3 == 1 else []
-            poured = () if outputs else quantity(BULK[MAKERS[who]], 1_000_000)
-        made = {"outputs": groups(outputs), "output_quantities": poured}
+        outputs, transferred = [f"urn:bag:{self.name()}"], ()
+        if who in MANUFACTURERS and how % 3:
+            outputs = [pack(self.name(), MANUFACTURERS[who])] if how % 3 == 1 else []
+            transferred = () if outputs else quantity(BULK[MANUFACTURERS[who]], 1_000_000)
+        made = {"outputs": groups(outputs), "output_quantities": transferred}
         facts = None if name is None else LotFacts(name, None)
         if how < 3:
             event = self.chain.event(
@@ -175,7 +184,7 @@ class Recalls(RuleBasedStateMachine):
                 lot=facts,
                 **made,
             )
-            self.tell(who, event)
+            self.submit(who, event)
             return
         shared = {"transformation": digest(data.draw(st.sampled_from("ab"), label="shared"))}
         parts = [
@@ -185,7 +194,7 @@ class Recalls(RuleBasedStateMachine):
             self.chain.event("transformation", None, "commissioning", lot=facts, **made, **shared),
         ]
         for event in parts if data.draw(st.booleans(), label="in order") else reversed(parts):
-            self.tell(who, event)
+            self.submit(who, event)
 
     @rule(
         data=st.data(),
@@ -202,16 +211,16 @@ class Recalls(RuleBasedStateMachine):
             tag=person(f"patient {self.name()}"),
             binding=binding,
         )
-        self.tell(who, given)
+        self.submit(who, given)
 
     @rule(data=st.data())
     def destroy(self, data: st.DataObject) -> None:
         who, items, amount = self.goods(data)
         event = self.chain.event("object", "OBSERVE", "destroying", items, quantities=amount)
-        self.tell(who, event)
+        self.submit(who, event)
 
     @rule(back=st.integers(0, 5))
-    def take_back(self, back: int) -> None:
+    def reverse(self, back: int) -> None:
         """Somebody declares a late event to have been an error."""
         if back < len(self.events) - 2:
             wrong = self.events[-1 - back]
@@ -219,7 +228,7 @@ class Recalls(RuleBasedStateMachine):
                 self.events.remove(wrong)
 
     @rule(scope=st.sets(st.sampled_from(SCOPES), min_size=1, max_size=2))
-    def call_back(self, scope: set[str]) -> None:
+    def issue_recall(self, scope: set[str]) -> None:
         """A recall that stays, and has to be right whatever happens later."""
         if len(self.open) < 2:
             name = f"recall {self.name()}"
@@ -230,7 +239,7 @@ class Recalls(RuleBasedStateMachine):
     # What must be so.
 
     def check(self, sheet: Sheet, name: str, lots: set[str]) -> None:
-        expected, state = brute_force.answer(sheet, lots), self.chain.state
+        expected, state = brute_force.verification_response(sheet, lots), self.chain.state
         progress, cut = progress_of(state, person(name))
         assert not cut
         patients = {
@@ -252,7 +261,7 @@ class Recalls(RuleBasedStateMachine):
             self.check(sheet, name, lots | brute_force.named(sheet, scope))
 
     @invariant()
-    def a_recall_of_anything_would(self) -> None:
+    def any_recall_would_find_all_patients(self) -> None:
         """One scope after the other, as each takes as long as several steps."""
         self.would_find(SCOPES[next(self.turn) % len(SCOPES)])
 

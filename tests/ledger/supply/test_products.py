@@ -24,7 +24,7 @@ def test_a_location_belongs_to_one_organization(chain: SupplyHarness) -> None:
 
 
 def test_administrators_and_services_register(chain: SupplyHarness) -> None:
-    for who in ("maker-nurse", "maker-logger", "maker-auditor"):
+    for who in ("manufacturer-nurse", "manufacturer-logger", "manufacturer-auditor"):
         assert chain.submit(who, PartyRegister(GLN)) == Result(
             "party.not_registrar", "actions[0].gln"
         )
@@ -36,7 +36,7 @@ def test_a_gtin_belongs_to_one_manufacturer(chain: SupplyHarness) -> None:
         "product.not_manufacturer", "actions[0].gtin"
     )
     assert chain.submit("rival-admin", registration()) == OK
-    assert chain.submit("maker-admin", registration()) == Result(
+    assert chain.submit("manufacturer-admin", registration()) == Result(
         "product.exists", "actions[0].gtin"
     )
     entry = items.product(chain.state, NEW)
@@ -51,20 +51,22 @@ def test_a_gtin_belongs_to_one_manufacturer(chain: SupplyHarness) -> None:
 
 def test_the_manufacturer_shares_a_products_key(chain: SupplyHarness) -> None:
     share = ProductShare(COLD, "wholesaler", digest("sealed"))
-    assert chain.submit("maker-service", share) == OK
+    assert chain.submit("manufacturer-service", share) == OK
     raw = chain.state.entries[PRODUCT_SHARE.key(COLD, organization_owner("wholesaler"))]
     assert PRODUCT_SHARE.decode(raw).sealed == digest("sealed")
     assert chain.submit("rival-service", share) == Result(
         "supply.not_manufacturer", "actions[0].gtin"
     )
     unknown = ProductShare(NEW, "wholesaler", digest("sealed"))
-    assert chain.submit("maker-service", unknown) == Result(
+    assert chain.submit("manufacturer-service", unknown) == Result(
         "supply.unknown_product", "actions[0].gtin"
     )
     nobody = ProductShare(GTIN, "nobody", digest("sealed"))
-    assert chain.submit("maker-service", nobody) == Result(
+    assert chain.submit("manufacturer-service", nobody) == Result(
         "product.unknown_organization", "actions[0].organization"
     )
-    assert chain.submit("maker-service", registration()) == OK
+    assert chain.submit("manufacturer-service", registration()) == OK
     keyless = ProductShare(NEW, "wholesaler", digest("sealed"))
-    assert chain.submit("maker-service", keyless) == Result("product.no_key", "actions[0].gtin")
+    assert chain.submit("manufacturer-service", keyless) == Result(
+        "product.no_key", "actions[0].gtin"
+    )

@@ -31,15 +31,22 @@ from ledger.schema.goods import ProductRegister
 from ledger.schema.identity import PatientRegister, PrincipalEnroll
 from ledger.schema.record import CategoryOpen, CategoryRotate
 from ledger.schema.succession import HandoverAccept, HandoverOffer
-from tests.ledger.edge_cases.harness import A_LITTLE_MS, KINDS, ROLES, EdgeCaseHarness, Step, Story
+from tests.ledger.edge_cases.harness import (
+    KINDS,
+    ROLES,
+    SHORT_DELAY_MS,
+    EdgeCaseHarness,
+    Scenario,
+    Step,
+)
 from tests.ledger.edge_cases.scenarios import (
-    change_of_mind,
     founding,
     log_access_to_a_category,
     rekey,
+    reversals,
 )
-from tests.ledger.edge_cases.trials import Case, Tried, try_all
-from tests.ledger.edge_cases.values import replaced, spots_of
+from tests.ledger.edge_cases.trials import Case, Trial, try_all
+from tests.ledger.edge_cases.values import locations_of, replaced
 from tests.ledger.harness import ENCRYPTION, key, person
 from tests.network.gateways import Gateways
 from tests.network.harness import NODES, Testnet, in_half_an_hour_ms, running
@@ -112,12 +119,12 @@ class ScenarioRunner:
     async def run_case(self, case: Case, run: str) -> str:
         """Runs one edge case and returns "ok" or the error code."""
         api = next(self._apis)
-        chained = case.story is log_access_to_a_category
+        chained = case.scenario is log_access_to_a_category
         async with self._log if chained else self._slots:
             self._pass_time()
-            step = await self._until_example(api, case.story(self.harness, run))
+            step = await self._until_example(api, case.scenario(self.harness, run))
             code, _ = await self._submit(api, case.change(step))
-            for afterwards in change_of_mind(run):
+            for afterwards in reversals(run):
                 await self._submit(api, afterwards)
             return code
 
@@ -127,7 +134,7 @@ class ScenarioRunner:
         step = case.change(next(rekey(self.harness, "")))._replace(sender=f"{member}-admin")
         return (await self._submit(next(self._apis), step))[0]
 
-    async def _until_example(self, api: Client, scenario: Story) -> Step:
+    async def _until_example(self, api: Client, scenario: Scenario) -> Step:
         step = next(scenario)
         while not step.is_example:
             code, at_ms = await self._submit(api, step)
@@ -144,7 +151,7 @@ class ScenarioRunner:
         if isinstance(action, HandoverAccept):
             return replace(action, sealed=self._offered.get(action.sealed, action.sealed))
         named = {hashed for _, hashed in attachments_of(action)}
-        for spot in spots_of(action):
+        for spot in locations_of(action):
             if isinstance(spot.value, bytes) and spot.value in named and len(spot.value) == 32:
                 self._attachments += 1
                 content = f"attachment {self._attachments}".encode()
@@ -176,7 +183,7 @@ class ScenarioRunner:
 
     def _pass_time(self, block_ms: int = 0) -> None:
         """Sets the harness's clock to the current time, or to just after `block_ms` if later."""
-        self.harness.timestamp_ms = max(time.time_ns() // 1_000_000, block_ms + 2 * A_LITTLE_MS)
+        self.harness.timestamp_ms = max(time.time_ns() // 1_000_000, block_ms + 2 * SHORT_DELAY_MS)
 
     async def _submit(self, api: Client, step: Step) -> tuple[str, int]:
         """Submits a step, and returns its result code and the block's timestamp."""
@@ -229,7 +236,7 @@ async def test_nodes_reject_the_edge_cases_that_the_ledger_rejects(network: Test
     await check_all_nodes(network)
 
 
-async def submit_all(network: Testnet, tried: list[Tried]) -> list[str]:
+async def submit_all(network: Testnet, tried: list[Trial]) -> list[str]:
     """Submits each edge case and returns the result codes."""
     async with AsyncExitStack() as stack:
         apis = [await stack.enter_async_context(network.api(name)) for name in NODES]
@@ -239,7 +246,7 @@ async def submit_all(network: Testnet, tried: list[Tried]) -> list[str]:
         await runner.set_up()
         await network.wait_for_agreement(await network.commit(NODES[0]))
         # Replacing a member's key ends the epochs of all other scenarios, so do that last.
-        last = [each.case for each in tried if each.case.story is rekey and each.outcome == "ok"]
+        last = [each.case for each in tried if each.case.scenario is rekey and each.outcome == "ok"]
         first = [each.case for each in tried if each.case not in last]
         runs = (runner.run_case(case, str(run)) for run, case in enumerate(first, start=1))
         codes = dict(zip(first, await asyncio.gather(*runs), strict=True))

@@ -11,25 +11,26 @@ from ledger.supply.queries.evidence import EVIDENCE
 from node.api.routes.alerts import GoodsAlert, alerts_of
 from tests.ledger.harness import person
 from tests.ledger.supply.harness import (
+    COLD,
     SupplyHarness,
     lot,
     pack,
     quantities,
     reading,
 )
+from tests.ledger.supply.quality.excursion_helpers import attach, warm
 from tests.ledger.supply.quality_harness import (
     CASE,
-    answer,
     closing,
     disposal,
-    doubt,
     quarantine,
-    question,
+    quarantine_release,
     recall,
-    releasing,
     sold_to,
+    suspect_report,
+    verification_request,
+    verification_response,
 )
-from tests.ledger.supply.test_excursions import COLD, attach, warm
 from tests.node.api.conftest import Node
 from tests.node.api.test_events import listening
 
@@ -64,16 +65,24 @@ def shipping(chain: SupplyHarness, *items: str, receiver: str = "pharmacy") -> A
 
 
 def test_alerts_about_goods_name_what_they_concern(chain: SupplyHarness) -> None:
-    chain.commission("maker", ONE)
+    chain.commission("manufacturer", ONE)
     scope = (lot("L1"), lot("L2"))
     expected = {
-        ("maker-admin", recall(*scope)): ("recall.open", scope, "recall"),
-        ("maker-admin", closing()): ("recall.close", scope, "recall"),
-        ("maker-nurse", quarantine(ONE)): ("quarantine.place", (ONE,), None),
-        ("maker-nurse", releasing(ONE, "maker")): ("quarantine.release", (ONE,), None),
-        ("pharmacy-nurse", doubt(TWO)): ("suspect.report", (TWO,), "report"),
-        ("pharmacy-nurse", question(TWO)): ("verification.request", (TWO,), "question"),
-        ("maker-admin", answer("counterfeit")): ("verification.respond", (TWO,), "question"),
+        ("manufacturer-admin", recall(*scope)): ("recall.open", scope, "recall"),
+        ("manufacturer-admin", closing()): ("recall.close", scope, "recall"),
+        ("manufacturer-nurse", quarantine(ONE)): ("quarantine.place", (ONE,), None),
+        ("manufacturer-nurse", quarantine_release(ONE, "manufacturer")): (
+            "quarantine.release",
+            (ONE,),
+            None,
+        ),
+        ("pharmacy-nurse", suspect_report(TWO)): ("suspect.report", (TWO,), "report"),
+        ("pharmacy-nurse", verification_request(TWO)): ("verification.request", (TWO,), "question"),
+        ("manufacturer-admin", verification_response("counterfeit")): (
+            "verification.respond",
+            (TWO,),
+            "question",
+        ),
     }
     for (who, action), (kind, things, subject) in expected.items():
         result, alerts = result_and_alerts(chain, who, action)
@@ -84,41 +93,45 @@ def test_alerts_about_goods_name_what_they_concern(chain: SupplyHarness) -> None
 def test_each_action_causes_an_alert_and_a_rejected_transaction_none(
     chain: SupplyHarness,
 ) -> None:
-    _, alerts = result_and_alerts(chain, "maker-admin", doubt(ONE), question(ONE))
+    _, alerts = result_and_alerts(
+        chain, "manufacturer-admin", suspect_report(ONE), verification_request(ONE)
+    )
     assert [each.kind for each in alerts] == ["suspect.report", "verification.request"]
-    result, alerts = result_and_alerts(chain, "maker-admin", doubt(TWO, "other"), doubt(ONE))
+    result, alerts = result_and_alerts(
+        chain, "manufacturer-admin", suspect_report(TWO, "other"), suspect_report(ONE)
+    )
     assert (result.code, alerts) == ("suspect.exists", [])
-    assert result_and_alerts(chain, "maker-admin", disposal(ONE))[1] == []
+    assert result_and_alerts(chain, "manufacturer-admin", disposal(ONE))[1] == []
 
 
 def test_an_excursion_alert_names_its_event(chain: SupplyHarness) -> None:
     cold = pack("1", COLD)
-    chain.commission("maker", cold)
-    chain.pack("maker", CASE, cold)
-    attach(chain, "maker", CASE)
-    warm(chain, "maker", CASE, 2)
+    chain.commission("manufacturer", cold)
+    chain.pack("manufacturer", CASE, cold)
+    attach(chain, "manufacturer", CASE)
+    warm(chain, "manufacturer", CASE, 2)
     from_ms = chain.timestamp_ms
     chain.pass_time(1_500_000)
-    measured = reading("maker-logger", from_ms, from_ms + 1_500_000, 12_000, 12_000)
+    measured = reading("manufacturer-logger", from_ms, from_ms + 1_500_000, 12_000, 12_000)
     event = chain.event("object", "OBSERVE", "sensor_reporting", [cold], readings=(measured,))
-    result, alerts = result_and_alerts(chain, "maker-logger", event)
+    result, alerts = result_and_alerts(chain, "manufacturer-logger", event)
     assert result.ok
-    assert alerts == [goods("excursion", "maker-logger", CASE)]
-    assert person("maker-logger") == alerts[0].sender
+    assert alerts == [goods("excursion", "manufacturer-logger", CASE)]
+    assert person("manufacturer-logger") == alerts[0].sender
 
 
 def test_a_second_commissioning_is_a_counterfeit_and_says_which(chain: SupplyHarness) -> None:
     packs = [pack(str(number)) for number in range(5)]
-    chain.commission("maker", packs[3])
+    chain.commission("manufacturer", packs[3])
     event = chain.event("object", "ADD", "commissioning", packs)
-    result, alerts = result_and_alerts(chain, "maker-service", event)
+    result, alerts = result_and_alerts(chain, "manufacturer-service", event)
     assert result.field == "actions[0].items[0].names[3]"
     code = "supply.already_commissioned"
-    assert alerts == [goods("rejected.counterfeit", "maker-service", packs[3], code=code)]
+    assert alerts == [goods("rejected.counterfeit", "manufacturer-service", packs[3], code=code)]
 
 
 def test_acting_on_goods_of_others_causes_an_alert(chain: SupplyHarness) -> None:
-    chain.commission("maker", ONE)
+    chain.commission("manufacturer", ONE)
     event = chain.event("object", "ADD", "commissioning", [TWO])
     _, alerts = result_and_alerts(chain, "rival-service", event)
     assert alerts == [
@@ -128,7 +141,7 @@ def test_acting_on_goods_of_others_causes_an_alert(chain: SupplyHarness) -> None
     assert alerts == [
         goods("rejected.wrong_party", "wholesaler-service", ONE, code="supply.not_custodian")
     ]
-    chain.ship("maker", "wholesaler", ONE)
+    chain.ship("manufacturer", "wholesaler", ONE)
     receiving = chain.event("object", "OBSERVE", "receiving", [ONE])
     _, alerts = result_and_alerts(chain, "pharmacy-service", receiving)
     assert alerts == [
@@ -139,14 +152,14 @@ def test_acting_on_goods_of_others_causes_an_alert(chain: SupplyHarness) -> None
 def test_dispensing_held_packed_ended_or_unknown_items_causes_an_alert(
     chain: SupplyHarness,
 ) -> None:
-    chain.commission("maker", ONE, TWO)
+    chain.commission("manufacturer", ONE, TWO)
     sold_to(chain, "pharmacy", ONE, TWO)
-    chain.submit("maker-admin", recall(lot()))
+    chain.submit("manufacturer-admin", recall(lot()))
     refused = {"supply.recalled": ("rejected.held", ONE)}
     for code, (kind, thing) in refused.items():
         _, alerts = result_and_alerts(chain, "pharmacy-service", dispensing(chain, thing))
         assert alerts == [goods(kind, "pharmacy-service", thing, code=code)]
-    chain.submit("maker-admin", closing(lift=True))
+    chain.submit("manufacturer-admin", closing(lift=True))
     chain.dispense("pharmacy", ONE)
     chain.pack("pharmacy", CASE, TWO)
     for thing, kind, code in (
@@ -162,7 +175,7 @@ def test_quantities_without_a_source_cause_an_alert(chain: SupplyHarness) -> Non
     made = chain.event(
         "object", "ADD", "commissioning", quantities=quantities((lot("L9"), 5, 0, "KGM"))
     )
-    assert chain.capture("maker", made).ok
+    assert chain.capture("manufacturer", made).ok
     more = chain.event(
         "object",
         "OBSERVE",
@@ -170,19 +183,19 @@ def test_quantities_without_a_source_cause_an_alert(chain: SupplyHarness) -> Non
         quantities=quantities((lot("L9"), 6, 0, "KGM")),
         receiver="pharmacy",
     )
-    _, alerts = result_and_alerts(chain, "maker-service", more)
+    _, alerts = result_and_alerts(chain, "manufacturer-service", more)
     assert alerts == [
-        goods("rejected.quantity", "maker-service", lot("L9"), code="supply.not_enough")
+        goods("rejected.quantity", "manufacturer-service", lot("L9"), code="supply.not_enough")
     ]
 
 
 def test_honest_mistakes_alert_nobody(chain: SupplyHarness) -> None:
-    chain.commission("maker", ONE)
+    chain.commission("manufacturer", ONE)
     watching = chain.event("object", "OBSERVE", "inspecting", [ONE])
     result, alerts = result_and_alerts(chain, "pharmacy-service", watching)
     assert (result.code, alerts) == ("supply.not_custodian", [])
     nowhere = chain.event("object", "OBSERVE", "shipping", [ONE])
-    result, alerts = result_and_alerts(chain, "maker-service", nowhere)
+    result, alerts = result_and_alerts(chain, "manufacturer-service", nowhere)
     assert (result.ok, alerts) == (False, [])
 
 
@@ -217,7 +230,7 @@ async def test_goods_are_for_organizations_and_not_for_patients(node: Node) -> N
     registered, _ = node.transactions.register(cast.patient, b"content")
     assert (await node.solo.committed_now(registered)).ok
     builder = node.transactions.builder(cast.clinician)
-    builder.add(doubt("01/09521141012345/21/false"))
+    builder.add(suspect_report("01/09521141012345/21/false"))
     built = node.transactions.finish(builder)
     assert (await node.solo.committed_now(built)).ok
     async with listening(node, "?after=1") as stream:

@@ -1,0 +1,441 @@
+"""Consents are granted, revoked and compared, and never apply retroactively (invariants 2 and 3 of
+docs/ledger.md)."""
+
+from itertools import pairwise
+
+import pytest
+
+from chain.block import OK, Result
+from ledger.access import patient_queries as queries
+from ledger.ids import new_consent_id
+from ledger.schema.consent import ACCESS_REQUEST, CONSENT, AccessDecide
+from ledger.schema.fields import Effect, Period, StandingKey
+from ledger.schema.policies import Policies
+from ledger.schema.record import SCOPED_CATEGORIES_MAX, RecordAmend, RecordPut, RecordRetract
+from tests.ledger.consent_harness import (
+    ANNA,
+    HOSPITAL_A,
+    HOSPITAL_B,
+    IMAGING,
+    access,
+    case_of,
+    consent_of,
+    decision,
+    everything,
+    grant,
+    logged,
+    release,
+    request,
+    revoke,
+    rotation,
+)
+from tests.ledger.harness import (
+    GENERAL,
+    START_MS,
+    Harness,
+    digest,
+    opening,
+    person,
+    put,
+    record_of,
+)
+
+RECORD = record_of("anna", "x-ray")
+FOR_B = consent_of("anna", "hospital-b")
+DAY_MS = 24 * 3_600_000
+
+
+@pytest.fixture
+def harness() -> Harness:
+    """Anna is hospital A's patient, with one record."""
+    harness = Harness()
+    harness.register("anna")
+    assert harness.submit("doctor-a", put(RECORD)) == OK
+    return harness
+
+
+def test_a_reader_of_another_hospital_asks_is_permitted_reads_and_is_revoked(
+    harness: Harness,
+) -> None:
+    nothing = access("a", RECORD, cited=FOR_B)
+    assert not decision(harness, "doctor-b", RECORD).permit
+    assert decision(harness, "doctor-b", RECORD).why == "nothing_permits"
+    assert harness.submit("doctor-b", nothing) == Result(
+        "access.basis_not_in_force", "actions[0].basis"
+    )
+
+    assert harness.submit("doctor-b", request("please")) == OK
+    ((asked, entry),) = ACCESS_REQUEST.page(harness.state, ANNA, limit=9)
+    assert (entry.organization, entry.effect) == ("hospital-b", None)
+
+    permission = grant(FOR_B, purposes=("TREAT",), categories=[GENERAL])
+    answer = AccessDecide(asked, "permit", FOR_B)
+    assert harness.submit("anna", permission, answer) == OK
+    ((_, entry),) = ACCESS_REQUEST.page(harness.state, ANNA, limit=9)
+    assert (entry.effect, entry.consent) == ("permit", FOR_B)
+
+    answer_now = decision(harness, "doctor-b", RECORD)
+    assert (answer_now.permit, answer_now.basis, answer_now.cited) == (True, "consent", FOR_B)
+    reading = access("b", RECORD, cited=FOR_B)
+    assert harness.submit("gateway-b", reading) == OK
+    ((access_id, seen),) = queries.accesses_of(harness.state, ANNA, limit=9)
+    assert (seen.actor, seen.signer) == (person("doctor-b"), person("gateway-b"))
+    assert access_id == logged(harness, reading)
+    assert harness.submit("gateway-a", release(access_id)) == OK
+    released = queries.releases_of(harness.state, ANNA, limit=9)
+    assert [each.entry.access for each in released] == [access_id]
+
+    assert harness.submit("anna", revoke(FOR_B)) == OK
+    assert decision(harness, "doctor-b", RECORD).why == "nothing_permits"
+    assert harness.submit("gateway-b", access("c", RECORD, cited=FOR_B)).code == (
+        "access.basis_not_in_force"
+    )
+    later = record_of("anna", "later")
+    assert harness.submit("doctor-a", put(later)) == Result(
+        "category.epoch_not_current", "actions[0].epoch"
+    )
+    assert harness.submit("gateway-a", rotation(1)) == OK
+    fresh = put(later)
+    fresh = type(fresh)(later, GENERAL, 1, fresh.ciphertext, fresh.key_commitment)
+    assert harness.submit("doctor-a", fresh) == OK
+
+
+def test_a_revocation_ends_the_epoch_in_its_own_block(harness: Harness) -> None:
+    """Invariant 4: a later transaction of the same block is rejected already."""
+    harness.submit("anna", grant(FOR_B))
+    results = harness.commit(
+        harness.prepared("doctor-a", put(record_of("anna", "before"), "before")),
+        harness.prepared("anna", revoke(FOR_B)),
+        harness.prepared("doctor-a", put(record_of("anna", "behind"), "behind")),
+        harness.prepared("gateway-a", rotation(1)),
+        harness.prepared("doctor-a", in_epoch(1, "same block")),
+    ).results
+    assert [result.code for result in results] == [
+        "ok",
+        "ok",
+        "category.epoch_not_current",
+        "ok",
+        "category.epoch_not_current",
+    ]
+    # An epoch of the block that revokes may have been sealed to who is revoked: the next one is
+    # the first that counts.
+    assert harness.submit("gateway-a", rotation(2)) == OK
+    assert harness.submit("doctor-a", in_epoch(2, "next block")) == OK
+
+
+def in_epoch(epoch: int, name: str, category: bytes = GENERAL) -> RecordPut:
+    return RecordPut(
+        record_of("anna", name), category, epoch, digest(f"{name} {epoch}"), digest("k")
+    )
+
+
+def test_a_revocation_ends_every_authors_epochs_of_its_categories_and_no_others(
+    harness: Harness,
+) -> None:
+    harness.submit("doctor-b", opening(ANNA), opening(ANNA, IMAGING))
+    harness.submit("anna", grant(FOR_B, categories=[GENERAL]))
+    harness.submit("anna", revoke(FOR_B))
+    assert harness.submit("doctor-a", in_epoch(0, "a")).code == "category.epoch_not_current"
+    assert harness.submit("doctor-b", in_epoch(0, "b")).code == "category.epoch_not_current"
+    assert harness.submit("doctor-b", in_epoch(0, "c", IMAGING)) == OK
+    amended = RecordAmend(RECORD, 2, GENERAL, 0, digest("amended"), digest("k"))
+    assert harness.submit("doctor-a", amended).code == "category.epoch_not_current"
+
+
+def test_without_categories_a_revocation_ends_all_epochs_also_those_of_self_reports(
+    harness: Harness,
+) -> None:
+    harness.submit("anna", opening(ANNA), grant(FOR_B))
+    harness.submit("anna", revoke(FOR_B))
+    assert harness.submit("anna", in_epoch(0, "dizzy")).code == "category.epoch_not_current"
+    assert harness.submit("anna", rotation(1)) == OK
+    assert harness.submit("anna", in_epoch(1, "dizzy")) == OK
+
+
+def test_a_category_that_opens_after_a_revocation_is_current(harness: Harness) -> None:
+    harness.submit("anna", grant(FOR_B))
+    harness.submit("anna", revoke(FOR_B))
+    assert harness.submit("doctor-b", opening(ANNA)) == OK
+    assert harness.submit("doctor-b", in_epoch(0, "fresh")) == OK
+    found = queries.epoch(harness.state, ANNA, GENERAL, HOSPITAL_B, 0)
+    assert found is not None
+    assert found.opened_ms == harness.timestamp_ms - 1_000
+
+
+def test_very_many_categories_are_ended_together(harness: Harness) -> None:
+    """The list of categories in the state is bounded; beyond it all epochs end, never too few."""
+    for number in range(SCOPED_CATEGORIES_MAX // 16 + 1):
+        names = [bytes([number, each]).ljust(16, b".") for each in range(16)]
+        consent = consent_of("anna", "hospital-b", str(number))
+        harness.submit("anna", grant(consent, categories=names))
+        assert harness.submit("anna", revoke(consent)) == OK
+    assert harness.submit("doctor-a", in_epoch(0, "a")).code == "category.epoch_not_current"
+
+
+def test_a_denial_ends_epochs_like_a_revocation(harness: Harness) -> None:
+    harness.submit("anna", grant(FOR_B, "deny", categories=[GENERAL]))
+    assert harness.submit("doctor-a", in_epoch(0, "a")).code == "category.epoch_not_current"
+
+
+def test_revoking_a_denial_ends_nothing(harness: Harness) -> None:
+    harness.submit("anna", grant(FOR_B, "deny", categories=[IMAGING]))
+    before = queries.epoch(harness.state, ANNA, GENERAL, HOSPITAL_A, 0)
+    assert harness.submit("anna", revoke(FOR_B)) == OK
+    assert queries.epoch(harness.state, ANNA, GENERAL, HOSPITAL_A, 0) == before
+    assert harness.submit("doctor-a", in_epoch(0, "a")) == OK
+
+
+def test_equally_specific_consents_contradict_and_the_denial_wins(harness: Harness) -> None:
+    permit = consent_of("anna", "hospital-b", "yes")
+    deny = consent_of("anna", "hospital-b", "no")
+    harness.submit("anna", grant(permit, purposes=("TREAT",)))
+    harness.submit("anna", grant(deny, "deny", purposes=("TREAT",)))
+    found = decision(harness, "doctor-b", RECORD)
+    assert (found.permit, found.why) == (False, "consent.contradicted")
+    assert [(each.consent, each.effect) for each in found.considered] == [
+        (deny, "deny"),
+        (permit, "permit"),
+    ]
+    assert harness.submit("doctor-b", access("a", RECORD, cited=permit)).code == (
+        "access.basis_not_in_force"
+    )
+
+
+SPECIFIC = {
+    "grantee": {"grantee": "doctor-b"},
+    "category": {"categories": [GENERAL]},
+    "purpose": {"purposes": ("TREAT",)},
+    "data period": {"data_period": Period(START_MS, START_MS + DAY_MS)},
+}
+
+
+@pytest.mark.parametrize("effect", ["permit", "deny"])
+@pytest.mark.parametrize(("weightier", "lighter"), list(pairwise(SPECIFIC)))
+def test_the_more_specific_consent_wins_in_the_order_of_its_parts(
+    harness: Harness, effect: Effect, weightier: str, lighter: str
+) -> None:
+    """One that is specific in a weightier part beats one that is so in all lighter ones."""
+    special = dict(SPECIFIC[weightier])
+    rest = {
+        name: value
+        for part in list(SPECIFIC)[list(SPECIFIC).index(lighter) :]
+        for name, value in SPECIFIC[part].items()
+    }
+    first = consent_of("anna", special.pop("grantee", "hospital-b"), "special")
+    second = consent_of("anna", "hospital-b", "rest")
+    harness.submit("anna", grant(first, effect, **special))
+    harness.submit("anna", grant(second, "deny" if effect == "permit" else "permit", **rest))
+    found = decision(harness, "doctor-b", RECORD)
+    assert [each.consent for each in found.considered] == [first, second]
+    assert found.permit == (effect == "permit")
+    assert found.why == ("consent.permits" if effect == "permit" else "consent.denies")
+
+
+def test_what_a_consent_does_not_name_it_does_not_touch(harness: Harness) -> None:
+    harness.submit("anna", grant(FOR_B, purposes=("TREAT",), categories=[GENERAL]))
+    assert decision(harness, "doctor-b", everything()).permit
+    assert not decision(harness, "doctor-b", everything(), "HRESCH").permit
+    assert not decision(harness, "doctor-b", everything(category=IMAGING)).permit
+    assert not decision(harness, "gateway-w", everything()).permit
+
+
+def test_a_consent_for_a_clinician_is_nobody_elses(harness: Harness) -> None:
+    harness.submit("anna", grant(consent_of("anna", "doctor-b")))
+    assert decision(harness, "doctor-b", RECORD).permit
+    assert not decision(harness, "nurse-b", RECORD).permit
+
+
+def test_a_data_period_bounds_the_records_and_not_the_whole_category(harness: Harness) -> None:
+    written_ms = harness.timestamp_ms
+    within = Period(written_ms, written_ms + 1)
+    harness.submit("anna", grant(FOR_B, data_period=within))
+    harness.submit("doctor-a", put(record_of("anna", "later"), "later"))
+    assert decision(harness, "doctor-b", RECORD).permit
+    assert not decision(harness, "doctor-b", record_of("anna", "later")).permit
+    assert not decision(harness, "doctor-b", everything()).permit
+    denial = consent_of("anna", "hospital-b", "denial")
+    harness.submit("anna", revoke(FOR_B), grant(consent_of("anna", "hospital-b", "all")))
+    assert decision(harness, "doctor-b", everything()).permit
+    harness.submit("anna", grant(denial, "deny", data_period=within))
+    assert not decision(harness, "doctor-b", everything()).permit
+    assert decision(harness, "doctor-b", record_of("anna", "later")).permit
+
+
+def test_a_retracted_record_is_judged_as_where_it_stood(harness: Harness) -> None:
+    harness.submit("anna", grant(FOR_B, categories=[GENERAL]))
+    harness.submit("doctor-a", RecordRetract(RECORD, 2))
+    assert decision(harness, "doctor-b", RECORD).permit
+
+
+def test_a_consent_lives_by_block_time(harness: Harness) -> None:
+    begins_ms = harness.next_block.timestamp_ms + 5_000
+    harness.submit("anna", grant(FOR_B, start_ms=begins_ms, until_ms=begins_ms + 5_000))
+    assert not decision(harness, "doctor-b", RECORD).permit
+    harness.timestamp_ms = begins_ms - 1_000
+    assert decision(harness, "doctor-b", RECORD).permit
+    assert harness.submit("doctor-b", access("a", RECORD, cited=FOR_B)) == OK
+    harness.timestamp_ms = begins_ms + 3_999
+    assert decision(harness, "doctor-b", RECORD).permit
+    harness.timestamp_ms = begins_ms + 4_000
+    assert not decision(harness, "doctor-b", RECORD).permit
+    assert harness.submit("doctor-b", access("b", RECORD, cited=FOR_B)).code == (
+        "access.basis_not_in_force"
+    )
+
+
+def test_no_grant_is_retroactive_or_over_before_it_begins(harness: Harness) -> None:
+    now_ms = harness.next_block.timestamp_ms
+    assert harness.submit("anna", grant(FOR_B, start_ms=now_ms - 1)) == Result(
+        "validity.retroactive", "actions[0].valid_from_ms"
+    )
+    now_ms = harness.next_block.timestamp_ms
+    assert harness.submit("anna", grant(FOR_B, until_ms=now_ms)) == Result(
+        "validity.ended", "actions[0].valid_until_ms"
+    )
+    now_ms = harness.next_block.timestamp_ms
+    assert harness.submit("anna", grant(FOR_B, start_ms=now_ms, until_ms=now_ms + 1)) == OK
+
+
+def test_nobody_but_the_patient_grants_or_revokes(harness: Harness) -> None:
+    harness.register("ben")
+    for stranger in ("ben", "doctor-a", "doctor-b", "admin-a", "gateway-b", "guardian-a"):
+        assert harness.submit(stranger, grant(FOR_B)) == Result(
+            "patient.not_sender", "actions[0].consent"
+        )
+    harness.submit("anna", grant(FOR_B))
+    for stranger in ("ben", "doctor-a", "doctor-b", "guardian-a"):
+        assert harness.submit(stranger, revoke(FOR_B)).code == "patient.not_sender"
+
+
+def test_staff_is_no_patient_of_its_own(harness: Harness) -> None:
+    own = consent_of("doctor-b", "hospital-b")
+    assert harness.submit("doctor-b", grant(own)).code == "patient.unknown"
+
+
+def test_a_consent_is_for_a_clinician_or_an_organization_that_exists(harness: Harness) -> None:
+    harness.register("ben")
+    for grantee in ("nobody", "ben", "gateway-b", "admin-b"):
+        assert harness.submit("anna", grant(consent_of("anna", grantee))) == Result(
+            "consent.grantee_unknown", "actions[0].consent"
+        )
+
+
+def test_a_consent_is_granted_once_and_revoked_once(harness: Harness) -> None:
+    assert harness.submit("anna", revoke(FOR_B)).code == "consent.unknown"
+    assert harness.submit("anna", grant(FOR_B)) == OK
+    assert harness.submit("anna", grant(FOR_B)).code == "consent.exists"
+    assert harness.submit("anna", revoke(FOR_B)) == OK
+    assert harness.submit("anna", revoke(FOR_B)).code == "consent.revoked_already"
+    assert harness.submit("anna", grant(FOR_B)).code == "consent.exists"
+
+
+def test_consents_in_force_for_one_grantee_are_bounded_and_ended_ones_make_room(
+    harness: Harness,
+) -> None:
+    harness.set_policies(Policies(active_consents_max=2))
+    until_ms = harness.next_block.timestamp_ms + 5_000
+    one, two, three = (consent_of("anna", "hospital-b", name) for name in ("1", "2", "3"))
+    assert harness.submit("anna", grant(one), grant(two, until_ms=until_ms)) == OK
+    assert harness.submit("anna", grant(three)) == Result("consent.too_many", "actions[0].consent")
+    assert harness.submit("anna", grant(consent_of("anna", "doctor-b"))) == OK
+    harness.pass_time(5_000)
+    assert harness.submit("anna", grant(three)) == OK
+    assert harness.submit("anna", revoke(one), grant(consent_of("anna", "hospital-b", "4"))) == OK
+    listed = CONSENT.page(harness.state, ANNA, limit=9)
+    assert len(listed) == 5
+    assert sum(entry.is_active(harness.timestamp_ms) for _, entry in listed) == 3
+
+
+def test_consents_come_in_pages_each_patients_own(harness: Harness) -> None:
+    harness.register("ben")
+    for patient in ("anna", "ben"):
+        for number in range(3):
+            harness.submit(patient, grant(consent_of(patient, "hospital-b", str(number))))
+    first = CONSENT.page(harness.state, ANNA, limit=2)
+    rest = CONSENT.page(harness.state, ANNA, limit=9, after=first[-1][0])
+    assert [consent for consent, _ in (*first, *rest)] == sorted(
+        consent_of("anna", "hospital-b", str(number)) for number in range(3)
+    )
+
+
+STANDING = StandingKey(GENERAL, HOSPITAL_A, 0, digest("standing"))
+
+
+def test_a_standing_release_comes_with_the_grant(harness: Harness) -> None:
+    assert harness.submit("anna", grant(FOR_B, categories=[GENERAL], standing=(STANDING,))) == OK
+    (found,) = queries.releases_of(harness.state, ANNA, limit=9)
+    assert (found.category, found.author, found.epoch, found.reader) == (
+        GENERAL,
+        HOSPITAL_A,
+        0,
+        HOSPITAL_B,
+    )
+    assert (found.entry.access, found.entry.consent) == (None, FOR_B)
+    again = consent_of("anna", "hospital-b", "again")
+    assert harness.submit("anna", grant(again, standing=(STANDING,))) == Result(
+        "key.released_already", "actions[0].standing[0]"
+    )
+
+
+def test_a_standing_release_for_a_clinician_goes_to_his_organization(harness: Harness) -> None:
+    assert harness.submit("anna", grant(consent_of("anna", "doctor-b"), standing=(STANDING,))) == OK
+    (found,) = queries.releases_of(harness.state, ANNA, limit=9)
+    assert found.reader == HOSPITAL_B
+
+
+def test_a_standing_release_stays_within_what_is_permitted(harness: Harness) -> None:
+    for consent in (
+        grant(FOR_B, "deny", standing=(STANDING,)),
+        grant(FOR_B, categories=[IMAGING], standing=(STANDING,)),
+    ):
+        assert harness.submit("anna", consent) == Result(
+            "consent.standing_not_covered", "actions[0].standing[0].category"
+        )
+    for key in (
+        StandingKey(GENERAL, HOSPITAL_A, 1, digest("ahead")),
+        StandingKey(GENERAL, HOSPITAL_B, 0, digest("not opened")),
+    ):
+        assert harness.submit("anna", grant(FOR_B, standing=(key,))) == Result(
+            "key.unknown_epoch", "actions[0].standing[0].epoch"
+        )
+
+
+def test_a_request_is_answered_once_with_a_consent_that_fits(harness: Harness) -> None:
+    asked = case_of("anna", "please")
+    assert harness.submit("anna", AccessDecide(asked, "deny", None)).code == "access.unknown"
+    assert harness.submit("doctor-b", request("please")) == OK
+    assert harness.submit("doctor-b", request("please")).code == "access.exists"
+    for_a, denial = consent_of("anna", "hospital-a"), consent_of("anna", "hospital-b", "no")
+    harness.submit("anna", grant(for_a), grant(denial, "deny"), grant(FOR_B))
+    harness.register("ben")
+    for_ben = new_consent_id(person("ben"), HOSPITAL_B, bytes(16))
+    harness.submit("ben", grant(for_ben))
+    for wrong in (for_a, denial, for_ben, None):
+        assert harness.submit("anna", AccessDecide(asked, "permit", wrong)) == Result(
+            "access.consent_not_fitting", "actions[0].consent"
+        )
+    assert harness.submit("anna", AccessDecide(asked, "deny", FOR_B)).code == (
+        "access.consent_not_fitting"
+    )
+    unknown = consent_of("anna", "hospital-b", "unknown")
+    assert harness.submit("anna", AccessDecide(asked, "permit", unknown)).code == "consent.unknown"
+    assert (
+        harness.submit("doctor-b", AccessDecide(asked, "deny", None)).code == "patient.not_sender"
+    )
+    for_doctor = consent_of("anna", "nurse-b")
+    assert (
+        harness.submit("anna", grant(for_doctor), AccessDecide(asked, "permit", for_doctor)) == OK
+    )
+    assert (
+        harness.submit("anna", AccessDecide(asked, "deny", None)).code == "access.decided_already"
+    )
+
+
+def test_who_asks_for_access_and_whom(harness: Harness) -> None:
+    for sender in ("admin-b", "auditor-b", "anna", "guardian-a", "sensor-a"):
+        assert harness.submit(sender, request("please")).code == "access.not_reader"
+    assert harness.submit("doctor-b", request("please", "nobody")).code == "patient.unknown"
+    ended = request("please", until_ms=harness.next_block.timestamp_ms)
+    assert harness.submit("doctor-b", ended).code == "validity.ended"
+    harness.suspend(person("doctor-b"))
+    assert harness.submit("doctor-b", request("please")).code == "access.reader_suspended"

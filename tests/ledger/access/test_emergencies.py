@@ -1,0 +1,264 @@
+"""Break-glass access: opened on the chain first, ends by itself, reviewed from outside (invariant 5
+of docs/ledger.md)."""
+
+import pytest
+
+from chain.block import OK, Result
+from ledger.access import patient_queries as queries
+from ledger.schema.care import EMERGENCY, EmergencyClose, EmergencyReview
+from ledger.schema.identity import PrincipalEnroll
+from ledger.schema.policies import DAY_MS, HOUR_MS, Policies
+from tests.ledger.consent_harness import (
+    ANNA,
+    IMAGING,
+    SUMMARY,
+    access,
+    case_of,
+    consent_of,
+    decision,
+    emergency,
+    everything,
+    grant,
+    logged,
+    release,
+)
+from tests.ledger.harness import (
+    ENCRYPTION,
+    GENERAL,
+    Harness,
+    digest,
+    key,
+    opening,
+    person,
+    put,
+    record_of,
+)
+
+CRASH = case_of("anna", "crash")
+IN_SUMMARY = record_of("anna", "allergies")
+SUMMED_UP = everything(category=SUMMARY)
+
+
+@pytest.fixture
+def harness() -> Harness:
+    """Hospital A keeps Anna's emergency summary; hospital B has no consent."""
+    harness = Harness()
+    harness.register("anna")
+    harness.submit("doctor-a", opening(ANNA, SUMMARY), put(IN_SUMMARY, "allergies", SUMMARY))
+    return harness
+
+
+def review(case: bytes = CRASH) -> EmergencyReview:
+    return EmergencyReview(case, "justified", digest("review"))
+
+
+def test_broken_glass_opens_the_emergency_summary_and_nothing_else(harness: Harness) -> None:
+    assert not decision(harness, "doctor-b", SUMMED_UP, "ETREAT").permit
+    assert harness.submit("doctor-b", emergency("crash")) == OK
+    found = decision(harness, "doctor-b", IN_SUMMARY, "ETREAT")
+    assert (found.permit, found.basis, found.cited) == (True, "emergency", CRASH)
+    assert not decision(harness, "doctor-b", everything(), "ETREAT").permit
+    assert not decision(harness, "doctor-b", SUMMED_UP, "TREAT").permit
+    assert not decision(harness, "gateway-w", SUMMED_UP, "ETREAT").permit
+    claim = access("read", IN_SUMMARY, purpose="ETREAT", basis="emergency", cited=CRASH)
+    assert harness.submit("doctor-b", claim) == OK
+    assert harness.submit("gateway-a", release(logged(harness, claim), SUMMARY)) == OK
+    ((case, entry),) = EMERGENCY.page(harness.state, ANNA, limit=9)
+    assert (case, entry.organization, entry.opened_by) == (CRASH, "hospital-b", person("doctor-b"))
+    assert entry.categories == (SUMMARY,)
+    assert queries.emergency(harness.state, CRASH) == entry
+
+
+def test_an_emergency_ends_by_itself(harness: Harness) -> None:
+    harness.submit("doctor-b", emergency("crash"))
+    claim = access("read", IN_SUMMARY, purpose="ETREAT", basis="emergency", cited=CRASH)
+    harness.submit("doctor-b", claim)
+    at = logged(harness, claim)
+    entry = queries.emergency(harness.state, CRASH)
+    assert entry is not None
+    assert entry.ends_ms - entry.opened_ms == 4 * HOUR_MS
+    harness.timestamp_ms = entry.ends_ms - 1_001
+    assert decision(harness, "doctor-b", SUMMED_UP, "ETREAT").permit
+    harness.timestamp_ms = entry.ends_ms - 1_000
+    assert not decision(harness, "doctor-b", SUMMED_UP, "ETREAT").permit
+    assert harness.submit("doctor-b", claim).code == "access.basis_not_in_force"
+    assert harness.submit("gateway-a", release(at, SUMMARY)).code == "access.basis_not_in_force"
+
+
+def test_an_emergency_opens_what_a_consent_denies(harness: Harness) -> None:
+    """It is for when nobody can ask. Who wants none has no emergency summary."""
+    denial = consent_of("anna", "hospital-b")
+    harness.submit("anna", grant(denial, "deny"))
+    harness.submit("doctor-b", emergency("crash"))
+    found = decision(harness, "doctor-b", SUMMED_UP, "ETREAT")
+    assert (found.why, [each.consent for each in found.considered]) == ("emergency", [denial])
+
+
+def test_an_emergency_closed_early_opens_nothing_more_and_ends_the_epoch(harness: Harness) -> None:
+    harness.submit("doctor-b", emergency("crash"))
+    for stranger in ("doctor-a", "admin-b", "anna"):
+        assert harness.submit(stranger, EmergencyClose(CRASH)).code == "emergency.not_clinician"
+    assert harness.submit("nurse-b", EmergencyClose(CRASH)) == OK
+    assert not decision(harness, "doctor-b", SUMMED_UP, "ETREAT").permit
+    assert harness.submit("nurse-b", EmergencyClose(CRASH)) == Result(
+        "emergency.not_open", "actions[0].emergency"
+    )
+    newer = put(record_of("anna", "newer"), "newer", SUMMARY)
+    assert harness.submit("doctor-a", newer).code == "category.epoch_not_current"
+    assert harness.submit("doctor-a", put(record_of("anna", "other"), "other")) == OK
+    assert harness.submit("auditor-a", review()) == OK
+
+
+def test_only_clinicians_break_the_glass_of_registered_patients(harness: Harness) -> None:
+    for other in ("gateway-b", "admin-b", "auditor-b", "anna", "guardian-a"):
+        assert harness.submit(other, emergency("crash")) == Result(
+            "emergency.not_clinician", "actions[0].emergency"
+        )
+    assert harness.submit("doctor-b", emergency("x", "nobody")).code == "patient.unknown"
+    harness.suspend(person("doctor-b"))
+    assert harness.submit("doctor-b", emergency("crash")).code == "access.reader_suspended"
+
+
+def test_beyond_the_summary_only_where_the_policy_says_so(harness: Harness) -> None:
+    wide = emergency("crash", categories=[GENERAL, SUMMARY])
+    assert harness.submit("doctor-b", wide) == Result(
+        "emergency.beyond_summary", "actions[0].categories"
+    )
+    assert harness.submit("doctor-b", emergency("summary", categories=[SUMMARY])) == OK
+    harness.set_policies(Policies(emergency_beyond_summary=True))
+    harness.pass_time(4 * HOUR_MS)
+    assert harness.submit("doctor-b", wide) == OK
+    assert decision(harness, "doctor-b", everything(), "ETREAT").permit
+    assert not decision(harness, "doctor-b", everything(category=IMAGING), "ETREAT").permit
+
+
+def test_one_emergency_of_an_organization_and_a_patient_at_a_time(harness: Harness) -> None:
+    harness.submit("doctor-b", emergency("crash"))
+    assert harness.submit("nurse-b", emergency("again")) == Result(
+        "emergency.open_already", "actions[0].emergency"
+    )
+    assert harness.submit("doctor-a", emergency("crash")).code == "emergency.exists"
+    assert harness.submit("doctor-a", emergency("elsewhere")) == OK
+    harness.pass_time(4 * HOUR_MS)
+    assert harness.submit("nurse-b", emergency("again")) == OK
+
+
+@pytest.mark.parametrize("role", ["wholesaler", "regulator"])
+def test_only_organizations_that_treat_patients_open_emergencies(
+    harness: Harness, role: str
+) -> None:
+    admin = f"admin-{role[0]}"
+    enrollment = PrincipalEnroll(person("curious"), "clinician", key("curious").public, ENCRYPTION)
+    approvals = [("curious", key("curious"))]
+    assert harness.submit(admin, enrollment, approvals=approvals) == OK
+    rejection = Result("emergency.not_treating", "actions[0].emergency")
+    assert harness.submit("curious", emergency("crash")) == rejection
+    harness.set_policies(Policies(treating_roles=("wholesaler", "regulator")))
+    assert harness.submit("curious", emergency("crash")) == OK
+
+
+def test_a_transaction_opens_one_emergency(harness: Harness) -> None:
+    harness.register("ben")
+    both = (emergency("crash"), emergency("crash", "ben"))
+    assert harness.submit("doctor-b", *both) == Result(
+        "emergency.not_first", "actions[1].emergency"
+    )
+    assert [harness.submit("doctor-b", each) for each in both] == [OK, OK]
+
+
+def test_an_organization_has_few_emergencies_that_nobody_has_reviewed(harness: Harness) -> None:
+    harness.set_policies(Policies(emergencies_max=2))
+    for patient in ("ben", "carl"):
+        harness.register(patient)
+    assert harness.submit("doctor-b", emergency("crash")) == OK
+    assert harness.submit("doctor-b", emergency("crash", "ben")) == OK
+    third = emergency("crash", "carl")
+    rejection = Result("emergency.too_many", "actions[0].emergency")
+    assert harness.submit("nurse-b", third) == rejection
+    assert harness.submit("doctor-a", third) == OK, "of another organization"
+    harness.submit("doctor-b", EmergencyClose(CRASH))
+    assert harness.submit("nurse-b", emergency("again", "carl")) == rejection
+    assert harness.submit("auditor-a", review()) == OK
+    assert harness.submit("nurse-b", emergency("again", "carl")) == OK
+
+
+def test_an_emergency_says_how_many_there_were_in_a_short_time(harness: Harness) -> None:
+    patients = ("ben", "carl", "dora")
+    for patient in patients:
+        harness.register(patient)
+    counted = []
+    for patient in patients:
+        harness.submit("doctor-b", emergency("crash", patient))
+        entry = queries.emergency(harness.state, case_of(patient, "crash"))
+        assert entry is not None
+        counted.append(entry.recent)
+        harness.pass_time(HOUR_MS // 2 - 1_000)
+    assert counted == [1, 2, 2]
+
+
+def test_who_owes_a_review_opens_no_more_until_it_is_done(harness: Harness) -> None:
+    """Hospital B cannot review its own emergency, so it is not refused for the missing review."""
+    harness.set_policies(Policies(emergency_ms=HOUR_MS, emergency_review_ms=DAY_MS))
+    harness.register("ben")
+    harness.submit("doctor-b", emergency("crash"))
+    entry = queries.emergency(harness.state, CRASH)
+    assert entry is not None
+    assert entry.reviewer == "hospital-a"
+    assert entry.review_by_ms == entry.opened_ms + HOUR_MS + DAY_MS
+    harness.timestamp_ms = entry.review_by_ms - 1_000
+    assert harness.submit("doctor-a", emergency("in time", "ben")) == OK
+    assert harness.submit("nurse-a", emergency("late")) == Result(
+        "emergency.review_overdue", "actions[0].emergency"
+    )
+    assert harness.submit("doctor-b", emergency("elsewhere")) == OK
+    assert harness.submit("auditor-a", review()) == OK
+    assert harness.submit("nurse-a", emergency("late")) == OK
+
+
+def test_somebody_from_outside_reviews_after_the_end_and_once(harness: Harness) -> None:
+    harness.submit("doctor-b", emergency("crash"))
+    assert harness.submit("auditor-a", review()) == Result(
+        "emergency.in_force", "actions[0].emergency"
+    )
+    harness.pass_time(4 * HOUR_MS)
+    for other in ("doctor-b", "nurse-b", "admin-b", "auditor-b", "doctor-a", "admin-a", "anna"):
+        assert harness.submit(other, review()) == Result(
+            "emergency.not_reviewer", "actions[0].emergency"
+        )
+    assert harness.submit("auditor-r", review()) == OK
+    assert harness.submit("auditor-a", review()).code == "emergency.reviewed_already"
+    entry = queries.emergency(harness.state, CRASH)
+    assert entry is not None
+    assert (entry.outcome, entry.reviewed_by) == ("justified", person("auditor-r"))
+    newer = put(record_of("anna", "newer"), "newer", SUMMARY)
+    assert harness.submit("doctor-a", newer).code == "category.epoch_not_current"
+
+
+@pytest.mark.parametrize("opener", ["doctor-a", "doctor-b"])
+def test_who_neither_treats_nor_regulates_reviews_nothing(harness: Harness, opener: str) -> None:
+    enrollment = PrincipalEnroll(
+        person("auditor-w"), "auditor", key("auditor-w").public, ENCRYPTION
+    )
+    harness.submit("admin-w", enrollment, approvals=[("auditor-w", key("auditor-w"))])
+    harness.submit(opener, emergency("crash"))
+    harness.pass_time(4 * HOUR_MS)
+    assert harness.submit("auditor-w", review()).code == "emergency.not_reviewer"
+
+
+@pytest.mark.parametrize("officer", ["auditor-b", "auditor-r"])
+def test_what_the_patients_hospital_opened_is_reviewed_elsewhere(
+    harness: Harness, officer: str
+) -> None:
+    harness.submit("doctor-a", emergency("crash"))
+    entry = queries.emergency(harness.state, CRASH)
+    assert entry is not None
+    assert entry.reviewer is None
+    harness.timestamp_ms = entry.review_by_ms
+    assert harness.submit("auditor-a", review()).code == "emergency.not_reviewer"
+    assert harness.submit("doctor-a", emergency("again")) == OK, "it owes no review"
+    assert harness.submit(officer, review()) == OK
+
+
+def test_an_emergency_that_never_was_is_neither_closed_nor_reviewed(harness: Harness) -> None:
+    assert harness.submit("doctor-b", EmergencyClose(CRASH)).code == "emergency.unknown"
+    assert harness.submit("auditor-a", review()).code == "emergency.unknown"

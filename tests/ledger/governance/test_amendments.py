@@ -1,0 +1,227 @@
+"""Parameters and versions of the rules that change by a vote (invariant 15 of docs/ledger.md)."""
+
+from collections.abc import Iterator
+
+import pytest
+from msgspec.structs import replace
+
+from chain.block import OK, Result
+from chain.errors import InvalidMessage
+from chain.genesis import PARAMETER_RANGES, Parameters, check_genesis
+from chain.validators import VALIDATORS_MAX
+from ledger import queries
+from ledger.execute import execute
+from ledger.prepare import prepare, prepare_again
+from ledger.schema.consortium import ParametersChange, ParameterValue, ProposalOpen
+from ledger.schema.identity import PrincipalEnroll
+from ledger.state import decoded
+from tests.ledger.governance_harness import (
+    activation,
+    admission,
+    announcement,
+    card_of,
+    change,
+    decide,
+    joining,
+    ready,
+    removal,
+    vote,
+)
+from tests.ledger.harness import (
+    ENCRYPTION,
+    Harness,
+    digest,
+    encoded,
+    genesis,
+    key,
+    person,
+    put,
+    record_by,
+)
+from tests.support import next_version
+from tests.support.next_version import NoticePost
+
+THREE = ("admin-a", "admin-b", "admin-w")
+VALIDATORS = ("hospital-a", "hospital-b", "wholesaler")
+LOWEST = {name: each.lowest for name, each in PARAMETER_RANGES.items()}
+NOTICE = NoticePost(digest("notice"))
+DEVICE = PrincipalEnroll(person("sensor"), "device", key("sensor").public, ENCRYPTION)
+
+
+class TestParameters:
+    def test_a_change_applies_from_the_next_block_on(self, harness: Harness) -> None:
+        many = [put(record_by("hospital-a", str(n)), str(n)) for n in range(65)]
+        assert decide(harness, change("less", actions_max=64), THREE[:2]) == OK
+        large = harness.prepared("doctor-a", *many)
+        assert len(harness.commit(harness.prepared("admin-w", vote("less")), large).results) == 2
+        assert queries.parameters(harness.state) == Parameters(actions_max=64)
+        with pytest.raises(InvalidMessage, match=r"transaction\.too_many_actions"):
+            execute(harness.state, harness.next_block, [large])
+
+    def test_every_member_votes(self, harness: Harness) -> None:
+        assert decide(harness, change("less", actions_max=64), THREE[:2]) == OK
+        assert harness.submit("admin-r", vote("less")) == OK
+        assert harness.parameters.actions_max == 64
+
+    def test_only_what_is_named_changes_and_the_highest_values_are_kept(
+        self, harness: Harness
+    ) -> None:
+        assert harness.submit("admin-a", change("terms", term_blocks=5)) == OK
+        assert decide(harness, change("up", validity_ms_max=7_200_000), THREE) == OK
+        assert all(harness.submit(each, vote("terms")).ok for each in THREE)
+        assert harness.parameters == Parameters(term_blocks=5, validity_ms_max=7_200_000)
+        assert decide(harness, change("down", validity_ms_max=3_600_000), THREE) == OK
+        highest = queries.highest_parameters_in(decoded(harness.state))
+        assert highest == Parameters(validity_ms_max=7_200_000)
+
+    @pytest.mark.parametrize("name", PARAMETER_RANGES)
+    def test_genesis_and_votes_refuse_the_same_values(self, harness: Harness, name: str) -> None:
+        lowest, highest, _ = PARAMETER_RANGES[name]
+        for value in {max(0, lowest - 1), highest + 1, 2**63 - 1} - {lowest}:
+            refused = harness.submit("admin-a", change(f"{value}", **{name: value}))
+            assert refused.code == "parameters.out_of_range"
+            with pytest.raises(InvalidMessage) as caught:
+                check_genesis(genesis(replace(Parameters(), **{name: value})))
+            named = caught.value.field.removeprefix("parameters.")
+            assert refused.field == f"actions[0].subject.values.{named}"
+
+    def test_each_parameter_has_a_range_or_cannot_be_changed(self, harness: Harness) -> None:
+        fixed = set(Parameters.__struct_fields__) - set(PARAMETER_RANGES)
+        assert fixed == {"state_buckets", "rules_version"}
+        for name in (*sorted(fixed), "colour"):
+            assert harness.submit("admin-a", change(name, **{name: 16})) == Result(
+                "parameters.not_changeable", "actions[0].subject.values[0].name"
+            )
+
+    def test_two_changes_that_fit_alone_are_not_both_enacted(self, harness: Harness) -> None:
+        assert decide(harness, change("base", timeout_base_ms=20_000), THREE[:2]) == OK
+        assert decide(harness, change("cap", timeout_ms_max=10_000), THREE) == OK
+        assert harness.submit("admin-w", vote("base")).code == "parameters.out_of_range"
+
+    def test_a_change_of_nothing_or_of_one_parameter_twice_is_refused(
+        self, harness: Harness
+    ) -> None:
+        assert (
+            harness.submit("admin-a", change("same", term_blocks=1_000)).code
+            == "proposal.no_change"
+        )
+        twice = ParametersChange((ParameterValue("term_blocks", 1),) * 2)
+        with pytest.raises(InvalidMessage, match=r"action\.not_in_order"):
+            harness.prepared("admin-a", ProposalOpen(person("twice"), twice))
+
+    def test_under_the_lowest_values_the_largest_proposals_and_votes_fit(
+        self, harness: Harness
+    ) -> None:
+        assert decide(harness, change("lowest", **LOWEST), THREE) == OK
+        shown = [ready(harness, "h" * 32)] * VALIDATORS_MAX
+        largest = harness.prepared(
+            "admin-a", joining("in", card_of("x")), vote("in", "for", *shown)
+        )
+        assert largest.weight <= harness.parameters.block_weight_max
+        back = {name: getattr(Parameters(), name) for name in LOWEST}
+        assert decide(harness, change("back", **back), THREE) == OK
+        assert harness.parameters == Parameters()
+
+
+def upgraded(harness: Harness, *members: str) -> list:
+    return [ready(harness, each, rules=2 if each in members else 1) for each in VALIDATORS]
+
+
+def activate(harness: Harness, after: int = 3) -> int:
+    """The height of the first block of version 2."""
+    assert decide(harness, activation("two", 2, after), THREE, upgraded(harness, *VALIDATORS)) == OK
+    return harness.height + after
+
+
+def rejection(raw: bytes, parameters: Parameters) -> tuple[str, str, str]:
+    with pytest.raises(InvalidMessage) as caught:
+        prepare(raw, parameters)
+    return caught.value.code, caught.value.field, caught.value.cause
+
+
+@pytest.fixture
+def _next_release() -> Iterator[None]:
+    with next_version.installed():
+        yield
+
+
+class TestRules:
+    def test_all_validators_have_to_show_that_they_have_the_version(self, harness: Harness) -> None:
+        assert decide(harness, activation("two", 2), THREE[:2]) == OK
+        for shown in ([], upgraded(harness, *VALIDATORS[:2]), upgraded(harness, *VALIDATORS)[:2]):
+            refused = harness.submit("admin-w", vote("two", "for", *shown))
+            assert refused == Result("rules.not_ready", "actions[0].readiness")
+        assert harness.submit("admin-w", vote("two", "for", *upgraded(harness, *VALIDATORS))) == OK
+
+    def test_a_forced_activation_needs_a_quorum(self, harness: Harness) -> None:
+        forced = activation("two", 2, forced=True)
+        assert (
+            decide(harness, forced, THREE, upgraded(harness, "wholesaler")).code
+            == "rules.not_ready"
+        )
+        assert (
+            harness.submit("admin-w", vote("two", "for", *upgraded(harness, *VALIDATORS[:2]))) == OK
+        )
+
+    def test_versions_follow_one_after_the_other(self, harness: Harness) -> None:
+        assert harness.submit("admin-a", activation("one", 1)).code == "proposal.no_change"
+        assert harness.submit("admin-a", activation("three", 3)).code == "rules.not_next"
+        activate(harness, 10)
+        assert harness.submit("admin-a", activation("again", 2)).code == "proposal.no_change"
+        assert harness.submit("admin-a", activation("three", 3)).code == "rules.not_next"
+
+    def test_the_present_release_executes_up_to_the_activation_and_no_further(
+        self, harness: Harness
+    ) -> None:
+        first = activate(harness)
+        while harness.height + 1 < first:
+            assert harness.parameters.rules_version == 1
+            harness.commit()
+        assert harness.parameters.rules_version == 2
+        with pytest.raises(InvalidMessage, match=r"rules\.unknown_version"):
+            harness.prepared("admin-a", DEVICE)
+
+    def test_before_the_activation_the_next_release_refuses_as_the_present_one(
+        self, harness: Harness
+    ) -> None:
+        with next_version.installed():
+            whole = harness.transaction("admin-a", NOTICE)
+            raws = (
+                encoded(whole),
+                encoded(replace(whole, actions=(whole.actions[0][:-33] + b"\0",))),
+            )
+            later = [rejection(raw, harness.parameters) for raw in raws]
+            assert harness.submit("admin-a", DEVICE) == OK
+        assert later == [rejection(raw, harness.parameters) for raw in raws]
+
+    @pytest.mark.usefixtures("_next_release")
+    def test_from_the_activation_on_the_new_rules_apply(self, harness: Harness) -> None:
+        first = activate(harness)
+        while harness.height + 1 < first:
+            with pytest.raises(InvalidMessage):
+                harness.prepared("admin-a", NOTICE)
+            early = harness.prepared("admin-a", DEVICE)
+            harness.commit()
+        assert harness.submit("admin-a", NOTICE) == OK
+        assert harness.state.get(next_version.NOTICE.key(NOTICE.notice)) is not None
+        with pytest.raises(InvalidMessage, match=r"rules\.changed"):
+            harness.commit(early)
+        with pytest.raises(InvalidMessage, match=next_version.STRICTER):
+            prepare_again(early, harness.parameters)
+
+    def test_validators_do_not_change_so_that_too_few_have_a_decided_version(
+        self, harness: Harness
+    ) -> None:
+        assert harness.submit("admin-r", announcement(harness, "regulator")) == OK
+        activate(harness, 100)
+        old = decide(harness, admission("in", "regulator"), THREE, [ready(harness, "regulator")])
+        assert old.code == "validator.not_ready"
+        others = ("admin-a", "admin-b", "admin-r")
+        half = upgraded(harness, "hospital-a")[:2]
+        assert (
+            decide(harness, removal("out", "wholesaler"), others, half).code
+            == "validator.not_ready"
+        )
+        assert (
+            harness.submit("admin-w", vote("in", "for", ready(harness, "regulator", rules=2))) == OK
+        )

@@ -1,0 +1,487 @@
+"""A vote releases a member from the consortium (invariant 20 of docs/ledger.md)."""
+
+import pytest
+from msgspec.structs import replace
+
+from chain.block import OK, Result
+from chain.errors import InvalidMessage
+from chain.keys import EncryptionKey
+from ledger import queries
+from ledger.access import patient_queries, task_queries
+from ledger.access.care_relationships import may_know_of
+from ledger.governance import queries as governance_queries
+from ledger.identity import recoveries
+from ledger.ids import organization_owner
+from ledger.schema.care import (
+    EmergencyClose,
+    EmergencyReview,
+    ErasureApprove,
+    ErasureAttest,
+    HoldRelease,
+)
+from ledger.schema.consent import AccessDispute, AccessResolve
+from ledger.schema.consortium import OrganizationRelease, ProposalOpen
+from ledger.schema.goods import ProductShare
+from ledger.schema.identity import OrganizationRekey, PrincipalEnroll
+from ledger.schema.person import PatientMerge
+from ledger.schema.record import CategoryRotate, RecordPut
+from ledger.schema.recovery import RecoveryComplete, RecoveryOpen
+from ledger.schema.succession import HandoverAccept, HandoverOffer, KeyInherited
+from ledger.supply.queries.quality import verifications_open
+from ledger.supply.queries.recalled import progress_of
+from node.network.peers import peer_addresses
+from tests.ledger.consent_harness import (
+    ANNA,
+    access,
+    consent_of,
+    decision,
+    emergency,
+    erasure,
+    grant,
+    hold,
+    logged,
+    release,
+    revoke,
+)
+from tests.ledger.governance_harness import (
+    ADMINISTRATORS,
+    admission,
+    agree,
+    announcement,
+    card_of,
+    decide,
+    departure,
+    hand_over,
+    joining,
+    leave,
+    reinstatement,
+    remove_validator,
+    suspension,
+    vote,
+)
+from tests.ledger.harness import (
+    ENCRYPTION,
+    GENERAL,
+    Harness,
+    digest,
+    key,
+    person,
+    put,
+    record_of,
+)
+from tests.ledger.supply.harness import RIVALS, SupplyHarness, lot, pack, quantities
+from tests.ledger.supply.quality_harness import (
+    closing,
+    quarantine,
+    quarantine_release,
+    recall,
+    sold_to,
+    verification_request,
+    verification_response,
+)
+
+STAYING = ("admin-b", "admin-r", "admin-w")
+OTHER_KEY = EncryptionKey(1, b"n" * 32)
+
+
+@pytest.fixture
+def without_validator() -> Harness:
+    """Hospital A has no seat any more."""
+    harness = Harness()
+    remove_validator(harness, "hospital-a")
+    return harness
+
+
+def status(harness: Harness, name: str) -> str:
+    entry = governance_queries.proposal(harness.state, person(name))
+    assert entry is not None
+    return entry.status
+
+
+def test_nothing_counts_that_is_signed_or_co_signed_for_a_former_member() -> None:
+    harness = Harness()
+    harness.register("anna")
+    leave(harness, "hospital-a")
+    refused = Result("organization.former", "sender")
+    assert harness.submit("doctor-a", put(record_of("anna", "x"))) == refused
+    assert harness.submit("gateway-a", ErasureAttest(record_of("anna", "erasure"))) == refused
+    assert harness.submit("admin-a", announcement(harness, "hospital-a")) == refused
+    approved = [("admin-a", key("admin-a"))]
+    assert harness.submit("admin-b", suspension("p", "wholesaler"), approvals=approved) == Result(
+        "organization.former", "approvals[0].principal"
+    )
+
+
+def test_a_former_member_is_no_peer_and_no_member_but_history_can_name_it() -> None:
+    harness = Harness()
+    leave(harness, "hospital-a")
+    assert [
+        each.member for each in peer_addresses(queries.members(harness.state), "wholesaler", {})
+    ] == ["hospital-b"]
+    assert "hospital-a" not in [each.id for each in queries.members(harness.state)]
+    assert governance_queries.suspended_members(harness.state) == ()
+    assert queries.organizations(harness.state)[0].name == "Hospital-A"
+
+
+def test_no_proposal_brings_a_former_member_back_not_even_one_that_was_open(
+    without_validator: Harness,
+) -> None:
+    assert without_validator.submit("admin-b", admission("early", "hospital-a")) == OK
+    assert decide(without_validator, departure("p", "hospital-a"), STAYING) == OK
+    assert without_validator.submit("admin-b", vote("early")).code == "organization.former"
+    for propose in (reinstatement, admission, suspension, departure):
+        assert without_validator.submit("admin-b", propose("q", "hospital-a")) == Result(
+            "organization.former", "actions[0].subject.organization"
+        )
+
+
+def test_former_members_do_not_count_in_votes_and_one_of_two_votes_on_its_own_departure() -> None:
+    harness = Harness()
+    leave(harness, "hospital-a")
+    leave(harness, "wholesaler")
+    assert decide(harness, departure("p", "regulator"), ["admin-b"]) == OK
+    assert status(harness, "p") == "open"
+    assert harness.submit("admin-r", vote("p")) == OK
+    assert [each.id for each in queries.members(harness.state)] == ["hospital-b"]
+    assert decide(harness, joining("q", card_of("clinic-c")), ["admin-b"]) == OK
+    assert status(harness, "q") == "enacted"
+
+
+def test_the_id_of_a_former_member_is_not_admitted_again() -> None:
+    harness = Harness()
+    leave(harness, "hospital-a")
+    assert (
+        harness.submit("admin-b", joining("p", card_of("hospital-a"))).code == "organization.exists"
+    )
+
+
+def test_a_validator_is_not_released() -> None:
+    assert Harness().submit("admin-b", departure("p", "hospital-a")) == Result(
+        "organization.has_seat", "actions[0].subject.organization"
+    )
+
+
+def test_a_member_with_goods_in_hand_or_under_way_is_not_released() -> None:
+    chain, amount = SupplyHarness(), quantities((lot("bulk"), 5, 0, "KGM"))
+    remove_validator(chain, "manufacturer")
+    remove_validator(chain, "hospital")
+
+    def rejection(member: str) -> str:
+        name = f"p {chain.height}"
+        return chain.submit("manufacturer-admin", departure(name, member)).code
+
+    assert chain.commission("manufacturer", pack("1"), pack("2"), quantities=amount).ok
+    assert rejection("manufacturer") == "organization.has_goods"
+    assert chain.ship("manufacturer", "hospital", pack("1"), pack("2")).ok
+    assert rejection("manufacturer") == "organization.has_goods"
+    assert chain.ship("manufacturer", "hospital", quantities=amount).ok
+    assert rejection("manufacturer") == rejection("hospital") == "organization.has_shipments"
+    assert chain.receive("hospital", pack("1"), pack("2"), quantities=amount).ok
+    assert (rejection("manufacturer"), rejection("hospital")) == ("ok", "organization.has_goods")
+    assert chain.dispense("hospital", pack("1"), quantities=amount).ok
+    assert rejection("hospital") == "organization.has_goods"
+    assert chain.dispense("hospital", pack("2")).ok
+    assert rejection("hospital") == "ok"
+
+
+@pytest.mark.parametrize(
+    ("successor", "loss", "code"),
+    [
+        (None, "", "organization.unclear_succession"),
+        ("hospital-b", "all", "organization.unclear_succession"),
+        (None, "nothing\u202e", "text.unclear"),
+    ],
+)
+def test_a_proposal_has_either_a_successor_or_a_readable_loss(
+    successor: str | None, loss: str, code: str
+) -> None:
+    proposal = ProposalOpen(person("p"), OrganizationRelease("regulator", successor, loss))
+    with pytest.raises(InvalidMessage) as rejection:
+        Harness().prepared("admin-b", proposal)
+    assert (rejection.value.code, rejection.value.field) == (code, "actions[0].subject.loss")
+
+
+def test_a_successor_is_another_member_in_good_standing_that_can_do_the_work(
+    without_validator: Harness,
+) -> None:
+    def rejection(successor: str) -> str:
+        return without_validator.submit("admin-r", departure("q", "hospital-a", successor)).code
+
+    assert rejection("nobody") == "organization.unknown"
+    assert rejection("hospital-a") == rejection("wholesaler") == "successor.unsuitable"
+    assert without_validator.submit("admin-r", departure("p", "hospital-a", "hospital-b")) == OK
+    without_validator.suspend(organization_owner("hospital-b"))
+    assert without_validator.submit("admin-r", vote("p")).code == "successor.suspended"
+    leave(without_validator, "hospital-b")
+    assert rejection("hospital-b") == "organization.former"
+
+
+def test_the_deciding_vote_needs_the_present_keys_handed_over_and_accepted(
+    without_validator: Harness,
+) -> None:
+    harness, sealed = without_validator, digest("keys")
+    offer, accept = (
+        HandoverOffer(person("p"), ENCRYPTION, sealed),
+        HandoverAccept(person("p"), sealed),
+    )
+    assert decide(harness, departure("p", "hospital-a", "hospital-b"), STAYING).code == (
+        "handover.missing"
+    )
+    assert harness.submit("gateway-b", accept).code == "handover.missing"
+    for sender in ("gateway-b", "doctor-a"):
+        assert harness.submit(sender, offer).code == "handover.not_party"
+    assert harness.submit("gateway-a", offer) == OK
+    assert harness.submit("admin-w", vote("p")).code == "handover.not_accepted"
+    assert harness.submit("gateway-a", accept).code == "handover.not_party"
+    assert harness.submit("gateway-b", HandoverAccept(person("p"), digest("other"))).code == (
+        "handover.missing"
+    )
+    assert harness.submit("gateway-b", accept) == OK
+    assert harness.submit("admin-a", OrganizationRekey(OTHER_KEY, 0)) == OK
+    assert harness.submit("admin-w", vote("p")).code == "handover.missing"
+    assert harness.submit("gateway-a", offer).code == "handover.other_key"
+    assert harness.submit("gateway-a", HandoverOffer(person("p"), OTHER_KEY, sealed)) == OK
+    assert harness.submit("admin-w", vote("p")).code == "handover.not_accepted"
+    assert harness.submit("gateway-b", accept) == OK
+    assert harness.submit("admin-w", vote("p")) == OK
+    assert queries.predecessors(harness.state, "hospital-b") == ("hospital-a",)
+    assert harness.submit("gateway-b", accept).code == "proposal.ended"
+
+
+def test_a_suspended_member_can_still_hand_its_keys_over(without_validator: Harness) -> None:
+    without_validator.suspend(organization_owner("hospital-a"))
+    leave(without_validator, "hospital-a", "hospital-b")
+    assert queries.predecessors(without_validator.state, "hospital-b") == ("hospital-a",)
+
+
+def test_nobody_becomes_a_successor_against_their_will(without_validator: Harness) -> None:
+    harness = without_validator
+    assert (
+        decide(harness, joining("join", card_of("clinic-c")), list(ADMINISTRATORS.values())[:3])
+        == OK
+    )
+    assert harness.submit("admin-r", departure("p", "hospital-a", "clinic-c")) == OK
+    hand_over(harness, person("p"), "hospital-a", "clinic-c")
+    codes = [harness.submit(each, vote("p")).code for each in STAYING]
+    assert codes == ["ok", "ok", "successor.not_agreed"]
+    assert harness.submit("clinic-c admin", vote("p", "against")) == OK
+    assert status(harness, "p") == "declined"
+
+
+def test_nothing_is_written_under_a_key_that_a_former_member_may_have() -> None:
+    harness = Harness()
+    harness.register("anna", "doctor-b")
+    leave(harness, "hospital-a")
+
+    def write(name: str, epoch: int) -> str:
+        record = RecordPut(record_of("anna", name), GENERAL, epoch, digest(name), digest("c"))
+        return harness.submit("doctor-b", record).code
+
+    assert write("old", 0) == "category.epoch_not_current"
+    assert harness.submit("doctor-b", CategoryRotate(person("anna"), GENERAL, 1, digest("s"))) == OK
+    assert write("new", 1) == "ok"
+    # That epoch may have been sealed before the vote.
+    harness.pass_time(harness.parameters.validity_ms_max)
+    assert write("later", 1) == "category.epoch_not_current"
+
+
+# What becomes of its patients.
+
+X_RAY, CONSENT = record_of("anna", "x-ray"), consent_of("anna", "hospital-b")
+NEW_PHONE = key("new phone")
+
+
+@pytest.fixture
+def cared_for() -> Harness:
+    """Anna has a record at hospital A, and there is a clinic with a privacy officer."""
+    harness = Harness()
+    harness.register("anna")
+    assert harness.submit("doctor-a", put(X_RAY)) == OK
+    agree(harness, joining("join", card_of("clinic-c")), "clinic-c")
+    officer = PrincipalEnroll(person("auditor-c"), "auditor", key("auditor-c").public, ENCRYPTION)
+    assert harness.submit("clinic-c admin", officer) == OK
+    return harness
+
+
+def test_only_the_last_successor_gives_out_keys_and_only_for_a_logged_access(
+    cared_for: Harness,
+) -> None:
+    harness, read = cared_for, access("read", X_RAY, cited=CONSENT)
+    leave(harness, "hospital-a", "hospital-b")
+    assert not decision(harness, "doctor-b", X_RAY).permit, "a successor is not the author"
+    assert harness.submit("anna", grant(CONSENT)) == OK
+    assert harness.submit("doctor-b", read) == OK
+    given = KeyInherited("hospital-a", release(logged(harness, read)))
+    for sender in ("clinic-c service", "anna"):
+        assert harness.submit(sender, given).code == "successor.other"
+    unlogged = KeyInherited("hospital-a", release(logged(harness, access("other", X_RAY))))
+    assert harness.submit("gateway-b", unlogged) == Result(
+        "access.unknown", "actions[0].action.access"
+    )
+    assert harness.submit("gateway-b", given) == OK
+    leave(harness, "hospital-b", "clinic-c")
+    assert harness.submit("clinic-c service", given).code == "access.basis_not_in_force"
+
+
+def test_patients_go_on_but_permit_a_former_member_nothing(cared_for: Harness) -> None:
+    harness = cared_for
+    assert harness.submit("anna", grant(CONSENT)) == OK
+    leave(harness, "hospital-a")
+    leave(harness, "hospital-b")
+    assert not decision(harness, "doctor-b", X_RAY).permit
+    for grantee in ("hospital-b", "doctor-b"):
+        assert harness.submit("anna", grant(consent_of("anna", grantee, "again"))) == Result(
+            "organization.former", "actions[0].consent"
+        )
+    assert harness.submit("anna", revoke(CONSENT)) == OK
+    assert decision(harness, "anna", X_RAY).permit
+
+
+@pytest.mark.parametrize(
+    ("successor", "controllers"), [("clinic-c", ["clinic-c"]), (None, ["hospital-b", "clinic-c"])]
+)
+def test_erasures_and_holds_pass_to_the_successor_or_to_all_who_treat(
+    cared_for: Harness, successor: str | None, controllers: list[str]
+) -> None:
+    harness, asked = cared_for, erasure(record=X_RAY)
+    assert harness.submit("anna", asked) == OK
+    assert harness.submit("admin-a", hold()) == OK
+    leave(harness, "hospital-a", successor)
+    others = ("hospital-b", "clinic-c", "wholesaler")
+    for listing in (task_queries.erasures_open, task_queries.holds_open):
+        assert [each for each in others if listing(harness.state, each, 9)] == controllers
+    assert may_know_of(harness.state, person("auditor-c"), ANNA, harness.timestamp_ms)
+    for action in (HoldRelease(hold().hold), ErasureApprove(asked.erasure)):
+        assert not harness.submit("admin-b" if successor else "admin-w", action).ok
+        assert harness.submit("auditor-c", action) == OK
+    assert task_queries.erasures_open(harness.state, "clinic-c", 9) == ()
+    assert task_queries.holds_open(harness.state, "clinic-c", 9) == ()
+
+
+@pytest.mark.parametrize("successor", ["clinic-c", "hospital-b", None])
+def test_open_cases_find_a_judge_who_is_not_the_accused(
+    cared_for: Harness, successor: str | None
+) -> None:
+    harness, read, opened = cared_for, access("read", X_RAY, cited=CONSENT), emergency("crash")
+    assert harness.submit("anna", grant(CONSENT)) == OK
+    assert harness.submit("doctor-b", read) == OK
+    disputed = logged(harness, read)
+    assert harness.submit("anna", AccessDispute(disputed, None)) == OK
+    assert harness.submit("doctor-b", opened) == OK
+    assert harness.submit("doctor-b", EmergencyClose(opened.emergency)) == OK
+    leave(harness, "hospital-a", successor)
+    others = ("hospital-b", "clinic-c", "regulator", "wholesaler")
+    judges = ["clinic-c"] if successor == "clinic-c" else ["clinic-c", "regulator"]
+    for listing in (task_queries.reviews_due, task_queries.disputes_open):
+        assert [each for each in others if listing(harness.state, each, 9)] == judges
+    assert may_know_of(harness.state, person("auditor-c"), ANNA, harness.timestamp_ms)
+    for action in (
+        EmergencyReview(opened.emergency, "justified", None),
+        AccessResolve(disputed, "justified", None),
+    ):
+        assert not harness.submit("auditor-b", action).ok
+        assert harness.submit("auditor-c", action) == OK
+    assert task_queries.reviews_due(harness.state, "clinic-c", 9) == ()
+    assert task_queries.disputes_open(harness.state, "clinic-c", 9) == ()
+
+
+def test_the_successor_completes_and_opens_recoveries_and_merges_patients(
+    cared_for: Harness,
+) -> None:
+    harness, signs = cared_for, [("anna", NEW_PHONE)]
+    opening = RecoveryOpen(ANNA, NEW_PHONE.public, OTHER_KEY)
+
+    def due() -> int:
+        harness.pass_time(harness.parameters.recovery_wait_ms)
+        return len(recoveries.due(harness.state, "hospital-b", harness.next_block.timestamp_ms, 9))
+
+    assert harness.submit("doctor-a", opening, approvals=signs) == OK
+    leave(harness, "hospital-a", "hospital-b")
+    assert due() == 1
+    assert (
+        harness.submit("clinic-c admin", opening, approvals=signs).code == "recovery.not_hospital"
+    )
+    assert harness.submit("doctor-b", opening, approvals=signs) == OK
+    assert due() == 1, "it replaces the earlier one"
+    assert harness.submit("gateway-b", RecoveryComplete(ANNA, NEW_PHONE.public)) == OK
+    assert due() == 0
+    harness.register("anna again", "doctor-b")
+    merge = PatientMerge(ANNA, person("anna again"), person("doctor-b"))
+    assert harness.submit("doctor-b", merge) == OK
+
+
+def test_an_erasure_waits_neither_for_a_former_member_nor_for_a_later_one(
+    cared_for: Harness,
+) -> None:
+    harness, asked = cared_for, erasure(record=X_RAY)
+    assert harness.submit("anna", asked) == OK
+    assert harness.submit("admin-a", ErasureApprove(asked.erasure)) == OK
+    assert harness.submit("gateway-a", ErasureAttest(asked.erasure)) == OK
+    agree(harness, joining("later", card_of("clinic-d")), "clinic-d")
+    leave(harness, "hospital-a")
+    leave(harness, "wholesaler")
+    listed = patient_queries.attestations(harness.state, asked.erasure)
+    assert [(name, statement is not None) for name, statement in listed] == [
+        ("clinic-c", False),
+        ("hospital-a", True),
+        ("hospital-b", False),
+    ]
+
+
+# What becomes of its goods.
+
+
+@pytest.fixture
+def sold() -> SupplyHarness:
+    """The hospital has the maker's only pack, and has asked about it."""
+    chain = SupplyHarness()
+    assert chain.commission("manufacturer", pack("1")).ok
+    sold_to(chain, "hospital", pack("1"))
+    assert chain.submit("hospital-nurse", verification_request(pack("1"))) == OK
+    return chain
+
+
+def test_nothing_is_sent_to_a_former_member_and_nothing_asked_of_it(sold: SupplyHarness) -> None:
+    leave(sold, "manufacturer")
+    rotated = CategoryRotate(organization_owner("hospital"), GENERAL, 1, digest("seals"))
+    assert sold.submit("hospital-service", rotated) == OK
+    back = sold.event("object", "OBSERVE", "shipping", [pack("1")], receiver="manufacturer")
+    for sender, action in (
+        ("hospital-service", replace(back, content=replace(back.content, epoch=1))),
+        ("hospital-nurse", verification_request(pack("1"), "again")),
+        ("rival-service", ProductShare(RIVALS, "manufacturer", digest("sealed"))),
+    ):
+        assert sold.submit(sender, action).code == "organization.former"
+    assert sold.submit("regulator-admin", recall(lot())) == OK
+
+
+def test_the_successor_of_a_manufacturer_answers_for_its_products(sold: SupplyHarness) -> None:
+    assert sold.submit("manufacturer-admin", recall(lot()), quarantine(pack("1"))) == OK
+    leave(sold, "manufacturer", "rival")
+    assert len(verifications_open(sold.state, "rival", 9)) == 1
+    for action in (
+        verification_response("genuine"),
+        closing(lift=True),
+        quarantine_release(pack("1"), "manufacturer"),
+        recall(lot(), name="again"),
+    ):
+        assert not sold.submit("wholesaler-admin", action).ok
+        assert sold.submit("rival-admin", action) == OK
+    assert verifications_open(sold.state, "rival", 9) == ()
+
+
+def test_a_recall_still_shows_what_a_former_member_gave_to_patients(sold: SupplyHarness) -> None:
+    assert sold.dispense("hospital", pack("1")).ok
+    leave(sold, "hospital")
+    assert sold.submit("manufacturer-admin", recall(lot())) == OK
+    told, _ = progress_of(sold.state, person("recall"))
+    assert [(each[0], each.dispensings) for each in told] == [("hospital", 1)]
+
+
+def test_the_hold_of_a_regulator_that_has_left_passes_to_the_patients_hospital() -> None:
+    harness = Harness()
+    harness.register("anna")
+    assert harness.submit("admin-r", hold()) == OK
+    leave(harness, "regulator")
+    assert harness.submit("admin-b", HoldRelease(hold().hold)).code == "hold.not_permitted"
+    assert harness.submit("admin-a", HoldRelease(hold().hold)) == OK

@@ -1,0 +1,241 @@
+"""Organizations that join by a vote."""
+
+from collections.abc import Iterator
+
+import pytest
+from msgspec.structs import replace
+
+from chain.block import OK, Result
+from chain.card import Card, card_fingerprint, sign_card
+from chain.errors import InvalidMessage
+from chain.genesis import Genesis, Member, Parameters
+from ledger import queries
+from ledger.genesis import genesis_writes
+from ledger.governance import organizations
+from ledger.ids import organization_owner
+from ledger.prepare import check_embedded_signatures
+from ledger.schema.consortium import PROPOSAL, VOTE
+from ledger.schema.identity import VALIDATOR_SET, PrincipalEnroll
+from ledger.schema.succession import ADMISSION
+from tests.ledger.edge_cases.values import edge_values, fields_of, locations_of, replaced
+from tests.ledger.governance_harness import (
+    admission,
+    card_of,
+    decide,
+    joining,
+    keys_of,
+    ready,
+    removal,
+    suspension,
+    vote,
+)
+from tests.ledger.harness import (
+    ENCRYPTION,
+    START_MS,
+    DictState,
+    Harness,
+    genesis,
+    key,
+    members,
+    person,
+    principal,
+)
+
+LABORATORY = card_of("laboratory")
+THREE = ("admin-a", "admin-b", "admin-w")
+CARD = "actions[0].subject.card"
+
+
+def enrollment(name: str, identifier: bytes | None = None) -> PrincipalEnroll:
+    return PrincipalEnroll(identifier or person(name), "clinician", key(name).public, ENCRYPTION)
+
+
+def resigned(**changes: object) -> Card:
+    keys = [*keys_of("laboratory"), key("hospital-a votes"), key("hospital-a connects"), key("x")]
+    return sign_card(replace(LABORATORY.member, **changes), keys)
+
+
+def opened(harness: Harness, card: Card) -> Result:
+    """What a node says to a proposal to admit `card`, with all its checks."""
+    try:
+        prepared = harness.prepared("admin-a", joining(f"at {harness.height}", card))
+        check_embedded_signatures(prepared, genesis().hash)
+    except InvalidMessage as rejection:
+        return Result(rejection.code, rejection.field)
+    return harness.commit(prepared).results[0]
+
+
+def test_more_than_two_thirds_admit_an_organization_which_then_signs_and_votes(
+    harness: Harness,
+) -> None:
+    assert decide(harness, joining("in", LABORATORY), THREE[:2]) == OK
+    assert queries.organization(harness.state, "laboratory") is None
+    assert harness.submit("admin-w", vote("in")) == OK
+    assert harness.submit("laboratory admin", enrollment("ada")) == OK
+    assert "laboratory" not in queries.validators(harness.state), "a seat takes a vote of its own"
+    assert decide(harness, suspension("out", "regulator"), ("admin-a", "admin-b")) == OK
+    assert harness.submit("admin-r", enrollment("bob")) == OK, "two of four are too few now"
+    assert harness.submit("laboratory admin", vote("out")) == OK
+    assert harness.submit("admin-r", enrollment("cleo")).code == "organization.suspended"
+
+
+def test_members_admitted_one_by_one_have_the_entries_of_a_genesis_with_all() -> None:
+    first, *others = (card_of(name) for name in ("a", "b", "c", "d"))
+    harness = Harness()
+    founded = Genesis("net", START_MS, Parameters(), (first.member,), "a")
+    harness.state = DictState(dict(genesis_writes(founded)))
+    for count, card in enumerate(others, 1):
+        voters = [f"{name} admin" for name in "abc"[:count]]
+        assert decide(harness, joining(card.id, card), voters) == OK
+    for card in others:
+        voters = [f"{name} admin" for name in "abcd" if name != card.id]
+        assert decide(
+            harness, admission(f"validator {card.id}", card.id), voters, [ready(harness, card.id)]
+        ).ok
+    everybody = replace(founded, members=tuple(each.member for each in (first, *others)))
+    entries = {
+        name: value
+        for name, value in harness.state.entries.items()
+        if not name.startswith((PROPOSAL.prefix, VOTE.prefix, ADMISSION.prefix))
+    }
+    assert entries == genesis_writes(everybody)
+    assert entries[VALIDATOR_SET.key()] != genesis_writes(founded)[VALIDATOR_SET.key()]
+
+
+THEIRS = members()[0].node
+assert THEIRS is not None
+assert LABORATORY.node is not None
+ADMINISTRATOR = LABORATORY.principals[0]
+REFUSED = {
+    "a member's id": (resigned(id="regulator"), "organization.exists", "id"),
+    "a principal's id": (
+        resigned(principals=(replace(ADMINISTRATOR, id=person("nurse-a")),)),
+        "principal.exists",
+        "principals[0].id",
+    ),
+    "a member's owner id": (
+        resigned(principals=(replace(ADMINISTRATOR, id=organization_owner("regulator")),)),
+        "principal.id_reserved",
+        "principals[0].id",
+    ),
+    "its own owner id": (
+        resigned(principals=(replace(ADMINISTRATOR, id=organization_owner("laboratory")),)),
+        "principal.id_reserved",
+        "principals[0].id",
+    ),
+    "a member's consensus key": (
+        resigned(node=replace(LABORATORY.node, consensus_key=THEIRS.consensus_key)),
+        "node.key_taken",
+        "node.consensus_key",
+    ),
+    "a member's certificate": (
+        resigned(node=replace(LABORATORY.node, transport_certificate=THEIRS.transport_certificate)),
+        "node.certificate_taken",
+        "node.transport_certificate",
+    ),
+    "no administrator": (
+        resigned(principals=LABORATORY.principals[1:]),
+        "genesis.no_administrator",
+        "principals",
+    ),
+    "a patient": (
+        resigned(principals=(ADMINISTRATOR, principal("x", "patient"))),
+        "card.not_staff",
+        "principals[1].kind",
+    ),
+    "nine principals": (
+        replace(LABORATORY, principals=tuple(principal(str(n), "administrator") for n in range(9))),
+        "card.too_many_principals",
+        "principals",
+    ),
+    "a signature left out": (
+        replace(LABORATORY, signatures=LABORATORY.signatures[:-1]),
+        "card.not_signed",
+        "signatures",
+    ),
+}
+
+
+@pytest.mark.parametrize("what", REFUSED)
+def test_a_card_that_names_what_is_not_its_own_is_refused(harness: Harness, what: str) -> None:
+    card, code, field = REFUSED[what]
+    assert opened(harness, card) == Result(code, f"{CARD}.{field}")
+
+
+@pytest.mark.parametrize("index", range(len(LABORATORY.signatures)))
+def test_each_signing_key_has_to_have_signed(harness: Harness, index: int) -> None:
+    signatures = list(LABORATORY.signatures)
+    signatures[index] = card_of("other").signatures[index]
+    card = replace(LABORATORY, signatures=tuple(signatures))
+    assert opened(harness, card) == Result("card.altered", f"{CARD}.signatures[{index}]")
+
+
+def invalid_cards() -> Iterator[tuple[str, str, Card]]:
+    """(field in the shape, pointer to the value, card) for every odd value in every field."""
+    for location in locations_of(LABORATORY):
+        pointer = "".join(f"[{at}]" if isinstance(at, int) else f".{at}" for at in location.steps)
+        for value in edge_values(location):
+            if value != location.value:
+                yield location.field, pointer, replaced(LABORATORY, location.steps, value)
+
+
+def test_a_card_with_any_field_changed_in_transit_is_refused(harness: Harness) -> None:
+    outcomes = [(field, opened(harness, card)) for field, _, card in invalid_cards()]
+    assert [field for field, result in outcomes if result.ok] == []
+    assert {field for field, _ in outcomes} >= fields_of(Card)
+
+
+def test_a_signed_card_with_an_odd_value_is_refused_with_that_field_or_is_usable() -> None:
+    """`edge_values.txt` lists the values that are usable."""
+    refused = set()
+    for field, pointer, card in invalid_cards():
+        harness = Harness()
+        if not field.startswith("signatures"):
+            try:
+                card = sign_card(card.member, keys_of("laboratory"))  # noqa: PLW2901
+            except KeyError:
+                pointer = (pointer, ".signatures")  # noqa: PLW2901 - nobody has the odd key
+        result = opened(harness, card)
+        if result.ok:
+            assert decide(harness, joining("in", card), THREE) == OK
+            assert queries.organization(harness.state, card.id) is not None
+            continue
+        refused.add(field)
+        if len(card.principals) > 1_000:
+            assert result == Result("codec.wrong_type", "transaction.actions[0]"), "too large"
+            continue
+        below = result.field.removeprefix(CARD)
+        holder = isinstance(pointer, str) and pointer.startswith(below) and below
+        assert below.startswith(pointer) or holder, (pointer, result)
+    assert fields_of(Card) - refused == {"node"}, "a member may have none"
+
+
+def test_the_conditions_are_checked_again_at_each_vote(harness: Harness) -> None:
+    assert decide(harness, joining("in", LABORATORY), THREE[:2]) == OK
+    assert harness.submit("admin-r", enrollment("x", organization_owner("laboratory"))) == OK
+    assert harness.submit("admin-w", vote("in")).code == "organization.id_taken"
+
+
+def test_a_consortium_has_a_largest_size(harness: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(organizations, "MEMBERS_MAX", len(members()) + 1)
+    assert decide(harness, joining("in", LABORATORY), THREE) == OK
+    assert opened(harness, card_of("sixth")).code == "organization.too_many"
+
+
+def test_a_card_has_the_fingerprint_of_its_member_in_genesis() -> None:
+    assert type(LABORATORY.member) is Member
+    assert card_fingerprint(LABORATORY) == card_fingerprint(LABORATORY.member)
+    assert card_fingerprint(LABORATORY) != card_fingerprint(resigned(name="Other"))
+
+
+def test_of_two_members_both_vote_on_a_seat() -> None:
+    harness, first, second = Harness(), card_of("a"), card_of("b")
+    founded = Genesis("net", START_MS, Parameters(), (first.member,), "a")
+    harness.state, both = DictState(dict(genesis_writes(founded))), ("a admin", "b admin")
+    assert decide(harness, joining("in", second), both[:1]) == OK
+    assert decide(harness, admission("validator", "b"), both, [ready(harness, "b")]) == OK
+    assert queries.validators(harness.state).members == ("a", "b")
+    assert decide(harness, removal("out", "a", forced=True), both[1:]) == OK
+    assert queries.validators(harness.state).members == ("a", "b"), "neither decides alone"
+    assert harness.submit("a admin", vote("out")) == OK
+    assert queries.validators(harness.state).members == ("b",)

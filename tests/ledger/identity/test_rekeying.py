@@ -1,0 +1,85 @@
+"""Invariant 18 of docs/ledger.md: when a member replaces its key, all earlier epochs end."""
+
+import pytest
+from msgspec.structs import replace
+
+from chain.block import OK, Result
+from chain.keys import EncryptionKey
+from ledger import queries
+from ledger.identity.rekeying import INTERVAL_MS_MIN
+from ledger.ids import organization_owner, owner_of
+from ledger.schema.identity import OrganizationRekey
+from ledger.schema.record import CategoryRotate
+from tests.ledger.harness import (
+    BLOCK_MS,
+    ENCRYPTION,
+    GENERAL,
+    Harness,
+    digest,
+    opening,
+    person,
+    put,
+    record_by,
+    record_of,
+)
+from tests.ledger.supply.harness import SupplyHarness, pack
+
+NEW, NEWER = EncryptionKey(1, b"f" * 32), EncryptionKey(1, b"g" * 32)
+ENDED = Result("category.epoch_not_current", "actions[0].epoch")
+
+
+@pytest.mark.parametrize(
+    ("author", "record"),
+    [
+        ("doctor-a", record_of("anna", "another author's")),
+        ("doctor-b", record_of("anna", "the member's")),
+        ("anna", record_of("anna", "a self-report")),
+        ("gateway-w", record_by("wholesaler", "about no patient")),
+    ],
+    ids=lambda each: each if isinstance(each, str) else "",
+)
+def test_the_epochs_of_every_author_end_at_once(
+    harness: Harness, author: str, record: bytes
+) -> None:
+    harness.register("anna")
+    for each in ("doctor-b", "anna"):
+        assert harness.submit(each, opening(person("anna"))) == OK
+    assert harness.submit("gateway-w", opening(organization_owner("wholesaler"))) == OK
+    assert harness.submit("admin-b", OrganizationRekey(NEW, 60_000)) == OK
+    assert [each.encryption_key for each in queries.members(harness.state)][:2] == [ENCRYPTION, NEW]
+    assert harness.submit(author, put(record)) == ENDED
+    rotation = CategoryRotate(owner_of(record), GENERAL, 1, digest("next"))
+    assert harness.submit(author, rotation, replace(put(record), epoch=1)) == OK
+
+
+def test_the_epochs_of_events_end_too() -> None:
+    chain = SupplyHarness()
+    assert chain.commission("manufacturer", pack("1")).ok
+    assert chain.submit("hospital-admin", OrganizationRekey(NEW, 0)).ok
+    assert chain.commission("manufacturer", pack("2")) == Result(
+        ENDED.code, "actions[0].content.epoch"
+    )
+
+
+def test_an_epoch_that_was_opened_during_the_overlap_ends_with_it(harness: Harness) -> None:
+    assert harness.submit("admin-b", OrganizationRekey(NEW, 4 * BLOCK_MS)) == OK
+    assert harness.submit("admin-a", OrganizationRekey(NEW, 0)) == OK
+    assert harness.register("anna") == OK
+    assert harness.submit("doctor-a", put(record_of("anna", "during"))) == OK
+    assert harness.submit("doctor-a", put(record_of("anna", "after"))) == ENDED
+    assert harness.register("bert") == OK
+    assert harness.submit("doctor-a", put(record_of("bert", "after"))) == OK
+
+
+def test_only_an_administrator_replaces_the_key_and_once_an_hour(harness: Harness) -> None:
+    def code(sender: str, key: EncryptionKey, overlap_ms: int = 0) -> str:
+        return harness.submit(sender, OrganizationRekey(key, overlap_ms)).code
+
+    assert code("gateway-b", NEW) == "key.not_permitted"
+    assert code("admin-b", ENCRYPTION) == "key.in_use"
+    assert code("admin-b", NEW, harness.parameters.key_overlap_ms_max + 1) == "key.overlap_too_long"
+    assert code("admin-b", NEW) == "ok"
+    harness.pass_time(INTERVAL_MS_MIN - 2 * BLOCK_MS)
+    assert code("admin-b", NEWER) == "organization.rekey_too_soon"
+    assert code("admin-b", NEWER) == "ok"
+    assert code("admin-b", NEW) == "organization.rekey_too_soon"

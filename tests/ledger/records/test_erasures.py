@@ -1,0 +1,421 @@
+"""Erasure: refused under a hold or a retention period, final afterwards, attested (invariant 6 of
+docs/ledger.md)."""
+
+from unittest.mock import patch
+
+import pytest
+
+from chain.block import OK, Result
+from ledger.access import patient_queries as queries
+from ledger.records.erasures import STEP_HASHES_MAX
+from ledger.records.scopes import is_record_erased
+from ledger.schema.care import (
+    ERASURE,
+    HOLD,
+    CarePlanRespond,
+    ErasureApprove,
+    ErasureAttest,
+    ErasureRequest,
+    HoldRelease,
+)
+from ledger.schema.consent import AccessDispute
+from ledger.schema.fields import StandingKey
+from ledger.schema.identity import PatientRegister
+from ledger.schema.policies import DAY_MS, Policies
+from ledger.schema.record import (
+    SCOPE,
+    SCOPED_CATEGORIES_MAX,
+    CategoryOpen,
+    CategoryScope,
+    RecordAmend,
+    RecordPut,
+    RecordRetract,
+    ScopeEntry,
+)
+from ledger.state import decoded
+from tests.ledger import harness as harness_module
+from tests.ledger.consent_harness import (
+    ANNA,
+    HOSPITAL_A,
+    IMAGING,
+    SUMMARY,
+    access,
+    appointment,
+    case_of,
+    consent_of,
+    decision,
+    emergency,
+    erasure,
+    everything,
+    grant,
+    hold,
+    logged,
+    plan,
+    release,
+    request,
+    rotation,
+)
+from tests.ledger.harness import (
+    ENCRYPTION,
+    GENERAL,
+    Harness,
+    digest,
+    key,
+    opening,
+    person,
+    put,
+    record_of,
+)
+
+RECORD = record_of("anna", "x-ray")
+SCAN = record_of("anna", "scan")
+FOR_B = consent_of("anna", "hospital-b")
+CASE = case_of("anna", "erasure")
+APPROVAL, ATTESTATION = ErasureApprove(CASE), ErasureAttest(CASE)
+
+
+@pytest.fixture
+def harness() -> Harness:
+    """Anna has a record of two versions and an image, each in its category."""
+    harness = Harness()
+    harness.register("anna")
+    harness.submit("doctor-a", put(RECORD, "x-ray"), amendment(2))
+    harness.submit("doctor-a", opening(ANNA, IMAGING), put(SCAN, "scan", IMAGING))
+    return harness
+
+
+def amendment(version: int, record: bytes = RECORD, content: str = "amended") -> RecordAmend:
+    return RecordAmend(record, version, GENERAL, 0, digest(content), digest("k"))
+
+
+def erase(harness: Harness, **scope: bytes) -> None:
+    assert harness.submit("anna", erasure(**scope)) == OK
+    assert harness.submit("admin-a", APPROVAL) == OK
+    entry = queries.erasure(harness.state, CASE)
+    assert entry is not None
+    assert entry.status == "erased"
+
+
+def test_a_patient_is_refused_under_a_hold_then_erased_and_every_member_attests(
+    harness: Harness,
+) -> None:
+    assert harness.submit("admin-r", hold()) == OK
+    assert harness.submit("anna", erasure()) == Result("erasure.on_hold", "actions[0].erasure")
+    assert harness.submit("admin-r", HoldRelease(case_of("anna", "hold"))) == OK
+    assert harness.submit("anna", erasure()) == OK
+    assert harness.submit("gateway-a", ATTESTATION) == Result(
+        "erasure.not_erased", "actions[0].erasure"
+    )
+    assert queries.erased_hashes(harness.state, CASE, limit=99) == ()
+    assert harness.submit("admin-a", APPROVAL) == OK
+    ((_, entry),) = ERASURE.page(harness.state, ANNA, limit=9)
+    assert (entry.status, entry.approved_by) == ("erased", "hospital-a")
+    hashes = queries.erased_hashes(harness.state, CASE, limit=99)
+    # The hold's sealed reason is among them.
+    expected = ("x-ray", "amended", "scan", "seals anna", "seals", "court order anna hold")
+    assert hashes == tuple(sorted(digest(each) for each in expected))
+    assert entry.hashes == len(hashes)
+    assert queries.erased_hashes(harness.state, CASE, limit=2) == hashes[:2]
+    assert queries.erased_hashes(harness.state, CASE, limit=9, after=hashes[1]) == hashes[2:]
+
+    storing = [member for member, _ in queries.attestations(harness.state, CASE)]
+    assert storing == ["hospital-a", "hospital-b", "wholesaler"]
+    assert harness.submit("gateway-a", ATTESTATION) == OK
+    assert harness.submit("admin-b", ATTESTATION) == OK
+    assert [
+        member for member, found in queries.attestations(harness.state, CASE) if found is None
+    ] == ["wholesaler"]
+    assert harness.submit("gateway-w", ATTESTATION) == OK
+    assert all(found for _, found in queries.attestations(harness.state, CASE))
+
+
+def test_nothing_touches_an_erased_patient(harness: Harness) -> None:
+    harness.submit("anna", grant(FOR_B))
+    claim = access("read", RECORD, cited=FOR_B)
+    harness.submit("doctor-b", claim, plan("knee"))
+    at = logged(harness, claim)
+    erase(harness)
+    standing = StandingKey(GENERAL, HOSPITAL_A, 0, digest("standing"))
+    other = consent_of("anna", "hospital-b", "other")
+    for sender, action in (
+        ("doctor-a", put(record_of("anna", "new"), "new")),
+        ("doctor-a", amendment(3, content="newest")),
+        ("doctor-a", RecordRetract(RECORD, 3)),
+        ("doctor-b", CategoryOpen(ANNA, GENERAL, digest("other seals"))),
+        ("gateway-a", rotation(1)),
+        ("gateway-a", release(at)),
+        ("anna", grant(other)),
+        ("anna", grant(other, standing=(standing,))),
+        ("doctor-b", access("again", RECORD, cited=FOR_B)),
+        ("doctor-a", access("own", RECORD, actor="doctor-a", basis="author")),
+        ("doctor-b", request("please")),
+        ("doctor-b", emergency("crash")),
+        ("doctor-b", plan("hip")),
+        ("anna", CarePlanRespond(case_of("anna", "knee"), 1, "accept", None)),
+        ("anna", erasure("again")),
+        ("admin-a", hold()),
+    ):
+        assert harness.submit(sender, action).code == "scope.erased", action
+    assert decision(harness, "doctor-a", RECORD).why == "scope.erased"
+    assert decision(harness, "anna", everything()).why == "scope.erased"
+    assert harness.submit("anna", AccessDispute(at, None)) == OK, "the chain's own log stays"
+
+
+def test_the_first_erased_hash_of_a_chain_is_refused_in_the_same_block(harness: Harness) -> None:
+    harness.register("ben")
+    assert harness.submit("anna", erasure()) == OK
+    again = harness.prepared("doctor-a", put(record_of("ben", "scan"), "scan"))
+    assert harness.commit(harness.prepared("admin-a", APPROVAL), again).results == (
+        OK,
+        Result("attachment.erased", "attachments[0].hash"),
+    )
+
+
+def test_an_erased_hash_is_never_named_again(harness: Harness) -> None:
+    harness.register("ben")
+    erase(harness)
+    for content in ("x-ray", "amended", "scan"):
+        assert harness.submit("doctor-a", put(record_of("ben", content), content)) == Result(
+            "attachment.erased", "attachments[0].hash"
+        )
+        assert queries.is_erased(harness.state, digest(content))
+    fine, erased = put(record_of("ben", "a"), "fine"), put(record_of("ben", "b"), "scan")
+    assert harness.submit("doctor-a", fine, erased).field == "attachments[1].hash"
+    assert harness.submit("doctor-a", fine) == OK
+
+
+def test_a_category_is_erased_and_the_others_stay(harness: Harness) -> None:
+    erase(harness, category=IMAGING)
+    assert queries.erased_hashes(harness.state, CASE, limit=9) == tuple(
+        sorted((digest("scan"), digest("seals")))
+    )
+    assert decision(harness, "doctor-a", SCAN).why == "scope.erased"
+    assert decision(harness, "doctor-a", RECORD).permit
+    reopened = CategoryOpen(ANNA, IMAGING, digest("other seals"))
+    assert harness.submit("doctor-b", reopened).code == "scope.erased"
+    assert harness.submit("anna", grant(FOR_B, categories=[IMAGING])).code == "scope.erased"
+    into = RecordPut(record_of("anna", "n"), IMAGING, 0, digest("n"), digest("k"))
+    assert harness.submit("doctor-a", into).code == "scope.erased"
+    out_of = RecordAmend(SCAN, 2, GENERAL, 0, digest("moved"), digest("k"))
+    assert harness.submit("doctor-a", out_of) == Result("scope.erased", "actions[0].record")
+    assert harness.submit("anna", grant(FOR_B)) == OK
+    assert decision(harness, "doctor-b", RECORD).permit
+    assert not decision(harness, "doctor-b", SCAN).permit
+    assert harness.submit("doctor-a", amendment(3, content="newest")) == OK
+
+
+def test_a_record_is_erased_with_all_its_versions_and_the_others_stay(harness: Harness) -> None:
+    other = record_of("anna", "other")
+    harness.submit("doctor-a", put(other, "other"))
+    erase(harness, record=RECORD)
+    assert queries.erased_hashes(harness.state, CASE, limit=9) == tuple(
+        sorted((digest("x-ray"), digest("amended")))
+    )
+    assert decision(harness, "doctor-a", RECORD).why == "scope.erased"
+    assert decision(harness, "doctor-a", other).permit
+    for action in (amendment(3, content="newest"), RecordRetract(RECORD, 3)):
+        assert harness.submit("doctor-a", action) == Result("scope.erased", "actions[0].record")
+    claim = access("own", RECORD, actor="doctor-a", basis="author")
+    assert harness.submit("doctor-a", claim).code == "scope.erased"
+    assert harness.submit("anna", erasure("again", record=RECORD)) == Result(
+        "scope.erased", "actions[0].record"
+    )
+    assert harness.submit("doctor-a", put(record_of("anna", "n"), "n")) == OK
+
+
+def test_an_erased_emergency_summary_opens_no_more(harness: Harness) -> None:
+    harness.submit("doctor-a", opening(ANNA, SUMMARY))
+    harness.submit("doctor-b", emergency("crash"))
+    erase(harness, category=SUMMARY)
+    assert (
+        decision(harness, "doctor-b", everything(category=SUMMARY), "ETREAT").why == "scope.erased"
+    )
+    harness.pass_time(DAY_MS)
+    assert harness.submit("doctor-b", emergency("again")).code == "scope.erased"
+
+
+def test_released_and_earlier_sealed_keys_are_erased_too(harness: Harness) -> None:
+    harness.submit("anna", grant(FOR_B))
+    claim = access("read", RECORD, cited=FOR_B)
+    harness.submit("doctor-b", claim)
+    harness.submit("gateway-a", release(logged(harness, claim)))
+    harness.submit("gateway-a", rotation(1), rotation(2))
+    erase(harness, category=GENERAL)
+    expected = ("seals of epoch 1", "seals of epoch 2", "seals anna", "sealed to reader")
+    assert {digest(each) for each in expected} < set(
+        queries.erased_hashes(harness.state, CASE, limit=99)
+    )
+
+
+def test_a_large_scope_takes_several_steps_and_is_closed_from_the_first(harness: Harness) -> None:
+    many = [put(record_of("anna", str(number)), str(number)) for number in range(300)]
+    harness.submit("doctor-a", *many)
+    harness.submit("anna", erasure())
+    assert harness.submit("admin-a", APPROVAL) == OK
+    entry = queries.erasure(harness.state, CASE)
+    assert entry is not None
+    assert (entry.status, entry.hashes) == ("burying", STEP_HASHES_MAX)
+    assert harness.submit("doctor-a", put(record_of("anna", "late"), "late")).code == "scope.erased"
+    assert harness.submit("admin-r", hold()).code == "scope.erased"
+    assert harness.submit("gateway-a", ATTESTATION).code == "erasure.not_erased"
+    assert harness.submit("admin-r", *[APPROVAL] * 4) == OK
+    entry = queries.erasure(harness.state, CASE)
+    assert entry is not None
+    assert (entry.status, entry.hashes) == ("erased", 305)
+    assert entry.approved_by == "hospital-a"
+    assert len(queries.erased_hashes(harness.state, CASE, limit=999)) == 305
+    assert all(queries.is_erased(harness.state, digest(str(number))) for number in range(300))
+
+
+def test_what_the_same_block_still_wrote_is_erased_as_well(harness: Harness) -> None:
+    harness.submit("anna", erasure())
+    results = harness.commit(
+        harness.prepared("doctor-a", put(record_of("anna", "late"), "late")),
+        harness.prepared("admin-a", APPROVAL),
+    ).results
+    assert results == (OK, OK)
+    assert digest("late") in queries.erased_hashes(harness.state, CASE, limit=99)
+    assert queries.is_erased(harness.state, digest("late"))
+
+
+def test_retention_refuses_what_an_organization_wrote_and_not_self_reports(
+    harness: Harness,
+) -> None:
+    harness.submit("anna", opening(ANNA), put(record_of("anna", "dizzy"), "dizzy"))
+    harness.set_policies(Policies(retention_ms=DAY_MS))
+    harness.submit("anna", erasure())
+    before = dict(harness.state.entries)
+    assert harness.submit("admin-a", APPROVAL) == Result(
+        "erasure.retention_unmet", "actions[0].erasure"
+    )
+    assert harness.state.entries == before
+    dizzy = case_of("anna", "dizzy")
+    assert harness.submit("anna", erasure("dizzy", record=record_of("anna", "dizzy"))) == OK
+    assert harness.submit("admin-a", ErasureApprove(dizzy), ErasureApprove(dizzy)) == OK
+    harness.pass_time(DAY_MS)
+    assert harness.submit("admin-a", APPROVAL, APPROVAL) == OK
+    entry = queries.erasure(harness.state, CASE)
+    assert entry is not None
+    assert entry.status == "erased"
+
+
+@pytest.mark.parametrize("category", [None, GENERAL])
+def test_retention_found_in_a_later_step_opens_the_scope_again(
+    harness: Harness, category: bytes | None
+) -> None:
+    harness.set_policies(Policies(retention_ms=DAY_MS))
+    many = [put(record_of("anna", str(number)), str(number)) for number in range(400)]
+    harness.submit("doctor-a", *many)
+    last = max(each.record for each in many)
+    harness.pass_time(DAY_MS)
+    version = 3 if last == RECORD else 2
+    harness.submit("doctor-a", amendment(version, last, "young"))
+    harness.submit("anna", erasure(category=category))
+    assert harness.submit("admin-a", APPROVAL) == OK
+    assert harness.submit("doctor-a", put(record_of("anna", "n"), "n")).code == "scope.erased"
+    assert harness.submit("admin-a", APPROVAL) == OK
+    entry = queries.erasure(harness.state, CASE)
+    assert entry is not None
+    assert (entry.status, entry.hashes) == ("refused", 0)
+    assert harness.submit("doctor-a", put(record_of("anna", "n"), "n")) == OK
+    assert harness.submit("admin-a", APPROVAL).code == "erasure.not_pending"
+    assert harness.submit("gateway-a", ATTESTATION).code == "erasure.not_erased"
+
+
+def test_who_asks_for_an_erasure(harness: Harness) -> None:
+    for stranger in ("doctor-a", "admin-a", "guardian-a"):
+        assert harness.submit(stranger, erasure()).code == "patient.not_sender"
+    cosigned = [("carol", key("carol"))]
+    scope = appointment("carol", "erasure", categories=[IMAGING], new=True)
+    harness.submit("anna", scope, approvals=cosigned)
+    for beyond in (erasure(), erasure(category=GENERAL), erasure(record=RECORD)):
+        assert harness.submit("carol", beyond).code == "proxy.beyond_scope"
+    assert harness.submit("carol", erasure(record=SCAN)) == OK
+    assert harness.submit("anna", erasure()).code == "erasure.exists"
+    missing = erasure("x", record=record_of("anna", "missing"))
+    assert harness.submit("anna", missing) == Result("record.unknown", "actions[0].record")
+
+
+def test_who_approves_and_who_attests(harness: Harness) -> None:
+    assert harness.submit("admin-a", APPROVAL).code == "erasure.unknown"
+    assert harness.submit("gateway-a", ATTESTATION).code == "erasure.unknown"
+    harness.submit("anna", erasure())
+    for other in ("admin-b", "doctor-a", "gateway-a", "anna"):
+        assert harness.submit(other, APPROVAL) == Result(
+            "erasure.not_approver", "actions[0].erasure"
+        )
+    assert harness.submit("auditor-a", APPROVAL) == OK
+    assert harness.submit("auditor-a", APPROVAL).code == "erasure.not_pending"
+    for other in ("admin-r", "doctor-a", "anna"):
+        assert harness.submit(other, ATTESTATION) == Result(
+            "erasure.not_storing", "actions[0].erasure"
+        )
+    assert harness.submit("gateway-a", ATTESTATION) == OK
+    assert harness.submit("admin-a", ATTESTATION).code == "erasure.attested_already"
+
+
+def test_holds_stop_what_they_cover(harness: Harness) -> None:
+    assert harness.submit("admin-a", hold(category=IMAGING)) == OK
+    for held in (erasure(), erasure(category=IMAGING), erasure(record=SCAN)):
+        assert harness.submit("anna", held).code == "erasure.on_hold"
+    assert harness.submit("anna", erasure(category=GENERAL)) == OK
+    assert harness.submit("auditor-r", hold("second")) == OK
+    assert harness.submit("admin-a", APPROVAL).code == "erasure.on_hold", "also a hold placed since"
+    for name in ("hold", "second"):
+        assert harness.submit("admin-r", HoldRelease(case_of("anna", name))) == OK
+    assert harness.submit("admin-a", APPROVAL) == OK
+    listed = dict(HOLD.page(harness.state, ANNA, limit=9))
+    assert [entry.released_by for entry in listed.values()] == [person("admin-r")] * 2
+
+
+def test_who_places_and_releases_holds(harness: Harness) -> None:
+    release_it = HoldRelease(case_of("anna", "hold"))
+    assert harness.submit("admin-a", release_it).code == "hold.unknown"
+    for other in ("admin-b", "doctor-a", "gateway-a", "anna"):
+        assert harness.submit(other, hold()) == Result("hold.not_permitted", "actions[0].hold")
+    assert harness.submit("admin-a", hold("x", "nobody")).code == "patient.unknown"
+    assert harness.submit("admin-r", hold()) == OK
+    assert harness.submit("admin-r", hold()).code == "hold.exists"
+    for other in ("admin-a", "anna"):
+        assert harness.submit(other, release_it).code == "hold.not_permitted"
+    assert harness.submit("auditor-r", release_it) == OK
+    assert harness.submit("auditor-r", release_it).code == "hold.released_already"
+
+
+def test_holds_on_a_patient_are_bounded(harness: Harness) -> None:
+    holds = [hold(str(number)) for number in range(64)]
+    assert harness.submit("admin-a", *holds) == OK
+    assert harness.submit("admin-a", hold("one more")).code == "hold.too_many"
+
+
+def test_so_many_erased_categories_that_only_the_whole_is_left(harness: Harness) -> None:
+    state = ScopeEntry(
+        0,
+        False,
+        tuple(
+            CategoryScope(number.to_bytes(16, "big"), 0, True)
+            for number in range(SCOPED_CATEGORIES_MAX)
+        ),
+    )
+    harness.state.entries[SCOPE.key(ANNA)] = SCOPE.encode(state)
+    harness.submit("anna", erasure(category=IMAGING))
+    assert harness.submit("admin-a", APPROVAL).code == "erasure.too_many_categories"
+    everything_else = case_of("anna", "all")
+    assert harness.submit("anna", erasure("all")) == OK
+    assert harness.submit("admin-a", ErasureApprove(everything_else)) == OK
+
+
+def test_erasing_a_record_whose_id_is_the_hash_of_an_attachment_spares_that(
+    harness: Harness,
+) -> None:
+    victim = digest("somebody else's")
+    patient, case = victim[:16], victim[:16] + bytes(16)
+    chosen = PatientRegister(patient, key("x").public, ENCRYPTION, GENERAL, digest("seals"))
+    with patch.object(
+        harness_module, "person", lambda name: patient if name == "x" else person(name)
+    ):
+        assert harness.submit("doctor-b", chosen, put(victim), approvals=[("x", key("x"))]) == OK
+        assert harness.submit("x", ErasureRequest(case, None, victim)) == OK
+    assert harness.submit("admin-b", ErasureApprove(case)) == OK
+    assert is_record_erased(decoded(harness.state), victim)
+    assert not queries.is_erased(harness.state, victim)

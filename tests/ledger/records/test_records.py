@@ -1,0 +1,231 @@
+"""Versions of a record follow each other; author and owner never change (invariant 1 of
+docs/ledger.md)."""
+
+from msgspec.structs import replace
+
+from chain.block import OK, Result
+from ledger import queries
+from ledger.ids import organization_owner
+from ledger.schema.record import RECORD, CategoryRotate, RecordAmend, RecordRetract
+from tests.ledger.harness import (
+    GENERAL,
+    Harness,
+    digest,
+    opening,
+    person,
+    put,
+    record_by,
+    record_of,
+    registration,
+)
+from tests.ledger.harness import key as signing_key
+
+X_RAY = record_of("anna", "x-ray")
+
+
+def amend(version: int, content: str = "new content", record: bytes = X_RAY) -> RecordAmend:
+    return RecordAmend(
+        record, version, GENERAL, 0, digest(content), digest(f"commitment {content}")
+    )
+
+
+def retract(version: int, record: bytes = X_RAY) -> RecordRetract:
+    return RecordRetract(record, version)
+
+
+def test_a_clinician_puts_a_record_of_a_patient(harness: Harness) -> None:
+    harness.register("anna")
+    prepared = harness.prepared("doctor-a", put(X_RAY, "x-ray"))
+    assert harness.commit(prepared).results == (OK,)
+    entry = queries.record(harness.state, X_RAY)
+    assert entry is not None
+    assert entry.content is not None
+    assert (entry.version, entry.organization, entry.signer) == (
+        1,
+        "hospital-a",
+        person("doctor-a"),
+    )
+    assert (entry.transaction, entry.timestamp_ms) == (prepared.id, harness.timestamp_ms)
+    assert entry.content.ciphertext == digest("x-ray")
+    assert not entry.retracted
+
+
+def test_a_record_id_is_taken_once(harness: Harness) -> None:
+    harness.register("anna")
+    harness.submit("doctor-a", put(X_RAY))
+    before = dict(harness.state.entries)
+    assert harness.submit("doctor-a", put(X_RAY, "other")).code == "record.exists"
+    assert harness.state.entries == before
+
+
+def test_versions_count_by_one_and_all_of_them_stay(harness: Harness) -> None:
+    harness.register("anna")
+    harness.submit("doctor-a", put(X_RAY, "one"))
+    assert harness.submit("nurse-a", amend(2, "two")) == OK
+    assert harness.submit("gateway-a", amend(3, "three")) == OK
+    versions = queries.record_versions(harness.state, X_RAY, limit=10)
+    assert [entry.version for entry in versions] == [1, 2, 3]
+    assert [entry.content and entry.content.ciphertext for entry in versions] == [
+        digest("one"),
+        digest("two"),
+        digest("three"),
+    ]
+    assert [entry.signer for entry in versions] == [
+        person("doctor-a"),
+        person("nurse-a"),
+        person("gateway-a"),
+    ]
+
+
+def test_a_version_out_of_order_is_refused(harness: Harness) -> None:
+    harness.register("anna")
+    harness.submit("doctor-a", put(X_RAY))
+    for version in (1, 3, 2**32 - 1):
+        assert harness.submit("doctor-a", amend(version)) == Result(
+            "record.version_out_of_order", "actions[0].version"
+        )
+        assert harness.submit("doctor-a", retract(version)).code == "record.version_out_of_order"
+    assert harness.submit("doctor-a", amend(2)) == OK
+    assert harness.submit("doctor-a", amend(2)).code == "record.version_out_of_order"
+
+
+def test_only_the_authors_organization_amends_or_retracts(harness: Harness) -> None:
+    harness.register("anna")
+    harness.submit("doctor-a", put(X_RAY))
+    harness.submit("doctor-b", opening(person("anna")))
+    harness.submit("anna", opening(person("anna")))
+    for stranger in ("doctor-b", "anna"):
+        assert harness.submit(stranger, amend(2)) == Result(
+            "record.not_author", "actions[0].record"
+        )
+        assert harness.submit(stranger, retract(2)).code == "record.not_author"
+
+
+def test_a_self_report_is_the_patients_alone(harness: Harness) -> None:
+    harness.register("anna")
+    assert harness.submit("anna", opening(person("anna")), put(X_RAY, "I feel dizzy")) == OK
+    entry = queries.record(harness.state, X_RAY)
+    assert entry is not None
+    assert entry.organization is None
+    assert harness.submit("doctor-a", amend(2)).code == "record.not_author"
+    assert harness.submit("doctor-a", retract(2)).code == "record.not_author"
+    assert harness.submit("anna", amend(2)) == OK
+
+
+def test_a_self_report_never_overwrites_a_clinicians_record(harness: Harness) -> None:
+    harness.register("anna")
+    harness.submit("doctor-a", put(X_RAY))
+    assert harness.submit("anna", opening(person("anna")), put(X_RAY)).code == "record.exists"
+
+
+def test_a_patient_reports_about_nobody_else(harness: Harness) -> None:
+    harness.register("anna")
+    harness.register("ben")
+    assert harness.submit("ben", put(X_RAY)) == Result("owner.foreign", "actions[0].record")
+
+
+def test_retraction_is_the_last_version(harness: Harness) -> None:
+    harness.register("anna")
+    harness.submit("doctor-a", put(X_RAY))
+    assert harness.submit("nurse-a", retract(2)) == OK
+    entry = queries.record(harness.state, X_RAY)
+    assert entry is not None
+    assert (entry.version, entry.retracted) == (2, True)
+    first = queries.record_version(harness.state, X_RAY, 1)
+    assert first is not None
+    assert not first.retracted
+    for version in (2, 3):
+        assert harness.submit("doctor-a", amend(version)).code == "record.retracted"
+        assert harness.submit("doctor-a", retract(version)).code == "record.retracted"
+    assert harness.submit("doctor-a", put(X_RAY)).code == "record.exists"
+
+
+def test_a_record_that_does_not_exist_has_no_next_version(harness: Harness) -> None:
+    harness.register("anna")
+    assert harness.submit("doctor-a", amend(2)).code == "record.unknown"
+    assert harness.submit("doctor-a", retract(2)).code == "record.unknown"
+
+
+def test_an_organization_owns_records_that_no_other_writes(harness: Harness) -> None:
+    owned = record_by("hospital-a", "formulary")
+    hospital = organization_owner("hospital-a")
+    assert harness.submit("doctor-a", opening(hospital), put(owned)) == OK
+    assert [record for record, _ in RECORD.page(harness.state, hospital, limit=9)] == [owned]
+    assert harness.submit("doctor-b", opening(hospital)).code == "owner.foreign"
+    assert harness.submit("doctor-b", put(record_by("hospital-a", "fake"))).code == "owner.foreign"
+
+
+def test_an_owner_must_exist_and_staff_is_none(harness: Harness) -> None:
+    assert harness.submit("doctor-a", put(record_of("nobody", "x"))).code == "owner.unknown"
+    assert harness.submit("doctor-a", put(record_of("nurse-a", "x"))).code == "owner.unknown"
+    assert harness.submit("doctor-a", put(record_of("doctor-a", "x"))).code == "owner.unknown"
+
+
+def test_who_writes_records_and_who_does_not(harness: Harness) -> None:
+    harness.register("anna")
+    for writer in ("doctor-a", "gateway-a", "sensor-a"):
+        assert harness.submit(writer, put(record_of("anna", writer))) == OK
+    for other in ("admin-a", "auditor-a", "guardian-a"):
+        result = harness.submit(other, put(record_of("anna", other)))
+        assert result == Result("record.not_writer", "actions[0].record")
+        assert harness.submit(other, amend(2)).code == "record.not_writer"
+        assert harness.submit(other, retract(2)).code == "record.not_writer"
+
+
+def test_content_needs_the_authors_own_category_key_at_its_current_epoch(harness: Harness) -> None:
+    harness.register("anna")
+    assert harness.submit("doctor-b", put(X_RAY)) == Result(
+        "category.not_open", "actions[0].category"
+    )
+    stale = put(X_RAY)
+    ahead = type(stale)(X_RAY, GENERAL, 1, stale.ciphertext, stale.key_commitment)
+    assert harness.submit("doctor-a", ahead) == Result(
+        "category.epoch_not_current", "actions[0].epoch"
+    )
+    other = put(X_RAY, category=b"imaging".ljust(16, b"."))
+    assert harness.submit("doctor-a", other).code == "category.not_open"
+    harness.submit("doctor-a", put(X_RAY))
+    moved = RecordAmend(X_RAY, 2, other.category, 0, digest("c"), digest("k"))
+    assert harness.submit("doctor-a", moved).code == "category.not_open"
+    assert harness.submit("doctor-a", opening(person("anna"), other.category), moved) == OK
+
+
+def test_a_record_that_passes_does_not_vouch_for_the_next_in_its_transaction(
+    harness: Harness,
+) -> None:
+    harness.register("anna")
+    harness.register("ben", "doctor-b")
+    first, second = put(X_RAY, "one"), put(record_of("anna", "scan"), "two")
+    rotation = CategoryRotate(person("anna"), GENERAL, 1, digest("next seals"))
+    for following, code, field in (
+        ([replace(second, epoch=1)], "category.epoch_not_current", "actions[1].epoch"),
+        ([replace(second, category=bytes(16))], "category.not_open", "actions[1].category"),
+        ([put(record_of("ben", "scan"), "two")], "category.not_open", "actions[1].category"),
+        ([rotation, second], "category.epoch_not_current", "actions[2].epoch"),
+    ):
+        assert harness.submit("doctor-a", first, *following) == Result(code, field)
+    assert harness.submit("doctor-a", first, second) == OK
+
+
+def test_a_bundle_with_its_new_patient_is_one_transaction(harness: Harness) -> None:
+    records = [put(record_of("anna", str(number)), str(number)) for number in range(300)]
+    result = harness.submit(
+        "doctor-a",
+        registration("anna"),
+        *records,
+        approvals=[("anna", signing_key("anna"))],
+    )
+    assert result == OK
+    assert len(RECORD.page(harness.state, person("anna"), limit=1_000)) == 300
+
+
+def test_actions_of_one_transaction_build_on_each_other(harness: Harness) -> None:
+    harness.register("anna")
+    assert harness.submit("doctor-a", put(X_RAY), amend(2), amend(3), retract(4)) == OK
+    versions = queries.record_versions(harness.state, X_RAY, limit=9)
+    assert [(entry.version, entry.retracted) for entry in versions] == [
+        (1, False),
+        (2, False),
+        (3, False),
+        (4, True),
+    ]

@@ -1,0 +1,213 @@
+"""Packing (invariant 9 of docs/ledger.md): an item is in one container at a time, moves with it,
+and comes out by name or together with everything else."""
+
+from typing import Any
+
+import pytest
+
+from chain.block import OK, Result
+from ledger.schema.supply_fields import Amount, ClassQuantities, EventKind
+from ledger.supply.queries import items as queries
+from tests.ledger.supply.harness import COLD, SupplyHarness, lot, pack, quantities
+
+PACKS = tuple(pack(str(number)) for number in range(4))
+CASE, PALLET, OTHER = (f"00/09521141000000{number:04}" for number in range(3))
+
+
+@pytest.fixture
+def packed(chain: SupplyHarness) -> SupplyHarness:
+    """Four packs in a case on a pallet."""
+    assert chain.commission("manufacturer", *PACKS) == OK
+    assert chain.pack("manufacturer", CASE, *PACKS) == OK
+    assert chain.pack("manufacturer", PALLET, CASE) == OK
+    return chain
+
+
+def test_what_is_packed_is_touched_with_its_container_only(packed: SupplyHarness) -> None:
+    field = "actions[0].items[0].names[0]"
+    assert packed.ship("manufacturer", "wholesaler", PACKS[0]) == Result("supply.packed", field)
+    assert packed.pack("manufacturer", OTHER, PACKS[0]).code == "supply.packed"
+    assert packed.observe("rival", "destroying", PACKS[0]).code == "supply.packed"
+    assert packed.receive("manufacturer", CASE).code == "supply.packed"
+    assert packed.unpack("manufacturer", CASE, PACKS[0]) == Result(
+        "supply.packed", "actions[0].parent"
+    )
+    assert packed.pack("manufacturer", CASE, pack("9")).code == "supply.packed"
+
+
+def test_packing_knows_its_things_and_who_has_them(packed: SupplyHarness) -> None:
+    packed.commission("rival", "urn:theirs")
+    assert packed.pack("manufacturer", OTHER, pack("nobody")).code == "supply.unknown_item"
+    assert packed.pack("manufacturer", pack("nobody"), "urn:theirs") == Result(
+        "supply.unknown_item", "actions[0].parent"
+    )
+    assert packed.pack("manufacturer", OTHER, "urn:theirs").code == "supply.not_custodian"
+    assert packed.pack("rival", PALLET, "urn:theirs") == Result(
+        "supply.not_custodian", "actions[0].parent"
+    )
+    assert packed.pack("manufacturer", PALLET, PALLET).code == "supply.packed_in_itself"
+    packed.commission("manufacturer", "urn:gone")
+    packed.observe("manufacturer", "destroying", "urn:gone")
+    assert packed.pack("manufacturer", "urn:gone", "urn:theirs").code == "supply.final"
+
+
+def test_no_cycle_can_be_packed(packed: SupplyHarness) -> None:
+    assert packed.pack("manufacturer", CASE, PALLET).code == "supply.packed"
+    assert packed.unpack("manufacturer", PALLET, CASE) == OK
+    assert packed.pack("manufacturer", CASE, PALLET) == OK
+    assert packed.pack("manufacturer", PALLET, CASE).code == "supply.packed"
+
+
+def test_what_comes_out_must_be_in(packed: SupplyHarness) -> None:
+    assert packed.unpack("manufacturer", PALLET, PACKS[0]).code == "supply.not_in_container"
+    assert packed.unpack("manufacturer", PALLET, CASE) == OK
+    assert packed.unpack("manufacturer", PALLET, CASE).code == "supply.not_in_container"
+    assert packed.unpack("manufacturer", CASE, PACKS[0]) == OK
+    assert packed.custody(PACKS[0]).containers == ()
+    assert packed.custody(PACKS[1]).containers == (CASE,)
+
+
+def test_only_the_custodian_unpacks_and_not_under_way(packed: SupplyHarness) -> None:
+    assert packed.unpack("rival", PALLET).code == "supply.not_custodian"
+    packed.ship("manufacturer", "wholesaler", PALLET)
+    assert packed.unpack("manufacturer", PALLET) == Result("supply.in_transit", "actions[0].parent")
+    packed.receive("wholesaler", PALLET)
+    assert packed.unpack("manufacturer", PALLET).code == "supply.not_custodian"
+    assert packed.unpack("wholesaler", PALLET) == OK
+
+
+def test_emptying_at_once_writes_no_child_and_each_goes_on_alone(packed: SupplyHarness) -> None:
+    assert packed.unpack("manufacturer", PALLET) == OK
+    before = dict(packed.state.entries)
+    assert packed.unpack("manufacturer", CASE) == OK
+    changed = {key for key, value in packed.state.entries.items() if before.get(key) != value}
+    assert not any(name.encode() in key for key in changed for name in PACKS)
+    assert packed.custody(PACKS[0]).custodian == "manufacturer"
+    assert packed.pack("manufacturer", CASE, PACKS[1]) == OK
+    assert packed.ship("manufacturer", "wholesaler", CASE) == OK
+    assert packed.receive("wholesaler", CASE) == OK
+    assert [packed.custody(each).custodian for each in PACKS] == [
+        "manufacturer",
+        "wholesaler",
+        "manufacturer",
+        "manufacturer",
+    ]
+    assert packed.ship("manufacturer", "pharmacy", PACKS[0]) == OK
+
+
+def test_a_refilled_container_is_not_that_of_before(packed: SupplyHarness) -> None:
+    packed.unpack("manufacturer", PALLET)
+    packed.unpack("manufacturer", CASE)
+    packed.pack("manufacturer", CASE, PACKS[0])
+    assert packed.unpack("manufacturer", CASE, PACKS[1]).code == "supply.not_in_container"
+
+
+def test_containers_nest_eight_deep(chain: SupplyHarness) -> None:
+    chain.commission("manufacturer", PACKS[0])
+    names = [f"urn:level:{number}" for number in range(9)]
+    inner = PACKS[0]
+    for name in names[:8]:
+        assert chain.pack("manufacturer", name, inner) == OK
+        inner = name
+    assert chain.custody(PACKS[0]).containers == tuple(names[:8])
+    assert chain.pack("manufacturer", names[8], inner) == Result(
+        "supply.too_deep", "actions[0].items[0].names[0]"
+    )
+
+
+def test_a_container_holds_so_many_lots_and_no_more(chain: SupplyHarness) -> None:
+    items = [pack(f"{number:03}") for number in range(65)]
+    for number, item in enumerate(items):
+        assert chain.commission("manufacturer", item, lot=f"L{number}") == OK
+    assert chain.pack("manufacturer", CASE, *items) == Result(
+        "supply.too_many_lots", "actions[0].parent"
+    )
+    assert chain.pack("manufacturer", CASE, *items[:64]) == OK
+    assert chain.pack("manufacturer", CASE, items[64]).code == "supply.too_many_lots"
+
+
+def test_a_case_with_a_gtin_of_its_own_is_a_pack_and_a_container(chain: SupplyHarness) -> None:
+    case = pack("case", COLD)
+    chain.commission("manufacturer", *PACKS)
+    chain.commission("manufacturer", case)
+    assert chain.pack("manufacturer", case, *PACKS) == OK
+    assert chain.ship("manufacturer", "wholesaler", case) == OK
+    places = [queries.holders(chain.state, each, limit=9) for each in (lot(), lot(gtin=COLD))]
+    assert [[(place, held.pieces) for place, held in each] for each in places] == [
+        [("maker>wholesaler", 4)],
+        [("maker>wholesaler", 1)],
+    ]
+
+
+def test_amounts_go_in_and_out_of_containers(chain: SupplyHarness) -> None:
+    ten, four = (quantities((lot(), each, 0, "")) for each in (10, 4))
+    chain.commission("manufacturer", quantities=ten)
+    assert chain.pack("manufacturer", CASE, quantities=four) == OK
+    assert chain.ship("manufacturer", "wholesaler", quantities=ten) == Result(
+        "supply.not_enough", "actions[0].quantities[0].amount"
+    )
+    assert chain.ship("manufacturer", "wholesaler", CASE) == OK
+    assert chain.receive("wholesaler", CASE) == OK
+    assert chain.pack("wholesaler", PALLET, CASE) == OK
+    assert chain.unpack("wholesaler", PALLET, quantities=four).code == "supply.not_enough"
+    assert chain.unpack("wholesaler", PALLET) == OK
+    assert chain.dispense("pharmacy", quantities=four).code == "supply.not_enough"
+    assert chain.observe("wholesaler", "destroying", quantities=four).code == "supply.not_enough"
+    assert chain.unpack("wholesaler", CASE, quantities=four) == OK
+    assert chain.observe("wholesaler", "destroying", quantities=four) == OK
+    places = queries.holders(chain.state, lot(), limit=9)
+    assert [(place, each.amount) for place, each in places] == [
+        ("manufacturer", quantities((lot(), 6, 0, ""))[0].amount),
+        ("wholesaler!destroyed", four[0].amount),
+    ]
+
+
+def test_amounts_come_out_when_a_container_is_emptied_at_once(chain: SupplyHarness) -> None:
+    ten = quantities((lot(), 10, 0, ""))
+    chain.commission("manufacturer", quantities=ten)
+    chain.pack("manufacturer", CASE, quantities=ten)
+    assert chain.observe("manufacturer", "storing", quantities=ten) == OK
+    assert chain.ship("manufacturer", "wholesaler", quantities=ten).code == "supply.not_enough"
+    assert chain.unpack("manufacturer", CASE) == OK
+    assert chain.ship("manufacturer", "wholesaler", quantities=ten) == OK
+    assert chain.observe("manufacturer", "storing", quantities=ten).code == "supply.not_enough"
+
+
+def test_an_aggregation_that_was_seen_is_as_it_says(packed: SupplyHarness) -> None:
+    seen = packed.event("aggregation", "OBSERVE", "storing", PACKS, parent=CASE)
+    assert packed.capture("manufacturer", seen) == OK
+    assert queries.history(packed.state, PACKS[0], limit=1) == (4,)
+    wrong = packed.event("aggregation", "OBSERVE", "storing", PACKS, parent=OTHER)
+    assert packed.capture("manufacturer", wrong) == Result(
+        "supply.unknown_item", "actions[0].parent"
+    )
+    packed.unpack("manufacturer", PALLET)
+    packed.unpack("manufacturer", CASE, PACKS[0])
+    wrong = packed.event("aggregation", "OBSERVE", "shipping", PACKS, parent=CASE, receiver="rival")
+    assert packed.capture("manufacturer", wrong) == Result(
+        "supply.not_in_container", "actions[0].items[0].names[0]"
+    )
+
+
+@pytest.mark.parametrize("kind", ["aggregation", "transaction"])
+def test_amounts_beside_a_parent_are_in_it_and_not_loose(
+    chain: SupplyHarness, kind: EventKind
+) -> None:
+    """An aggregation says what is on a pallet, also where the pallet is shipped or received."""
+    ten = quantities((lot(), 10, 0, ""))
+    assert chain.commission("manufacturer", quantities=quantities((lot(), 15, 0, ""))) == OK
+    assert chain.pack("manufacturer", "00/1", quantities=ten) == OK
+
+    def whole(who: str, step: str, amounts: ClassQuantities = ten, **more: Any) -> Result:
+        event = chain.event(kind, "OBSERVE", step, parent="00/1", quantities=amounts, **more)
+        return chain.capture(who, event)
+
+    too_many = quantities((lot(), 11, 0, ""))
+    refused = Result("supply.not_in_container", "actions[0].quantities[0].amount")
+    assert whole("manufacturer", "shipping", too_many, receiver="hospital") == refused
+    assert whole("manufacturer", "storing") == OK
+    assert whole("manufacturer", "shipping", receiver="hospital") == OK
+    assert whole("hospital", "receiving") == OK
+    assert whole("hospital", "destroying") == OK
+    held = {place: each.amount for place, each in queries.holders(chain.state, lot(), limit=9)}
+    assert held == {"manufacturer": Amount(5, 0, ""), "hospital!destroyed": Amount(10, 0, "")}

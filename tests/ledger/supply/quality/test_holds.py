@@ -1,0 +1,49 @@
+"""Own holds are counted in all containers around, however they come and go."""
+
+from chain.block import OK
+from ledger.schema.goods import HELD_EXCURSION, HELD_SUSPECT
+from ledger.state import DecodedState
+from ledger.supply.custody import container_of
+from tests.ledger.supply.harness import SupplyHarness, pack
+
+PACKS = tuple(pack(str(number)) for number in range(4))
+CASE, PALLET = "00/1", "00/2"
+
+
+def counted(chain: SupplyHarness) -> tuple[int, int]:
+    state = DecodedState(chain.state)
+    return container_of(state, CASE).held, container_of(state, PALLET).held
+
+
+def test_a_held_thing_counts_in_every_container_around_it(chain: SupplyHarness) -> None:
+    chain.commission("manufacturer", *PACKS)
+    chain.hold(PACKS[0])
+    assert chain.pack("manufacturer", CASE, *PACKS[:3]) == OK
+    assert chain.pack("manufacturer", PALLET, CASE) == OK
+    assert counted(chain) == (1, 1)
+    chain.hold(PACKS[1], HELD_SUSPECT)
+    chain.hold(PACKS[1], HELD_EXCURSION)
+    assert counted(chain) == (2, 2)
+    chain.lift(PACKS[1], HELD_SUSPECT)
+    assert counted(chain) == (2, 2)
+    chain.lift(PACKS[1], HELD_EXCURSION)
+    assert counted(chain) == (1, 1)
+    chain.hold(CASE)
+    assert counted(chain) == (1, 2)
+    assert chain.unpack("manufacturer", PALLET, CASE) == OK
+    assert counted(chain) == (1, 0)
+    assert chain.unpack("manufacturer", CASE, PACKS[0]) == OK
+    assert counted(chain) == (0, 0)
+    assert chain.custody(PACKS[0]).entry.holds != 0
+
+
+def test_what_a_container_had_is_held_outside_for_its_own_sake(chain: SupplyHarness) -> None:
+    chain.commission("manufacturer", *PACKS)
+    chain.pack("manufacturer", CASE, *PACKS)
+    chain.hold(CASE)
+    chain.unpack("manufacturer", CASE)
+    chain.lift(CASE)
+    assert chain.pack("manufacturer", PALLET, PACKS[0]) == OK
+    assert counted(chain) == (0, 1)
+    chain.lift(PACKS[0])
+    assert counted(chain) == (0, 0)

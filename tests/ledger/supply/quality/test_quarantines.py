@@ -1,0 +1,224 @@
+"""Quarantines: who holds what, who lets go, and that one's release is not another's."""
+
+import pytest
+
+from chain.block import OK
+from ledger.schema.supply_fields import LotFacts
+from ledger.supply.queries import quality as queries
+from tests.ledger.supply.harness import RIVALS, TAG, SupplyHarness, lot, pack, quantities
+from tests.ledger.supply.quality_harness import (
+    CASE,
+    PALLET,
+    PRODUCT,
+    quarantine,
+    quarantine_release,
+    sold_to,
+)
+
+ONE, TWO = pack("1"), pack("2")
+
+
+def in_pharmacy(chain: SupplyHarness) -> None:
+    chain.commission("manufacturer", ONE, TWO)
+    sold_to(chain, "pharmacy", ONE, TWO)
+
+
+@pytest.mark.parametrize("sender", ["pharmacy-nurse", "pharmacy-service", "manufacturer-admin"])
+@pytest.mark.parametrize("subject", [ONE, lot(), PRODUCT])
+def test_the_custodian_holds_items_and_the_maker_anything_it_made(
+    chain: SupplyHarness, sender: str, subject: str
+) -> None:
+    in_pharmacy(chain)
+    allowed = subject == ONE or sender == "manufacturer-admin"
+    result = chain.submit(sender, quarantine(subject))
+    assert result.code == ("ok" if allowed else "quarantine.not_permitted")
+    after = "supply.quarantined" if allowed else "ok"
+    assert chain.ship("pharmacy", "hospital", ONE).code == after
+
+
+def test_what_is_held_is_neither_dispensed_nor_administered_but_may_go_back(
+    chain: SupplyHarness,
+) -> None:
+    in_pharmacy(chain)
+    chain.submit("pharmacy-nurse", quarantine(ONE))
+    assert chain.dispense("pharmacy", ONE).code == "supply.quarantined"
+    assert chain.observe("pharmacy", "administering", ONE, tag=TAG).code == "supply.quarantined"
+    assert chain.dispense("pharmacy", TWO) == OK
+    assert chain.ship("pharmacy", "manufacturer", ONE, disposition="returned") == OK
+
+
+@pytest.mark.parametrize(
+    ("sender", "subject", "code"),
+    [
+        ("hospital-admin", ONE, "quarantine.not_permitted"),
+        ("rival-admin", ONE, "quarantine.not_permitted"),
+        ("pharmacy-logger", ONE, "quarantine.not_permitted"),
+        ("rival-admin", PRODUCT, "quarantine.not_permitted"),
+        ("pharmacy-admin", pack("unheard-of"), "supply.unknown_item"),
+        ("manufacturer-admin", "01/00000000000000/10/L", "supply.unknown_product"),
+    ],
+)
+def test_others_hold_nothing(chain: SupplyHarness, sender: str, subject: str, code: str) -> None:
+    in_pharmacy(chain)
+    result = chain.submit(sender, quarantine(subject))
+    assert (result.code, result.field) == (code, "actions[0].subject")
+
+
+def test_what_came_to_its_end_is_not_held(chain: SupplyHarness) -> None:
+    in_pharmacy(chain)
+    chain.dispense("pharmacy", ONE)
+    assert chain.submit("pharmacy-nurse", quarantine(ONE)).code == "supply.final"
+
+
+def test_everybody_has_a_quarantine_of_his_own(chain: SupplyHarness) -> None:
+    in_pharmacy(chain)
+    for sender in ("pharmacy-nurse", "manufacturer-admin", "regulator-admin"):
+        assert chain.submit(sender, quarantine(ONE)) == OK
+        assert chain.submit(sender, quarantine(ONE)).code == "quarantine.in_force"
+    rights = {each.organization: each.right for each in queries.quarantines_of(chain.state, ONE)}
+    assert rights == {
+        "manufacturer": "manufacturer",
+        "pharmacy": "custodian",
+        "regulator": "regulator",
+    }
+    for organization in ("pharmacy", "manufacturer", "regulator"):
+        assert chain.dispense("pharmacy", ONE).code == "supply.quarantined"
+        assert chain.submit(f"{organization}-admin", quarantine_release(ONE, organization)) == OK
+    assert queries.quarantines_of(chain.state, ONE) == ()
+    assert chain.dispense("pharmacy", ONE) == OK
+
+
+@pytest.mark.parametrize("subject", [ONE, lot(), PRODUCT])
+def test_a_machine_may_hold_and_a_person_lets_go(chain: SupplyHarness, subject: str) -> None:
+    in_pharmacy(chain)
+    chain.submit("manufacturer-service", quarantine(subject))
+    for sender in ("manufacturer-service", "pharmacy-admin", "rival-admin", "manufacturer-logger"):
+        refused = chain.submit(sender, quarantine_release(subject, "manufacturer"))
+        assert refused.code == "quarantine.not_permitted"
+    assert chain.submit("manufacturer-nurse", quarantine_release(subject, "manufacturer")) == OK
+    assert chain.dispense("pharmacy", ONE) == OK
+
+
+def test_a_regulator_lifts_anybodys(chain: SupplyHarness) -> None:
+    in_pharmacy(chain)
+    chain.submit("pharmacy-nurse", quarantine(ONE))
+    assert chain.submit("regulator-auditor", quarantine_release(ONE, "pharmacy")) == OK
+    assert chain.dispense("pharmacy", ONE) == OK
+
+
+@pytest.mark.parametrize("subject", [ONE, lot(), pack("unheard-of")])
+def test_what_is_not_held_cannot_be_released(chain: SupplyHarness, subject: str) -> None:
+    in_pharmacy(chain)
+    result = chain.submit("pharmacy-admin", quarantine_release(subject, "pharmacy"))
+    assert result.code == "quarantine.unknown"
+
+
+@pytest.mark.parametrize("sender", ["hospital-admin", "regulator-auditor"])
+@pytest.mark.parametrize("subject", [lot(), PRODUCT])
+def test_an_amount_that_an_event_holds_is_released(
+    chain: SupplyHarness, sender: str, subject: str
+) -> None:
+    ten, one = (quantities((subject, count, 0, "")) for count in (10, 1))
+    chain.commission("manufacturer", quantities=ten)
+    chain.ship("manufacturer", "hospital", quantities=ten)
+    assert chain.receive("hospital", quantities=ten, disposition="damaged") == OK
+    assert chain.dispense("hospital", quantities=one).code == "supply.quarantined"
+    for other in ("rival-admin", "manufacturer-admin", "hospital-service"):
+        refused = chain.submit(other, quarantine_release(subject, "hospital"))
+        assert refused.code == "quarantine.not_permitted"
+    assert (
+        chain.submit("manufacturer-admin", quarantine_release(subject, "manufacturer")).code
+        == "quarantine.unknown"
+    )
+    assert chain.submit(sender, quarantine_release(subject, "hospital")) == OK
+    assert chain.dispense("hospital", quantities=ten) == OK
+
+
+def test_a_release_of_amounts_lifts_no_quarantine_of_others(chain: SupplyHarness) -> None:
+    ten = quantities((lot(), 10, 0, ""))
+    chain.commission("manufacturer", quantities=ten)
+    chain.ship("manufacturer", "hospital", quantities=ten)
+    assert chain.receive("hospital", quantities=ten, disposition="damaged") == OK
+    assert chain.submit("manufacturer-admin", quarantine(lot())) == OK
+    assert chain.submit("hospital-admin", quarantine_release(lot(), "hospital")) == OK
+    assert chain.dispense("hospital", quantities=ten).code == "supply.quarantined"
+    assert chain.submit("manufacturer-admin", quarantine_release(lot(), "manufacturer")) == OK
+    assert chain.dispense("hospital", quantities=ten) == OK
+
+
+def test_a_lot_is_held_before_it_is_there(chain: SupplyHarness) -> None:
+    assert chain.submit("manufacturer-admin", quarantine(lot())) == OK
+    assert chain.commission("manufacturer", ONE) == OK
+    assert chain.ship("manufacturer", "pharmacy", ONE).code == "supply.quarantined"
+
+
+def test_what_is_held_inside_holds_its_container(chain: SupplyHarness) -> None:
+    chain.commission("manufacturer", ONE, TWO)
+    chain.pack("manufacturer", CASE, ONE, TWO)
+    chain.pack("manufacturer", PALLET, CASE)
+    assert chain.submit("manufacturer-nurse", quarantine(ONE)) == OK
+    assert chain.ship("manufacturer", "pharmacy", PALLET).code == "supply.held_inside"
+    chain.unpack("manufacturer", PALLET, CASE)
+    chain.unpack("manufacturer", CASE, ONE)
+    assert chain.ship("manufacturer", "pharmacy", CASE) == OK
+    assert chain.ship("manufacturer", "pharmacy", ONE).code == "supply.quarantined"
+
+
+@pytest.mark.parametrize("bulk", [False, True])
+@pytest.mark.parametrize(
+    ("held_by", "right"),
+    [("wholesaler", "custodian"), ("manufacturer", "manufacturer"), ("regulator", "regulator")],
+)
+def test_what_comes_out_of_a_held_container_is_let_go_by_the_same_right(
+    chain: SupplyHarness, held_by: str, right: str, bulk: bool
+) -> None:
+    chain.commission("manufacturer", ONE, TWO)
+    chain.pack("manufacturer", CASE, ONE, TWO)
+    sold_to(chain, "wholesaler", CASE)
+    assert chain.submit(f"{held_by}-nurse", quarantine(CASE)) == OK
+    assert chain.unpack("wholesaler", CASE, *(() if bulk else (ONE, TWO))) == OK
+    assert chain.ship("wholesaler", "pharmacy", ONE).code == "supply.quarantined"
+    for other in {"wholesaler", "manufacturer", "pharmacy"} - {held_by}:
+        refused = chain.submit(f"{other}-admin", quarantine_release(ONE, other))
+        assert not refused.ok
+    assert chain.submit(f"{held_by}-nurse", quarantine_release(ONE, held_by)) == OK
+    assert chain.ship("wholesaler", "pharmacy", ONE) == OK
+    assert chain.ship("wholesaler", "pharmacy", TWO).code == "supply.quarantined"
+    assert chain.submit("regulator-admin", quarantine_release(TWO, "regulator")) == OK
+    assert chain.ship("wholesaler", "pharmacy", TWO) == OK
+
+
+def test_a_container_of_several_makers_is_held_by_none_of_them(chain: SupplyHarness) -> None:
+    chain.commission("manufacturer", ONE)
+    chain.commission("rival", pack("1", RIVALS))
+    sold_to(chain, "wholesaler", ONE)
+    sold_to(chain, "wholesaler", pack("1", RIVALS), manufacturer="rival")
+    chain.pack("wholesaler", CASE, ONE, pack("1", RIVALS))
+    assert chain.submit("manufacturer-admin", quarantine(CASE)).code == "quarantine.not_permitted"
+    assert chain.submit("manufacturer-admin", quarantine(ONE)) == OK
+    assert chain.ship("wholesaler", "pharmacy", CASE).code == "supply.held_inside"
+
+
+def test_a_label_that_is_put_on_again_lifts_no_quarantine(chain: SupplyHarness) -> None:
+    chain.commission("wholesaler", CASE, lot=None)
+    chain.commission("manufacturer", ONE)
+    assert chain.submit("wholesaler-nurse", quarantine(CASE)) == OK
+    assert chain.observe("wholesaler", "decommissioning", CASE) == OK
+    assert chain.commission("manufacturer", CASE, lot=None) == OK
+    assert chain.ship("manufacturer", "pharmacy", CASE).code == "supply.quarantined"
+    assert chain.observe("manufacturer", "decommissioning", CASE) == OK
+    assert chain.pack("manufacturer", CASE, ONE) == OK
+    assert chain.ship("manufacturer", "pharmacy", CASE).code == "supply.quarantined"
+    assert chain.submit("wholesaler-nurse", quarantine_release(CASE, "wholesaler")) == OK
+    assert chain.ship("manufacturer", "pharmacy", CASE) == OK
+
+
+def test_a_pack_that_is_commissioned_anew_is_still_in_quarantine(chain: SupplyHarness) -> None:
+    event = chain.event("object", "ADD", "commissioning", [ONE], lot=LotFacts("L1", None))
+    assert chain.capture("manufacturer", event) == OK
+    assert chain.submit("regulator-admin", quarantine(ONE)) == OK
+    assert chain.declare("manufacturer", event) == OK
+    assert chain.commission("manufacturer", ONE, lot="L2") == OK
+    assert chain.ship("manufacturer", "pharmacy", ONE).code == "supply.quarantined"
+    assert chain.submit("regulator-admin", quarantine_release(ONE, "regulator")) == OK
+    assert chain.ship("manufacturer", "pharmacy", ONE) == OK

@@ -1,0 +1,207 @@
+"""Recalls of what goods were made into, however often, by whomever and whatever it is called
+(invariant 14 of docs/ledger.md)."""
+
+import pytest
+
+from chain.block import OK, Result
+from ledger.schema.supply_fields import LotFacts
+from ledger.state import DecodedState
+from ledger.supply.outcomes import LINKS_MAX, all_outcomes
+from ledger.supply.quality import recalls
+from ledger.supply.queries import quality, recalled
+from ledger.supply.queries.recalled import covered_lots, dispensings
+from ledger.supply.queries.summaries import item_summary
+from tests.ledger.harness import digest
+from tests.ledger.supply.harness import (
+    COLD,
+    RIVALS,
+    TAG,
+    SupplyHarness,
+    groups,
+    lot,
+    pack,
+    quantities,
+)
+from tests.ledger.supply.quality_harness import PRODUCT, RECALL, closing, recall, sold_to
+
+API = lot("API")
+BAG = "urn:example:bag:1"
+
+
+@pytest.fixture
+def made(chain: SupplyHarness) -> SupplyHarness:
+    """Five kilograms of an ingredient, with the maker."""
+    assert chain.commission("manufacturer", quantities=quantities((API, 5, 0, "KGM"))) == OK
+    return chain
+
+
+def mix(
+    chain: SupplyHarness,
+    *inputs: str,
+    into: str = "",
+    name: str = "L1",
+    who: str = "manufacturer",
+    kilograms: int = 0,
+    **fields: object,
+) -> Result:
+    """`inputs`, or some of the ingredient, become one item of the lot `name`."""
+    used = quantities((API, kilograms, 0, "KGM")) if kilograms else ()
+    event = chain.event(
+        *("transformation", None, "commissioning", inputs),
+        quantities=used,
+        outputs=groups([into] if into else []),
+        lot=LotFacts(name, None),
+        **fields,
+    )
+    return chain.capture(who, event)
+
+
+def lots(chain: SupplyHarness) -> set[str]:
+    return {each for _, each in covered_lots(chain.state, RECALL)}
+
+
+def test_a_recall_reaches_the_patients_of_what_was_made_by_others_in_several_steps(
+    made: SupplyHarness,
+) -> None:
+    """Ingredient, pack, pack of another maker, bag that a hospital mixed."""
+    first, second = pack("1", COLD), pack("2", RIVALS)
+    assert mix(made, into=first, kilograms=1) == OK
+    sold_to(made, "rival", first)
+    assert mix(made, first, into=second, who="rival") == OK
+    sold_to(made, "hospital", second, manufacturer="rival")
+    assert mix(made, second, into=BAG, who="hospital") == OK
+    assert made.dispense("hospital", BAG) == OK
+    assert made.submit("manufacturer-admin", recall(API)) == OK
+    (found,) = dispensings(made.state, RECALL, "hospital", 9).dispensings
+    assert (found.event.tag, found.pieces) == (TAG, 1)
+    assert {API, lot(gtin=COLD), lot(gtin=RIVALS)} < lots(made)
+
+
+def test_what_was_made_from_recalled_goods_is_refused_and_says_from_what(
+    made: SupplyHarness,
+) -> None:
+    item, other = pack("1", COLD), pack("2", COLD)
+    assert mix(made, into=item, kilograms=1) == OK
+    assert made.commission("manufacturer", other, lot="clean") == OK
+    sold_to(made, "pharmacy", item, other)
+    assert made.submit("manufacturer-admin", recall(API)) == OK
+    assert made.dispense("pharmacy", item).code == "supply.recalled"
+    assert made.dispense("pharmacy", other) == OK
+    found = item_summary(made.state, item, made.timestamp_ms)
+    assert found is not None
+    (reason,) = found.reasons
+    assert (reason.subject, reason.source, reason.recall) == (lot(gtin=COLD), API, RECALL)
+
+
+def test_a_maker_may_recall_the_named_goods_alone(made: SupplyHarness) -> None:
+    item = pack("1", COLD)
+    assert mix(made, into=item, kilograms=1) == OK
+    assert made.submit("manufacturer-admin", recall(API, outcomes=False)) == OK
+    assert lots(made) == {API}
+    assert made.ship("manufacturer", "pharmacy", item) == OK
+
+
+def test_a_recall_of_a_product_covers_what_any_of_its_lots_became(made: SupplyHarness) -> None:
+    item, later = pack("1", COLD), pack("2", RIVALS)
+    assert mix(made, into=item, kilograms=1) == OK
+    assert made.submit("manufacturer-admin", recall(PRODUCT)) == OK
+    assert lots(made) == {PRODUCT, API, lot(gtin=COLD)}
+    assert made.commission("rival", later) == OK
+    assert made.ship("rival", "pharmacy", later) == OK
+
+
+def test_a_recall_with_much_to_follow_goes_on_with_the_same_action(
+    made: SupplyHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(recalls, "FOLLOWED_MAX", 3)
+    names = [f"L{number}" for number in range(4)]
+    for name in names:
+        assert mix(made, into=pack(name, COLD), name=name, kilograms=1) == OK
+    action = recall(API)
+    assert made.submit("manufacturer-admin", action) == OK
+    steps = 1
+    while (entry := quality.recall(made.state, RECALL)) and entry.ahead is not None:
+        assert made.submit("regulator-admin", action).code == "recall.exists", "not theirs"
+        assert made.submit("manufacturer-admin", recall(lot())).code == "recall.exists", (
+            "another scope"
+        )
+        assert made.submit("manufacturer-admin", action) == OK
+        steps += 1
+    assert steps > 1
+    assert lots(made) == {API, *(lot(name, COLD) for name in names)}
+    assert made.submit("manufacturer-admin", action).code == "recall.exists"
+
+
+def test_lifting_a_recall_frees_everything_that_it_covered(made: SupplyHarness) -> None:
+    item = pack("1", COLD)
+    assert mix(made, into=item, kilograms=1) == OK
+    made.submit("manufacturer-admin", recall(API))
+    made.submit("manufacturer-admin", closing())
+    assert made.ship("manufacturer", "pharmacy", item).code == "supply.recalled"
+    made.submit("manufacturer-admin", closing(lift=True))
+    assert made.ship("manufacturer", "pharmacy", item) == OK
+
+
+def test_a_transformation_that_was_an_error_leads_nowhere(made: SupplyHarness) -> None:
+    event = made.event(
+        *("transformation", None, "commissioning"),
+        quantities=quantities((API, 1, 0, "KGM")),
+        outputs=groups([pack("1", COLD), BAG]),
+    )
+    assert made.capture("manufacturer", event) == OK
+    assert made.declare("manufacturer", event) == OK
+    assert made.commission("manufacturer", pack("1", COLD), lot=None) == OK
+    assert made.submit("manufacturer-admin", recall(API)) == OK
+    assert lots(made) == {API}
+    assert made.ship("manufacturer", "pharmacy", pack("1", COLD)) == OK
+
+
+@pytest.mark.parametrize("inputs_first", [True, False])
+def test_a_transformation_may_be_described_by_several_events(
+    made: SupplyHarness, inputs_first: bool
+) -> None:
+    """EPCIS 2.0, 7.4.6: events with one transformationID."""
+    shared = {"transformation": digest("batch 7")}
+    item = pack("1", COLD)
+    for inputs in (inputs_first, not inputs_first):
+        result = mix(made, kilograms=1, **shared) if inputs else mix(made, into=item, **shared)
+        assert result == OK
+    assert made.submit("manufacturer-admin", recall(API)) == OK
+    assert lot(gtin=COLD) in lots(made)
+    late = mix(made, into=pack("2", COLD), name="late", **shared)
+    assert late == Result("supply.recalled", "actions[0].transformation")
+
+
+def test_a_list_of_what_was_made_ends_where_it_has_to(made: SupplyHarness) -> None:
+    for name in "ABC":
+        assert mix(made, into=pack(name, COLD), name=name, kilograms=1) == OK
+    state = DecodedState(made.state)
+    everything = {lot(name, COLD) for name in "ABC"}
+    assert set(all_outcomes(state, API, 3)[0]) == everything
+    assert not all_outcomes(state, PRODUCT, 3)[1]
+    found, cut = all_outcomes(state, API, 2)
+    assert (len(found), cut) == (2, True)
+    assert all_outcomes(state, lot("A", COLD), 9) == ([], False)
+
+
+def test_one_event_links_so_many_lots_at_most(chain: SupplyHarness) -> None:
+    """From 16 lots and their product to 16 others: more than `LINKS_MAX`."""
+    assert 17 * 16 > LINKS_MAX > 17 * 15
+    sources = [(lot(f"S{number}"), 1, 0, "KGM") for number in range(16)]
+    assert chain.commission("manufacturer", quantities=quantities(*sources)) == OK
+    for many, result in ((16, "supply.too_many_lots"), (15, "ok")):
+        results = [(lot(f"R{number}", COLD), 1, 0, "KGM") for number in range(many)]
+        event = chain.event(
+            *("transformation", None, "commissioning"),
+            quantities=quantities(*sources),
+            output_quantities=quantities(*results),
+        )
+        assert chain.capture("manufacturer", event).code == result
+
+
+def test_the_covered_goods_of_a_recall_are_read_from_any_position(made: SupplyHarness) -> None:
+    assert mix(made, into=pack("1", COLD), kilograms=1) == OK
+    made.submit("manufacturer-admin", recall(API, lot("other")))
+    found = list(recalled.covered(made.state, RECALL))
+    assert [position for position, _ in found] == [0, 1, 2]
+    assert list(recalled.covered(made.state, RECALL, 2)) == found[2:]

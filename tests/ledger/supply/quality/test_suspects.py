@@ -1,0 +1,270 @@
+"""Suspect items and the questions that clear or condemn them."""
+
+import pytest
+
+from chain.block import OK, Result
+from ledger.schema.supply_fields import ClassQuantities, LotFacts, Verdict
+from ledger.supply.queries import quality as queries
+from tests.ledger.harness import person
+from tests.ledger.supply.harness import RIVALS, SupplyHarness, lot, pack, quantities
+from tests.ledger.supply.quality_harness import (
+    CASE,
+    PRODUCT,
+    quarantine_release,
+    sold_to,
+    suspect_report,
+    verification_request,
+    verification_response,
+)
+
+ONE, TWO, FALSE = pack("1"), pack("2"), pack("never-made")
+REPORT, QUESTION = person("report"), person("question")
+
+
+def in_pharmacy(chain: SupplyHarness) -> None:
+    chain.commission("manufacturer", ONE, TWO)
+    sold_to(chain, "pharmacy", ONE, TWO)
+
+
+@pytest.mark.parametrize(
+    ("sender", "holds"),
+    [
+        ("pharmacy-nurse", True),
+        ("manufacturer-service", True),
+        ("regulator-auditor", True),
+        ("hospital-nurse", False),
+        ("rival-admin", False),
+    ],
+)
+def test_anybody_reports_and_only_those_concerned_hold(
+    chain: SupplyHarness, sender: str, holds: bool
+) -> None:
+    in_pharmacy(chain)
+    assert chain.submit(sender, suspect_report(ONE)) == OK
+    found = queries.suspect(chain.state, REPORT)
+    assert found is not None
+    assert (found.entry.item, found.open) == (ONE, True)
+    assert chain.dispense("pharmacy", ONE).code == ("supply.suspect" if holds else "ok")
+
+
+def test_what_the_ledger_never_saw_is_reported_too(chain: SupplyHarness) -> None:
+    assert chain.submit("pharmacy-nurse", suspect_report(FALSE)) == OK
+    assert queries.suspect(chain.state, REPORT) is not None
+    assert chain.commission("manufacturer", FALSE) == OK
+    assert chain.ship("manufacturer", "pharmacy", FALSE) == OK
+
+
+def test_what_came_to_its_end_is_reported_and_stays_as_it_is(chain: SupplyHarness) -> None:
+    in_pharmacy(chain)
+    chain.dispense("pharmacy", ONE)
+    assert chain.submit("pharmacy-nurse", suspect_report(ONE)) == OK
+    assert chain.custody(ONE).status == "dispensed"
+
+
+def test_devices_report_nothing_and_an_id_is_used_once(chain: SupplyHarness) -> None:
+    assert chain.submit("pharmacy-logger", suspect_report(ONE)).code == "suspect.not_permitted"
+    chain.submit("pharmacy-nurse", suspect_report(ONE))
+    assert chain.submit("hospital-nurse", suspect_report(TWO)).code == "suspect.exists"
+
+
+def test_the_makers_quality_unit_ends_all_suspicion_of_an_item(chain: SupplyHarness) -> None:
+    in_pharmacy(chain)
+    for number, sender in enumerate(("pharmacy-nurse", "hospital-nurse", "regulator-admin")):
+        chain.submit(sender, suspect_report(ONE, str(number)))
+    chain.submit("pharmacy-nurse", suspect_report(TWO, "two"))
+    assert chain.submit("pharmacy-service", verification_request(ONE)) == OK
+    assert chain.submit("manufacturer-admin", verification_response("genuine")) == OK
+    assert [each.open for each in queries.suspects(chain.state, 10)].count(True) == 1
+    assert chain.dispense("pharmacy", ONE) == OK
+    assert chain.dispense("pharmacy", TWO).code == "supply.suspect"
+
+
+def test_who_doubts_again_in_the_same_block_holds_again(chain: SupplyHarness) -> None:
+    in_pharmacy(chain)
+    chain.submit("pharmacy-nurse", suspect_report(ONE), verification_request(ONE))
+    chain.commit(
+        chain.prepared("manufacturer-admin", verification_response("genuine")),
+        chain.prepared("pharmacy-nurse", suspect_report(ONE, "again")),
+    )
+    again = queries.suspect(chain.state, person("again"))
+    first = queries.suspect(chain.state, REPORT)
+    assert first is not None
+    assert again is not None
+    assert (first.open, again.open) == (False, True)
+    assert chain.dispense("pharmacy", ONE).code == "supply.suspect"
+
+
+def test_a_machine_answers_but_clears_nothing(chain: SupplyHarness) -> None:
+    in_pharmacy(chain)
+    chain.submit("hospital-nurse", verification_request(ONE, "first"))
+    assert chain.submit("manufacturer-service", verification_response("genuine", "first")) == OK
+    chain.submit("hospital-nurse", suspect_report(ONE, "elsewhere"))
+    chain.submit("hospital-nurse", verification_request(ONE, "second"))
+    assert chain.submit("manufacturer-service", verification_response("genuine", "second")) == OK
+    report = queries.suspect(chain.state, person("elsewhere"))
+    assert report is not None
+    assert report.open
+    chain.submit("pharmacy-nurse", suspect_report(ONE), verification_request(ONE))
+    refused = chain.submit("manufacturer-service", verification_response("genuine"))
+    assert (refused.code, refused.field) == (
+        "verification.not_quality_unit",
+        "actions[0].verdict",
+    )
+    assert chain.dispense("pharmacy", ONE).code == "supply.suspect"
+
+
+@pytest.mark.parametrize(
+    ("verdict", "code"),
+    [
+        ("genuine", "ok"),
+        ("unknown", "ok"),
+        ("suspect", "supply.suspect"),
+        ("counterfeit", "supply.suspect"),
+    ],
+)
+def test_a_verdict_takes_effect(chain: SupplyHarness, verdict: Verdict, code: str) -> None:
+    in_pharmacy(chain)
+    chain.submit("hospital-nurse", verification_request(ONE, lot=LotFacts("L1", None)))
+    assert chain.submit("manufacturer-admin", verification_response(verdict)) == OK
+    found = queries.verification(chain.state, QUESTION)
+    assert found is not None
+    assert (found.verdict, found.responded_ms) == (verdict, chain.timestamp_ms)
+    assert len(queries.suspects(chain.state, 10)) == (0 if code == "ok" else 1)
+    assert chain.dispense("pharmacy", ONE).code == code
+
+
+def test_a_false_pack_is_condemned_without_being_there(chain: SupplyHarness) -> None:
+    assert chain.submit("pharmacy-nurse", verification_request(FALSE)) == OK
+    assert chain.submit("manufacturer-service", verification_response("counterfeit")) == OK
+    (report,) = queries.suspects(chain.state, 10)
+    assert (report.entry.organization, report.entry.item) == ("manufacturer", FALSE)
+    assert report.entry.reason == "counterfeit"
+
+
+def test_questions_wait_for_their_manufacturer_until_they_are_answered(
+    chain: SupplyHarness,
+) -> None:
+    in_pharmacy(chain)
+    chain.submit("pharmacy-service", verification_request(ONE, "a"))
+    chain.submit("pharmacy-service", verification_request(TWO, "b"))
+    chain.submit("pharmacy-service", verification_request(pack("9", RIVALS), "c"))
+    waiting = [each for each, _ in queries.verifications_open(chain.state, "manufacturer", 10)]
+    assert waiting == [person("a"), person("b")]
+    ((after, _),) = queries.verifications_open(chain.state, "manufacturer", 10, person("a"))
+    assert after == person("b")
+    chain.submit("manufacturer-service", verification_response("unknown", "a"))
+    assert len(queries.verifications_open(chain.state, "manufacturer", 10)) == 1
+    assert len(queries.verifications_open(chain.state, "rival", 10)) == 1
+
+
+@pytest.mark.parametrize(
+    ("sender", "code"),
+    [
+        ("rival-admin", "verification.not_permitted"),
+        ("regulator-admin", "verification.not_permitted"),
+        ("manufacturer-logger", "verification.not_permitted"),
+        ("manufacturer-service", "ok"),
+    ],
+)
+def test_only_the_manufacturer_answers_and_once(
+    chain: SupplyHarness, sender: str, code: str
+) -> None:
+    assert (
+        chain.submit("manufacturer-admin", verification_response("genuine")).code
+        == "verification.unknown"
+    )
+    chain.submit("pharmacy-nurse", verification_request(ONE))
+    assert chain.submit(sender, verification_response("unknown")).code == code
+    if code == "ok":
+        assert (
+            chain.submit("manufacturer-admin", verification_response("genuine")).code
+            == "verification.answered"
+        )
+
+
+def test_a_question_is_about_one_thing_of_one_known_make(chain: SupplyHarness) -> None:
+    chain.submit("pharmacy-nurse", verification_request(ONE))
+    refused = {
+        "verification.exists": verification_request(ONE),
+        "verification.no_manufacturer": verification_request("01/00000000000000/21/1", "other"),
+        "verification.not_permitted": verification_request(ONE, "third"),
+    }
+    for code, action in refused.items():
+        sender = "pharmacy-logger" if code.endswith("permitted") else "pharmacy-nurse"
+        assert chain.submit(sender, action).code == code
+    assert chain.submit("pharmacy-nurse", verification_request("nobody's", "x")).code == (
+        "verification.no_manufacturer"
+    )
+
+
+def test_packs_with_serial_numbers_are_named_by_them(chain: SupplyHarness) -> None:
+    in_pharmacy(chain)
+    for many in (lot(), PRODUCT):
+        for action in (verification_request(many), suspect_report(many)):
+            result = chain.submit("pharmacy-nurse", action)
+            assert result == Result("supply.no_serial", "actions[0].item")
+    assert chain.submit("pharmacy-nurse", suspect_report(lot("never-made"))) == OK
+
+
+@pytest.mark.parametrize("subject", [lot(), PRODUCT])
+@pytest.mark.parametrize(
+    ("sender", "at_hospital", "at_pharmacy"),
+    [
+        ("hospital-nurse", "supply.quarantined", "ok"),
+        ("manufacturer-service", "supply.suspect", "supply.suspect"),
+        ("regulator-auditor", "supply.suspect", "supply.suspect"),
+        ("rival-admin", "ok", "ok"),
+    ],
+)
+def test_goods_without_serial_numbers_are_reported_by_lot(
+    chain: SupplyHarness, subject: str, sender: str, at_hospital: str, at_pharmacy: str
+) -> None:
+    one = amounts_at_two_sites(chain, subject)
+    assert chain.submit(sender, suspect_report(subject)) == OK
+    assert chain.dispense("hospital", quantities=one).code == at_hospital
+    assert chain.dispense("pharmacy", quantities=one).code == at_pharmacy
+    assert chain.submit("hospital-nurse", verification_request(subject)) == OK
+    if at_pharmacy == "supply.suspect":
+        refused = chain.submit("manufacturer-service", verification_response("genuine"))
+        assert refused.code == "verification.not_quality_unit"
+    assert chain.submit("manufacturer-admin", verification_response("genuine")) == OK
+    if sender == "hospital-nurse":
+        assert chain.submit("hospital-nurse", quarantine_release(subject, "hospital")) == OK
+    assert chain.dispense("hospital", quantities=one) == OK
+    assert chain.dispense("pharmacy", quantities=one) == OK
+
+
+@pytest.mark.parametrize("subject", [lot(), PRODUCT])
+def test_a_verdict_on_a_lot_holds_all_of_it(chain: SupplyHarness, subject: str) -> None:
+    one = amounts_at_two_sites(chain, subject)
+    assert chain.submit("hospital-nurse", verification_request(subject)) == OK
+    assert chain.submit("manufacturer-service", verification_response("counterfeit")) == OK
+    for site in ("hospital", "pharmacy"):
+        assert chain.dispense(site, quantities=one).code == "supply.suspect"
+
+
+def amounts_at_two_sites(chain: SupplyHarness, subject: str) -> ClassQuantities:
+    """Five of a lot are at the hospital, and five at the pharmacy. Returns one of it."""
+    ten, five, one = (quantities((subject, count, 0, "")) for count in (10, 5, 1))
+    assert chain.commission("manufacturer", quantities=ten) == OK
+    for site in ("hospital", "pharmacy"):
+        assert chain.ship("manufacturer", site, quantities=five) == OK
+        assert chain.receive(site, quantities=five) == OK
+    return one
+
+
+def test_a_container_is_cleared_only_while_all_in_it_is_still_its_makers(
+    chain: SupplyHarness,
+) -> None:
+    chain.commission("manufacturer", ONE)
+    chain.pack("manufacturer", CASE, ONE)
+    sold_to(chain, "wholesaler", CASE)
+    chain.submit("wholesaler-nurse", verification_request(CASE), suspect_report(CASE))
+    chain.commission("rival", pack("1", RIVALS))
+    sold_to(chain, "wholesaler", pack("1", RIVALS), manufacturer="rival")
+    assert chain.pack("wholesaler", CASE, pack("1", RIVALS)) == OK
+    assert chain.submit("manufacturer-admin", verification_response("genuine")) == OK
+    assert chain.ship("wholesaler", "pharmacy", CASE).code == "supply.suspect"
+    assert chain.submit("wholesaler-nurse", verification_request(CASE, "b")).code == (
+        "verification.no_manufacturer"
+    )

@@ -1,0 +1,173 @@
+"""What a member should know now: there as long as its cause is, for those whom it concerns."""
+
+import pytest
+
+from ledger.schema.policies import DAY_MS
+from ledger.supply.queries import alerts as source
+from ledger.supply.queries.alerts import SupplyAlert, alerts
+from tests.ledger.harness import person
+from tests.ledger.supply.harness import SupplyHarness, lot, pack, quantities
+from tests.ledger.supply.quality.excursion_helpers import held_case
+from tests.ledger.supply.quality_harness import (
+    CASE,
+    acknowledgement,
+    closing,
+    disposal,
+    quarantine,
+    quarantine_release,
+    recall,
+    sold_to,
+    suspect_report,
+    verification_request,
+    verification_response,
+)
+from tests.ledger.supply.queries.distribution import PACKS, spread
+
+
+def alerts_for(chain: SupplyHarness, member: str, later_ms: int = 0) -> list[SupplyAlert]:
+    """Everything, page after page of one alert."""
+    at_ms = chain.timestamp_ms + later_ms
+    found, after = [], b""
+    while True:
+        page = alerts(chain.state, member, at_ms, 1, after)
+        found.extend(page.alerts)
+        if page.next is None:
+            break
+        after = page.next
+    assert tuple(found) == alerts(chain.state, member, at_ms, 1_000).alerts
+    return found
+
+
+def kinds(chain: SupplyHarness, member: str, later_ms: int = 0) -> list[str]:
+    return [each.kind for each in alerts_for(chain, member, later_ms)]
+
+
+def test_a_recall_is_heard_by_all_whom_it_concerns(chain: SupplyHarness) -> None:
+    spread(chain)
+    assert kinds(chain, "pharmacy") == []
+    chain.submit("manufacturer-admin", recall(lot("L1")))
+    opened_ms = chain.timestamp_ms
+    name = person("recall").hex()
+    assert set(alerts_for(chain, "pharmacy")) == {
+        SupplyAlert("recall.held", name, opened_ms, (lot("L1"),)),
+        SupplyAlert("recall.dispensed", name, opened_ms, (lot("L1"),)),
+    }
+    assert kinds(chain, "hospital") == ["recall.dispensed"]
+    assert kinds(chain, "wholesaler") == ["recall.incoming"]
+    assert set(kinds(chain, "manufacturer")) == {"recall.held", "recall.outgoing"}
+    assert kinds(chain, "rival") == []
+    chain.submit("pharmacy-nurse", acknowledgement(2, 3, 3, 3))
+    assert kinds(chain, "pharmacy") == ["recall.held"]
+    chain.submit("manufacturer-admin", closing())
+    assert kinds(chain, "pharmacy") == []
+
+
+def test_shipments_that_are_overdue_or_incomplete_are_heard_by_both_sides(
+    chain: SupplyHarness,
+) -> None:
+    chain.commission("manufacturer", *PACKS)
+    chain.ship("manufacturer", "wholesaler", *PACKS[:3])
+    assert kinds(chain, "manufacturer") == kinds(chain, "wholesaler") == []
+    chain.receive("wholesaler", PACKS[0])
+    assert kinds(chain, "manufacturer") == kinds(chain, "wholesaler") == ["shipment.incomplete"]
+    late = 365 * DAY_MS
+    (overdue, _) = alerts_for(chain, "wholesaler", late)
+    assert (overdue.kind, overdue.subject) == ("shipment.overdue", "2")
+    assert overdue.details == ("manufacturer", "wholesaler")
+    assert kinds(chain, "manufacturer", late) == ["shipment.overdue", "shipment.incomplete"]
+    assert kinds(chain, "pharmacy", late) == []
+    chain.receive("wholesaler", *PACKS[1:3])
+    assert kinds(chain, "manufacturer", late) == kinds(chain, "wholesaler", late) == []
+
+
+@pytest.mark.parametrize(
+    ("days", "expected"),
+    [
+        (91, []),
+        (90, ["lot.expires_within_90_days"]),
+        (31, ["lot.expires_within_90_days"]),
+        (30, ["lot.expires_within_30_days"]),
+        (0, ["lot.expired"]),
+        (-400, ["lot.expired"]),
+    ],
+)
+def test_lots_in_hand_are_watched(chain: SupplyHarness, days: int, expected: list[str]) -> None:
+    expires_ms = chain.timestamp_ms + 900_000_000
+    chain.commission("manufacturer", pack("1"), expires_ms=expires_ms)
+    later_ms = expires_ms - days * DAY_MS - chain.timestamp_ms
+    found = alerts(chain.state, "manufacturer", chain.timestamp_ms + later_ms, 10).alerts
+    assert [each.kind for each in found] == expected
+    assert [(each.subject, each.since_ms) for each in found] == [(lot(), expires_ms)] * len(
+        expected
+    )
+    assert alerts(chain.state, "pharmacy", chain.timestamp_ms + later_ms, 10).alerts == ()
+
+
+@pytest.mark.parametrize("subject", [pack("1"), lot()])
+def test_quarantines_are_heard_by_who_placed_them_and_who_has_it(
+    chain: SupplyHarness, subject: str
+) -> None:
+    chain.commission("manufacturer", pack("1"))
+    sold_to(chain, "pharmacy", pack("1"))
+    chain.submit("regulator-admin", quarantine(subject))
+    for member in ("regulator", "pharmacy"):
+        (alert,) = alerts_for(chain, member)
+        assert alert == SupplyAlert("quarantine", subject, chain.timestamp_ms, ("regulator",))
+    assert kinds(chain, "hospital") == []
+    chain.submit("regulator-admin", quarantine_release(subject, "regulator"))
+    assert kinds(chain, "pharmacy") == []
+
+
+def test_an_excursion_waits_for_its_maker_and_then_for_its_custodian(chain: SupplyHarness) -> None:
+    held_case(chain)
+    assert kinds(chain, "manufacturer") == kinds(chain, "wholesaler") == ["excursion"]
+    assert alerts_for(chain, "manufacturer")[0].subject == CASE
+    chain.submit("manufacturer-admin", disposal(CASE, "destroy"))
+    assert (kinds(chain, "manufacturer"), kinds(chain, "wholesaler")) == ([], ["excursion.destroy"])
+    chain.observe("wholesaler", "destroying", CASE)
+    assert kinds(chain, "wholesaler") == []
+
+
+def test_doubts_and_questions_wait_for_the_maker(chain: SupplyHarness) -> None:
+    chain.submit(
+        "pharmacy-nurse", suspect_report(pack("false")), verification_request(pack("false"))
+    )
+    assert set(kinds(chain, "manufacturer")) == {"suspect", "verification"}
+    assert kinds(chain, "pharmacy") == ["suspect"]
+    assert kinds(chain, "rival") == []
+    (alert,) = alerts_for(chain, "pharmacy")
+    assert alert.details == (pack("false"), "pharmacy")
+    chain.submit("manufacturer-admin", verification_response("genuine"))
+    assert kinds(chain, "manufacturer") == kinds(chain, "pharmacy") == []
+
+
+def test_a_doubt_about_a_lot_concerns_whoever_has_some(chain: SupplyHarness) -> None:
+    ten = quantities((lot(), 10, 0, ""))
+    chain.commission("manufacturer", quantities=ten)
+    chain.ship("manufacturer", "hospital", quantities=ten)
+    chain.receive("hospital", quantities=ten)
+    chain.submit("rival-admin", suspect_report(lot()))
+    for member in ("manufacturer", "hospital", "rival"):
+        assert kinds(chain, member) == ["suspect"]
+    assert kinds(chain, "pharmacy") == []
+
+
+def test_a_page_looks_at_so_many_entries_only(
+    chain: SupplyHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(source, "ENTRIES_READ_MAX", 2)
+    for number in range(3):
+        chain.submit("rival-nurse", suspect_report(pack(str(number)), str(number)))
+    page = alerts(chain.state, "pharmacy", chain.timestamp_ms, 10)
+    assert page.alerts == ()
+    assert page.next is not None
+    assert alerts(chain.state, "pharmacy", chain.timestamp_ms, 10, page.next).next is None
+
+
+def test_a_recall_too_wide_to_walk_concerns_everybody(
+    chain: SupplyHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(source, "LOTS_READ_MAX", 1)
+    spread(chain)
+    chain.submit("manufacturer-admin", recall("01/09521141012345"))
+    assert kinds(chain, "rival") == ["recall.unclear"]
