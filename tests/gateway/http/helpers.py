@@ -7,8 +7,8 @@ from ledger.schema.consortium import (
     ProposalVote,
     Subject,
 )
-from testnet.state import PASSPHRASE, Testnet, TestnetNode, save_testnet
 from ledger.schema.record import RECORD
+from testnet.state import PASSPHRASE, Testnet, TestnetNode, save_testnet
 from tests.cli.member_commands import FAST
 from tests.gateway.http.decision_table import Person
 from tests.gateway.http.harness import (
