@@ -3,6 +3,7 @@
 import asyncio
 import dataclasses
 import json
+import re
 import shutil
 import subprocess
 import time
@@ -19,6 +20,7 @@ from client.transport import Request, RetryPolicy, Transport
 from node.condition import CUT_OFF
 from node.operator.config import NodeConfig
 from node.operator.errors import (
+    CannotListen,
     InvalidArgument,
     NetworkNotReady,
     NotADevelopmentNode,
@@ -260,6 +262,12 @@ async def _call_development_api(testnet: Testnet, name: str, call: Request) -> N
 
 def _start_failure(testnet: Testnet, name: str, returncode: int) -> OperatorError:
     output = console_tail(testnet.directory(name))
+    if taken := re.search(rf"^error\[{CannotListen.code}\] (.*)", output, re.MULTILINE):
+        return CannotListen(
+            f"{name}: {taken[1]}",
+            fix="stop the process that uses the port, or delete the network so that the next one "
+            f"gets free ports: medlock testnet down --purge --dir {testnet.path}",
+        )
     details = f"; its output was:\n{output}" if output else ""
     return NetworkNotReady(
         f"{name} exited with code {returncode}{details}",

@@ -63,8 +63,12 @@ def run(path: Path, **flags: str | None) -> None:
                 runner.run(run_node(directory, config, load, open_plugin))
         except Exception as error:
             explained = explain(error)
-            _LOG.exception(
-                "the node is stopping: %s", explained.cause, extra={"code": explained.code}
+            # A traceback helps only if the error is not one that the operator is expected to fix.
+            _LOG.error(
+                "the node is stopping: %s",
+                explained.cause,
+                exc_info=error is not explained,
+                extra={"code": explained.code},
             )
             raise
 

@@ -5,6 +5,7 @@ Codes are stable because scripts and runbooks refer to them. `ERRORS` lists them
 
 # ruff: noqa: N818 - named after the condition, like `Rejected` and `Busy`
 
+import os
 from enum import IntEnum
 from pathlib import Path
 from shlex import quote
@@ -465,6 +466,13 @@ _STORE_ERRORS: Final[dict[str, type[OperatorError]]] = {
     "store.too_new": NewerStoreFormat,
     "store.too_old": ObsoleteStoreFormat,
 }
+
+
+def listen_error(address: str, error: OSError) -> OperatorError:
+    """Converts a failure to bind `address`, omitting the details that Python appends."""
+    # Name resolution errors have negative numbers, which `os.strerror` does not know.
+    reason = os.strerror(error.errno) if error.errno and error.errno > 0 else error.strerror
+    return CannotListen(f"cannot listen on {address}: {reason}")
 
 
 def store_error(problem: StoreProblem, directory: str | Path = "DIR") -> OperatorError:

@@ -5,9 +5,18 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.member_commands import CommandNode, StaffedConsortium, settings
+from tests.cli.member_commands import (
+    SAMPLES,
+    CommandNode,
+    MemberCommands,
+    PatientCommands,
+    StaffedConsortium,
+    save_wallets,
+    serve_node,
+    settings,
+)
 from tests.cli.supply_commands import PRODUCT, SupplyCommands, serve_supply_node
-from tests.cli.terminal import Terminal
+from tests.cli.terminal import Terminal, forget_settings
 
 
 @pytest.fixture(scope="module")
@@ -36,3 +45,40 @@ def cli(
         if known.code != 0:
             made.register()
         yield made
+
+
+@pytest.fixture
+def medlock(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> Terminal:
+    monkeypatch.chdir(tmp_path)
+    forget_settings(monkeypatch)
+    return Terminal(capsys)
+
+
+@pytest.fixture
+def patient_cli(
+    staffed_consortium: StaffedConsortium,
+    capsys: pytest.CaptureFixture[str],
+    tmp_path: Path,
+) -> Iterator[PatientCommands]:
+    save_wallets(tmp_path, staffed_consortium)
+    with (
+        serve_node(staffed_consortium, tmp_path) as (command_node, address),
+        settings(tmp_path, address),
+    ):
+        members = MemberCommands(Terminal(capsys), tmp_path, command_node)
+        put = members.ok("record", "put", SAMPLES / "patient.json", "--as", "hospital-a")
+        pseudonym = put["records"][0]["patient"]
+        record = next(each["id"] for each in put["records"] if each["type"] == "Observation")
+        patient = f"patient-{pseudonym}"
+        listed = members.ok("record", "list", "--as", patient)["records"]
+        yield PatientCommands(
+            members.terminal,
+            tmp_path,
+            command_node,
+            pseudonym,
+            patient,
+            record,
+            listed[0]["category"],
+        )

@@ -1,4 +1,4 @@
-"""What `medlock --help` costs whoever types it, from a checkout or installed."""
+"""Checks that `medlock --help` is cheap, in a checkout or an installation."""
 
 import resource
 import subprocess
@@ -19,39 +19,32 @@ HEAVY: Final = frozenset(
         "rich",
     }
 )
-CPU_S_MAX: Final = 0.2
+CPU_RATIO_MAX: Final = 3
+"""The CPU time of the help, as a multiple of the time to start Python and import click."""
 RUNS_MAX: Final = 10
-"""A busy machine makes single runs dear: one that is cheap enough shows what it takes."""
+"""A busy machine inflates single runs, so one cheap run is enough."""
 
 
 def check_help(python: Path, folder: Path, environ: dict[str, str]) -> None:
-    """`python -m medlock --help`, run in `folder`, imports nothing heavy and takes little time."""
-    command = [str(python), "-m", "medlock", "--help"]
+    """Asserts that `python -m medlock --help` imports nothing heavy and uses little CPU time."""
+    show_help = ("-m", "medlock", "--help")
 
-    def run(*options: str) -> str:
+    def run(*arguments: str) -> str:
+        command = [str(python), *arguments]
         return subprocess.run(
-            [command[0], *options, *command[1:]],
-            cwd=folder,
-            env=environ,
-            stdout=subprocess.DEVNULL,
-            stderr=subprocess.PIPE,
-            text=True,
-            check=True,
+            command, cwd=folder, env=environ, capture_output=True, text=True, check=True
         ).stderr
 
-    imported = {line.rpartition("|")[2].strip() for line in run("-X", "importtime").splitlines()}
-    assert "click" in imported, "this is not how Python lists what it imports"
-    assert not imported & HEAVY, f"imported for the help: {sorted(imported & HEAVY)}"
+    def cpu_s(*arguments: str) -> float:
+        before = resource.getrusage(resource.RUSAGE_CHILDREN)
+        run(*arguments)
+        after = resource.getrusage(resource.RUSAGE_CHILDREN)
+        return after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime
 
-    taken_s = []
-    while len(taken_s) < RUNS_MAX and min(taken_s, default=CPU_S_MAX) >= CPU_S_MAX:
-        before_s = _cpu_s()
-        run()
-        taken_s.append(_cpu_s() - before_s)
-    assert min(taken_s) < CPU_S_MAX, f"{taken_s} seconds of processor time"
+    report = run("-X", "importtime", *show_help)
+    imported = {line.rpartition("|")[2].strip() for line in report.splitlines()}
+    assert "click" in imported, "the format of -X importtime has changed"
+    assert not imported & HEAVY, f"the help imports {sorted(imported & HEAVY)}"
 
-
-def _cpu_s() -> float:
-    """Of all processes that this one has started, and that have ended."""
-    used = resource.getrusage(resource.RUSAGE_CHILDREN)
-    return used.ru_utime + used.ru_stime
+    ratios = (cpu_s(*show_help) / cpu_s("-c", "import click") for _ in range(RUNS_MAX))
+    assert any(ratio < CPU_RATIO_MAX for ratio in ratios), "the help uses too much CPU time"

@@ -5,7 +5,6 @@ would.
 """
 
 import asyncio
-import os
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
@@ -35,6 +34,7 @@ from node.api.server.listener import serve
 from testnet.state import PASSPHRASE, Testnet, TestnetNode, save_testnet
 from tests.cli.terminal import Outcome, Terminal, forget_settings
 from tests.node.api.solo import ME, Clock, Consortium, Solo
+from tests.support.randomness import random_bytes
 
 FAST = KdfLimits(1, 8_192)
 MEMBERS: tuple[tuple[str, Any], ...] = (
@@ -94,7 +94,7 @@ class CommandNode(Solo):
     """A node that commits immediately and, if `grants_keys`, grants hospital A's key for each
     access."""
 
-    releases: bool = True
+    grants_keys: bool = True
 
     def status(self) -> dict[str, Any]:
         stored = self.store.tip()
@@ -113,12 +113,12 @@ class CommandNode(Solo):
         self, submissions: Sequence[tuple[bytes, Sequence[bytes]]]
     ) -> list[bytes | Exception]:
         outcomes = await super().submit_many(submissions)
-        if self.releases:
+        if self.grants_keys:
             for built in self._owed():
                 await super().submit_many([(built.raw, built.attachments)])
         return outcomes
 
-    def _owed(self) -> list[Any]:
+    def _pending_grants(self) -> list[Any]:
         assert isinstance(self.consortium, StaffedConsortium)
         service, owed = self.consortium.wallets[ME], []
         owner = organization_owner(ME)
@@ -170,7 +170,7 @@ def save_wallets(path: Path, staffed_consortium: StaffedConsortium) -> None:
     folder.mkdir()
     (folder / PASSPHRASE).write_bytes(b"secret\n")
     for name, wallet in staffed_consortium.wallets.items():
-        save_wallet(folder / f"{name}.wallet", wallet, b"secret", os.urandom, FAST)
+        save_wallet(folder / f"{name}.wallet", wallet, b"secret", random_bytes, FAST)
 
 
 @contextmanager
@@ -254,7 +254,7 @@ class MemberCommands:
         assert outcome.code == 0, outcome.err
         return outcome.out
 
-    def refused(self, *arguments: object) -> Any:
+    def fails(self, *arguments: object) -> Any:
         """Runs a command that must fail, and returns its JSON error."""
         outcome = self.run(*arguments, "--json")
         assert outcome.code != 0, outcome.out
@@ -274,7 +274,7 @@ class MemberCommands:
         """Makes wallet `name` co-sign for a waiting command. Yields the `--fingerprint` option."""
         wallet = load_wallet(self.path / "wallets" / f"{name}.wallet", b"secret")
 
-        class Answered(CosigningApi):
+        class Cosigner(CosigningApi):
             async def read(self) -> Cosigning:
                 await self.post("card", card(wallet))
                 found = await super().read()
@@ -284,9 +284,26 @@ class MemberCommands:
                 return await super().read()
 
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(invitations, "CosigningApi", Answered)
+            patch.setattr(invitations, "CosigningApi", Cosigner)
             yield "--fingerprint", fingerprint(card(wallet))
 
     def id_of(self, wallet: str) -> str:
         path = self.path / "wallets" / f"{wallet}.wallet"
         return load_wallet(path, b"secret").principal.hex()
+
+
+SAMPLES = Path(__file__).parents[2] / "configs" / "samples" / "patient"
+
+
+@dataclass
+class PatientCommands(MemberCommands):
+    """Runs commands after hospital A has registered a patient."""
+
+    pseudonym: str
+    patient: str
+    record: str
+    category: str
+
+    def permit(self, *options: str) -> str:
+        document = self.ok("consent", "grant", "hospital-b", *options, "--as", self.patient)
+        return str(document["consent"])

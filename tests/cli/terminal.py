@@ -48,3 +48,11 @@ class Terminal:
             main([str(each) for each in arguments])
         captured = self._capture.readouterr()
         return Outcome(int(ended.value.code or 0), captured.out, captured.err)
+
+
+def descriptor(text: bytes) -> int:
+    """Returns a file descriptor from which `text` can be read."""
+    readable, writable = os.pipe()
+    os.write(writable, text)
+    os.close(writable)
+    return readable

@@ -25,7 +25,7 @@ from cli.output import (
 )
 from node.operator.errors import InvalidArgument
 
-ODD = "a\x1b[2Jb\x9b2Jc\rd\u202ee\x00f\x7f"
+HOSTILE = "a\x1b[2Jb\x9b2Jc\rd\u202ee\x00f\x7f"
 
 
 @pytest.mark.parametrize("arguments", [[], ["--json"]])
@@ -33,24 +33,24 @@ def test_control_characters_are_never_printed(arguments: list[str]) -> None:
     @click.command()
     @json_option
     def show() -> None:
-        print_document({"name": ODD})
-        print_document({"name": ODD}, table(("name",), [(ODD,)]))
-        print_progress(ODD)
-        print_line(ODD)
+        print_document({"name": HOSTILE})
+        print_document({"name": HOSTILE}, table(("name",), [(HOSTILE,)]))
+        print_progress(HOSTILE)
+        print_line(HOSTILE)
         for as_json in (False, True):
-            print_error(InvalidArgument(ODD), as_json=as_json)
+            print_error(InvalidArgument(HOSTILE), as_json=as_json)
 
     result = CliRunner().invoke(show, arguments, catch_exceptions=False)
     shown = result.stdout + result.stderr
     assert all(each.isprintable() or each == "\n" for each in shown)
     if arguments:
-        assert json.loads(result.stdout.splitlines()[0]) == {"name": ODD}, (
+        assert json.loads(result.stdout.splitlines()[0]) == {"name": HOSTILE}, (
             "escaping preserves the content"
         )
 
 
 def test_record_on_a_terminal_is_escaped_but_equivalent(monkeypatch: pytest.MonkeyPatch) -> None:
-    content = json.dumps({"note": ODD}, ensure_ascii=False).encode()
+    content = json.dumps({"note": HOSTILE}, ensure_ascii=False).encode()
     master, terminal = pty.openpty()
     with os.fdopen(terminal, "w") as stdout:
         monkeypatch.setattr(sys, "stdout", stdout)
@@ -58,13 +58,13 @@ def test_record_on_a_terminal_is_escaped_but_equivalent(monkeypatch: pytest.Monk
         shown = os.read(master, 4_096).decode()
     os.close(master)
     assert shown.removesuffix("\r\n").isprintable()
-    assert json.loads(shown) == {"note": ODD}
+    assert json.loads(shown) == {"note": HOSTILE}
 
 
 def test_record_in_a_file_is_byte_exact(
     capfdbinary: pytest.CaptureFixture[bytes],
 ) -> None:
-    content = json.dumps({"note": ODD}, ensure_ascii=False).encode()
+    content = json.dumps({"note": HOSTILE}, ensure_ascii=False).encode()
     print_content(content)
     assert capfdbinary.readouterr().out == content
 
@@ -73,7 +73,7 @@ def test_all_commands_print_through_one_module() -> None:
     writers = {"print", "click.echo", "click.secho", "sys.stdout.write", "sys.stdout.buffer.write"}
     direct = [
         f"{path.name}:{node.lineno}"
-        for path in sorted(Path(cli.output.__file__).parent.glob("*.py"))
+        for path in sorted(Path(cli.output.__file__).parent.rglob("*.py"))
         if path.name != "output.py"
         for node in ast.walk(ast.parse(path.read_text()))
         if isinstance(node, ast.Call) and ast.unparse(node.func) in writers

@@ -2,7 +2,7 @@
 
 import asyncio
 import json
-import os
+import re
 import shutil
 import threading
 from collections.abc import Iterator
@@ -22,7 +22,8 @@ from client.wire import DISCOVERY_PATH, TOKEN_PATH
 from node.operator.directory import Directory
 from node.operator.keys import RANDOM_PASSPHRASE
 from tests.cli.command_tree import COMMANDS, options_of
-from tests.cli.terminal import Outcome, Terminal, forget_settings
+from tests.cli.terminal import Outcome, Terminal, descriptor, forget_settings
+from tests.support.randomness import random_bytes
 
 ROOT = Path(__file__).parents[2]
 BY_ADMINISTRATORS = {
@@ -62,6 +63,7 @@ OFFLINE = {"wallet export", "wallet forget", "wallet show"}
 WITH_WALLET = {name for name in COMMANDS if "--as" in options_of(name)}
 
 ID, LONG_ID, PACK = "ab" * 16, "ab" * 32, "urn:epc:id:sgtin:0614141.107346.2017"
+PLAN = str(ROOT / "configs" / "samples" / "patient" / "care-plan.json")
 EVENT = {
     "@context": ["https://ref.gs1.org/standards/epcis/epcis-context.jsonld"],
     "type": "ObjectEvent",
@@ -71,18 +73,20 @@ EVENT = {
     "epcList": [PACK],
 }
 VALUES = {
-    **dict.fromkeys(("patient", "pseudonym", "into", "principal_id", "proposal_id"), ID),
-    **dict.fromkeys(("recall_id", "verification_id", "proxy_id"), ID),
-    **dict.fromkeys(("record_id", "transaction", "erasure_id", "hold_id", "plan_id"), LONG_ID),
-    **dict.fromkeys(("access_id", "emergency_id", "request_id"), LONG_ID),
-    **dict.fromkeys(("item", "item_or_lot", "subject"), PACK),
+    **dict.fromkeys(("patient", "into", "principal", "proposal"), ID),
+    **dict.fromkeys(("recall", "verification", "proxy"), ID),
+    **dict.fromkeys(("record", "transaction", "erasure", "hold", "plan"), LONG_ID),
+    **dict.fromkeys(("emergency", "request"), LONG_ID),
+    **dict.fromkeys(("item", "subject"), PACK),
+    "access": "ab" * 40,
     "gtin": "10614141073464",
     "scope": "01/10614141073464/10/A1",
     **dict.fromkeys(("name", "member", "grantee", "successor"), "hospital-b"),
-    "consent_id": "ab" * 48,
+    "consent": "ab" * 48,
     "gln": "0614141000005",
     "output": "output",
     "card": "principal.json",
+    "names": "event.json",
     "file": str(ROOT / "configs" / "samples" / "demo-patient.json"),
 }
 """The value to pass for each required argument that is not a choice, by parameter name."""
@@ -92,6 +96,8 @@ ARGUMENTS = {
     "consortium organization remove": ["hospital-b", "--loss", "nothing"],
     "consortium parameters propose": ["term_blocks=5"],
     "consortium rules activate": ["1"],
+    "careplan propose": [PLAN, "--patient", ID],
+    "careplan revise": [LONG_ID, PLAN],
     "supply capture": ["event.json"],
 }
 """The full arguments of the commands for which `VALUES` is not enough."""
@@ -110,7 +116,7 @@ def arguments_of(name: str) -> list[str]:
 
 
 @dataclass
-class Doorman:
+class FakeNode:
     """A fake node that records who signs in and then denies them."""
 
     url: str = ""
@@ -122,12 +128,12 @@ class Doorman:
         if request.path == TOKEN_PATH:
             assertion = str((await request.post())["client_assertion"])
             self.callers.append(jwt.decode(assertion, options={"verify_signature": False})["iss"])
-        return web.json_response({"code": "doorman.refuses"}, status=403)
+        return web.json_response({"code": "auth.denied"}, status=403)
 
 
 @pytest.fixture(scope="module")
-def doorman() -> Iterator[Doorman]:
-    made, loop = Doorman(), asyncio.new_event_loop()
+def fake_node() -> Iterator[FakeNode]:
+    made, loop = FakeNode(), asyncio.new_event_loop()
     app = web.Application()
     app.router.add_route("*", "/{path:.*}", made.respond)
     server = TestServer(app)
@@ -143,10 +149,10 @@ def doorman() -> Iterator[Doorman]:
 
 
 @pytest.fixture(scope="module")
-def founded(doorman: Doorman, tmp_path_factory: pytest.TempPathFactory) -> Path:
+def founded(fake_node: FakeNode, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A node directory whose passphrase is stored elsewhere, as `init` advises."""
     path = tmp_path_factory.mktemp("founded") / "hospital-a"
-    listen = doorman.url.removeprefix("http://")
+    listen = fake_node.url.removeprefix("http://")
     for command in (
         f"init --org hospital-a --role hospital --dir {path} --api-listen {listen}",
         f"genesis create {path}/card.json -o {path}/genesis.json",
@@ -164,7 +170,7 @@ class Operator:
     """Runs commands next to a copy of the node directory."""
 
     terminal: Terminal
-    doorman: Doorman
+    fake_node: FakeNode
     path: Path
 
     def wallet(self, kind: str) -> Wallet:
@@ -173,14 +179,14 @@ class Operator:
         return load_wallet(directory.keys_path / f"{kind}.wallet", passphrase)
 
     def run(self, name: str, *options: object) -> Outcome:
-        self.doorman.callers.clear()
+        self.fake_node.callers.clear()
         return self.terminal.run(*name.split(), *arguments_of(name), *options, "--json")
 
     def caller(self, name: str, *options: object) -> str:
         """Runs a command and returns the principal that it signed in as."""
         outcome = self.run(name, *options)
-        assert self.doorman.callers, outcome.err
-        return self.doorman.callers[0]
+        assert self.fake_node.callers, outcome.err
+        return self.fake_node.callers[0]
 
     def id_of(self, kind: str) -> str:
         return self.wallet(kind).principal.hex()
@@ -189,24 +195,17 @@ class Operator:
 @pytest.fixture
 def operator(
     founded: Path,
-    doorman: Doorman,
+    fake_node: FakeNode,
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
     capsys: pytest.CaptureFixture[str],
 ) -> Operator:
     monkeypatch.chdir(tmp_path)
     forget_settings(monkeypatch)
-    made = Operator(Terminal(capsys), doorman, shutil.copytree(founded, tmp_path / "node"))
+    made = Operator(Terminal(capsys), fake_node, shutil.copytree(founded, tmp_path / "node"))
     Path(VALUES["card"]).write_text(json.dumps(to_document(card(made.wallet("service")))), "utf-8")
     Path("event.json").write_text(json.dumps(EVENT), "utf-8")
     return made
-
-
-def descriptor(passphrase: bytes) -> int:
-    readable, writable = os.pipe()
-    os.write(writable, passphrase)
-    os.close(writable)
-    return readable
 
 
 def test_every_node_related_command_accepts_dir() -> None:
@@ -218,23 +217,23 @@ def test_every_command_signs_in_with_the_right_default_wallet(
     operator: Operator, name: str
 ) -> None:
     kind = "administrator" if name in BY_ADMINISTRATORS else "service"
-    elsewhere = ("--api", operator.doorman.url) if name == "node find-peers" else ()
+    elsewhere = ("--api", operator.fake_node.url) if name == "node find-peers" else ()
     assert operator.caller(name, "--dir", operator.path, *elsewhere) == operator.id_of(kind)
 
 
 def test_commands_documented_for_administrators_default_to_that_wallet() -> None:
     for name in WITH_WALLET - BY_ADMINISTRATORS:
         words = " ".join((COMMANDS[name].help or "").split())
-        assert not any(f"as {who} administrator" in words for who in ("an", "its", "their")), name
+        assert not re.search(r"(Requires|as) (an|its|their) administrator", words), name
 
 
 @pytest.mark.parametrize("name", sorted(BY_PERSONS))
 def test_personal_commands_never_default_to_an_organization_wallet(
     operator: Operator, name: str
 ) -> None:
-    refused = operator.run(name, "--dir", operator.path)
-    assert (refused.code, operator.doorman.callers) == (2, [])
-    assert "--as" in refused.error["fix"] + refused.error["cause"]
+    failure = operator.run(name, "--dir", operator.path)
+    assert (failure.code, operator.fake_node.callers) == (2, [])
+    assert "--as" in failure.error["fix"] + failure.error["cause"]
 
 
 def test_wallet_commands_use_the_directorys_passphrase(operator: Operator) -> None:
@@ -252,7 +251,7 @@ def test_as_accepts_a_wallet_kind_or_file(operator: Operator, kind: str) -> None
 
 
 def test_wallet_file_is_unlocked_with_its_directorys_passphrase(operator: Operator) -> None:
-    options = ("--api", operator.doorman.url, "--as", "node/keys/administrator.wallet")
+    options = ("--api", operator.fake_node.url, "--as", "node/keys/administrator.wallet")
     assert operator.caller("consortium organization list", *options) == operator.id_of(
         "administrator"
     )
@@ -260,9 +259,9 @@ def test_wallet_file_is_unlocked_with_its_directorys_passphrase(operator: Operat
 
 def test_directory_wallet_works_with_another_members_node(operator: Operator) -> None:
     config = operator.path / "node.toml"
-    listen = operator.doorman.url.removeprefix("http://")
+    listen = operator.fake_node.url.removeprefix("http://")
     config.write_text(config.read_text("utf-8").replace(listen, "127.0.0.1:1"), "utf-8")
-    options = ("--dir", operator.path, "--api", operator.doorman.url)
+    options = ("--dir", operator.path, "--api", operator.fake_node.url)
     assert operator.caller("consortium proposal vote", *options) == operator.id_of("administrator")
 
 
@@ -270,9 +269,9 @@ def test_administrators_own_passphrase_is_required(operator: Operator) -> None:
     administrator = operator.wallet("administrator")
     path = operator.path / "keys" / "administrator.wallet"
     path.unlink()
-    save_wallet(path, administrator, b"mine", os.urandom, RANDOM_PASSPHRASE)
-    unasked = operator.run("consortium proposal vote", "--dir", operator.path)
-    assert unasked.error["cause"].startswith("passphrase.none")
+    save_wallet(path, administrator, b"mine", random_bytes, RANDOM_PASSPHRASE)
+    no_passphrase = operator.run("consortium proposal vote", "--dir", operator.path)
+    assert no_passphrase.error["cause"].startswith("passphrase.none")
     options = ("--dir", operator.path, "--passphrase-fd", descriptor(b"mine"))
     assert operator.caller("consortium proposal vote", *options) == administrator.principal.hex()
 
@@ -282,17 +281,17 @@ def test_reads_work_without_the_administrator_wallet(operator: Operator) -> None
     assert operator.caller("consortium proposal list", "--dir", operator.path) == operator.id_of(
         "service"
     )
-    refused = operator.run("consortium proposal vote", "--dir", operator.path).error
-    assert "administrator.wallet" in refused["cause"]
-    assert "--as" in refused["fix"]
+    failure = operator.run("consortium proposal vote", "--dir", operator.path).error
+    assert "administrator.wallet" in failure["cause"]
+    assert "--as" in failure["fix"]
 
 
 def test_member_without_a_node_must_pass_api(operator: Operator) -> None:
     operator.terminal.run("init", "--org", "b", "--role", "clinic", "--no-node", "--dir", "b")
-    refused = operator.run("consortium organization list", "--dir", "b", "--timeout", "0.1").error
-    assert "--api with the URL" in refused["fix"]
+    failure = operator.run("consortium organization list", "--dir", "b", "--timeout", "0.1").error
+    assert "--api with the URL" in failure["fix"]
     assert operator.caller(
-        "consortium organization list", "--dir", "b", "--api", operator.doorman.url
+        "consortium organization list", "--dir", "b", "--api", operator.fake_node.url
     )
 
 

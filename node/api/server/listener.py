@@ -28,7 +28,7 @@ from node.api.server.limits import (
     SHUTDOWN_S_MAX,
 )
 from node.api.server.problems import Problem
-from node.operator.errors import CannotListen, InvalidSetting, TlsRequired
+from node.operator.errors import InvalidSetting, TlsRequired, listen_error
 
 _LOOPBACK_NAMES: Final = ("localhost", "127.0.0.1", "[::1]")
 _LOG: Final = logging.getLogger("medlock.api")
@@ -126,7 +126,7 @@ def _listen(host: str, port: int) -> sockets.socket:
         address = sockets.getaddrinfo(host, port, type=sockets.SOCK_STREAM)[0]
         socket = sockets.create_server(address[4][:2], family=address[0], backlog=_BACKLOG)
     except OSError as error:
-        raise CannotListen(f"cannot listen on {host}:{port}: {error.strerror}") from None
+        raise listen_error(f"{host}:{port}", error) from None
     socket.setblocking(False)
     return socket
 

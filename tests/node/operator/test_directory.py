@@ -1,7 +1,5 @@
-"""A node's directory: one process at a time, keys readable by their owner only, documents
-checked."""
+"""A node's directory: locking, key files and their permissions, genesis files and cards."""
 
-import os
 import subprocess
 import sys
 from pathlib import Path
@@ -27,19 +25,20 @@ from node.operator.keys import (
     new_organization,
     save_organization,
 )
+from tests.support.randomness import random_bytes
 
 CHEAP = KdfLimits(operations=1, memory_bytes=8_192)
 
 
 def organization(member: str = "hospital-a", *, with_node: bool = True) -> Organization:
-    return new_organization(member, member.title(), "hospital", os.urandom, with_node=with_node)
+    return new_organization(member, member.title(), "hospital", random_bytes, with_node=with_node)
 
 
 def made(tmp_path: Path) -> tuple[Directory, Organization]:
     directory = Directory(tmp_path / "node")
     directory.create()
     one = organization()
-    save_organization(directory.keys_path, one, None, os.urandom)
+    save_organization(directory.keys_path, one, None, random_bytes)
     return directory, one
 
 
@@ -57,13 +56,13 @@ with Directory(Path(sys.argv[1])).lock("http://127.0.0.1:1"):
 """
 
 
-def test_a_second_process_is_told_who_has_the_directory(tmp_path: Path) -> None:
+def test_lock_error_names_the_owning_process(tmp_path: Path) -> None:
     directory = Directory(tmp_path)
     with subprocess.Popen(
         [sys.executable, "-c", HOLD, str(tmp_path)],
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
-        cwd=Path(__file__).parents[2],
+        cwd=Path(__file__).parents[3],
     ) as holder:
         assert holder.stdout is not None
         assert holder.stdin is not None
@@ -82,14 +81,14 @@ def test_a_second_process_is_told_who_has_the_directory(tmp_path: Path) -> None:
     assert directory.running() is None
 
 
-def test_init_never_overwrites(tmp_path: Path) -> None:
+def test_create_rejects_a_nonempty_directory(tmp_path: Path) -> None:
     (tmp_path / "something").touch()
     with pytest.raises(OperatorError) as caught:
         Directory(tmp_path).create()
     assert code_of(caught) == "E008"
 
 
-def test_keys_come_back_as_they_were_made(tmp_path: Path) -> None:
+def test_saved_keys_load_unchanged(tmp_path: Path) -> None:
     directory, one = made(tmp_path)
     assert one.node is not None
     keys = directory.load_keys(NodeConfig())
@@ -99,7 +98,7 @@ def test_keys_come_back_as_they_were_made(tmp_path: Path) -> None:
     assert directory.load_wallet(NodeConfig()) == one.service
 
 
-def test_private_files_are_for_their_owner_only(tmp_path: Path) -> None:
+def test_key_files_are_private(tmp_path: Path) -> None:
     directory, _ = made(tmp_path)
     modes = {path.name: path.stat().st_mode & 0o777 for path in directory.keys_path.iterdir()}
     assert set(modes.values()) == {0o600}
@@ -107,7 +106,7 @@ def test_private_files_are_for_their_owner_only(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("name", [NODE_KEYS, PASSPHRASE])
-def test_a_file_that_others_can_read_is_refused(tmp_path: Path, name: str) -> None:
+def test_rejects_a_key_file_that_others_can_read(tmp_path: Path, name: str) -> None:
     directory, _ = made(tmp_path)
     (directory.keys_path / name).chmod(0o640)
     with pytest.raises(OperatorError) as caught:
@@ -115,10 +114,10 @@ def test_a_file_that_others_can_read_is_refused(tmp_path: Path, name: str) -> No
     assert code_of(caught) == "E010"
 
 
-def test_keys_under_a_passphrase_need_it(tmp_path: Path) -> None:
+def test_keys_require_their_passphrase(tmp_path: Path) -> None:
     directory = Directory(tmp_path / "node")
     directory.create()
-    save_organization(directory.keys_path, organization(), b"right", os.urandom, CHEAP)
+    save_organization(directory.keys_path, organization(), b"right", random_bytes, CHEAP)
     assert not (directory.keys_path / PASSPHRASE).exists()
     with pytest.raises(OperatorError) as missing:
         directory.load_keys(NodeConfig())
@@ -138,7 +137,7 @@ def test_keys_under_a_passphrase_need_it(tmp_path: Path) -> None:
             assert code_of(caught) == "E009"
 
 
-def test_a_directory_without_wallets_says_who_may_ask_instead(tmp_path: Path) -> None:
+def test_missing_wallet_error_suggests_the_as_option(tmp_path: Path) -> None:
     directory, _ = made(tmp_path)
     (directory.keys_path / SERVICE_WALLET).unlink()
     with pytest.raises(OperatorError) as caught:
@@ -147,7 +146,7 @@ def test_a_directory_without_wallets_says_who_may_ask_instead(tmp_path: Path) ->
     assert "--as" in caught.value.fix
 
 
-def test_changed_or_foreign_key_files_do_not_open(tmp_path: Path) -> None:
+def test_rejects_modified_or_foreign_key_files(tmp_path: Path) -> None:
     directory, _ = made(tmp_path)
     path = directory.keys_path / NODE_KEYS
     raw = path.read_bytes()
@@ -158,7 +157,7 @@ def test_changed_or_foreign_key_files_do_not_open(tmp_path: Path) -> None:
         assert code_of(caught) == "E009"
 
 
-def test_no_secret_shows_itself(tmp_path: Path) -> None:
+def test_repr_hides_secrets(tmp_path: Path) -> None:
     directory, one = made(tmp_path)
     shown = repr((one, directory.load_keys(NodeConfig())))
     assert one.node is not None
@@ -168,11 +167,11 @@ def test_no_secret_shows_itself(tmp_path: Path) -> None:
     assert "PRIVATE KEY" not in shown
 
 
-def test_a_member_without_a_node_has_no_node_keys(tmp_path: Path) -> None:
+def test_member_without_a_node_has_no_node_keys(tmp_path: Path) -> None:
     directory = Directory(tmp_path / "pharmacy")
     directory.create()
     one = organization("pharmacy", with_node=False)
-    save_organization(directory.keys_path, one, None, os.urandom)
+    save_organization(directory.keys_path, one, None, random_bytes)
     assert one.card(()).node is None
     with pytest.raises(OperatorError, match="this directory cannot run a node") as caught:
         directory.load_keys(NodeConfig())
@@ -184,7 +183,7 @@ def genesis_of(*organizations: Organization) -> Genesis:
     return make_genesis(cards, "test", None, {"state_buckets": 256}, 1_000)
 
 
-def test_genesis_orders_members_and_takes_parameters(tmp_path: Path) -> None:
+def test_genesis_sorts_members_and_applies_parameters(tmp_path: Path) -> None:
     made_one = genesis_of(organization("b"), organization("a"), organization("c", with_node=False))
     assert [member.id for member in made_one.members] == ["a", "b", "c"]
     assert made_one.first_proposer == "a"
@@ -203,7 +202,7 @@ def test_genesis_orders_members_and_takes_parameters(tmp_path: Path) -> None:
         ("test", None, {"term_blocks": 0}),
     ],
 )
-def test_a_genesis_that_cannot_start_is_refused(
+def test_rejects_invalid_genesis_settings(
     chain_id: str, proposer: str | None, parameters: dict[str, int]
 ) -> None:
     with pytest.raises(OperatorError) as caught:
@@ -211,7 +210,7 @@ def test_a_genesis_that_cannot_start_is_refused(
     assert code_of(caught) == "E013"
 
 
-def test_the_same_card_twice_or_only_cards_without_a_node_are_refused() -> None:
+def test_genesis_rejects_duplicate_cards_or_no_nodes() -> None:
     one = organization()
     for cards in ([one, one], [organization("c", with_node=False)]):
         with pytest.raises(OperatorError) as caught:
@@ -219,7 +218,7 @@ def test_the_same_card_twice_or_only_cards_without_a_node_are_refused() -> None:
         assert code_of(caught) == "E013"
 
 
-def test_documents_that_are_none_are_refused_with_their_place(tmp_path: Path) -> None:
+def test_rejects_malformed_genesis_files_and_cards(tmp_path: Path) -> None:
     path = tmp_path / "genesis.json"
     with pytest.raises(OperatorError) as missing:
         read_genesis(path)
@@ -240,7 +239,7 @@ def test_documents_that_are_none_are_refused_with_their_place(tmp_path: Path) ->
     assert code_of(caught) == "E013"
 
 
-def test_refusals_of_documents_do_not_leak_as_exceptions_of_the_rooms(tmp_path: Path) -> None:
+def test_malformed_card_raises_an_operator_error(tmp_path: Path) -> None:
     path = tmp_path / "card.json"
     path.write_bytes(b"\xff")
     with pytest.raises(OperatorError):

@@ -10,7 +10,7 @@ from testnet.state import load_testnet
 from tests.cli.member_commands import settings
 from tests.cli.supply_commands import serve_supply_node
 
-SAMPLES = Path(__file__).parents[2] / "configs" / "samples" / "supply"
+SAMPLES = Path(__file__).parents[3] / "configs" / "samples" / "supply"
 
 
 @pytest.fixture

@@ -58,9 +58,9 @@ class TestFingerprints:
     def test_modified_card_is_rejected(self, medlock: Terminal) -> None:
         card = Path("a/card.json")
         card.write_text(json.dumps(json.loads(card.read_bytes()) | {"role": "regulator"}), "utf-8")
-        refused = medlock.run("consortium", "organization", "card", card)
-        assert (refused.code, refused.out) == (3, "")
-        assert "modified after signing" in refused.err
+        failure = medlock.run("consortium", "organization", "card", card)
+        assert (failure.code, failure.out) == (3, "")
+        assert "modified after signing" in failure.err
 
     def test_genesis_show_prints_all_fingerprints(self, medlock: Terminal) -> None:
         shown = medlock.run("genesis", "show", GENESIS, "--json").document
@@ -84,9 +84,9 @@ class TestFingerprints:
         assert of_genesis() in medlock.run("genesis", "show", "--dir", "a").out
         init(medlock, "a", "--role", "hospital", path="impostor")
         medlock.run("genesis", "create", "impostor/card.json", "-o", "a/genesis.json", "--force")
-        refused = medlock.run("genesis", "show", "--dir", "a", "--json").error
-        assert refused["code"] == "E007"
-        assert of_card("impostor") in refused["cause"]
+        failure = medlock.run("genesis", "show", "--dir", "a", "--json").error
+        assert failure["code"] == "E007"
+        assert of_card("impostor") in failure["cause"]
 
     @pytest.mark.parametrize("command", ["genesis show", "consortium organization card"])
     def test_requires_a_file_or_a_directory(self, medlock: Terminal, command: str) -> None:
@@ -108,16 +108,16 @@ class TestNewcomer:
 
     def test_rejects_a_genesis_file_with_another_fingerprint(self, medlock: Terminal) -> None:
         options = ("--role", "clinic", "--genesis", GENESIS, "--fingerprint")
-        refused = init(medlock, "lab", *options, of_card("a"))
-        assert (refused["code"], Path("lab").exists()) == ("E006", False)
+        failure = init(medlock, "lab", *options, of_card("a"))
+        assert (failure["code"], Path("lab").exists()) == ("E006", False)
         assert init(medlock, "lab", *options, of_genesis()[:-1])["code"] == "E070"
         as_dictated = of_genesis().upper().replace("-", " ")
         assert init(medlock, "lab", *options, as_dictated)["genesis_fingerprint"] == of_genesis()
 
     def test_missing_role_error_suggests_both_options(self, medlock: Terminal) -> None:
-        refused = init(medlock, "lab", "--genesis", GENESIS)
-        assert "--role" in refused["fix"]
-        assert "--admitted" in refused["fix"]
+        failure = init(medlock, "lab", "--genesis", GENESIS)
+        assert "--role" in failure["fix"]
+        assert "--admitted" in failure["fix"]
         assert not Path("lab").exists()
 
     def test_adds_a_node_later_and_keeps_the_card(self, medlock: Terminal) -> None:

@@ -2,10 +2,7 @@
 
 import asyncio
 import json
-import os
 import time
-from collections.abc import Iterator
-from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
@@ -18,63 +15,22 @@ from client.wallets.wallet import load_wallet, recipient
 from ledger.codes import REJECTIONS
 from ledger.schema.consent import ReaderIntroduce
 from tests.cli.member_commands import (
-    MemberCommands,
-    StaffedConsortium,
-    save_wallets,
-    serve_node,
-    settings,
+    SAMPLES,
+    PatientCommands,
 )
-from tests.cli.terminal import Terminal
 from tests.gateway.unusual_blocks import set_encryption_key
+from tests.support.randomness import random_bytes
 
-SAMPLES = Path(__file__).parents[2] / "configs" / "samples" / "patient"
 CANARY = "CANARY she asked about her mother"
 
 
-@dataclass
-class PatientCommands(MemberCommands):
-    """Runs commands after hospital A has registered a patient."""
-
-    pseudonym: str
-    patient: str
-    record: str
-    category: str
-
-    def permit(self, *options: str) -> str:
-        document = self.ok("consent", "grant", "hospital-b", *options, "--as", self.patient)
-        return str(document["consent"])
-
-
 @pytest.fixture
-def cli(
-    staffed_consortium: StaffedConsortium,
-    capsys: pytest.CaptureFixture[str],
-    tmp_path: Path,
-) -> Iterator[PatientCommands]:
-    save_wallets(tmp_path, staffed_consortium)
-    with (
-        serve_node(staffed_consortium, tmp_path) as (command_node, address),
-        settings(tmp_path, address),
-    ):
-        members = MemberCommands(Terminal(capsys), tmp_path, command_node)
-        put = members.ok("record", "put", SAMPLES / "patient.json", "--as", "hospital-a")
-        pseudonym = put["records"][0]["patient"]
-        record = next(each["id"] for each in put["records"] if each["type"] == "Observation")
-        patient = f"patient-{pseudonym}"
-        listed = members.ok("record", "list", "--as", patient)["records"]
-        yield PatientCommands(
-            members.terminal,
-            tmp_path,
-            command_node,
-            pseudonym,
-            patient,
-            record,
-            listed[0]["category"],
-        )
+def cli(patient_cli: PatientCommands) -> PatientCommands:
+    return patient_cli
 
 
 def test_access_is_requested_permitted_logged_and_revoked(cli: PatientCommands) -> None:
-    denied = cli.refused("record", "get", cli.record, "--as", "hospital-b")
+    denied = cli.fails("record", "get", cli.record, "--as", "hospital-b")
     assert (denied["code"], denied["exit_code"]) == ("E032", 5)
     assert denied["cause"].startswith("key.not_sealed_to_us: No consent in force fits")
 
@@ -111,7 +67,7 @@ def test_access_is_requested_permitted_logged_and_revoked(cli: PatientCommands) 
     assert access["actor"] == cli.id_of("hospital-b")
 
     cli.ok("consent", "revoke", decided["consent"], "--as", cli.patient)
-    assert cli.refused("record", "get", cli.record, "--as", "hospital-b")["code"] == "E032"
+    assert cli.fails("record", "get", cli.record, "--as", "hospital-b")["code"] == "E032"
     assert cli.ok("consent", "list", "--as", cli.patient)["consents"] == []
     (ended,) = cli.ok("consent", "list", "--all", "--as", cli.patient)["consents"]
     assert ended["status"] == "ended"
@@ -120,18 +76,18 @@ def test_access_is_requested_permitted_logged_and_revoked(cli: PatientCommands) 
 def test_ledger_rejects_a_reader_from_another_organization(cli: PatientCommands) -> None:
     """Hospital A's clinician may read, but hospital B may not read on their behalf."""
     foreign = cli.id_of("hospital-a-doctor")
-    refused = cli.refused("record", "get", cli.record, "--actor", foreign, "--as", "hospital-b")
-    assert (refused["code"], "access.not_reader" in refused["cause"]) == ("E033", True)
+    failure = cli.fails("record", "get", cli.record, "--actor", foreign, "--as", "hospital-b")
+    assert (failure["code"], "access.not_reader" in failure["cause"]) == ("E033", True)
 
 
 def test_clinician_without_a_gateway_is_redirected_before_logging(cli: PatientCommands) -> None:
     """This node has no gateway, and a clinician's wallet lacks the organization's key."""
     cli.permit()
     read = ("record", "get", cli.record, "--as", "hospital-b-doctor")
-    refused = cli.refused(*read)
-    assert (refused["code"], "gateway" in refused["fix"]) == ("E036", True)
+    failure = cli.fails(*read)
+    assert (failure["code"], "gateway" in failure["fix"]) == ("E036", True)
     other = cli.id_of("hospital-b")
-    assert cli.refused(*read, "--actor", other)["code"] == "E070"
+    assert cli.fails(*read, "--actor", other)["code"] == "E070"
     assert cli.ok("access", "log", "--as", cli.patient)["accesses"] == []
 
 
@@ -141,8 +97,8 @@ def test_notes_cannot_control_the_terminal(cli: PatientCommands) -> None:
         *("access", "request", "--patient", cli.pseudonym, "--note-file", note),
         *("--as", "hospital-b"),
     )
-    said = cli.output("access", "requests", "--as", cli.patient)
-    assert said.splitlines()[1].endswith("one [2J 1m two")
+    shown_text = cli.output("access", "requests", "--as", cli.patient)
+    assert shown_text.splitlines()[1].endswith("one [2J 1m two")
 
 
 def test_warns_when_a_recipient_cannot_decrypt_a_note(cli: PatientCommands) -> None:
@@ -160,13 +116,13 @@ def test_warns_when_a_recipient_cannot_decrypt_a_note(cli: PatientCommands) -> N
 def test_denied_request_cannot_be_decided_again(cli: PatientCommands) -> None:
     asked = cli.ok("access", "request", "--patient", cli.pseudonym, "--as", "hospital-b")
     decide = ("access", "decide", asked["request"])
-    assert cli.refused(*decide, "--as", cli.patient)["code"] == "E070"
+    assert cli.fails(*decide, "--as", cli.patient)["code"] == "E070"
     assert cli.ok(*decide, "--deny", "--as", cli.patient)["consent"] is None
-    again = cli.refused(*decide, "--permit", "--as", cli.patient)
+    again = cli.fails(*decide, "--permit", "--as", cli.patient)
     assert (again["code"], again["exit_code"]) == ("E033", 1)
     assert "access.decided_already" in again["cause"]
     assert again["why"] == REJECTIONS["access.decided_already"].rule
-    unknown = cli.refused("access", "decide", cli.pseudonym * 2, "--deny", "--as", cli.patient)
+    unknown = cli.fails("access", "decide", cli.pseudonym * 2, "--deny", "--as", cli.patient)
     assert unknown["code"] == "E034"
     (listed,) = cli.ok("access", "requests", "--as", cli.patient)["requests"]
     assert (listed["effect"], listed["consent"]) == ("deny", None)
@@ -174,8 +130,8 @@ def test_denied_request_cannot_be_decided_again(cli: PatientCommands) -> None:
 
 def test_key_grant_timeout_names_the_author(cli: PatientCommands) -> None:
     cli.permit()
-    cli.command_node.releases = False
-    late = cli.refused("record", "get", cli.record, "--as", "hospital-b", "--wait", "0.1")
+    cli.command_node.grants_keys = False
+    late = cli.fails("record", "get", cli.record, "--as", "hospital-b", "--wait", "0.1")
     assert (late["code"], late["exit_code"]) == ("E044", 6)
     assert "hospital-a" in late["cause"]
     assert len(cli.ok("access", "log", "--as", cli.patient)["accesses"]) == 1
@@ -198,18 +154,18 @@ def test_status_follows_the_chain_time_when_it_is_ahead(
 
 
 def test_standing_consent_includes_the_keys(cli: PatientCommands) -> None:
-    cli.command_node.releases = False
+    cli.command_node.grants_keys = False
     cli.permit("--standing", "--category", "general", "--purpose", "TREAT")
     opened = cli.run("record", "get", cli.record, "--as", "hospital-b", "--wait", "1")
     assert json.loads(opened.out)["resourceType"] == "Observation"
     assert len(cli.ok("access", "log", "--as", cli.patient)["accesses"]) == 1
-    refused = cli.refused(
+    failure = cli.fails(
         *("consent", "grant", "hospital-b", "--deny", "--standing", "--as", cli.patient)
     )
-    assert refused["code"] == "E070"
+    assert failure["code"] == "E070"
     doctor = cli.id_of("hospital-b-doctor")
-    refused = cli.refused("consent", "grant", doctor, "--standing", "--as", cli.patient)
-    assert refused["code"] == "E070"
+    failure = cli.fails("consent", "grant", doctor, "--standing", "--as", cli.patient)
+    assert failure["code"] == "E070"
 
 
 def test_explain_lists_every_applicable_consent(cli: PatientCommands) -> None:
@@ -236,7 +192,7 @@ def test_explain_lists_every_applicable_consent(cli: PatientCommands) -> None:
     )["consent"]
     assert cli.ok(*explain)["cited"] == closer
     assert "the clinician, the category, the purpose" in cli.output(*explain)
-    denied = cli.refused("record", "get", cli.record, "--as", "hospital-b")
+    denied = cli.fails("record", "get", cli.record, "--as", "hospital-b")
     assert deny in denied["cause"]
     everything = cli.ok("consent", "explain", "--patient", patient, "--as", "hospital-b-doctor")
     assert everything["cited"] == closer
@@ -274,27 +230,27 @@ def test_emergency_access_covers_only_the_summary_and_is_reviewed(
     summary = put["records"][0]["id"]
     doctor = cli.id_of("hospital-b-doctor")
     read = ("--purpose", "ETREAT", "--actor", doctor, "--as", "hospital-b")
-    assert cli.refused("record", "get", summary, *read)["code"] == "E032"
+    assert cli.fails("record", "get", summary, *read)["code"] == "E032"
     start = ("emergency", "open", "--patient", cli.pseudonym, "--as", "hospital-b-doctor")
-    assert cli.refused(*start)["code"] == "E070", "a reason is required"
+    assert cli.fails(*start)["code"] == "E070", "a reason is required"
     reason = cli.file("reason", CANARY)
     opened = cli.ok(*start, "--note-file", reason)
     assert json.loads(cli.run("record", "get", summary, *read).out)["resourceType"] == (
         "AllergyIntolerance"
     )
-    assert cli.refused("record", "get", cli.record, *read)["code"] == "E032"
+    assert cli.fails("record", "get", cli.record, *read)["code"] == "E032"
     treat = ("--actor", doctor, "--as", "hospital-b")
-    assert cli.refused("record", "get", summary, *treat)["code"] == "E032", "another purpose"
+    assert cli.fails("record", "get", summary, *treat)["code"] == "E032", "another purpose"
 
     (seen,) = cli.ok("emergency", "list", "--as", cli.patient)["emergencies"]
     assert (seen["id"], seen["reason"], seen["status"]) == (opened["emergency"], CANARY, "open")
     review = ("emergency", "review", opened["emergency"], "--outcome", "justified", "--as")
-    early = cli.refused(*review, "hospital-a-auditor")
+    early = cli.fails(*review, "hospital-a-auditor")
     assert "emergency.in_force" in early["cause"]
     cli.ok("emergency", "close", opened["emergency"], "--as", "hospital-b-doctor")
-    assert cli.refused("record", "get", summary, *read)["code"] == "E032"
+    assert cli.fails("record", "get", summary, *read)["code"] == "E032"
     for partial in ("hospital-b-doctor", "hospital-b-auditor"):
-        assert "emergency.not_reviewer" in cli.refused(*review, partial)["cause"]
+        assert "emergency.not_reviewer" in cli.fails(*review, partial)["cause"]
     seen = cli.ok("emergency", "list", "--patient", cli.pseudonym, "--as", "hospital-a")
     assert seen["emergencies"][0]["reason"] == CANARY, "the reviewer can read the reason"
     words = cli.file("words", "She was unconscious.")
@@ -316,7 +272,7 @@ def test_care_plan_is_proposed_answered_and_revised(cli: PatientCommands) -> Non
     assert shown["document"]["title"] == "Anticoagulation at home"
     question = cli.file("question", CANARY)
     respond = ("careplan", "respond", plan, "--as", cli.patient)
-    assert cli.refused(*respond)["code"] == "E070"
+    assert cli.fails(*respond)["code"] == "E070"
     cli.ok(*respond, "--ask", "--note-file", question)
     theirs = cli.ok("careplan", "show", plan, "--as", "hospital-a")
     assert (theirs["answer"], theirs["versions"][0]["note"]) == ("ask", CANARY)
@@ -333,7 +289,7 @@ def test_care_plan_is_proposed_answered_and_revised(cli: PatientCommands) -> Non
         *("careplan", "revise", plan, SAMPLES / "care-plan.json", "--as", "hospital-a-doctor")
     )
     assert revised["version"] == 2
-    late = cli.refused(*respond, "--accept", "--version", "1")
+    late = cli.fails(*respond, "--accept", "--version", "1")
     assert "careplan.version_out_of_order" in late["cause"]
     assert cli.ok(*respond, "--accept")["version"] == 2
     (listed,) = cli.ok("careplan", "list", "--as", cli.patient)["plans"]
@@ -358,8 +314,8 @@ def test_general_category_resolves_only_for_wallets_with_its_key(cli: PatientCom
     propose = ("careplan", "propose", SAMPLES / "care-plan.json", "--patient", cli.pseudonym)
     cli.ok(*propose, "--as", "hospital-a-doctor")
     for wallet in ("hospital-b", "hospital-a-doctor"):
-        refused = cli.refused(*ask, wallet)
-        assert (refused["code"], "the category's ID" in refused["fix"]) == ("E070", True)
+        failure = cli.fails(*ask, wallet)
+        assert (failure["code"], "the category's ID" in failure["fix"]) == ("E070", True)
     cli.ok(*ask, "hospital-a")
     consent = cli.permit("--category", "general")
     (listed,) = cli.ok("consent", "list", "--as", cli.patient)["consents"]
@@ -371,9 +327,9 @@ def test_general_category_resolves_only_for_wallets_with_its_key(cli: PatientCom
 
 def test_propose_rejects_other_resources_and_non_clinicians(cli: PatientCommands) -> None:
     propose = ("--patient", cli.pseudonym, "--as", "hospital-a-doctor")
-    refused = cli.refused("careplan", "propose", SAMPLES / "follow-up.json", *propose)
-    assert (refused["code"], refused["exit_code"]) == ("E018", 1)
-    by_service = cli.refused(
+    failure = cli.fails("careplan", "propose", SAMPLES / "follow-up.json", *propose)
+    assert (failure["code"], failure["exit_code"]) == ("E018", 1)
+    by_service = cli.fails(
         *("careplan", "propose", SAMPLES / "care-plan.json"),
         *("--patient", cli.pseudonym, "--as", "hospital-a-administrator"),
     )
@@ -385,9 +341,9 @@ def test_legal_hold_blocks_erasure_until_it_is_lifted(cli: PatientCommands) -> N
         *("legal-hold", "place", "--patient", cli.pseudonym, "--category", "general"),
         *("--note-file", cli.file("why", CANARY), "--as", "hospital-a-administrator"),
     )
-    refused = cli.refused("erasure", "request", "--as", cli.patient)
-    assert "erasure.on_hold" in refused["cause"]
-    assert refused["why"] == REJECTIONS["erasure.on_hold"].rule
+    failure = cli.fails("erasure", "request", "--as", cli.patient)
+    assert "erasure.on_hold" in failure["cause"]
+    assert failure["why"] == REJECTIONS["erasure.on_hold"].rule
     (listed,) = cli.ok("legal-hold", "list", "--as", cli.patient)["holds"]
     assert (listed["id"], listed["note"], listed["category"]) == (
         held["hold"],
@@ -397,7 +353,7 @@ def test_legal_hold_blocks_erasure_until_it_is_lifted(cli: PatientCommands) -> N
     cli.ok("legal-hold", "lift", held["hold"], "--as", "regulator-auditor")
     asked = cli.ok("erasure", "request", "--record", cli.record, "--as", cli.patient)
     approve = ("erasure", "approve", asked["erasure"], "--as")
-    assert "erasure.not_approver" in cli.refused(*approve, "hospital-b-administrator")["cause"]
+    assert "erasure.not_approver" in cli.fails(*approve, "hospital-b-administrator")["cause"]
     done = cli.ok(*approve, "hospital-a-administrator")
     assert (done["status"], done["record"]) == ("erased", cli.record)
     status = cli.ok("erasure", "status", asked["erasure"], "--as", cli.patient)
@@ -406,7 +362,7 @@ def test_legal_hold_blocks_erasure_until_it_is_lifted(cli: PatientCommands) -> N
         "erasure", "status", asked["erasure"], "--as", cli.patient
     )
     both = ("--record", cli.record, "--category", "general", "--as", cli.patient)
-    assert cli.refused("erasure", "request", *both)["code"] == "E070"
+    assert cli.fails("erasure", "request", *both)["code"] == "E070"
 
 
 @pytest.mark.parametrize("scope", [(), ("--category", "general")])
@@ -450,10 +406,10 @@ def test_access_is_disputed_and_resolved(cli: PatientCommands) -> None:
     cli.permit()
     cli.run("record", "get", cli.record, "--as", "hospital-b")
     (access,) = cli.ok("access", "log", "--as", cli.patient)["accesses"]
-    note = cli.file("doubt", CANARY)
+    note = cli.file("dispute", CANARY)
     cli.ok("access", "dispute", access["id"], "--note-file", note, "--as", cli.patient)
     resolve = ("access", "resolve", access["id"], "--outcome", "unjustified", "--as")
-    assert "access.not_resolver" in cli.refused(*resolve, "hospital-b-auditor")["cause"]
+    assert "access.not_resolver" in cli.fails(*resolve, "hospital-b-auditor")["cause"]
     seen = cli.ok("access", "log", "--patient", cli.pseudonym, "--as", "hospital-a")
     assert seen["accesses"][0]["dispute"]["note"] == CANARY
     cli.ok(*resolve, "hospital-a-auditor", "--note-file", note)
@@ -472,7 +428,7 @@ def test_authors_reads_are_logged_and_subject_to_denial(cli: PatientCommands) ->
     (access,) = cli.ok("access", "log", "--as", cli.patient)["accesses"]
     assert (access["actor"], access["basis"]) == (doctor, "author")
     cli.ok("consent", "grant", doctor, "--deny", "--as", cli.patient)
-    assert cli.refused(*read)["code"] == "E032"
+    assert cli.fails(*read)["code"] == "E032"
     assert len(cli.ok("access", "log", "--as", cli.patient)["accesses"]) == 1
 
 
@@ -489,7 +445,7 @@ def test_access_log_describes_readers_to_the_patient(cli: PatientCommands) -> No
     service = load_wallet(wallets / "hospital-b.wallet", b"secret")
     patient = load_wallet(wallets / f"{cli.patient}.wallet", b"secret")
     network = cli.command_node.consortium.network
-    builder = TransactionBuilder(network, service, os.urandom)
+    builder = TransactionBuilder(network, service, random_bytes)
     note = builder.note("Dr Bo\x1b[2J Lind", patient.principal, (recipient(patient),))
     builder.add(ReaderIntroduce(bytes.fromhex(person["id"]), note))
     built = builder.sign(int(time.time() * 1_000) + 60_000)
@@ -519,9 +475,9 @@ def test_auditor_lists_open_tasks_without_a_patient_id(cli: PatientCommands) -> 
     assert cli.ok("emergency", "list", *theirs)["emergencies"] == []
     (waiting,) = cli.ok("emergency", "list", "--opened", *theirs)["emergencies"]
     assert waiting["id"] == opened
-    (doubted,) = cli.ok("access", "disputes", *ours)["accesses"]
-    assert (doubted["id"], doubted["dispute"]["status"]) == (access["id"], "open")
-    assert {due["patient"], doubted["patient"]} == {cli.pseudonym}
+    (disputed,) = cli.ok("access", "disputes", *ours)["accesses"]
+    assert (disputed["id"], disputed["dispute"]["status"]) == (access["id"], "open")
+    assert {due["patient"], disputed["patient"]} == {cli.pseudonym}
     assert cli.ok("access", "disputes", *theirs)["accesses"] == []
 
     staff = ("access", "log", *theirs)
@@ -533,7 +489,7 @@ def test_auditor_lists_open_tasks_without_a_patient_id(cli: PatientCommands) -> 
     own = ("access", "log", "--as", cli.patient)
     assert cli.ok(*own, "--until", "2001-01-01")["accesses"] == []
     for command in (("emergency", "list"), ("access", "log")):
-        assert cli.refused(*command, "--as", "hospital-b-doctor")["code"] == "E070"
+        assert cli.fails(*command, "--as", "hospital-b-doctor")["code"] == "E070"
 
 
 def test_proxy_acts_only_within_the_appointment(cli: PatientCommands) -> None:
@@ -554,16 +510,16 @@ def test_proxy_acts_only_within_the_appointment(cli: PatientCommands) -> None:
     assert (access["basis"], access["organization"]) == ("proxy", None)
     consent = cli.ok("consent", "grant", "hospital-b", *about)["consent"]
     assert cli.ok("consent", "list", *about)["consents"][0]["id"] == consent
-    beyond = cli.refused("erasure", "request", *about)
+    beyond = cli.fails("erasure", "request", *about)
     assert "proxy.beyond_scope" in beyond["cause"]
     # On the second appointment, the proxy is already enrolled.
     with cli.cosigning("aunt") as aunt:
         cli.ok("proxy", "appoint", *aunt, "--permission", "care", "--as", cli.patient)
-    assert cli.refused("consent", "revoke", consent, "--as", "aunt")["code"] == "E033"
+    assert cli.fails("consent", "revoke", consent, "--as", "aunt")["code"] == "E033"
     cli.ok("proxy", "revoke", made["proxy"], *about)
     (listed,) = cli.ok("proxy", "list", "--as", cli.patient)["proxies"]
     assert listed["status"] == "revoked"
-    assert cli.refused("record", "list", *about)["code"] == "E034"
+    assert cli.fails("record", "list", *about)["code"] == "E034"
 
 
 def test_administrator_enrolls_staff_from_a_card(cli: PatientCommands) -> None:
@@ -572,7 +528,7 @@ def test_administrator_enrolls_staff_from_a_card(cli: PatientCommands) -> None:
     )["card"]
     assert cli.ok("wallet", "show", "nurse", "--card") == card
     file = cli.file("card.json", json.dumps(card))
-    foreign = cli.refused("principal", "enroll", file, "--as", "hospital-b-doctor")
+    foreign = cli.fails("principal", "enroll", file, "--as", "hospital-b-doctor")
     assert "principal.not_administrator" in foreign["cause"]
     made = cli.ok("principal", "enroll", file, "--as", "hospital-b-administrator")
     assert (made["organization"], made["kind"]) == ("hospital-b", "clinician")
@@ -580,11 +536,11 @@ def test_administrator_enrolls_staff_from_a_card(cli: PatientCommands) -> None:
     assert shown["principal"]["organization"] == "hospital-b"
     cli.ok("access", "request", "--patient", cli.pseudonym, "--as", "nurse")
     for text in ("", "[]", '{"card": {"id": "00"}}', "{" * 100_000):
-        refused = cli.refused(
+        failure = cli.fails(
             *("principal", "enroll", cli.file("bad.json", text)),
             *("--as", "hospital-b-administrator"),
         )
-        assert refused["code"] == "E018"
+        assert failure["code"] == "E018"
 
 
 def test_another_hospital_writes_under_a_known_pseudonym(cli: PatientCommands) -> None:
@@ -596,7 +552,7 @@ def test_another_hospital_writes_under_a_known_pseudonym(cli: PatientCommands) -
     assert record["patient"] == cli.pseudonym
     opened = cli.run("record", "get", record["id"], "--as", cli.patient)
     assert json.loads(opened.out)["resourceType"] == "Observation"
-    assert cli.refused("record", "get", record["id"], "--as", "hospital-a")["code"] == "E032"
+    assert cli.fails("record", "get", record["id"], "--as", "hospital-a")["code"] == "E032"
     listed = cli.ok("record", "list", "--as", cli.patient)["records"]
     categories = {each["category"] for each in listed}
     assert categories == {cli.category}, "the general category, under a separate key"
@@ -624,7 +580,7 @@ def test_organization_wallet_forgets_a_patient(cli: PatientCommands) -> None:
     cli.ok("wallet", "forget", cli.pseudonym, "--as", "hospital-a")
     shown = cli.ok("wallet", "show", "hospital-a")
     assert (shown["patients"], shown["category_keys"]) == (0, [])
-    own = cli.refused("wallet", "forget", cli.pseudonym, "--as", cli.patient)
+    own = cli.fails("wallet", "forget", cli.pseudonym, "--as", cli.patient)
     assert own["code"] == "E070"
 
 
@@ -683,19 +639,19 @@ def test_bad_input_is_a_usage_error_and_changes_nothing(cli: PatientCommands) ->
     tip = cli.command_node.store.tip()
     assert tip is not None
     for arguments in BAD:
-        refused = cli.refused(*arguments, "--as", cli.patient)
+        failure = cli.fails(*arguments, "--as", cli.patient)
         expected = ("E016", 3) if "/nowhere/card.json" in arguments else ("E070", 2)
-        assert (refused["code"], refused["exit_code"]) == expected, arguments
+        assert (failure["code"], failure["exit_code"]) == expected, arguments
     notes = {"empty": b"", "large": b"x" * 20_000, "binary": b"\xff\xfe"}
     for name, raw in notes.items():
         (cli.path / name).write_bytes(raw)
-        refused = cli.refused(
+        failure = cli.fails(
             *("emergency", "open", "--patient", cli.pseudonym, "--note-file", cli.path / name),
             *("--as", "hospital-b-doctor"),
         )
-        assert refused["code"] == "E070"
+        assert failure["code"] == "E070"
     for group in ("consent list", "access requests", "access log", "emergency list"):
-        assert cli.refused(*group.split(), "--as", "hospital-a")["code"] == "E070", (
+        assert cli.fails(*group.split(), "--as", "hospital-a")["code"] == "E070", (
             "no patient specified"
         )
     after = cli.command_node.store.tip()
@@ -717,14 +673,14 @@ REFUSED: tuple[tuple[tuple[str, ...], str], ...] = (
 
 def test_ledger_rejections_include_the_rule(cli: PatientCommands) -> None:
     with cli.cosigning(cli.patient) as own:
-        itself = cli.refused("proxy", "appoint", *own, "--permission", "read", "--as", cli.patient)
+        itself = cli.fails("proxy", "appoint", *own, "--permission", "read", "--as", cli.patient)
     assert "proxy.self_appointed" in itself["cause"]
     for arguments, code in REFUSED:
-        refused = cli.refused(*arguments, "--as", cli.patient)
-        assert (refused["code"], refused["exit_code"]) == ("E033", 1)
-        assert code in refused["cause"]
-        assert refused["why"] == REJECTIONS[code].rule
-        assert refused["fix"] == REJECTIONS[code].fix
+        failure = cli.fails(*arguments, "--as", cli.patient)
+        assert (failure["code"], failure["exit_code"]) == ("E033", 1)
+        assert code in failure["cause"]
+        assert failure["why"] == REJECTIONS[code].rule
+        assert failure["fix"] == REJECTIONS[code].fix
 
 
 def test_failing_demo_reports_the_step_and_exits_with_1(cli: PatientCommands) -> None:

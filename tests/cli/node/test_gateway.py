@@ -1,7 +1,6 @@
 """The `gateway.database` setting, and `medlock gateway backup` and `restore`."""
 
 import json
-import os
 import shutil
 import sys
 from contextlib import closing
@@ -17,6 +16,7 @@ from node.operator.keys import find_passphrase, new_organization, save_organizat
 from tests.cli.terminal import Terminal
 from tests.gateway.keys.test_vault import OURS, all_rows, keep_patient, key_of
 from tests.support.databases import url_of
+from tests.support.randomness import random_bytes
 
 
 @pytest.fixture
@@ -29,15 +29,15 @@ def configure(node: Path, url: object) -> None:
 
 
 def opened(node: Path, url: str | None = None) -> closing[Vault]:
-    return closing(open_vault(node, find_passphrase(node / "keys"), OURS, os.urandom, url))
+    return closing(open_vault(node, find_passphrase(node / "keys"), OURS, random_bytes, url))
 
 
 @pytest.fixture
 def node(tmp_path: Path, terminal: Terminal) -> Path:
     """A node directory with a `backup` file that was written while the database was open."""
     (tmp_path / "keys").mkdir()
-    made = new_organization("hospital-a", "Hospital A", "hospital", os.urandom, with_node=False)
-    save_organization(tmp_path / "keys", made, None, os.urandom)
+    made = new_organization("hospital-a", "Hospital A", "hospital", random_bytes, with_node=False)
+    save_organization(tmp_path / "keys", made, None, random_bytes)
     configure(tmp_path, None)
     with opened(tmp_path) as vault:
         vault.store_write_keys(key_of())
@@ -60,8 +60,8 @@ def test_restore_adds_missing_entries_and_no_patient_data(
         maps = [EncryptedMap(vault.database, namespace) for namespace in NAMESPACES]
         for each in maps:
             each.put(b"changed", b"newer")
-        said = terminal.run("gateway", "restore", node / "backup", "--dir", node, "--json")
-        assert json.loads(said.out) == dict.fromkeys(NAMESPACES, 1)
+        reply = terminal.run("gateway", "restore", node / "backup", "--dir", node, "--json")
+        assert json.loads(reply.out) == dict.fromkeys(NAMESPACES, 1)
         for each in maps:
             assert each.items() == [(b"changed", b"newer"), (b"lost", b"canary")]
         assert all_rows(vault) == []
@@ -70,23 +70,23 @@ def test_restore_adds_missing_entries_and_no_patient_data(
 def test_backup_and_restore_reject_bad_input(
     node: Path, terminal: Terminal, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def refusal(command: str, name: str) -> str:
-        said = terminal.run("gateway", command, node / name, "--dir", node)
-        assert said.code != 0
-        return said.err
+    def error_output(command: str, name: str) -> str:
+        reply = terminal.run("gateway", command, node / name, "--dir", node)
+        assert reply.code != 0
+        return reply.err
 
     whole = (node / "backup").read_bytes()
-    assert "E070" in refusal("backup", "backup")
-    assert "E016" in refusal("restore", "missing")
+    assert "E070" in error_output("backup", "backup")
+    assert "E016" in error_output("restore", "missing")
     with Directory(node).lock("127.0.0.1:1"):
-        assert "E014" in refusal("restore", "backup")
+        assert "E014" in error_output("restore", "backup")
     for bad in (b"", whole[:-1], whole + b"x", whole.replace(b"backup 1", b"backup 2")):
         (node / "bad").write_bytes(bad)
-        assert "E018" in refusal("restore", "bad")
+        assert "E018" in error_output("restore", "bad")
     configure(node, "postgresql://db/medlock")
     monkeypatch.delitem(sys.modules, "gateway.database.postgresql", raising=False)
     monkeypatch.setitem(sys.modules, "psycopg", None)
-    assert "medlock[postgresql]" in refusal("backup", "new")
+    assert "medlock[postgresql]" in error_output("backup", "new")
     assert not (node / "new").exists()
 
 
@@ -108,11 +108,11 @@ def test_database_password_is_never_shown(
 ) -> None:
     configure(tmp_path, url)
     path = tmp_path / "node.toml"
-    said = terminal.run("config", "show", "--file", path, "--json")
-    for each in (said, terminal.run("config", "show", "--file", path)):
+    reply = terminal.run("config", "show", "--file", path, "--json")
+    for each in (reply, terminal.run("config", "show", "--file", path)):
         assert "canary" not in each.out + each.err
     if shown is None:
-        assert "E004" in said.out + said.err
+        assert "E004" in reply.out + reply.err
     else:
-        assert json.loads(said.out)["gateway.database"] == shown
+        assert json.loads(reply.out)["gateway.database"] == shown
         assert "canary" not in repr(Directory(tmp_path).load_config({}, {}))

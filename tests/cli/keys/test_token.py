@@ -38,5 +38,5 @@ def test_json_includes_scopes_and_expiry(cli: SupplyCommands) -> None:
     assert 0 < made["expires_ms"] - before_ms - FIVE_MINUTES_MS < 60_000
     narrowed = cli.ok("wallet", "token", "--as", "wholesaler", "--scope", made["scopes"][0])
     assert narrowed["scopes"] == made["scopes"][:1]
-    refused = cli.refused("wallet", "token", "--as", "wholesaler", "--scope", "everything")
-    assert "none of these scopes" in str(refused)
+    failure = cli.fails("wallet", "token", "--as", "wholesaler", "--scope", "everything")
+    assert "none of these scopes" in str(failure)

@@ -1,6 +1,5 @@
 """Adding a node for an existing member, rotating its consensus key, and announcing it."""
 
-import os
 import shlex
 from pathlib import Path
 
@@ -15,16 +14,8 @@ from node.operator.keys import add_consensus_key, find_passphrase, load_node_key
 from storage.integrity import create_store
 from storage.votes import VoteStore
 from testnet.creation import Settings, make_testnet
-from tests.cli.terminal import Terminal, forget_settings
-
-
-@pytest.fixture
-def medlock(
-    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
-) -> Terminal:
-    monkeypatch.chdir(tmp_path)
-    forget_settings(monkeypatch)
-    return Terminal(capsys)
+from tests.cli.terminal import Terminal
+from tests.support.randomness import random_bytes
 
 
 @pytest.fixture
@@ -92,25 +83,25 @@ class TestInit:
         self, medlock: Terminal, testnet: Path, tmp_path: Path, options: tuple[str, ...], code: str
     ) -> None:
         path = tmp_path / "node"
-        refused = medlock.run(
+        failure = medlock.run(
             "init", "--genesis", testnet / "genesis.json", "--dir", path, *options, "--json"
         )
-        assert refused.error["code"] == code
+        assert failure.error["code"] == code
         assert not path.exists()
 
     def test_leaves_another_members_directory_unchanged(
         self, medlock: Terminal, testnet: Path
     ) -> None:
         path = testnet / "regulator"
-        refused = medlock.run(
+        failure = medlock.run(
             "init", "--org", "pharmacy", "--genesis", testnet / "genesis.json", "--dir", path
         )
-        assert refused.code == 3
+        assert failure.code == 3
         assert not (path / "keys" / "node.keys").exists()
 
     def test_requires_a_role_without_genesis(self, medlock: Terminal, tmp_path: Path) -> None:
-        refused = medlock.run("init", "--org", "pharmacy", "--dir", tmp_path / "n", "--json")
-        assert (refused.code, refused.error["cause"]) == (2, "Missing option '--role'.")
+        failure = medlock.run("init", "--org", "pharmacy", "--dir", tmp_path / "n", "--json")
+        assert (failure.code, failure.error["cause"]) == (2, "Missing option '--role'.")
 
 
 class TestRotateKey:
@@ -139,7 +130,7 @@ class TestRotateKey:
         (first,) = keys_of(keys_path.parent)
 
         def rotate(in_use: bytes | None) -> list[bytes]:
-            rotated = add_consensus_key(keys_path, passphrase, in_use, os.urandom)
+            rotated = add_consensus_key(keys_path, passphrase, in_use, random_bytes)
             held = [key.public for key in rotated.consensus]
             assert held == keys_of(keys_path.parent)
             return held
@@ -155,33 +146,33 @@ class TestRotateKey:
     def test_rejects_a_running_node(self, medlock: Terminal, testnet: Path) -> None:
         path = testnet / "hospital-a"
         with Directory(path).lock("http://127.0.0.1:1"):
-            refused = medlock.run("node", "rotate-key", "--dir", path, "--json")
-        assert refused.error["code"] == "E014"
+            failure = medlock.run("node", "rotate-key", "--dir", path, "--json")
+        assert failure.error["code"] == "E014"
         assert len(keys_of(path)) == 1
 
 
 class TestAnnounce:
     def test_rejects_an_invalid_address(self, medlock: Terminal, testnet: Path) -> None:
         path = testnet / "hospital-a"
-        refused = medlock.run("node", "announce", "--dir", path, "--address", "nowhere", "--json")
-        assert (refused.code, refused.error["code"]) == (2, "E070")
+        failure = medlock.run("node", "announce", "--dir", path, "--address", "nowhere", "--json")
+        assert (failure.code, failure.error["code"]) == (2, "E070")
 
     def test_reports_a_missing_administrator_wallet(self, medlock: Terminal, testnet: Path) -> None:
         path = testnet / "hospital-a"
         (path / "keys" / "administrator.wallet").unlink()
-        refused = medlock.run("node", "announce", "--dir", path, "--json")
-        assert refused.error["code"] == "E009"
-        assert "administrator.wallet" in refused.error["cause"]
+        failure = medlock.run("node", "announce", "--dir", path, "--json")
+        assert failure.error["code"] == "E009"
+        assert "administrator.wallet" in failure.error["cause"]
 
     def test_reports_an_unreachable_node(self, medlock: Terminal, testnet: Path) -> None:
         path = testnet / "hospital-a"
         options = ("--api", "http://127.0.0.1:1", "--timeout", "0.1", "--json")
-        refused = medlock.run("node", "announce", "--dir", path, *options)
-        assert refused.code == 4
+        failure = medlock.run("node", "announce", "--dir", path, *options)
+        assert failure.code == 4
 
 
 def commands_of_the_page() -> list[list[str]]:
-    text = (Path(__file__).parents[2] / "docs" / "membership.md").read_text("utf-8")
+    text = (Path(__file__).parents[3] / "docs" / "membership.md").read_text("utf-8")
     lines = [line.removeprefix("$ medlock ") for line in text.splitlines() if "$ medlock" in line]
     assert len(lines) > 8
     return [shlex.split(line) for line in lines]

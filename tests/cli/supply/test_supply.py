@@ -29,8 +29,8 @@ def test_locate_shows_sender_receiver_and_due_time_in_transit(cli: SupplyCommand
     sent = found["shipment"]["shipment"]
     assert (sent["sender"], sent["receiver"], sent["void"]) == ("manufacturer", "wholesaler", False)
     assert sent["due_ms"] > time.time() * 1_000
-    said = cli.output("supply", "locate", pack, "--as", "regulator")
-    assert "in transit  manufacturer to wholesaler" in said
+    reply = cli.output("supply", "locate", pack, "--as", "regulator")
+    assert "in transit  manufacturer to wholesaler" in reply
 
 
 def test_locate_shows_the_holders_of_a_lot(cli: SupplyCommands) -> None:
@@ -53,7 +53,7 @@ def test_locate_shows_the_holders_of_a_lot(cli: SupplyCommands) -> None:
 def test_locate_shows_the_holders_of_all_lots_of_a_product(cli: SupplyCommands) -> None:
     gtin = names.gtin(10_202)
     named = f"(01){gtin}"
-    missing = cli.refused("supply", "locate", named, "--as", "regulator")
+    missing = cli.fails("supply", "locate", named, "--as", "regulator")
     assert missing["cause"].startswith("lot.unknown")
     cli.ok("supply", "product", "register", gtin, "--as", "manufacturer-administrator")
     assert "no member has any of it" in cli.output("supply", "locate", named, "--as", "regulator")
@@ -78,7 +78,7 @@ def test_locate_shows_the_holders_of_all_lots_of_a_product(cli: SupplyCommands) 
         ("wholesaler", True, [], 2),
     ]
     assert "all lots together" in cli.output("supply", "locate", named, "--as", "regulator")
-    error = cli.refused("supply", "trace", named, "--as", "regulator")
+    error = cli.fails("supply", "trace", named, "--as", "regulator")
     assert "item.names_a_product" in error["cause"]
 
 
@@ -101,14 +101,14 @@ def test_trace_covers_production_to_dispensing_with_receipts_and_documents(
     )
     given = events.dispensing("hospital-a", packs[:1], AT_MS + 7)
     cli.capture("hospital-a", given, more=("--patient", "our 4711"))
-    told = cli.ok("supply", "trace", packs[0], "--documents", "--as", "wholesaler")
-    (leg,) = told["trace"]["legs"]
+    result = cli.ok("supply", "trace", packs[0], "--documents", "--as", "wholesaler")
+    (leg,) = result["trace"]["legs"]
     assert [each["event"]["step"] for each in leg["steps"]] == [
         *("commissioning", "packing", "packing", "shipping", "receiving"),
         *("unpacking", "unpacking", "dispensing"),
     ]
     assert {each["subject"] for each in leg["steps"]} == {packs[0], case, pallet}
-    assert not told["trace"]["cut"]
+    assert not result["trace"]["cut"]
     assert all(each["document"]["differs"] == [] for each in leg["steps"])
     assert leg["steps"][-1]["document"]["read_point"] == f"414/{names.gln('hospital-a')}"
     for step in leg["steps"]:
@@ -116,10 +116,10 @@ def test_trace_covers_production_to_dispensing_with_receipts_and_documents(
             *("receipt", "get", step["event"]["transaction"]),
             *("-o", cli.path / step["event"]["event"], "--as", "regulator"),
         )
-    said = cli.output("supply", "trace", packs[0], "--as", "wholesaler")
-    assert f"shipping by manufacturer to hospital-a  [{pallet}]" in said
-    assert said.count("receipt ") == 8
-    assert "our 4711" not in json.dumps(told), "only the site can link a tag to a patient"
+    reply = cli.output("supply", "trace", packs[0], "--as", "wholesaler")
+    assert f"shipping by manufacturer to hospital-a  [{pallet}]" in reply
+    assert reply.count("receipt ") == 8
+    assert "our 4711" not in json.dumps(result), "only the site can link a tag to a patient"
 
 
 def test_parties_only_document_is_readable_only_by_the_parties(cli: SupplyCommands) -> None:
@@ -127,13 +127,13 @@ def test_parties_only_document_is_readable_only_by_the_parties(cli: SupplyComman
     sent = events.shipping("manufacturer", [pack], "wholesaler", AT_MS)
     done = cli.capture("manufacturer", sent, more=("--visibility", "parties"))
     for member, sees in (("manufacturer", True), ("wholesaler", True), ("hospital-b", False)):
-        told = cli.ok("supply", "trace", pack, "--documents", "--as", member)
-        shown = told["trace"]["legs"][0]["steps"][-1]["document"]
+        result = cli.ok("supply", "trace", pack, "--documents", "--as", member)
+        shown = result["trace"]["legs"][0]["steps"][-1]["document"]
         assert (shown is not None) == sees, member
         if sees:
             assert shown["differs"] == []
-        said = cli.output("supply", "trace", pack, "--documents", "--as", member)
-        assert ("this wallet cannot decrypt the document" in said) != sees
+        reply = cli.output("supply", "trace", pack, "--documents", "--as", member)
+        assert ("this wallet cannot decrypt the document" in reply) != sees
     wallet = load_wallet(cli.path / "wallets" / "manufacturer.wallet", b"secret")
     kept = {key.name.category for key in wallet.category_keys}
     parties = event_category(organization_owner(each) for each in ("manufacturer", "wholesaler"))
@@ -160,8 +160,8 @@ def test_trace_shows_locations_measurements_and_certificates(
         ],
     }
     cli.capture("manufacturer", made)
-    told = cli.ok("supply", "trace", pack, "--documents", "--as", "wholesaler")
-    (step,) = told["trace"]["legs"][0]["steps"]
+    result = cli.ok("supply", "trace", pack, "--documents", "--as", "wholesaler")
+    (step,) = result["trace"]["legs"][0]["steps"]
     document = step["document"]
     assert document["certifications"] == ["https://council.example/7", "urn:certificate:gmp:12"]
     assert document["read_point"] == f"414/{names.gln('manufacturer')}"
@@ -170,12 +170,12 @@ def test_trace_shows_locations_measurements_and_certificates(
         {"type": "Illuminance", "min": "40", "max": "40", "uom": "LUX"},
         {"type": "Count", "min": None, "max": None, "uom": ""},
     ]
-    said = cli.output("supply", "trace", pack, "--documents", "--as", "wholesaler")
-    assert "AbsoluteHumidity: 2.5 to 7.75 A93" in said
-    assert "Illuminance: 40 LUX" in said
-    assert "Count: reported\n" in said
-    assert "certificate https://council.example/7" in said
-    assert "certificate urn:certificate:gmp:12" in said
+    reply = cli.output("supply", "trace", pack, "--documents", "--as", "wholesaler")
+    assert "AbsoluteHumidity: 2.5 to 7.75 A93" in reply
+    assert "Illuminance: 40 LUX" in reply
+    assert "Count: reported\n" in reply
+    assert "certificate https://council.example/7" in reply
+    assert "certificate urn:certificate:gmp:12" in reply
 
 
 @pytest.mark.parametrize(
@@ -203,8 +203,8 @@ def test_verify_reports_fields_that_were_not_compared(cli: SupplyCommands) -> No
         (pack, "lot and expiry"),
         (f"(01){PRODUCT}(21){pack.rpartition('/')[2]}(10){LOT}", "expiry"),
     ):
-        said = cli.output("supply", "verify", name, "--as", "hospital-a")
-        assert f"not compared with the label: {missing};" in said
+        reply = cli.output("supply", "verify", name, "--as", "hospital-a")
+        assert f"not compared with the label: {missing};" in reply
     assert "not compared" not in cli.output("supply", "verify", barcode(pack), "--as", "hospital-a")
 
 
@@ -219,10 +219,10 @@ def test_dates_and_amounts_are_formatted_like_labels(cli: SupplyCommands) -> Non
     packs, case = cli.commission(2), cli.unit()
     cli.capture("manufacturer", events.packing("manufacturer", case, packs, AT_MS))
     for name in (packs[0], f"01/{PRODUCT}/10/{LOT}"):
-        said = cli.output("supply", "locate", name, "--as", "regulator")
-        assert "good until the end of 2031-06-30" in said
-    said = cli.output("supply", "locate", case, "--as", "regulator")
-    assert f"contains    2 pieces of 01/{PRODUCT}/10/{LOT}" in said
+        reply = cli.output("supply", "locate", name, "--as", "regulator")
+        assert "good until the end of 2031-06-30" in reply
+    reply = cli.output("supply", "locate", case, "--as", "regulator")
+    assert f"contains    2 pieces of 01/{PRODUCT}/10/{LOT}" in reply
     wrong = cli.run("supply", "verify", barcode(packs[0], expiry="310629"), "--as", "manufacturer")
     assert "according to the ledger: good until the end of 2031-06-30" in wrong.out
 
@@ -245,8 +245,8 @@ def test_verify_explains_why_a_pack_must_not_be_dispensed(cli: SupplyCommands) -
     (sent,) = cli.commission()
     cli.capture("manufacturer", events.shipping("manufacturer", [sent], "hospital-a", AT_MS))
     assert codes(sent) == ["in_transit"]
-    said = cli.run("supply", "verify", sent, "--as", "hospital-a")
-    assert (said.code, "must NOT be dispensed" in said.out) == (1, True)
+    reply = cli.run("supply", "verify", sent, "--as", "hospital-a")
+    assert (reply.code, "must NOT be dispensed" in reply.out) == (1, True)
 
 
 def test_verify_gives_the_most_urgent_next_step(cli: SupplyCommands) -> None:
@@ -273,9 +273,9 @@ def test_verify_shows_the_reason_of_the_blocking_report(cli: SupplyCommands) -> 
     (pack,) = cli.delivered()
     cli.ok("supply", "suspect", "report", pack, "--reason", "stolen", "--as", "hospital-a")
     cli.ok("supply", "suspect", "report", pack, "--reason", "other", "--as", "wholesaler")
-    said = cli.run("supply", "verify", pack, "--as", "hospital-b").out
-    assert "it is reported as suspect: stolen, says hospital-a (suspect)" in said
-    assert "next: lock it away" in said
+    reply = cli.run("supply", "verify", pack, "--as", "hospital-b").out
+    assert "it is reported as suspect: stolen, says hospital-a (suspect)" in reply
+    assert "next: lock it away" in reply
 
 
 @pytest.mark.parametrize(
@@ -291,8 +291,8 @@ def test_verify_explains_how_the_label_differs(
     cli: SupplyCommands, lot: str, label: str, words: str | None
 ) -> None:
     (pack,) = cli.commission(1, lot)
-    said = cli.run("supply", "verify", barcode(pack, lot=label), "--as", "manufacturer").out
-    assert ("may be dispensed" in said) if words is None else (words in said), said
+    reply = cli.run("supply", "verify", barcode(pack, lot=label), "--as", "manufacturer").out
+    assert ("may be dispensed" in reply) if words is None else (words in reply), reply
 
 
 def test_verify_detects_a_missing_separator_after_the_serial_number(
@@ -302,9 +302,9 @@ def test_verify_detects_a_missing_separator_after_the_serial_number(
     serial = pack.rpartition("/")[2]
     for after, is_explained in ((f"10{LOT}", True), ("17310630", True), ("10OTHER", False)):
         raw = f"]d201{PRODUCT}21{serial}{after}"
-        said = cli.run("supply", "verify", raw, "--as", "manufacturer").out
-        assert "the ledger does not know this pack" in said
-        assert (f"but {pack}: a separator is missing" in said) == is_explained
+        reply = cli.run("supply", "verify", raw, "--as", "manufacturer").out
+        assert "the ledger does not know this pack" in reply
+        assert (f"but {pack}: a separator is missing" in reply) == is_explained
 
 
 def test_verify_shows_when_and_where_a_pack_was_dispensed(cli: SupplyCommands) -> None:
@@ -312,11 +312,11 @@ def test_verify_shows_when_and_where_a_pack_was_dispensed(cli: SupplyCommands) -
     given = events.dispensing("hospital-a", [pack], AT_MS)
     cli.capture("hospital-a", given, more=("--patient", "x"))
     for member, who in (("hospital-a", "your own site"), ("hospital-b", "hospital-a")):
-        said = cli.run("supply", "verify", pack, "--as", member).out
-        assert re.search(f"it was dispensed .* ago by {who} ", said), said
+        reply = cli.run("supply", "verify", pack, "--as", member).out
+        assert re.search(f"it was dispensed .* ago by {who} ", reply), reply
     wrong = {**given, "errorDeclaration": {"declarationTime": "2026-11-02T00:00:00Z"}}
     file = cli.document(wrong)
-    error = cli.refused("supply", "capture", file, "--as", "hospital-a")
+    error = cli.fails("supply", "capture", file, "--as", "hospital-a")
     assert "supply.no_tag" in error["cause"]
     assert "--patient" in error["fix"]
     cli.ok("supply", "capture", file, "--patient", "x", "--as", "hospital-a")
@@ -376,9 +376,9 @@ def test_dispensing_requires_a_patient_and_a_service_wallet(
 ) -> None:
     (pack,) = cli.delivered()
     file = cli.document(events.dispensing("hospital-a", [pack], AT_MS))
-    error = cli.refused("supply", "capture", file, "--as", "hospital-a")
+    error = cli.fails("supply", "capture", file, "--as", "hospital-a")
     assert "supply.no_tag" in error["cause"]
-    error = cli.refused("supply", "capture", file, "--patient", "x", "--as", "hospital-a-doctor")
+    error = cli.fails("supply", "capture", file, "--patient", "x", "--as", "hospital-a-doctor")
     assert (error["code"], "--patient" in error["cause"]) == ("E070", True)
 
 
@@ -404,7 +404,7 @@ def test_recall_is_opened_acknowledged_closed_and_lifted(cli: SupplyCommands) ->
         "manufacturer",
     )
     late = cli.document(events.dispensing("hospital-a", packs[1:2], AT_MS))
-    error = cli.refused("supply", "capture", late, "--patient", "x", "--as", "hospital-a")
+    error = cli.fails("supply", "capture", late, "--patient", "x", "--as", "hospital-a")
     assert "supply.recalled" in error["cause"]
     cli.ok(
         *("supply", "recall", "acknowledge", recall, "--held", 2, "--dispensed", 1),
@@ -419,14 +419,14 @@ def test_recall_is_opened_acknowledged_closed_and_lifted(cli: SupplyCommands) ->
     assert recall in [
         each["id"] for each in cli.ok("supply", "recall", "list", "--as", "regulator")["recalls"]
     ]
-    error = cli.refused("supply", "recall", "close", recall, "--as", "hospital-a-administrator")
+    error = cli.fails("supply", "recall", "close", recall, "--as", "hospital-a-administrator")
     assert "recall.not_permitted" in error["cause"]
     cli.ok("supply", "recall", "close", recall, "--as", "manufacturer-administrator")
     assert cli.locate(packs[1])["holds"] == ["recalled"], "closing does not unblock the goods"
     cli.ok("supply", "recall", "close", recall, "--lift", "--as", "manufacturer-administrator")
     assert cli.locate(packs[1])["holds"] == []
-    said = cli.output("supply", "recall", "show", recall, "--as", "regulator")
-    assert "lifted" in said
+    reply = cli.output("supply", "recall", "show", recall, "--as", "regulator")
+    assert "lifted" in reply
 
 
 @pytest.mark.parametrize(
@@ -462,7 +462,7 @@ def test_recall_author_decides_about_derived_lots(
         *("supply", "recall", "open", bulk, "--class", "I"),
         *("--as", "manufacturer-administrator"),
     )
-    assert "--outcomes" in cli.refused(*command)["fix"]
+    assert "--outcomes" in cli.fails(*command)["fix"]
     monkeypatch.setattr("sys.stdin", io.StringIO(answer))
     opened = cli.run(*command, *(() if option is None else (option,)))
     assert opened.code == 0, opened.err
@@ -537,15 +537,15 @@ def test_alerts_list_rejected_attempts_and_open_issues(
 ) -> None:
     (pack,) = cli.delivered()
     stolen = cli.document(events.shipping("hospital-b", [pack], "wholesaler", AT_MS))
-    cli.refused("supply", "capture", stolen, "--as", "hospital-b")
-    told = cli.ok("supply", "alerts", "--as", "wholesaler")
-    (attempt,) = (each for each in told["attempts"] if pack in each["things"])
+    cli.fails("supply", "capture", stolen, "--as", "hospital-b")
+    result = cli.ok("supply", "alerts", "--as", "wholesaler")
+    (attempt,) = (each for each in result["attempts"] if pack in each["things"])
     assert (attempt["organization"], attempt["code"], attempt["kind"]) == (
         "hospital-b",
         "supply.not_custodian",
         "rejected.wrong_party",
     )
-    assert attempt["height"] >= told["from_height"]
+    assert attempt["height"] >= result["from_height"]
     later = cli.ok("supply", "alerts", "--since", attempt["height"] + 1, "--as", "wholesaler")
     assert all(pack not in each["things"] for each in later["attempts"])
     cli.ok("supply", "quarantine", "place", pack, "--reason", "other", "--as", "hospital-a")
@@ -554,9 +554,9 @@ def test_alerts_list_rejected_attempts_and_open_issues(
     others = cli.ok("supply", "alerts", "--of", "hospital-a", "--as", "regulator")
     assert others["alerts"] == own["alerts"]
     assert "rejected.wrong_party" in cli.output("supply", "alerts", "--as", "regulator")
-    said = cli.output("supply", "alerts", "--as", "hospital-a")
-    assert "rejected attempts since height 1:" in said
-    assert "the goods are in quarantine" in said
+    reply = cli.output("supply", "alerts", "--as", "hospital-a")
+    assert "rejected attempts since height 1:" in reply
+    assert "the goods are in quarantine" in reply
     quiet = cli.output("supply", "alerts", "--since", 10**9, "--as", "wholesaler")
     assert "no rejected attempts since height 1000000000" in quiet
     cli.ok("supply", "quarantine", "release", pack, "--as", "hospital-a-doctor")
@@ -588,7 +588,7 @@ def test_alerts_list_rejected_attempts_and_open_issues(
 def test_invalid_identifier_is_a_usage_error_with_a_fix(
     cli: SupplyCommands, arguments: tuple[str, ...], cause: str
 ) -> None:
-    error = cli.refused("supply", *arguments, "--as", "hospital-a")
+    error = cli.fails("supply", *arguments, "--as", "hospital-a")
     assert (error["code"], error["exit_code"]) == ("E070", 2)
     assert cause in error["cause"]
 
@@ -602,7 +602,7 @@ def test_unknown_identifier_is_not_found(cli: SupplyCommands) -> None:
         ("party", "show", names.gln("regulator")),
         ("recall", "show", "00" * 16),
     ):
-        error = cli.refused("supply", *arguments, "--as", "hospital-a")
+        error = cli.fails("supply", *arguments, "--as", "hospital-a")
         assert error["code"] == "E034"
         if arguments[0] in {"locate", "trace"}:
             assert f"{arguments[1]} is not on the ledger" in error["cause"]

@@ -1,5 +1,4 @@
-"""Open files are divided among their uses, so that API clients cannot use up those that voting
-needs."""
+"""API clients cannot exhaust the file descriptors that a node needs to vote."""
 
 import pytest
 
@@ -33,14 +32,14 @@ def test_api_clients_leave_enough_files_for_nodes_announced_later(
     assert taken + OWN_MAX + PEER_MAX * (3 + newcomers) <= 1_024
 
 
-def test_with_enough_of_them_the_usual_limits_hold() -> None:
+def test_high_limit_gives_the_default_connection_limits() -> None:
     assert allocate_descriptors(65_536, 12) == ConnectionLimits(
         Limits().handshakes_max, CONNECTIONS_MAX
     )
 
 
 @pytest.mark.parametrize(("limit", "peers"), [(63, 3), (99, 12), (20, 0)])
-def test_a_node_that_could_not_vote_does_not_start(limit: int, peers: int) -> None:
+def test_rejects_a_limit_that_is_too_low(limit: int, peers: int) -> None:
     with pytest.raises(OperatorError) as caught:
         allocate_descriptors(limit, peers)
     assert caught.value.code == "E024"

@@ -17,7 +17,7 @@ CLOCK = Reason("clock.differs", "the clock is behind", "set it")
 
 
 @dataclass
-class Watched:
+class WatchedNode:
     """A node, and a terminal without any of its members' wallets."""
 
     terminal: Terminal
@@ -41,16 +41,16 @@ def watched(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
     capsys: pytest.CaptureFixture[str],
-) -> Iterator[Watched]:
+) -> Iterator[WatchedNode]:
     monkeypatch.chdir(tmp_path)
     forget_settings(monkeypatch)
     with serve_node(staffed_consortium, tmp_path) as (node, url):
-        made = Watched(Terminal(capsys), node, url)
+        made = WatchedNode(Terminal(capsys), node, url)
         monkeypatch.setattr(node, "reasons", lambda: made.reasons)
         yield made
 
 
-def test_address_alone_shows_readiness(watched: Watched) -> None:
+def test_address_alone_shows_readiness(watched: WatchedNode) -> None:
     shown = watched.status("--api", watched.url, "--json")
     assert shown.code == 0
     assert shown.document == {
@@ -62,7 +62,7 @@ def test_address_alone_shows_readiness(watched: Watched) -> None:
     }
 
 
-def test_unready_node_lists_all_reasons_and_exits_with_1(watched: Watched) -> None:
+def test_unready_node_lists_all_reasons_and_exits_with_1(watched: WatchedNode) -> None:
     watched.reasons = (OUT_OF_REACH, CLOCK)
     shown = watched.status("--api", watched.url)
     assert shown.code == 1
@@ -71,33 +71,33 @@ def test_unready_node_lists_all_reasons_and_exits_with_1(watched: Watched) -> No
     assert "clock.differs: the clock is behind; set it" in shown.out
 
 
-def test_unknown_wallet_gets_the_public_status_of_an_unready_node(watched: Watched) -> None:
+def test_unknown_wallet_gets_the_public_status_of_an_unready_node(watched: WatchedNode) -> None:
     watched.reasons = (OUT_OF_REACH,)
     shown = watched.status("--dir", watched.stranger(), "--json")
     assert (shown.code, shown.document["reasons"][0]["code"]) == (1, "quorum.out_of_reach")
 
 
-def test_unknown_wallet_is_an_error_at_a_ready_node(watched: Watched) -> None:
-    refused = watched.status("--dir", watched.stranger(), "--json")
-    assert (refused.code, refused.error["code"]) == (5, "E030")
-    assert "admitted" in refused.error["fix"]
+def test_unknown_wallet_is_an_error_at_a_ready_node(watched: WatchedNode) -> None:
+    failure = watched.status("--dir", watched.stranger(), "--json")
+    assert (failure.code, failure.error["code"]) == (5, "E030")
+    assert "admitted" in failure.error["fix"]
 
 
-def test_directory_without_wallets_gets_the_public_status(watched: Watched) -> None:
+def test_directory_without_wallets_gets_the_public_status(watched: WatchedNode) -> None:
     path = watched.stranger()
     (path / "keys" / "service.wallet").unlink()
     assert watched.status("--dir", path, "--json").document["ready"]
 
 
 def test_full_status_includes_readiness(
-    watched: Watched, staffed_consortium: StaffedConsortium
+    watched: WatchedNode, staffed_consortium: StaffedConsortium
 ) -> None:
     save_wallets(Path(), staffed_consortium)
     shown = watched.status("--api", watched.url, "--dir", ".", "--as", "regulator")
     assert shown.out.split()[:2] == ["ready", "yes"]
 
 
-def test_wait_returns_when_ready_or_reports_the_reason(watched: Watched) -> None:
+def test_wait_returns_when_ready_or_reports_the_reason(watched: WatchedNode) -> None:
     watched.reasons = (OUT_OF_REACH,)
     late = watched.status("--api", watched.url, "--wait", "--timeout", "0.2", "--json")
     assert (late.code, late.error["code"]) == (6, "E041")

@@ -29,7 +29,7 @@ def cli(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Iterator[tuple[Su
 
 
 def ask(
-    cli: tuple[SupplyCommands, str], name: str, look: Callable[[Client], Awaitable[None]]
+    cli: tuple[SupplyCommands, str], name: str, check: Callable[[Client], Awaitable[None]]
 ) -> None:
     """Runs `look` with a client that is signed in as the wallet `name`."""
     supply_node, address = cli
@@ -37,7 +37,7 @@ def ask(
 
     async def connected() -> None:
         async with connect(address, (wallet.principal, wallet.signing_key)) as api:
-            await look(api)
+            await check(api)
 
     asyncio.run(connected())
 
@@ -47,7 +47,7 @@ def test_pack_is_found_by_every_identifier_form(cli: tuple[SupplyCommands, str])
     (pack,) = supply_node.commission()
     serial = pack.rpartition("/")[2]
 
-    async def look(api: Client) -> None:
+    async def check(api: Client) -> None:
         for name in (
             pack,
             names.link(pack),
@@ -60,7 +60,7 @@ def test_pack_is_found_by_every_identifier_form(cli: tuple[SupplyCommands, str])
             traced = await api.get_json(f"/v1/items/{quote(name, safe='')}/trace")
             assert traced["trace"]["legs"][0]["subject"] == pack
 
-    ask(cli, "regulator", look)
+    ask(cli, "regulator", check)
 
 
 def test_holders_shipments_and_recalls_are_paginated(cli: tuple[SupplyCommands, str]) -> None:
@@ -78,7 +78,7 @@ def test_holders_shipments_and_recalls_are_paginated(cli: tuple[SupplyCommands, 
         )
         assert opened["scope"] == [lot]
 
-    async def look(api: Client) -> None:
+    async def check(api: Client) -> None:
         places = [
             (each.organization, each.receiver, each.pieces)
             async for page in api.pages(endpoints.HOLDERS, "after", lot, limit=1)
@@ -102,7 +102,7 @@ def test_holders_shipments_and_recalls_are_paginated(cli: tuple[SupplyCommands, 
         page = await api.get_json("/v1/shipments", {"state": "overdue"})
         assert page == {"items": [], "next": None}
 
-    ask(cli, "regulator", look)
+    ask(cli, "regulator", check)
 
 
 def test_device_is_denied_supply_queries(cli: tuple[SupplyCommands, str]) -> None:
@@ -115,9 +115,9 @@ def test_device_is_denied_supply_queries(cli: tuple[SupplyCommands, str]) -> Non
     file = supply_node.file("card.json", json.dumps(card))
     supply_node.ok("principal", "enroll", file, "--as", "hospital-a-administrator")
 
-    async def look(api: Client) -> None:
-        with pytest.raises(ApiError) as refusal:
+    async def check(api: Client) -> None:
+        with pytest.raises(ApiError) as caught:
             await anext(api.items(endpoints.RECALLS))
-        assert refusal.value.code == "auth.scope"
+        assert caught.value.code == "auth.scope"
 
-    ask(cli, "logger", look)
+    ask(cli, "logger", check)

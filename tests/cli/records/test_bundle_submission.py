@@ -60,7 +60,7 @@ class Clinic:
         return load_wallet(self.file, PASSPHRASE)
 
     @property
-    def left_open(self) -> list[Intent]:
+    def intents(self) -> list[Intent]:
         loaded = [each.load() for each in IntentFile.all_of(self.file, PASSPHRASE)]
         return [each for each in loaded if each is not None]
 
@@ -76,7 +76,7 @@ class Clinic:
         endpoint = Endpoint(Address(self.node.base, None, self.timeout_s), unlocked, self.testnet)
         return await bundle_submission.put_bundle(endpoint, bundle(patient))
 
-    async def refused(self, **options: str) -> OperatorError:
+    async def fails(self, **options: str) -> OperatorError:
         with pytest.raises(OperatorError) as caught:
             await self.put(**options)
         return caught.value
@@ -109,24 +109,24 @@ async def clinic(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterat
 def on_submission(status: int, code: str) -> list[Interruption]:
     """Returns interruptions that reject submissions and let other requests through."""
 
-    def refuse(request: web.Request) -> web.StreamResponse | None:
+    def reject(request: web.Request) -> web.StreamResponse | None:
         is_submission = request.path == "/v1/transactions"
         return problem(status, code, **{"Retry-After": "9"}) if is_submission else None
 
-    return [refuse] * 20
+    return [reject] * 20
 
 
-async def refusal(clinic: Clinic, status: int, code: str, **options: str) -> OperatorError:
+async def put_rejected(clinic: Clinic, status: int, code: str, **options: str) -> OperatorError:
     """Makes a put that the node rejects, and returns the error."""
     clinic.node.interruptions += on_submission(status, code)
-    error = await clinic.refused(**options)
+    error = await clinic.fails(**options)
     clinic.node.interruptions.clear()
     return error
 
 
 async def stall(clinic: Clinic, **options: str) -> bytes:
     """Makes a put that times out, and returns the transaction that was sent."""
-    error = await refusal(clinic, 504, "transaction.not_committed_in_time", **options)
+    error = await put_rejected(clinic, 504, "transaction.not_committed_in_time", **options)
     assert (error.code, error.exit_code) == ("E040", 6)
     sent = [_submission(each) for each in clinic.node.bodies]
     return bytes([each for each in sent if each is not None][-1].transaction)
@@ -156,14 +156,14 @@ def transaction_id(clinic: Clinic, raw: bytes) -> str:
 async def test_successful_put_leaves_no_intent(clinic: Clinic) -> None:
     printed = await clinic.put()
     assert [each["type"] for each in printed["records"]] == ["Patient", "Observation"]
-    assert clinic.left_open == []
+    assert clinic.intents == []
     assert len(clinic.patients()) == 1
     assert len(clinic.wallets()) == 1
 
 
 async def test_finds_a_transaction_that_committed_after_the_timeout(clinic: Clinic) -> None:
     raw = await stall(clinic)
-    (intent,) = clinic.left_open
+    (intent,) = clinic.intents
     assert clinic.patients() == [], "keys are stored only after the commit"
     assert commit(clinic, raw).ok
     clinic.node.requests.clear()
@@ -174,7 +174,7 @@ async def test_finds_a_transaction_that_committed_after_the_timeout(clinic: Clin
     assert [each["patient"] for each in printed["records"]] == [patient.hex()] * 2
     assert intent.patient is not None
     assert [load_wallet(each, PASSPHRASE) for each in clinic.wallets()] == [intent.patient]
-    assert clinic.left_open == []
+    assert clinic.intents == []
     assert len(clinic.node.ledger.committed) == 1
 
 
@@ -198,7 +198,7 @@ async def test_renews_an_expired_transaction(clinic: Clinic) -> None:
     old, new = (prepare(each, clinic.node.ledger.genesis.parameters) for each in (raw, renewed))
     assert new.transaction.actions == old.transaction.actions
     assert len(clinic.wallets()) == 1
-    assert clinic.left_open == []
+    assert clinic.intents == []
 
 
 async def test_expiry_follows_the_chain_time_when_it_is_ahead(
@@ -225,7 +225,7 @@ async def test_shortens_an_expiry_signed_against_a_false_chain_time(
     printed = await clinic.put()
     assert printed["transaction"] != transaction_id(clinic, raw)
     assert len(ledger.committed) == 1
-    assert clinic.left_open == []
+    assert clinic.intents == []
 
 
 async def test_only_one_of_two_attempts_takes_effect(clinic: Clinic) -> None:
@@ -234,7 +234,7 @@ async def test_only_one_of_two_attempts_takes_effect(clinic: Clinic) -> None:
     clinic.node.ledger.now_ms += bundle_submission.VALIDITY_MS
     renewed = await stall(clinic)
     assert renewed != raw
-    (intent,) = clinic.left_open
+    (intent,) = clinic.intents
     assert intent.attempts == (raw, renewed)
     clinic.node.ledger.now_ms -= bundle_submission.VALIDITY_MS
     assert commit(clinic, raw).ok
@@ -242,12 +242,12 @@ async def test_only_one_of_two_attempts_takes_effect(clinic: Clinic) -> None:
     assert not commit(clinic, renewed).ok
     printed = await clinic.put()
     assert printed["transaction"] == transaction_id(clinic, raw)
-    assert clinic.left_open == []
+    assert clinic.intents == []
     patients = {key.name.owner for key in clinic.wallet.category_keys}
     assert len(patients) == 1
 
 
-async def overtaken(clinic: Clinic) -> bytes:
+async def expired_attempt(clinic: Clinic) -> bytes:
     """Stalls a first attempt and lets it expire locally. Returns its bytes."""
     raw = await stall(clinic)
     clinic.node.ledger.now_ms += bundle_submission.VALIDITY_MS
@@ -262,7 +262,7 @@ async def test_renewed_attempt_finds_the_earlier_one_that_committed(
     clinic: Clinic, status: int, code: str
 ) -> None:
     """A node rejects already committed attachments, or never responds if it had accepted them."""
-    raw = await overtaken(clinic)
+    raw = await expired_attempt(clinic)
 
     def overtake(request: web.Request) -> web.StreamResponse | None:
         if request.path != "/v1/transactions":
@@ -276,7 +276,7 @@ async def test_renewed_attempt_finds_the_earlier_one_that_committed(
     clinic.node.interruptions += [overtake] * 20
     printed = await clinic.put()
     assert printed["transaction"] == transaction_id(clinic, raw)
-    assert clinic.left_open == []
+    assert clinic.intents == []
     assert len(clinic.node.ledger.committed) == 1
 
 
@@ -306,15 +306,15 @@ async def test_creates_no_patient_keys_outside_a_test_network(
 
 
 async def test_rejection_leaves_no_intent_or_wallet(clinic: Clinic) -> None:
-    assert (await refusal(clinic, 422, "record.exists")).code == "E033"
-    assert (clinic.left_open, clinic.wallets()) == ([], [])
+    assert (await put_rejected(clinic, 422, "record.exists")).code == "E033"
+    assert (clinic.intents, clinic.wallets()) == ([], [])
     await clinic.put()
 
 
 async def test_rejection_after_a_timeout_keeps_the_intent(clinic: Clinic) -> None:
     raw = await stall(clinic)
-    assert (await refusal(clinic, 403, "auth.denied")).code == "E030"
-    assert len(clinic.left_open) == 1
+    assert (await put_rejected(clinic, 403, "auth.denied")).code == "E030"
+    assert len(clinic.intents) == 1
     assert commit(clinic, raw).ok
     printed = await clinic.put()
     assert printed["transaction"] == transaction_id(clinic, raw)
@@ -330,7 +330,7 @@ async def test_abandons_a_rejected_intent_and_submits_again(clinic: Clinic) -> N
     )
     ledger.now_ms += bundle_submission.VALIDITY_MS
     ledger.tip_ms = ledger.now_ms
-    (intent,) = clinic.left_open
+    (intent,) = clinic.intents
     assert intent.patient is not None
     someone = ledger.entries[PRINCIPAL.key(clinic.wallet.principal)]
     ledger.entries[PRINCIPAL.key(intent.patient.principal)] = someone
@@ -338,7 +338,7 @@ async def test_abandons_a_rejected_intent_and_submits_again(clinic: Clinic) -> N
     assert len(printed["records"]) == 2
     second = f"patient-{printed['records'][0]['patient']}"
     assert [each.stem for each in clinic.wallets()] == [second], "the first wallet is deleted"
-    assert clinic.left_open == []
+    assert clinic.intents == []
 
 
 async def test_crash_before_saving_the_patient_wallet_loses_no_key(clinic: Clinic) -> None:
@@ -356,7 +356,7 @@ async def test_saved_intent_reveals_no_content(clinic: Clinic) -> None:
     assert path.stat().st_mode & 0o777 == 0o600
     raw = path.read_bytes()
     assert b"marisol" not in raw
-    (intent,) = clinic.left_open
+    (intent,) = clinic.intents
     assert repr(intent) == "Intent(…)"
     for key in intent.keys:
         assert key.secret not in raw

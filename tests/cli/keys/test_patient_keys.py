@@ -1,7 +1,6 @@
 """Patients and proxies create and recover keys on their own machines."""
 
 import json
-import os
 import random
 import subprocess
 import sys
@@ -18,13 +17,16 @@ from client.wallets.recovery_sheet import sheet_code, wallet_from_sheet
 from client.wallets.wallet import card, new_wallet, save_wallet
 from ledger.schema.recovery import PatientActivate
 from node.operator.errors import OperatorError
-from tests.cli import test_member_commands
-from tests.cli.member_commands import FAST
-from tests.cli.test_member_commands import PatientCommands
+from tests.cli.member_commands import FAST, PatientCommands
+from tests.support.randomness import random_bytes
 
-cli = test_member_commands.cli
-ROOT = Path(__file__).parents[2]
+ROOT = Path(__file__).parents[3]
 DESK = ("--as", "hospital-a-doctor")
+
+
+@pytest.fixture
+def cli(patient_cli: PatientCommands) -> PatientCommands:
+    return patient_cli
 
 
 @pytest.fixture
@@ -43,7 +45,7 @@ def started(*arguments: object) -> "subprocess.Popen[str]":
     return subprocess.Popen(command, cwd=ROOT, stdin=pipe, stdout=pipe, stderr=pipe, text=True)
 
 
-def last_word(process: "subprocess.Popen[str]", of: str) -> str:
+def last_token(process: "subprocess.Popen[str]", of: str) -> str:
     assert process.stderr is not None
     return next(line for line in process.stderr if of in line).split()[-1]
 
@@ -55,41 +57,43 @@ def test_patient_is_activated_from_two_terminals(cli: PatientCommands, home: Pat
     patient = put["records"][0]["patient"]
     with started("patient", "activate", patient, *DESK) as desk:
         try:
-            with started("wallet", "cosign", last_word(desk, "http"), home / "own.wallet") as own:
+            with started("wallet", "cosign", last_token(desk, "http"), home / "own.wallet") as own:
                 assert desk.stdin is not None
-                print(last_word(own, "fingerprint").lower(), file=desk.stdin, flush=True)
+                print(last_token(own, "fingerprint").lower(), file=desk.stdin, flush=True)
                 assert "are valid from" in own.communicate("y\n", timeout=60)[0]
             assert desk.wait(60) == 0
         finally:
             desk.kill()
     assert len(cli.ok("record", "list", "--as", home / "own.wallet")["records"]) == 1
     assert set(cli.path.rglob("*.wallet")) == before
-    assert "patient.has_keys" in cli.refused("patient", "activate", patient, *DESK)["cause"]
+    assert "patient.has_keys" in cli.fails("patient", "activate", patient, *DESK)["cause"]
 
 
 def test_recovery_is_opened_canceled_overruled_and_completed(cli: PatientCommands) -> None:
-    phone = replace(new_wallet("patient", None, os.urandom), principal=bytes.fromhex(cli.pseudonym))
-    save_wallet(cli.path / "wallets" / "phone.wallet", phone, b"secret", os.urandom, FAST)
+    phone = replace(
+        new_wallet("patient", None, random_bytes), principal=bytes.fromhex(cli.pseudonym)
+    )
+    save_wallet(cli.path / "wallets" / "phone.wallet", phone, b"secret", random_bytes, FAST)
     old, about = ("--as", cli.patient), ("--patient", cli.pseudonym)
     with cli.cosigning("phone"):
-        wrong = cli.refused("recovery", "open", cli.pseudonym, "--fingerprint", "AAAA", *DESK)
+        wrong = cli.fails("recovery", "open", cli.pseudonym, "--fingerprint", "AAAA", *DESK)
     assert wrong["code"] == "E050"
     assert cli.output("recovery", "show", *old) == "no recovery\n"
     with cli.cosigning("phone") as option:
         cli.ok("recovery", "open", cli.pseudonym, *option, *DESK)
     assert option[1] in cli.output("recovery", "show", *old)
-    assert "recovery.not_due" in cli.refused("recovery", "complete", *about, *DESK)["cause"]
-    assert cli.refused("recovery", "show", *about, "--as", "hospital-b-auditor")["code"] == "E034"
+    assert "recovery.not_due" in cli.fails("recovery", "complete", *about, *DESK)["cause"]
+    assert cli.fails("recovery", "show", *about, "--as", "hospital-b-auditor")["code"] == "E034"
     cli.ok("recovery", "cancel", *old)
     cli.ok("recovery", "overrule", *about, "--as", "hospital-b-auditor")
-    cli.refused("record", "list", "--as", "phone")
+    cli.fails("record", "list", "--as", "phone")
     cli.ok("recovery", "complete", *old)
-    cli.refused("record", "list", *old)
+    cli.fails("record", "list", *old)
     assert cli.ok("recovery", "show", "--as", "phone")["recovery"]["status"] == "completed"
 
 
 def test_recovery_sheet_restores_a_working_wallet(cli: PatientCommands, home: Path) -> None:
-    assert cli.refused("recovery", "sheet", *DESK)["code"] == "E070"
+    assert cli.fails("recovery", "sheet", *DESK)["code"] == "E070"
     with started("recovery", "restore", home / "again.wallet") as restoring:
         restoring.communicate(cli.output("recovery", "sheet", "--as", cli.patient), timeout=60)
     assert "Observation" in cli.output("record", "get", cli.record, "--as", home / "again.wallet")
@@ -106,11 +110,11 @@ def test_recovery_sheet_tolerates_case_and_lookalikes_but_detects_typos() -> Non
 
 
 async def test_draft_with_another_encryption_key_is_not_signed() -> None:
-    wallet, spy = (new_wallet("patient", None, os.urandom) for _ in range(2))
+    wallet, spy = (new_wallet("patient", None, random_bytes) for _ in range(2))
     action = PatientActivate(wallet.principal, wallet.signing_key.public, card(spy).encryption_key)
     remote = AsyncMock()
     remote.wait_for.return_value = Draft(bytes(16), action)
     opened = Mock(purpose="patient.activate", patient=wallet.principal)
     with pytest.raises(OperatorError, match="does not match the link"):
-        await sign_draft(remote, opened, wallet, ask=False)
+        await sign_draft(remote, opened, wallet, confirm=False)
     remote.post.assert_awaited_once_with("card", card(wallet))

@@ -53,9 +53,9 @@ def test_events_already_on_the_chain_are_skipped(
     again = cli.ok("supply", "capture", both, "--as", "manufacturer")
     assert (again["transaction"], again["height"]) == (None, None)
     assert [each["key"] for each in again["events"]] == [each["key"] for each in done["events"]]
-    said = cli.output("supply", "capture", both, "--as", "manufacturer")
-    assert said.startswith("nothing to capture")
-    assert said.count("already on the chain") == 2
+    shown_text = cli.output("supply", "capture", both, "--as", "manufacturer")
+    assert shown_text.startswith("nothing to capture")
+    assert shown_text.count("already on the chain") == 2
     assert cli.ok("status", "--as", "regulator")["height"] == height
 
 
@@ -68,10 +68,10 @@ def test_equivalent_identifier_forms_are_the_same_event(cli: SupplyCommands) -> 
     cli.capture("manufacturer", made)
     serial = pack.rpartition("/")[2]
     urn = f"urn:epc:id:sgtin:{PRODUCT[1:8]}.{PRODUCT[0]}{PRODUCT[8:13]}.{serial}"
-    spelled = json.loads(json.dumps(made).replace(names.link(pack), urn))
-    assert spelled != made
-    (told,) = cli.capture("manufacturer", spelled)["events"]
-    assert not told["captured"]
+    as_urn = json.loads(json.dumps(made).replace(names.link(pack), urn))
+    assert as_urn != made
+    (result,) = cli.capture("manufacturer", as_urn)["events"]
+    assert not result["captured"]
 
 
 def test_reused_event_id_is_rejected_with_its_position(
@@ -84,7 +84,7 @@ def test_reused_event_id_is_rejected_with_its_position(
     cli.capture("manufacturer", {**one, "eventID": ours})
     file = cli.document(two, {**other, "eventID": ours})
     height = cli.ok("status", "--as", "regulator")["height"]
-    error = cli.refused("supply", "capture", file, "--as", "manufacturer")
+    error = cli.fails("supply", "capture", file, "--as", "manufacturer")
     assert (error["code"], error["exit_code"]) == ("E033", 1)
     assert error["cause"] == (
         "rejected: supply.event_exists at events[1].eventID: the document on the chain differs"
@@ -96,7 +96,7 @@ def test_reused_event_id_is_rejected_with_its_position(
         (("--patient", "x"), "manufacturer", "another patient"),
         ((), "wholesaler", "supply.captured_by_another"),
     ):
-        error = cli.refused("supply", "capture", same, *more, "--as", member)
+        error = cli.fails("supply", "capture", same, *more, "--as", member)
         assert why in error["cause"], (member, more)
     assert cli.ok("status", "--as", "regulator")["height"] == height, "nothing was sent"
 
@@ -109,7 +109,7 @@ def test_repeated_dispensing_must_name_the_same_patient(
     cli.ok("supply", "capture", file, "--patient", "a", "--as", "hospital-a")
     again = cli.ok("supply", "capture", file, "--patient", "a", "--as", "hospital-a")
     assert again["transaction"] is None
-    error = cli.refused("supply", "capture", file, "--patient", "b", "--as", "hospital-a")
+    error = cli.fails("supply", "capture", file, "--patient", "b", "--as", "hospital-a")
     assert "another patient" in error["cause"]
 
 
@@ -145,7 +145,7 @@ def test_duplicate_events_in_a_file_are_captured_once(cli: SupplyCommands) -> No
     assert len(cli.capture("manufacturer", one, one)["events"]) == 1
     named = [{**each, "eventID": "urn:uuid:55555555-aaaa-4000-8000-1"} for each in (one, two)]
     file = cli.document(*named)
-    error = cli.refused("supply", "capture", file, "--as", "manufacturer")
+    error = cli.fails("supply", "capture", file, "--as", "manufacturer")
     assert (error["code"], "/epcisBody/eventList/1/eventID" in error["cause"]) == ("E018", True)
 
 
@@ -156,7 +156,7 @@ def test_rejection_uses_the_files_event_numbers(cli: SupplyCommands) -> None:
     cli.capture("manufacturer", known)
     foreign = events.receiving("manufacturer", [cli.unit()], AT_MS)
     file = cli.document(known, fresh, foreign)
-    error = cli.refused("supply", "capture", file, "--as", "manufacturer")
+    error = cli.fails("supply", "capture", file, "--as", "manufacturer")
     assert "events[2].items[0].names[0]" in error["cause"]
 
 
@@ -176,12 +176,12 @@ def test_events_of_a_file_commit_atomically(cli: SupplyCommands) -> None:
     made = events.commissioning("manufacturer", packs, LOT, EXPIRY, AT_MS)
     boxed = events.packing("manufacturer", case, packs, AT_MS + 1)
     foreign = events.receiving("manufacturer", [case], AT_MS + 2)
-    error = cli.refused(
+    error = cli.fails(
         "supply", "capture", cli.document(made, boxed, foreign), "--as", "manufacturer"
     )
     assert "rejected: supply.not_in_transit at events[2].items[0].names[0]" in error["cause"]
     assert error["why"] == REJECTIONS["supply.not_in_transit"].rule
-    assert cli.refused("supply", "locate", packs[0], "--as", "regulator")["code"] == "E034"
+    assert cli.fails("supply", "locate", packs[0], "--as", "regulator")["code"] == "E034"
     done = cli.capture("manufacturer", made, boxed)
     assert len(done["events"]) == 2
     assert cli.locate(packs[0])["containers"] == [case]
@@ -208,7 +208,7 @@ def test_pack_reported_as_stolen_cannot_be_dispensed(
     ran = cli.run("supply", "verify", pack, "--as", "hospital-a")
     assert "must NOT be dispensed" in ran.out
     given = cli.document(events.dispensing("hospital-a", [pack], AT_MS))
-    error = cli.refused("supply", "capture", given, "--patient", "x", "--as", "hospital-a")
+    error = cli.fails("supply", "capture", given, "--patient", "x", "--as", "hospital-a")
     assert "supply.quarantined" in error["cause"]
     found = cli.output("supply", "locate", pack, "--as", "regulator")
     assert f"it is in quarantine: {pack} (stolen), by hospital-a" in found
@@ -229,8 +229,8 @@ def test_staff_without_the_organization_key_can_capture(cli: SupplyCommands) -> 
     made = events.commissioning("manufacturer", packs, LOT, EXPIRY, AT_MS)
     cli.capture("manufacturer-administrator", made)
     cli.commission()
-    told = cli.ok("supply", "trace", packs[0], "--documents", "--as", "hospital-b")
-    assert told["trace"]["legs"][0]["steps"][0]["document"]["differs"] == []
+    result = cli.ok("supply", "trace", packs[0], "--documents", "--as", "hospital-b")
+    assert result["trace"]["legs"][0]["steps"][0]["document"]["differs"] == []
 
 
 def test_unfinished_capture_is_completed_by_the_next_command(
@@ -239,7 +239,7 @@ def test_unfinished_capture_is_completed_by_the_next_command(
     file = cli.document(events.commissioning("manufacturer", cli.fresh(1), "LATER", EXPIRY, AT_MS))
     cli.command_node.autocommit = False
     try:
-        error = cli.refused("supply", "capture", file, "--as", "manufacturer", "--timeout", 1)
+        error = cli.fails("supply", "capture", file, "--as", "manufacturer", "--timeout", 1)
     finally:
         cli.command_node.autocommit = True
     assert error["code"] in {"E040", "E022"}
@@ -259,7 +259,7 @@ def test_future_event_is_rejected_before_it_reaches_the_chain(cli: SupplyCommand
     late = events.commissioning(
         "manufacturer", [pack], LOT, EXPIRY, int(time.time() * 1_000) + HOUR_MS
     )
-    error = cli.refused("supply", "capture", cli.document(late), "--as", "manufacturer")
+    error = cli.fails("supply", "capture", cli.document(late), "--as", "manufacturer")
     assert "supply.future_event" in error["cause"]
     assert cli.ok("status", "--as", "regulator")["height"] == height
 
@@ -276,7 +276,7 @@ def test_future_event_is_rejected_before_it_reaches_the_chain(cli: SupplyCommand
 def test_invalid_document_is_rejected_with_a_position(
     cli: SupplyCommands, text: str, place: str
 ) -> None:
-    error = cli.refused("supply", "capture", cli.file("wrong.json", text), "--as", "manufacturer")
+    error = cli.fails("supply", "capture", cli.file("wrong.json", text), "--as", "manufacturer")
     assert (error["code"], error["exit_code"]) == ("E018", 1)
     assert place in error["cause"]
 
@@ -285,7 +285,7 @@ def test_each_error_is_listed_with_its_position(cli: SupplyCommands) -> None:
     (pack,) = cli.fresh(1)
     made: dict[str, Any] = events.commissioning("manufacturer", [pack], LOT, EXPIRY, AT_MS)
     wrong = {**made, "eventTime": "yesterday", "action": "MAKE"}
-    error = cli.refused("supply", "capture", cli.document(wrong), "--as", "manufacturer")
+    error = cli.fails("supply", "capture", cli.document(wrong), "--as", "manufacturer")
     assert "/epcisBody/eventList/0/eventTime" in error["cause"]
     assert "/epcisBody/eventList/0/action" in error["cause"]
     assert "correct the file" in error["fix"]

@@ -2,7 +2,6 @@
 
 import asyncio
 import json
-import os
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -37,10 +36,12 @@ from tests.cli.member_commands import (
 from tests.cli.terminal import Terminal
 from tests.ledger.governance_harness import card_of
 from tests.support import next_version
+from tests.support.randomness import random_bytes
 
 B_KEY = SigningKey(b"b" * 32)
 OTHER_KEY = SigningKey(b"o" * 32)
 MEMBERS = ("hospital-a", "hospital-b", "regulator")
+VOTE = ("consortium", "proposal", "vote")
 NO_NODE = "http://192.0.2.1:1"
 """Plain HTTP to another host, which the client rejects immediately, so tests do not wait."""
 
@@ -58,31 +59,11 @@ class GovernanceCommands(MemberCommands):
         return str(document["proposal"])
 
     def vote(self, proposal: str, by: str, *options: object, side: str = "for") -> Any:
-        return self.ok(
-            "consortium",
-            "proposal",
-            "vote",
-            proposal,
-            side,
-            *options,
-            "--as",
-            f"{by}-administrator",
-        )
+        return self.ok(*VOTE, proposal, side, *options, "--as", f"{by}-administrator")
 
-    def refused_vote(self, proposal: str, by: str, *options: object) -> str:
-        said = self.refused(
-            *(
-                "consortium",
-                "proposal",
-                "vote",
-                proposal,
-                "for",
-                *options,
-                "--as",
-                f"{by}-administrator",
-            )
-        )
-        return str(said["cause"])
+    def rejected_vote(self, proposal: str, by: str, *options: object) -> str:
+        reply = self.fails(*(*VOTE, proposal, "for", *options, "--as", f"{by}-administrator"))
+        return str(reply["cause"])
 
     def organizations(self) -> dict[str, Any]:
         listed = self.ok("consortium", "organization", "list", "--as", "hospital-b")[
@@ -94,7 +75,7 @@ class GovernanceCommands(MemberCommands):
         """Announces hospital B's node, as `medlock node announce` would."""
         node = NodeEntry(B_KEY.public, transport_certificate(B_KEY), ("127.0.0.1:2",))
         wallet = self.staffed_consortium.wallets["hospital-b-administrator"]
-        builder = TransactionBuilder(self.staffed_consortium.network, wallet, os.urandom)
+        builder = TransactionBuilder(self.staffed_consortium.network, wallet, random_bytes)
         builder.add(NodeAnnounce(node, self.readiness()))
         built = builder.sign(now_ms() + VALIDITY_MS)
 
@@ -107,20 +88,20 @@ class GovernanceCommands(MemberCommands):
     def readiness(self, key: SigningKey = B_KEY, *, late_ms: int = 0) -> SignedReadiness:
         stored = self.command_node.store.tip()
         assert stored is not None
-        said = Readiness("hospital-b", key.public, stored.header.height, now_ms() + late_ms, 1)
-        return sign_readiness(said, key, self.staffed_consortium.genesis.hash)
+        reply = Readiness("hospital-b", key.public, stored.header.height, now_ms() + late_ms, 1)
+        return sign_readiness(reply, key, self.staffed_consortium.genesis.hash)
 
     def shown(self, *readiness: SignedReadiness) -> Path:
         """Writes the statements to a file in the format of a node's response."""
-        return self.file("readiness.json", json.dumps(answer(*readiness)))
+        return self.file("readiness.json", json.dumps(response(*readiness)))
 
 
-def answer(*readiness: SignedReadiness) -> dict[str, Any]:
+def response(*readiness: SignedReadiness) -> dict[str, Any]:
     return {"readiness": [to_document(each) for each in readiness]}
 
 
 @contextmanager
-def saying(document: dict[str, Any]) -> Iterator[str]:
+def fake_node(document: dict[str, Any]) -> Iterator[str]:
     """Yields the address of a fake node that accepts any sign-in and returns `document`."""
 
     async def respond(request: web.Request) -> web.Response:
@@ -183,12 +164,12 @@ def test_members_suspend_and_reinstate_a_member(cli: GovernanceCommands) -> None
     assert cli.vote(out, "hospital-a")["status"] == "enacted"
     shown = cli.ok("consortium", "proposal", "show", out, "--as", "hospital-a")
     assert (shown["voters"], shown["needed"], len(shown["votes"])) == (2, 2, 2)
-    said = (
+    reply = (
         cli.output("consortium", "proposal", "show", out, "--as", "hospital-a")
         .split("\n\n")[1]
         .splitlines()
     )
-    assert {tuple(line.split()[:2]) for line in said[1:]} == {
+    assert {tuple(line.split()[:2]) for line in reply[1:]} == {
         ("hospital-a", "for"),
         ("regulator", "for"),
     }
@@ -204,7 +185,7 @@ def test_members_suspend_and_reinstate_a_member(cli: GovernanceCommands) -> None
 def test_one_vote_against_declines_a_unanimous_proposal(cli: GovernanceCommands) -> None:
     out = cli.proposed("consortium", "organization", "suspend", "hospital-b")
     assert cli.vote(out, "hospital-a", side="against")["status"] == "declined"
-    assert cli.refused_vote(out, "regulator") == "rejected: proposal.ended at actions[0].proposal"
+    assert cli.rejected_vote(out, "regulator") == "rejected: proposal.ended at actions[0].proposal"
 
 
 def test_validator_is_admitted_with_a_readiness_file(cli: GovernanceCommands) -> None:
@@ -214,7 +195,7 @@ def test_validator_is_admitted_with_a_readiness_file(cli: GovernanceCommands) ->
     assert not before["validator"]
     opened = cli.proposed("consortium", "validator", "admit", "hospital-b")
     assert cli.vote(opened, "regulator", "--ask", NO_NODE)["ready"] == []
-    unready = cli.refused_vote(opened, "hospital-a", "--ask", NO_NODE)
+    unready = cli.rejected_vote(opened, "hospital-a", "--ask", NO_NODE)
     assert unready == "rejected: validator.not_ready at actions[0].readiness"
     # The command picks the latest statement that is signed with the required key.
     files = cli.shown(cli.readiness(OTHER_KEY), cli.readiness(late_ms=-700_000), cli.readiness())
@@ -222,16 +203,16 @@ def test_validator_is_admitted_with_a_readiness_file(cli: GovernanceCommands) ->
     assert (done["ready"], done["status"]) == (["hospital-b"], "enacted")
     assert cli.organizations()["hospital-b"]["validator"]
     listing = cli.output("consortium", "organization", "list", "--as", "hospital-b")
-    assert [line.split()[3] for line in listing.splitlines()[1:]] == ["votes", "votes", "-"]
+    assert [line.split()[3] for line in listing.splitlines()[1:]] == ["validator", "validator", "-"]
 
 
 def test_vote_fetches_readiness_and_reports_unreachable_nodes(cli: GovernanceCommands) -> None:
     cli.announce()
     opened = cli.proposed("consortium", "validator", "admit", "hospital-b")
     cli.vote(opened, "regulator", "--ask", NO_NODE)
-    with saying(answer(cli.readiness())) as node:
+    with fake_node(response(cli.readiness())) as node:
         voted = cli.run(
-            *("consortium", "proposal", "vote", opened, "for", "--ask", NO_NODE, "--ask", node),
+            *(*VOTE, opened, "for", "--ask", NO_NODE, "--ask", node),
             *("--as", "hospital-a-administrator"),
         )
     assert voted.code == 0, voted.err
@@ -247,13 +228,13 @@ def test_forged_and_malformed_statements_are_ignored(cli: GovernanceCommands) ->
     true = cli.readiness()
     forged = SignedReadiness(replace_height(true.readiness), true.signature)
     voted = cli.run(
-        *("consortium", "proposal", "vote", opened, "for", "--readiness", cli.shown(forged)),
+        *(*VOTE, opened, "for", "--readiness", cli.shown(forged)),
         *("--as", "regulator-administrator"),
     )
     assert voted.code == 0, voted.err
     assert "the readiness statement of hospital-b: invalid signature" in voted.err
-    with saying({"readiness": "soon"}) as node:
-        cause = cli.refused_vote(opened, "hospital-a", "--ask", node)
+    with fake_node({"readiness": "soon"}) as node:
+        cause = cli.rejected_vote(opened, "hospital-a", "--ask", node)
     assert cause == "rejected: validator.not_ready at actions[0].readiness"
 
 
@@ -268,7 +249,7 @@ def test_validator_can_be_removed(cli: GovernanceCommands) -> None:
         cli.vote(admitted, voter, "--readiness", cli.shown(cli.readiness()))
     gone = cli.proposed("consortium", "validator", "remove", "hospital-a", by="hospital-b")
     cli.vote(gone, "regulator", "--ask", NO_NODE)
-    unready = cli.refused_vote(gone, "hospital-b", "--ask", NO_NODE)
+    unready = cli.rejected_vote(gone, "hospital-b", "--ask", NO_NODE)
     assert unready == "rejected: validator.not_ready at actions[0].readiness"
     forced = cli.proposed(
         "consortium", "validator", "remove", "hospital-b", "--forced", by="hospital-a"
@@ -287,36 +268,26 @@ def test_validator_can_be_removed(cli: GovernanceCommands) -> None:
 def test_rejects_a_malformed_readiness_file(cli: GovernanceCommands, text: str) -> None:
     cli.announce()
     opened = cli.proposed("consortium", "validator", "admit", "hospital-b")
-    said = cli.refused(
-        *(
-            "consortium",
-            "proposal",
-            "vote",
-            opened,
-            "for",
-            "--readiness",
-            cli.file("wrong.json", text),
-        ),
+    reply = cli.fails(
+        *(*VOTE, opened, "for", "--readiness", cli.file("wrong.json", text)),
         *("--as", "regulator-administrator"),
     )
-    assert said["code"] == "E018"
+    assert reply["code"] == "E018"
 
 
 def test_invalid_arguments_are_usage_errors(cli: GovernanceCommands) -> None:
     for arguments in (
         ("consortium", "validator", "admit", "hospital-c"),
         ("consortium", "organization", "suspend", "nobody"),
-        ("consortium", "proposal", "vote", "12", "for"),
-        ("consortium", "proposal", "vote", "0" * 32, "perhaps"),
+        (*VOTE, "12", "for"),
+        (*VOTE, "0" * 32, "perhaps"),
         ("consortium", "proposal", "show", "xyz"),
     ):
-        said = cli.refused(*arguments, "--as", "regulator-administrator")
-        assert (said["code"], said["exit_code"]) == ("E070", 2)
-    unknown = cli.refused(
-        "consortium", "proposal", "vote", "0" * 32, "for", "--as", "regulator-administrator"
-    )
+        reply = cli.fails(*arguments, "--as", "regulator-administrator")
+        assert (reply["code"], reply["exit_code"]) == ("E070", 2)
+    unknown = cli.fails(*VOTE, "0" * 32, "for", "--as", "regulator-administrator")
     assert unknown["code"] == "E034"
-    by_doctor = cli.refused(
+    by_doctor = cli.fails(
         "consortium", "validator", "admit", "hospital-b", "--as", "hospital-b-doctor"
     )
     assert by_doctor["cause"].startswith("rejected: proposal.not_administrator")
@@ -334,7 +305,7 @@ def test_members_admit_an_organization_by_its_card(cli: GovernanceCommands) -> N
         "regulator-administrator",
         "--fingerprint",
     )
-    other = cli.refused(*admitting, card_fingerprint(card_of("other")))
+    other = cli.fails(*admitting, card_fingerprint(card_of("other")))
     assert other["cause"] == f"{path} has the fingerprint {card_fingerprint(card)}"
     proposal = cli.ok(*admitting, card_fingerprint(card))["proposal"]
     assert card_fingerprint(card) in cli.output(
@@ -376,12 +347,12 @@ def test_rejects_an_invalid_parameter_and_shows_its_limits(
     cli: GovernanceCommands, setting: str, cause: str
 ) -> None:
     proposing = ("consortium", "parameters", "propose", setting, "--as", "regulator-administrator")
-    assert cli.refused(*proposing)["cause"] == cause
+    assert cli.fails(*proposing)["cause"] == cause
 
 
 def test_proposing_rules_requires_software_that_supports_them(cli: GovernanceCommands) -> None:
     activating = ("consortium", "rules", "activate", 2, "--as", "regulator-administrator")
-    assert "up to version 1, not 2" in cli.refused(*activating)["cause"]
+    assert "up to version 1, not 2" in cli.fails(*activating)["cause"]
     with next_version.installed():
         made = cli.ok(*activating)
     assert made["subject"] == {
@@ -393,4 +364,4 @@ def test_proposing_rules_requires_software_that_supports_them(cli: GovernanceCom
     }
     cli.vote(made["proposal"], "regulator")
     cli.vote(made["proposal"], "hospital-b")
-    assert "rules.not_ready" in cli.refused_vote(made["proposal"], "hospital-a")
+    assert "rules.not_ready" in cli.rejected_vote(made["proposal"], "hospital-a")

@@ -15,9 +15,9 @@ def test_evidence_names_the_member_and_both_votes(cli: SupplyCommands) -> None:
     ]
     node.evidence = (VerifiedEvidence(Evidence(*votes), bytes(32)),)
     try:
-        said = cli.output("node", "evidence", "--as", "hospital-a")
+        text = cli.output("node", "evidence", "--as", "hospital-a")
         (found,) = cli.ok("node", "evidence", "--as", "hospital-a")["evidence"]
     finally:
         node.evidence = ()
-    assert said.splitlines()[1].split() == ["hospital-b", "prepare", "7", "1", "78" * 8, "79" * 8]
+    assert text.splitlines()[1].split() == ["hospital-b", "prepare", "7", "1", "78" * 8, "79" * 8]
     assert (found["member"], found["height"], len(found["votes"])) == ("hospital-b", 7, 2)

@@ -50,20 +50,20 @@ def test_site_finds_its_patients_and_the_counts_to_acknowledge(cli: SupplyComman
     give(cli, others, "bert", "hospital-b")
     give(cli, sold(cli, "PB", 1), "bert")
     recall = recalled(cli, "PA")
-    told = ask(cli, recall, "nobody", "bert", "anna, née Öst", "bert")
-    assert [(each["items"], each["patient"]) for each in told["given"]] == [
+    result = ask(cli, recall, "nobody", "bert", "anna, née Öst", "bert")
+    assert [(each["items"], each["patient"]) for each in result["given"]] == [
         (packs[:2], "anna, née Öst"),
         (packs[2:3], "bert"),
         (packs[3:4], None),
     ]
-    assert {each["given_ms"] for each in told["given"]} == {AT_MS + 2}
-    assert told["counts"] == {"held": [pieces(2)], "dispensed": [pieces(4)], "resolved": 2}
+    assert {each["given_ms"] for each in result["given"]} == {AT_MS + 2}
+    assert result["counts"] == {"held": [pieces(2)], "dispensed": [pieces(4)], "resolved": 2}
     file = cli.file("patients.txt", "bert\r\n\r\n  \r\n")
-    said = cli.output(
+    text = cli.output(
         "supply", "recall", "patients", recall, "--patients", file, "--as", "hospital-a"
     )
-    assert "--held 2 --dispensed 4 --resolved 1 --notified N" in said
-    assert "the patients of 2 events are unknown" in said
+    assert "--held 2 --dispensed 4 --resolved 1 --notified N" in text
+    assert "the patients of 2 events are unknown" in text
     cli.ok(
         *("supply", "recall", "acknowledge", recall, "--held", 2, "--dispensed", 4),
         *("--resolved", 2, "--notified", 2, "--as", "hospital-a"),
@@ -87,12 +87,12 @@ def test_finds_patients_and_counts_for_unserialized_goods(
         cli.capture("hospital-a", given, more=("--patient", patient))
     recall = recalled(cli, "SALINE")
     file = cli.file("patients.txt", "anna\nbert\n")
-    said = cli.output(
+    text = cli.output(
         "supply", "recall", "patients", recall, "--patients", file, "--as", "hospital-a"
     )
-    assert f"2 of {lot}" in said
-    assert f"0.5 of {lot}" in said
-    assert "98 held, 2.5 dispensed, 2 resolved" in said
+    assert f"2 of {lot}" in text
+    assert f"0.5 of {lot}" in text
+    assert "98 held, 2.5 dispensed, 2 resolved" in text
     shown = cli.output("supply", "recall", "show", recall, "--as", "regulator")
     assert "hospital-a    98     2.5        2" in shown
 
@@ -109,26 +109,26 @@ def test_finds_all_patients_of_a_partially_dispensed_pack(cli: SupplyCommands) -
         "supply", "locate", pack, "--as", "hospital-a"
     )
     assert "may be dispensed" in cli.output("supply", "verify", pack, "--as", "hospital-a")
-    told = ask(cli, recalled(cli, "PP"), "bed 12", "bed 13", "bed 14")
-    assert [(each["patient"], each["how"]) for each in told["given"]] == [
+    result = ask(cli, recalled(cli, "PP"), "bed 12", "bed 13", "bed 14")
+    assert [(each["patient"], each["how"]) for each in result["given"]] == [
         ("bed 12", "partially dispensed"),
         ("bed 14", "partially dispensed"),
     ]
-    assert told["counts"] == {"held": [pieces(1)], "dispensed": [], "resolved": 2}
+    assert result["counts"] == {"held": [pieces(1)], "dispensed": [], "resolved": 2}
 
 
 def test_another_site_cannot_link_a_tag_to_a_patient(cli: SupplyCommands) -> None:
     (pack,) = sold(cli, "PC", 1)
     give(cli, [pack], "carl")
     recall = recalled(cli, "PC")
-    told = ask(cli, recall, "carl", member="hospital-b")
-    assert (told["given"], told["counts"]["dispensed"]) == ([], [])
-    said = cli.output(
+    result = ask(cli, recall, "carl", member="hospital-b")
+    assert (result["given"], result["counts"]["dispensed"]) == ([], [])
+    text = cli.output(
         *("supply", "recall", "patients", recall, "--as", "hospital-b"),
         *("--patients", cli.file("p", "carl\n")),
     )
-    assert "hospital-b has not dispensed any of the recalled goods" in said
-    assert "--held 0 --dispensed 0 --resolved 0" in said
+    assert "hospital-b has not dispensed any of the recalled goods" in text
+    assert "--held 0 --dispensed 0 --resolved 0" in text
 
 
 def test_reversed_dispensing_is_not_counted(cli: SupplyCommands) -> None:
@@ -142,8 +142,8 @@ def test_reversed_dispensing_is_not_counted(cli: SupplyCommands) -> None:
     cli.capture("hospital-a", wrong, more=("--patient", "the wrong one"))
     give(cli, [pack], "the right one")
     recall = recalled(cli, "PD")
-    (told,) = ask(cli, recall, "the wrong one", "the right one")["given"]
-    assert told["patient"] == "the right one"
+    (result,) = ask(cli, recall, "the wrong one", "the right one")["given"]
+    assert result["patient"] == "the right one"
 
 
 def test_patient_names_never_reach_the_node(cli: SupplyCommands) -> None:
@@ -169,7 +169,7 @@ def test_rejects_an_empty_or_invalid_patient_list(
 ) -> None:
     file = cli.path / "list"
     file.write_bytes(content)
-    error = cli.refused(
+    error = cli.fails(
         "supply", "recall", "patients", "00" * 16, "--patients", file, "--as", "hospital-a"
     )
     assert error["code"] == "E018"
@@ -183,7 +183,7 @@ def test_reports_unknown_recalls_and_unsuitable_wallets(cli: SupplyCommands) -> 
         ("00" * 16, "hospital-a", "E034"),
         ("00" * 16, "hospital-a-doctor", "E070"),
     ):
-        error = cli.refused(
+        error = cli.fails(
             "supply", "recall", "patients", recall, "--patients", file, "--as", member
         )
         assert error["code"] == code, (recall, member)

@@ -39,13 +39,13 @@ def log_to(tmp_path: Path, log_format: str = "json") -> logging.Logger:
 
 
 def caught(error: Exception) -> Exception:
-    """`error` with the traceback of having been raised here."""
+    """Raises and catches `error` so that it has a traceback."""
     with pytest.raises(type(error)):
         raise error
     return error
 
 
-def test_an_event_is_one_json_line_with_its_fields(tmp_path: Path) -> None:
+def test_event_is_one_json_line_with_its_fields(tmp_path: Path) -> None:
     log_to(tmp_path).info("block %d committed", 7, extra={"height": 7, "peer": "hospital-b"})
     (line,) = lines(tmp_path)
     event = json.loads(line)
@@ -60,9 +60,7 @@ def test_an_event_is_one_json_line_with_its_fields(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("log_format", ["json", "text"])
-def test_bytes_long_strings_and_structures_never_get_through(
-    tmp_path: Path, log_format: str
-) -> None:
+def test_bytes_long_strings_and_structures_are_redacted(tmp_path: Path, log_format: str) -> None:
     log = log_to(tmp_path, log_format)
     log.warning("%s", NAME.encode())
     log.warning("%s %r", "Q" * 300, [NAME])
@@ -75,7 +73,7 @@ def test_bytes_long_strings_and_structures_never_get_through(
         assert shown in text
 
 
-def test_foreign_exceptions_show_their_place_and_not_their_message(tmp_path: Path) -> None:
+def test_third_party_exceptions_show_location_but_no_message(tmp_path: Path) -> None:
     log = log_to(tmp_path)
     error = caught(KeyError(NAME))
     log.error("failed: %s", error, exc_info=error)
@@ -85,7 +83,7 @@ def test_foreign_exceptions_show_their_place_and_not_their_message(tmp_path: Pat
     assert "test_logs.py" in event["exception"]
 
 
-def test_our_own_exceptions_show_their_code_even_in_groups(tmp_path: Path) -> None:
+def test_own_exceptions_show_their_code_even_in_groups(tmp_path: Path) -> None:
     log = log_to(tmp_path)
     group = ExceptionGroup(
         "tasks", [caught(InvalidMessage("codec.malformed", "block")), ValueError(NAME)]
@@ -97,14 +95,14 @@ def test_our_own_exceptions_show_their_code_even_in_groups(tmp_path: Path) -> No
     assert "Quillfeather" not in text
 
 
-def test_levels_below_the_configured_one_are_not_written(tmp_path: Path) -> None:
+def test_records_below_the_configured_level_are_dropped(tmp_path: Path) -> None:
     configure(NodeConfig(log_target="file", log_level="warning"), tmp_path)
     logging.getLogger("medlock").info("no")
     logging.getLogger("medlock").warning("yes")
     assert [json.loads(line)["event"] for line in lines(tmp_path)] == ["yes"]
 
 
-def test_stderr_is_the_other_place(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
+def test_logs_can_go_to_stderr(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
     configure(NodeConfig(log_format="text"), tmp_path)
     logging.getLogger("medlock").error("over here")
     assert "ERROR   medlock: over here" in capsys.readouterr().err

@@ -65,8 +65,8 @@ def test_pack_is_tracked_without_its_serial_number_on_the_chain(
         found = cli.ok("supply", "locate", name, "--as", "wholesaler")
         assert (found["id"], found["custodian"]) == (pack, "wholesaler")
         assert found["lot"] == f"01/{HIDDEN}/10/{LOT}"
-    told = cli.ok("supply", "trace", pack, "--documents", "--as", "wholesaler")
-    (leg,) = told["trace"]["legs"]
+    result = cli.ok("supply", "trace", pack, "--documents", "--as", "wholesaler")
+    (leg,) = result["trace"]["legs"]
     assert (leg["subject"], {each["subject"] for each in leg["steps"]}) == (pack, {pack})
     documents = [each["document"] for each in leg["steps"]]
     assert [each["differs"] for each in documents[1:]] == [[], []]
@@ -84,16 +84,14 @@ def test_member_without_the_key_never_sends_the_serial_number(
 ) -> None:
     (pack,) = hidden_packs(cli, 1)
     asked: list[str] = []
-    before = Client.get_json
+    before = Client._get
 
-    async def watched(
-        self: Client, path: str, query: dict[str, str] | None = None
-    ) -> dict[str, Any]:
-        asked.append(path)
+    async def watched(self: Client, path: str, query: dict[str, str] | None = None) -> Any:
+        asked.append(f"{path} {query}")
         return await before(self, path, query)
 
-    monkeypatch.setattr(Client, "get_json", watched)
-    error = cli.refused("supply", *what, pack, "--as", "hospital-b")
+    monkeypatch.setattr(Client, "_get", watched)
+    error = cli.fails("supply", *what, pack, "--as", "hospital-b")
     assert (error["code"], error["exit_code"]) == ("E032", 5)
     assert "product.key_not_shared" in error["cause"]
     assert f"medlock supply product share {HIDDEN}" in error["fix"]
@@ -102,9 +100,9 @@ def test_member_without_the_key_never_sends_the_serial_number(
 
 
 def test_site_sees_the_serial_numbers_of_recalled_packs(cli: SupplyCommands) -> None:
-    gtin, maker = names.gtin(10_150), "manufacturer-administrator"
-    cli.ok("supply", "product", "register", gtin, "--hidden", "--as", maker)
-    cli.ok("supply", "product", "share", gtin, "hospital-a", "--as", maker)
+    gtin, administrator = names.gtin(10_150), "manufacturer-administrator"
+    cli.ok("supply", "product", "register", gtin, "--hidden", "--as", administrator)
+    cli.ok("supply", "product", "share", gtin, "hospital-a", "--as", administrator)
     pack, parties = names.pack(gtin, "GIVEN"), ("--visibility", "parties")
     made = events.commissioning("manufacturer", [pack], "HL", EXPIRY, AT_MS)
     sent = events.shipping("manufacturer", [pack], "hospital-a", AT_MS)
@@ -112,12 +110,12 @@ def test_site_sees_the_serial_numbers_of_recalled_packs(cli: SupplyCommands) -> 
     cli.capture("hospital-a", events.receiving("hospital-a", [pack], AT_MS), more=parties)
     given = events.dispensing("hospital-a", [pack], AT_MS)
     cli.capture("hospital-a", given, more=("--patient", "anna", *parties))
-    opened = cli.ok("supply", "recall", "open", f"01/{gtin}", "--class", "I", "--as", maker)
-    told = cli.ok(
+    opened = cli.ok("supply", "recall", "open", f"01/{gtin}", "--class", "I", "--as", administrator)
+    result = cli.ok(
         *("supply", "recall", "patients", opened["recall"], "--as", "hospital-a"),
         *("--patients", cli.file("patients", "anna\n")),
     )
-    assert [(each["items"], each["patient"]) for each in told["given"]] == [([pack], "anna")]
+    assert [(each["items"], each["patient"]) for each in result["given"]] == [([pack], "anna")]
 
 
 def test_tag_from_the_chain_identifies_a_pack(cli: SupplyCommands) -> None:
@@ -133,7 +131,7 @@ def test_tag_from_the_chain_identifies_a_pack(cli: SupplyCommands) -> None:
     }
     assert len(tag.rpartition("/")[2]) == 23
     assert cli.locate(tag)["custodian"] == "manufacturer"
-    error = cli.refused("supply", "locate", tag[:-1], "--as", "regulator")
+    error = cli.fails("supply", "locate", tag[:-1], "--as", "regulator")
     assert error["code"] == "E070"
 
 
@@ -142,7 +140,7 @@ def test_capture_needs_the_key_but_counts_do_not(cli: SupplyCommands) -> None:
     sent = events.shipping("manufacturer", [pack], "hospital-b", AT_MS)
     cli.capture("manufacturer", sent, more=("--visibility", "parties"))
     file = cli.document(events.receiving("hospital-b", [pack], AT_MS))
-    error = cli.refused("supply", "capture", file, "--as", "hospital-b")
+    error = cli.fails("supply", "capture", file, "--as", "hospital-b")
     assert (error["code"], "product.key_not_shared" in error["cause"]) == ("E032", True)
     assert error["fix"]
     cli.ok("supply", "product", "share", HIDDEN, "hospital-b", "--as", ADMINISTRATOR)
@@ -160,12 +158,12 @@ def test_reader_without_the_key_checks_all_but_serial_numbers(cli: SupplyCommand
         events.packing("manufacturer", case, packs, AT_MS + 1),
     )
     for member, unverifiable in (("wholesaler", []), ("hospital-a", [HIDDEN])):
-        told = cli.ok("supply", "trace", case, "--documents", "--as", member)
-        shown = told["trace"]["legs"][0]["steps"][0]["document"]
+        result = cli.ok("supply", "trace", case, "--documents", "--as", member)
+        shown = result["trace"]["legs"][0]["steps"][0]["document"]
         assert (shown["differs"], shown["unverifiable"]) == ([], unverifiable)
-    said = cli.output("supply", "trace", case, "--documents", "--as", "hospital-a")
-    assert f"hidden serial numbers that were not compared: {HIDDEN}" in said
-    assert "OTHERWISE" not in said
+    message = cli.output("supply", "trace", case, "--documents", "--as", "hospital-a")
+    assert f"hidden serial numbers that were not compared: {HIDDEN}" in message
+    assert "DIFFERS" not in message
 
 
 def test_quality_actions_use_the_tag_of_a_hidden_pack(cli: SupplyCommands) -> None:
@@ -183,14 +181,14 @@ def test_quality_actions_use_the_tag_of_a_hidden_pack(cli: SupplyCommands) -> No
     asked = cli.ok("supply", "verification", "list", "--as", "regulator")
     assert pack.rpartition("/")[2] not in json.dumps(asked)
     assert pack.rpartition("/")[2].encode() not in everything_on_the_chain(cli)
-    error = cli.refused(
+    error = cli.fails(
         *("supply", "suspect", "report", pack, "--reason", "stolen", "--as", "hospital-a")
     )
     assert "product.key_not_shared" in error["cause"]
 
 
 @pytest.mark.parametrize(
-    ("gtin", "member", "wallet", "said"),
+    ("gtin", "member", "wallet", "message"),
     [
         (HIDDEN, "wholesaler", "wholesaler", "only its manufacturer can share its key"),
         (PRODUCT, "wholesaler", ADMINISTRATOR, "not hidden"),
@@ -199,10 +197,10 @@ def test_quality_actions_use_the_tag_of_a_hidden_pack(cli: SupplyCommands) -> No
     ],
 )
 def test_only_the_manufacturer_can_share_an_existing_key(
-    cli: SupplyCommands, gtin: str, member: str, wallet: str, said: str
+    cli: SupplyCommands, gtin: str, member: str, wallet: str, message: str
 ) -> None:
-    error = cli.refused("supply", "product", "share", gtin, member, "--as", wallet)
-    assert said in error["cause"]
+    error = cli.fails("supply", "product", "share", gtin, member, "--as", wallet)
+    assert message in error["cause"]
 
 
 def test_manufacturer_service_can_share_the_key(cli: SupplyCommands) -> None:
