@@ -1,0 +1,123 @@
+"""MkDocs hooks that generate the reference pages from the code and include top-level documents."""
+
+import ast
+import inspect
+import re
+from collections.abc import Iterable, Iterator
+from itertools import pairwise
+from pathlib import Path
+from typing import Final
+
+import click
+from mkdocs.config.defaults import MkDocsConfig
+from mkdocs.structure.files import File, Files
+
+from chain.genesis import PARAMETER_RANGES
+from cli.main import cli, walk
+from ledger.codes import INVALID, REJECTIONS
+from ledger.rules import RULES, TABLES
+from node.operator.config import SETTINGS
+from node.operator.errors import ERRORS
+
+ROOT: Final = Path(__file__).parents[1]
+LINKS: Final = {
+    "](../SECURITY.md": "](security.md",
+    "](../CHANGELOG.md": "](changelog.md",
+    "](../configs/node.toml": "](reference/settings.md",
+    "](docs/": "](",
+}
+"""Links that work in the repository, and their equivalents on the site."""
+
+
+def on_files(files: Files, config: MkDocsConfig) -> Files:
+    """Adds the generated pages to the site."""
+    for page in (commands, settings, errors, actions, state):
+        text = "\n\n".join(page())
+        files.append(File.generated(config, f"reference/{page.__name__}.md", content=text))
+    for name in ("SECURITY.md", "CHANGELOG.md"):
+        files.append(File.generated(config, name.lower(), abs_src_path=str(ROOT / name)))
+    return files
+
+
+def on_page_markdown(markdown: str, **_: object) -> str:
+    """Adapts links, and collapses lists of tests in tables so that they leave space for text."""
+    for in_repository, on_site in LINKS.items():
+        markdown = markdown.replace(in_repository, on_site)
+    collapsed = r"| <details><summary>Tests</summary>\1</details> |"
+    return re.sub(r"\| (`tests/[^|]*::[^|]*) \|$", collapsed, markdown, flags=re.MULTILINE)
+
+
+def table(titles: str, rows: Iterable[Iterable[object]]) -> str:
+    """Returns a Markdown table. `titles` separates the column titles with `|`."""
+    lines = [titles, re.sub(r"[^|]+", "---", titles)]
+    for row in rows:
+        lines.append(" | ".join(" ".join(str(cell).replace("|", r"\|").split()) for cell in row))
+    return "\n".join(f"| {line} |" for line in lines)
+
+
+def commands() -> Iterator[str]:
+    yield "# Commands"
+    for path, command in (((), cli), *walk(cli)):
+        name = " ".join(("medlock", *path))
+        yield f"{'#' * max(2, len(path) + 1)} {name}"
+        yield f"```text\n{command.get_help(click.Context(command, info_name=name))}\n```"
+
+
+def settings() -> Iterator[str]:
+    yield "# Settings"
+    yield "## Node settings"
+    yield "A node reads these settings from `node.toml`. The example below shows the defaults."
+    yield table(
+        "Setting | Description | Needs a restart",
+        ((f"`{s.toml}`", s.description, "no" if s.reloads else "yes") for s in SETTINGS.values()),
+    )
+    yield "## Example node.toml"
+    yield f"```toml\n{(ROOT / 'configs' / 'node.toml').read_text('utf-8')}```"
+    yield "## Consortium parameters"
+    yield "The genesis file sets these values for all members, and a vote can change them."
+    yield table(
+        "Parameter | Minimum | Maximum | Description",
+        ((f"`{name}`", *allowed) for name, allowed in PARAMETER_RANGES.items()),
+    )
+
+
+def errors() -> Iterator[str]:
+    yield "# Error codes"
+    yield "## Command errors"
+    yield table(
+        "Code | Exit status | Error | Reason | Fix",
+        ((code, int(e.exit_code), e.cause, e.why, e.fix) for code, e in sorted(ERRORS.items())),
+    )
+    for title, meaning, codes in (
+        ("Rejected transactions", "The transaction violates a rule and has no effect.", REJECTIONS),
+        ("Invalid transactions", "No block may contain the transaction.", INVALID),
+    ):
+        yield f"## {title}\n\n{meaning}"
+        yield table("Code | Cause | Fix", ((f"`{code}`", *codes[code]) for code in sorted(codes)))
+
+
+def actions() -> Iterator[str]:
+    yield "# Ledger actions"
+    yield "A transaction contains one or more actions. See [The ledger](../ledger.md)."
+    for kind, rule in sorted(RULES.items(), key=lambda row: str(row[0].__struct_config__.tag)):
+        weight = f"{rule.weight}{' plus a variable part' if rule.more else ''}"
+        fields = ", ".join(f"`{name}`" for name in kind.__struct_fields__)
+        yield f"## {kind.__struct_config__.tag}\n\n{inspect.getdoc(kind)}"
+        yield f"- Fields: {fields}\n- Lane: {rule.lane.name.lower()}\n- Weight: {weight}"
+
+
+def state() -> Iterator[str]:
+    # Python discards the docstrings of variables, so they are read from the source.
+    descriptions = {
+        ast.unparse(declaration.target): ast.literal_eval(docstring.value)
+        for path in (ROOT / "ledger" / "schema").glob("*.py")
+        for declaration, docstring in pairwise(ast.parse(path.read_text("utf-8")).body)
+        if isinstance(declaration, ast.AnnAssign) and isinstance(docstring, ast.Expr)
+    }
+    yield "# State keys"
+    yield "A key is a prefix followed by its parts. See [The ledger](../ledger.md#state)."
+    rows = (
+        (f"`{t.prefix.decode()}`", ", ".join(part[0] for part in t.parts), descriptions[name])
+        for name, t in TABLES.items()
+    )
+    yield table("Prefix | Parts | Description", sorted(rows))
