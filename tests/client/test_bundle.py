@@ -1,4 +1,4 @@
-"""The resources in a file and whose they are; anything ambiguous is refused with a pointer."""
+"""Parsing a file's resources and finding their owner. Ambiguous files are rejected."""
 
 import json
 import traceback
@@ -46,14 +46,14 @@ def refused(document: Any) -> tuple[str, str]:
     return caught.value.code, caught.value.field
 
 
-def test_a_bundle_gives_its_resources_in_order_in_canonical_bytes() -> None:
+def test_returns_resources_in_order_as_canonical_bytes() -> None:
     found = read(bundle(PATIENT, observation(valueQuantity={"value": 1})))
     assert [each.type for each in found.resources] == ["Patient", "Observation"]
     assert found.resources[1].content.startswith(b'{"resourceType":"Observation","subject"')
     assert found.resources[1].pointer == "entry[1].resource"
 
 
-def test_of_a_patient_only_what_tells_them_apart_is_asked_about() -> None:
+def test_identity_has_only_identifying_details() -> None:
     found = read(bundle(PATIENT | {"birthDate": "1970-01-01", "photo": [{"data": "AAAA"}]}))
     assert found.identity() == {
         "resourceType": "Patient",
@@ -62,7 +62,7 @@ def test_of_a_patient_only_what_tells_them_apart_is_asked_about() -> None:
     }
 
 
-def test_a_reference_by_number_asks_for_that_record_number() -> None:
+def test_reference_by_number_yields_that_patient_number() -> None:
     who = read(observation("Patient?identifier=urn:hospital|4711")).identity()
     assert who is not None
     ((number,),) = [who["identifier"]]
@@ -71,23 +71,23 @@ def test_a_reference_by_number_asks_for_that_record_number() -> None:
 
 
 @pytest.mark.parametrize("rest", ["", "b" * 32])
-def test_a_reference_by_pseudonym_or_record_names_the_patient(rest: str) -> None:
+def test_reference_by_pseudonym_or_record_id_names_the_patient(rest: str) -> None:
     found = read(observation(f"Patient/{'a' * 32}{rest}"))
     assert found.pseudonym == bytes.fromhex("a" * 32)
 
 
 @pytest.mark.parametrize("reference", ["Patient/p-1", "https://other.example/fhir/Patient/p-1"])
-def test_an_id_of_another_system_names_nobody(reference: str) -> None:
+def test_id_from_another_system_names_no_patient(reference: str) -> None:
     found = read(observation(reference))
     assert (found.subject, found.pseudonym, found.identity()) == (reference, None, None)
 
 
-def test_the_files_own_names_for_its_patient_are_understood() -> None:
+def test_resolves_the_files_own_names_for_its_patient() -> None:
     for name in ("Patient/p-1", URL, "Patient?identifier=urn:hospital|4711"):
         assert read(bundle(PATIENT, observation(name))).patient is not None
 
 
-def test_a_file_with_a_list_of_several_patients_is_refused() -> None:
+def test_rejects_a_list_of_several_patients() -> None:
     items = [{"item": {"reference": f"Patient/{each}"}} for each in "12"]
     assert refused({"resourceType": "List", "entry": items}) == ("bundle.several_patients", "entry")
 
@@ -97,7 +97,7 @@ def test_organizations_and_practitioners_belong_to_no_patient() -> None:
     assert (found.patient, found.subject, found.identity()) == (None, None, None)
 
 
-def test_what_may_be_about_a_patient_never_becomes_an_organizations() -> None:
+def test_clinical_resources_never_belong_to_an_organization() -> None:
     """Every member can decrypt an organization's own records."""
     assert refused(observation(None)) == ("bundle.no_patient", "")
     assert refused(bundle({"resourceType": "Organization"}, observation(None))) == (
@@ -106,7 +106,7 @@ def test_what_may_be_about_a_patient_never_becomes_an_organizations() -> None:
     )
 
 
-def test_one_owner_a_file() -> None:
+def test_file_has_one_owner() -> None:
     two = observation("Patient/p-2")
     assert refused(bundle(PATIENT, PATIENT | {"id": "p-2"})) == (
         "bundle.several_patients",
@@ -140,24 +140,24 @@ def test_one_owner_a_file() -> None:
         (bundle(bundle(PATIENT)), "bundle.nested", "entry[0].resource"),
     ],
 )
-def test_bad_bundles_are_refused_with_a_pointer(document: Any, code: str, field: str) -> None:
+def test_rejects_invalid_bundles_with_a_pointer(document: Any, code: str, field: str) -> None:
     assert refused(document) == (code, field)
 
 
 @pytest.mark.parametrize("method", ["DELETE", "PATCH", "GET", None, 7])
-def test_only_what_creates_is_accepted(method: object) -> None:
+def test_accepts_only_methods_that_create(method: object) -> None:
     document = bundle(PATIENT)
     document["entry"][0]["request"]["method"] = method
     assert refused(document) == ("bundle.unsupported_method", "entry[0].request.method")
 
 
-def test_an_address_that_stands_twice_is_refused() -> None:
+def test_rejects_a_repeated_full_url() -> None:
     document = bundle(PATIENT, observation())
     document["entry"][1]["fullUrl"] = document["entry"][0]["fullUrl"]
     assert refused(document) == ("bundle.repeated_url", "entry[1].fullUrl")
 
 
-def test_nothing_clinical_shows_itself() -> None:
+def test_repr_hides_clinical_content() -> None:
     canary = "Nightingale-42"
     document = bundle(PATIENT | {"name": [{"family": canary}]}, observation(note=canary))
     found = read(document)
@@ -168,7 +168,7 @@ def test_nothing_clinical_shows_itself() -> None:
     assert canary not in "".join(traceback.format_exception(caught.value))
 
 
-def test_real_bundles_are_read_whole(fhir: Path) -> None:
+def test_parses_real_bundles_completely(fhir: Path) -> None:
     for path in bundles():
         document = json.loads(path.read_bytes())
         found = read_bundle(path.read_bytes())
@@ -179,7 +179,7 @@ def test_real_bundles_are_read_whole(fhir: Path) -> None:
             assert json.loads(each.content) == entry["resource"]
 
 
-def test_decimals_of_real_bundles_keep_their_characters(fhir: Path) -> None:
+def test_preserves_decimals_in_real_bundles(fhir: Path) -> None:
     raw = (fhir / "Liz_Conn.json").read_bytes()
     written: list[str] = []
     json.loads(raw, parse_float=lambda text: written.append(text) or 0.0)  # type: ignore[func-returns-value]

@@ -10,16 +10,16 @@ from hypothesis import strategies as st
 
 from chain.errors import InvalidMessage
 from client.fhir_json import DEPTH_MAX, Number, canonical, parse
-from tests.support.cpu_time import cpu_s
+from tests.support.cpu_time import cpu_s, verification_s
 
 CANARY = "Kowalczyk-77"
 
 
-def spelled(text: str) -> str:
+def canonical_text(text: str) -> str:
     return canonical(parse(text.encode())).decode()
 
 
-def refused(raw: bytes) -> InvalidMessage:
+def parse_error(raw: bytes) -> InvalidMessage:
     with pytest.raises(InvalidMessage) as caught:
         parse(raw, "resource")
     return caught.value
@@ -28,29 +28,33 @@ def refused(raw: bytes) -> InvalidMessage:
 @pytest.mark.parametrize(
     "number", ["1.10", "1e2", "1E+2", "-0", "0.0", "100", "-1.50e-7", "123456789012345678901234567"]
 )
-def test_numbers_stay_as_they_were_written(number: str) -> None:
-    assert spelled(f'{{"value": {number}}}') == f'{{"value":{number}}}'
+def test_preserves_the_text_of_numbers(number: str) -> None:
+    assert canonical_text(f'{{"value": {number}}}') == f'{{"value":{number}}}'
 
 
-def test_numbers_that_differ_in_precision_differ() -> None:
+def test_numbers_with_different_precision_are_not_equal() -> None:
     assert Number("1.10") != Number("1.1")
     assert parse(b"[1.10]") != parse(b"[1.1]")
 
 
-def test_one_spelling_whatever_the_order_and_the_white_space() -> None:
-    assert spelled('{"b": [1, true, null],\n "a": "\\u00fc\\/"}') == '{"a":"ü/","b":[1,true,null]}'
-    assert spelled("{}") == "{}"
-    assert spelled("[ ]") == "[]"
+def test_canonical_form_ignores_key_order_and_whitespace() -> None:
+    assert (
+        canonical_text('{"b": [1, true, null],\n "a": "\\u00fc\\/"}')
+        == '{"a":"ü/","b":[1,true,null]}'
+    )
+    assert canonical_text("{}") == "{}"
+    assert canonical_text("[ ]") == "[]"
 
 
 def test_keys_are_sorted_by_code_point() -> None:
     assert (
-        spelled('{"\\ud83d\\ude00":1,"\\uffee":2,"Z":3,"a":4}') == '{"Z":3,"a":4,"\uffee":2,"😀":1}'
+        canonical_text('{"\\ud83d\\ude00":1,"\\uffee":2,"Z":3,"a":4}')
+        == '{"Z":3,"a":4,"\uffee":2,"😀":1}'
     )
 
 
 def test_control_characters_stay_escaped() -> None:
-    assert spelled('"\\u0001\\n\\""') == '"\\u0001\\n\\""'
+    assert canonical_text('"\\u0001\\n\\""') == '"\\u0001\\n\\""'
 
 
 @pytest.mark.parametrize(
@@ -72,13 +76,13 @@ def test_control_characters_stay_escaped() -> None:
         (b'{"a": 1' + b"0" * 64 + b"}", "json.number_too_long", "resource.a"),
     ],
 )
-def test_bad_input_is_refused_with_a_pointer(raw: bytes, code: str, field: str) -> None:
-    error = refused(raw)
+def test_rejects_invalid_input_with_a_pointer(raw: bytes, code: str, field: str) -> None:
+    error = parse_error(raw)
     assert (error.code, error.field) == (code, field)
 
 
-def test_a_place_in_the_text_is_named() -> None:
-    assert "line 2, column 7" in refused(b'{"a": 1,\n "b": ]}').cause
+def test_error_gives_the_line_and_column() -> None:
+    assert "line 2, column 7" in parse_error(b'{"a": 1,\n "b": ]}').cause
 
 
 @pytest.mark.parametrize("opening", [b"[", b'{"a":'])
@@ -86,11 +90,11 @@ def test_depth_is_bounded(opening: bytes) -> None:
     closing = {b"[": b"]", b'{"a":': b"}"}[opening]
     parse(opening * DEPTH_MAX + b"1" + closing * DEPTH_MAX)
     for depth in (DEPTH_MAX + 1, 5_000):
-        assert refused(opening * depth + b"1" + closing * depth).code == "json.too_deep"
+        assert parse_error(opening * depth + b"1" + closing * depth).code == "json.too_deep"
 
 
 def test_size_is_bounded() -> None:
-    assert refused(b" " * ((16 << 20) + 1)).code == "json.too_large"
+    assert parse_error(b" " * ((16 << 20) + 1)).code == "json.too_large"
 
 
 @pytest.mark.parametrize(
@@ -103,8 +107,8 @@ def test_size_is_bounded() -> None:
         f'{{"name": "{CANARY}\xff"}}'.encode("latin-1"),
     ],
 )
-def test_no_error_repeats_or_keeps_what_was_sent(raw: bytes) -> None:
-    error: BaseException | None = refused(raw)
+def test_errors_never_quote_or_retain_the_input(raw: bytes) -> None:
+    error: BaseException | None = parse_error(raw)
     assert CANARY not in "".join(traceback.format_exception(error))
     while error is not None:
         assert CANARY not in repr(vars(error)) + repr(error.args)
@@ -113,7 +117,7 @@ def test_no_error_repeats_or_keeps_what_was_sent(raw: bytes) -> None:
         error = error.__cause__ or error.__context__
 
 
-def test_a_number_never_shows_itself() -> None:
+def test_number_repr_hides_its_value() -> None:
     assert "1.10" not in repr(parse(b"[1.10]"))
 
 
@@ -126,29 +130,29 @@ _VALUES = st.recursive(
 
 
 @given(_VALUES)
-def test_canonical_is_a_fixed_point_and_means_the_same(value: object) -> None:
+def test_canonical_form_is_idempotent_and_equivalent(value: object) -> None:
     once = canonical(parse(json.dumps(value).encode()))
     assert canonical(parse(once)) == once
     assert json.loads(once) == value
 
 
 @pytest.mark.parametrize("value", [b"1", b"[]", b"{}", b'""', b"null", b'{"a":1}', b'"\\""'])
-def test_values_are_counted_before_they_are_built(value: bytes) -> None:
+def test_counts_values_before_building_them(value: bytes) -> None:
     count = (1 << 20) // len(value)
     raw = b"[" + b",".join([value] * count) + b"]"
     tracemalloc.start()
     try:
-        assert refused(raw).code == "json.too_many_values"
+        assert parse_error(raw).code == "json.too_many_values"
         assert tracemalloc.get_traced_memory()[1] < 3 * len(raw)
     finally:
         tracemalloc.stop()
 
 
-def test_commas_in_texts_are_no_values() -> None:
+def test_commas_in_strings_are_not_counted_as_values() -> None:
     text = b'"' + b",[{" * (1 << 20) + b'"'
     assert parse(text) == ",[{" * (1 << 20)
 
 
-def test_counting_takes_time_in_proportion_to_the_document() -> None:
-    """An open string full of escaped quotes is where a naive pattern begins again and again."""
-    assert cpu_s(lambda: refused(b'["' + b'\\",' * (1 << 20))) < 5
+def test_counting_values_takes_linear_time() -> None:
+    """An unterminated string of escaped quotes makes a naive pattern restart repeatedly."""
+    assert cpu_s(lambda: parse_error(b'["' + b'\\",' * (1 << 20))) < 50_000 * verification_s()

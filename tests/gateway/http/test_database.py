@@ -136,7 +136,7 @@ async def test_erasure_waits_for_the_database_instead_of_failing(
     pseudonym, _ = await harness.liz()
     with failing(harness, "database.unreachable"):
         case = await erase(harness, pseudonym)
-        await async_until(lambda: caplog.text.count("erasure waits") > 1)
+        await async_until(lambda: caplog.text.count("erasure is waiting") > 1)
         assert not attested(harness, case)
     await recovered(harness)
     assert attested(harness, case)

@@ -199,7 +199,7 @@ async def test_rejects_a_handover_without_the_current_key(
             await hand_over(harness, proposal, wallet, successor)
             await harness.settled()
         assert not is_accepted(harness, proposal)
-        assert "the handover of hospital-b is not accepted" in caplog.text
+        assert "rejected the key handover from hospital-b" in caplog.text
     await hand_over(harness, proposal, service, A)
     await harness.settled()
     assert is_accepted(harness, proposal)
@@ -214,7 +214,7 @@ async def test_without_a_successor_only_the_patient_has_the_key(
     harness.a.gateway.reader._awaited_keys._grant_timeout_s = 0.01
     refused = await harness.a.get(path)
     assert refused.reason == "key.not_released"
-    assert b"has left without a successor" in refused.body
+    assert b"left the consortium without a successor" in refused.body
 
 
 async def test_former_members_staff_lose_access_immediately_but_its_patients_do_not(
@@ -302,5 +302,5 @@ async def test_new_members_gateway_follows_from_genesis_and_attests_only_later_e
         later = await erased()
         await settled(clinic)
         assert (attested(earlier), attested(later)) == ({A: True}, {A: True, NEW: True})
-        assert clinic.gateway.failures.usage().held == 0
+        assert clinic.gateway.failures.usage().used == 0
         assert (await clinic.post("/Patient", patient("Ann"))).status == 201

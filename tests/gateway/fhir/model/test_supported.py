@@ -23,7 +23,8 @@ def test_no_other_code_lists_the_types() -> None:
         file.relative_to(ROOT).as_posix()
         for package in ("cli", "client", "gateway", "ledger", "node", "testnet", "web")
         for file in (ROOT / package).rglob("*")
-        if file.suffix in {".py", ".js"} and ordinary.search(file.read_text("utf-8"))
+        if file.suffix in {".py", ".js"} and "node_modules" not in file.parts
+        if ordinary.search(file.read_text("utf-8"))
     ]
     assert naming == ["gateway/fhir/model/supported.py"]
 
