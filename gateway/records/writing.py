@@ -33,7 +33,7 @@ from node.operator.keys import PASSPHRASE, RANDOM_PASSPHRASE, find_passphrase
 _LOG: Final = logging.getLogger("medlock.gateway")
 STALE_KEYS: Final = frozenset({"category.epoch_not_current", "category.already_open"})
 """Rejection codes that mean the chosen keys became outdated before the commit."""
-TRANSACTION_CATEGORIES_MAX: Final = 256
+OPENED_CATEGORIES_MAX: Final = 256
 """Maximum number of categories opened per transaction."""
 
 T = TypeVar("T")
@@ -330,7 +330,7 @@ class RecordWriter:
                 else:
                     closed.setdefault(each.owner, (each, found))
             limits = self._submitter.parameters()
-            maximum = min(TRANSACTION_CATEGORIES_MAX, limits.actions_max, limits.attachments_max)
+            maximum = min(OPENED_CATEGORIES_MAX, limits.actions_max, limits.attachments_max)
             return dict(islice(closed.values(), maximum))
 
         if await in_thread(look):

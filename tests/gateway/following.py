@@ -1,25 +1,33 @@
 """Runs a hospital's block consumers on the two-hospital harness."""
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Sequence
+import contextlib
+from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
+from pathlib import Path
 
 from client.builder import AccessClaim
 from client.crypto.category import CategoryKey, CategoryName, open_category_key
+from client.crypto.note import open_note
 from client.wallets.wallet import Wallet
+from gateway.database.encrypted_map import EncryptedMap
+from gateway.database.sqlite import in_memory
 from gateway.failures import Failures
-from gateway.follower import BlockConsumer, Follower
+from gateway.follower import BlockConsumer, FollowedBlock, Follower
+from gateway.gateway import Gateway
 from gateway.keys.key_grants import KeyGranter
 from gateway.keys.rotation import KeyRotator
 from gateway.records.erasure import Eraser
+from gateway.records.staff_names import StaffNames
 from gateway.records.writing import DemoWallets, RecordWriter
 from ledger.access import patient_queries
-from ledger.ids import access_id
-from tests.gateway.harness import SOON_S, Harness, Hospital
-
-HELD_S = 0.2
-"""How long to check that something does not happen."""
+from ledger.actions import Action
+from ledger.ids import access_id, new_case_id
+from ledger.schema.care import ErasureApprove, ErasureRequest
+from ledger.schema.consent import ConsentGrant, ConsentRevoke
+from tests.gateway.harness import Harness, Hospital
+from tests.support.waiting import async_until
 
 
 @dataclass
@@ -29,7 +37,7 @@ class Consumers:
     harness: Harness
     hospital: Hospital
     failures: Failures = field(init=False)
-    key_releaser: KeyGranter = field(init=False)
+    key_granter: KeyGranter = field(init=False)
     key_rotator: KeyRotator = field(init=False)
     eraser: Eraser = field(init=False)
     writer: RecordWriter = field(init=False)
@@ -42,7 +50,7 @@ class Consumers:
             self.hospital.keyring,
         )
         self.failures = failures_of(self.hospital)
-        self.key_releaser = KeyGranter(submitter, keyring)
+        self.key_granter = KeyGranter(submitter, keyring)
         self.key_rotator = KeyRotator(submitter, vault, keyring)
         self.eraser = Eraser(self.harness.solo, submitter, [vault.forget], vault.database)
         wallets = DemoWallets(
@@ -54,7 +62,7 @@ class Consumers:
     async def following(self, *consumers: BlockConsumer) -> AsyncIterator[Follower]:
         """Runs a follower with `consumers`, or with all of them by default."""
         chosen = consumers or (
-            self.key_releaser,
+            self.key_granter,
             self.key_rotator,
             self.key_rotator.expiry,
             self.eraser,
@@ -70,20 +78,12 @@ class Consumers:
 
     async def settled(self) -> None:
         """Waits until every consumer has processed the tip."""
-        await soon(lambda: set(self.follower.heights().values()) == {self.harness.height()})
+        await async_until(lambda: set(self.follower.heights().values()) == {self.harness.height()})
 
 
 def failures_of(hospital: Hospital) -> Failures:
     """Returns the failure table of the hospital's gateway."""
     return Failures(hospital.vault.database, hospital.submitter.backend)
-
-
-async def soon(condition: Callable[[], bool], within_s: float = SOON_S) -> None:
-    async with asyncio.timeout(within_s):
-        while True:
-            if condition():
-                return
-            await asyncio.sleep(0.002)
 
 
 async def log(
@@ -121,7 +121,7 @@ async def log(
     return access_id(access, header.timestamp_ms)
 
 
-def released(
+def granted_keys(
     harness: Harness, reader: bytes | None = None
 ) -> list[tuple[CategoryName, bytes | None]]:
     """Returns each of Anna's keys granted to `reader` (default: hospital B), with its access."""
@@ -138,7 +138,7 @@ def released(
 
 
 def epochs(harness: Harness, reader: bytes | None = None) -> list[int]:
-    return [name.epoch for name, _ in released(harness, reader)]
+    return [name.epoch for name, _ in granted_keys(harness, reader)]
 
 
 def opens(harness: Harness, wallet: Wallet, name: CategoryName) -> CategoryKey:
@@ -149,3 +149,110 @@ def opens(harness: Harness, wallet: Wallet, name: CategoryName) -> CategoryKey:
     assert entry is not None
     seals = harness.solo.attachments.read(entry.seals)
     return open_category_key(seals, name, harness.hospitals.genesis.chain_id, wallet.keyring())
+
+
+def names_in(path: Path) -> StaffNames:
+    """Returns the staff names in the file `path`, with none from an identity provider."""
+    return StaffNames(path, EncryptedMap(in_memory(), "names"))
+
+
+def name_for(harness: Harness, reader: Wallet, reading: Wallet) -> str:
+    """Returns the disclosed name of `reading`, decrypted by `reader`."""
+    anna = harness.anna.principal
+    entry = patient_queries.reader(harness.solo.store.state, anna, reading.principal)
+    assert entry is not None
+    raw = harness.solo.attachments.read(entry.note)
+    return open_note(raw, harness.hospitals.genesis.chain_id, anna, reader.keyring())
+
+
+@dataclass
+class Listener:
+    """A block consumer that records the blocks it receives."""
+
+    name: str = "listener"
+    kinds: frozenset[type[Action]] = frozenset({ConsentGrant, ConsentRevoke})
+    seen: list[FollowedBlock] = field(default_factory=list)
+    errors: list[Exception] = field(default_factory=list)
+    held: asyncio.Event | None = None
+
+    def wants(self, block: FollowedBlock) -> bool:
+        return any(type(each.action) in self.kinds for each in block.actions)
+
+    async def consume(self, block: FollowedBlock) -> None:
+        if self.held is not None:
+            await self.held.wait()
+        if self.errors:
+            raise self.errors.pop(0)
+        self.seen.append(block)
+
+    @property
+    def kinds_seen(self) -> list[type[Action]]:
+        return [type(each.action) for block in self.seen for each in block.actions]
+
+
+@contextlib.asynccontextmanager
+async def following(
+    harness: Harness, *listeners: Listener, lag_s: float = 0.0
+) -> AsyncIterator[Follower]:
+    follower = Follower(harness.solo, harness.a.vault, listeners, failures_of(harness.a), lag_s)
+    task = asyncio.create_task(follower.run())
+    try:
+        yield follower
+    finally:
+        task.cancel()
+        await asyncio.gather(task, return_exceptions=True)
+
+
+async def request_erasure(
+    harness: Harness, *, category: bytes | None = None, record: bytes | None = None
+) -> bytes:
+    erasure = new_case_id(harness.anna.principal, harness.hospitals.random(16))
+    assert (await harness.submit(harness.anna, ErasureRequest(erasure, category, record))).ok
+    return erasure
+
+
+async def approve(harness: Harness, erasure: bytes) -> None:
+    """Approves the erasure step by step until it is complete."""
+    administrator = harness.hospitals.staff["hospital-a"]["administrator"]
+    while True:
+        entry = patient_queries.erasure(harness.solo.store.state, erasure)
+        assert entry is not None
+        if entry.status == "erased":
+            return
+        assert (await harness.submit(administrator, ErasureApprove(erasure))).ok
+
+
+def attested(harness: Harness, erasure: bytes) -> bool:
+    found = dict(patient_queries.attestations(harness.solo.store.state, erasure))
+    return found["hospital-a"] is not None
+
+
+def on_disk(path: Path) -> bytes:
+    return b"".join(each.read_bytes() for each in sorted(path.rglob("*")) if each.is_file())
+
+
+@asynccontextmanager
+async def running(harness: Harness) -> AsyncIterator[Gateway]:
+    """Runs hospital A's whole gateway and fails if it stops on its own."""
+    hospital = harness.a
+    wallets = DemoWallets(harness.path / "patients", b"secret", hospital.submitter.random)
+    gateway = Gateway(
+        hospital.submitter,
+        hospital.vault,
+        hospital.local_log,
+        wallets,
+        hospital.directory,
+        update_service_wallet=lambda change: change(hospital.submitter.wallet),
+    )
+    task = asyncio.create_task(gateway.run())
+    await asyncio.sleep(0)
+    try:
+        yield gateway
+    finally:
+        task.cancel()
+        outcome = (await asyncio.gather(task, return_exceptions=True))[0]
+        assert isinstance(outcome, asyncio.CancelledError), outcome
+
+
+async def settled(harness: Harness, gateway: Gateway) -> None:
+    await async_until(lambda: set(gateway.document()["consumers"].values()) == {harness.height()})

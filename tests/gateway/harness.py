@@ -6,7 +6,7 @@ node had caught up with every block.
 
 import asyncio
 import random
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -287,7 +287,7 @@ class Harness:
         assert (await self.finish(builder)).ok
 
     @asynccontextmanager
-    async def answering(self, *keys: CategoryKey) -> AsyncIterator[None]:
+    async def granting_keys(self, *keys: CategoryKey) -> AsyncIterator[None]:
         """Grants each of `keys` to hospital B as soon as a logged access needs it."""
         answered: set[CategoryName] = set()
 
@@ -312,12 +312,3 @@ class Harness:
                 yield
             finally:
                 task.cancel()
-
-
-async def until(condition: Callable[[], bool]) -> None:
-    """Lets other tasks and threads run until `condition` holds."""
-    async with asyncio.timeout(SOON_S):
-        while True:
-            if condition():
-                return
-            await asyncio.sleep(0.001)

@@ -1,8 +1,7 @@
 """Tests that no block can stop a gateway, and that only the failing action is deferred."""
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from collections.abc import Awaitable, Callable
 from typing import get_args
 
 import pytest
@@ -13,42 +12,26 @@ from client.wallets.wallet import card, new_wallet
 from gateway import failures
 from gateway.follower import BlockConsumer, FollowedBlock
 from gateway.gateway import Gateway
-from gateway.records.writing import DemoWallets
 from ledger import queries
 from ledger.actions import Action
 from ledger.schema.consent import ConsentRevoke
 from node import containment
 from node.api.routes.events import _events_of, _Heard
-from tests.gateway.following import epochs, log, soon
+from storage.errors import StoreProblem
+from tests.gateway.following import epochs, log, running, settled
 from tests.gateway.harness import Harness
-from tests.gateway.unusual_blocks import odd_values, set_encryption_key, slipped_in
-from tests.node.test_containment import Damaged
+from tests.gateway.unusual_blocks import arbitrary_values, injected, set_encryption_key
+from tests.support.waiting import async_until
 
 TEXT = b'{"resourceType":"Condition"}'
 UNUSABLE = EncryptionKey(1, bytes(32))
 
 
-@asynccontextmanager
-async def running(harness: Harness) -> AsyncIterator[Gateway]:
-    """Runs hospital A's whole gateway and fails if it stops on its own."""
-    hospital = harness.a
-    wallets = DemoWallets(harness.path / "patients", b"secret", hospital.submitter.random)
-    gateway = Gateway(
-        hospital.submitter,
-        hospital.vault,
-        hospital.local_log,
-        wallets,
-        hospital.directory,
-        update_service_wallet=lambda change: change(hospital.submitter.wallet),
-    )
-    task = asyncio.create_task(gateway.run())
-    await asyncio.sleep(0)
-    try:
-        yield gateway
-    finally:
-        task.cancel()
-        outcome = (await asyncio.gather(task, return_exceptions=True))[0]
-        assert isinstance(outcome, asyncio.CancelledError), outcome
+class Damaged(StoreProblem):
+    """A stand-in for any storage fault."""
+
+    def __init__(self) -> None:
+        Exception.__init__(self)
 
 
 def consumers_of(gateway: Gateway) -> list[BlockConsumer]:
@@ -56,15 +39,11 @@ def consumers_of(gateway: Gateway) -> list[BlockConsumer]:
     return [state.consumer for each in gateway._followers for state in each._states]
 
 
-async def settled(harness: Harness, gateway: Gateway) -> None:
-    await soon(lambda: set(gateway.document()["consumers"].values()) == {harness.height()}, 60)
-
-
 async def test_each_consumer_defers_a_failed_action_and_retries_it(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(failures, "RETRY_S_MIN", 0.05)
-    monkeypatch.setattr(failures, "SHOWN_MAX", failures.FAILURES_MAX)
+    monkeypatch.setattr(failures, "STATUS_FAILURES_MAX", failures.FAILURES_MAX)
     await harness.register()
     broken = True
     processed: dict[str, set[tuple[int, int]]] = {}
@@ -91,7 +70,7 @@ async def test_each_consumer_defers_a_failed_action_and_retries_it(
             monkeypatch.setattr(consumer, "wants", lambda _: True)
         for consumer in consumers:
             kind = min(consumer.kinds, key=lambda each: each.__name__, default=ConsentRevoke)
-            with slipped_in(harness, *odd_values(kind, 3)):  # type: ignore[arg-type]
+            with injected(harness, *arbitrary_values(kind, 3)):  # type: ignore[arg-type]
                 heights[consumer.name] = harness.solo.commit()
         await settled(harness, gateway)
         waiting = {
@@ -108,7 +87,7 @@ async def test_each_consumer_defers_a_failed_action_and_retries_it(
                 )
                 assert (height, 0) not in processed[name]
         broken = False
-        await soon(lambda: not gateway.failures.document()["count"])
+        await async_until(lambda: not gateway.failures.document()["count"])
         for consumer in consumers:
             if consumer.kinds:
                 assert (heights[consumer.name], 0) in processed[consumer.name]
@@ -119,7 +98,7 @@ async def test_no_decodable_action_stops_or_stalls_a_gateway(harness: Harness) -
     consent = await harness.grant()
     async with running(harness) as gateway:
         for kind in get_args(Action):
-            with slipped_in(harness, *odd_values(kind, 6)):
+            with injected(harness, *arbitrary_values(kind, 6)):
                 await log(harness, harness.b, consent, records=[record])
         await settled(harness, gateway)
         assert epochs(harness) == [0], "valid actions in the same blocks are processed"
@@ -133,7 +112,7 @@ async def test_no_decodable_action_ends_an_event_stream(harness: Harness) -> Non
     consent = await harness.grant()
     everything = _Heard(b"", patients=True, goods=True, now_ms=lambda tip: tip.timestamp_ms)
     for kind in get_args(Action):
-        with slipped_in(harness, *odd_values(kind, 6)):
+        with injected(harness, *arbitrary_values(kind, 6)):
             access = await log(harness, harness.b, consent, records=[record])
         events = b"".join(_events_of(harness.solo.store, harness.height(), 0, everything))
         assert events.count(b"event: transaction\n") == 7
@@ -167,8 +146,8 @@ async def test_unusable_key_affects_only_its_owner(
         for patient in (anna, bert):
             harness.anna = patient
             await harness.revoke(await harness.grant())
-        await soon(lambda: (epoch(anna.principal), epoch(bert.principal)) == (1, 1))
-        await soon(lambda: len(gateway.failures) > 0)
+        await async_until(lambda: (epoch(anna.principal), epoch(bert.principal)) == (1, 1))
+        await async_until(lambda: len(gateway.failures) > 0)
         shown = gateway.document()["failures"]["first"][0]
         assert (shown["consumer"], shown["error"]) == (
             "rotation",
@@ -176,9 +155,9 @@ async def test_unusable_key_affects_only_its_owner(
         )
         assert anna.principal.hex() not in str(gateway.document())
     async with running(harness) as gateway:
-        await soon(lambda: len(gateway.failures) > 0)  # The failure survives the restart.
+        await async_until(lambda: len(gateway.failures) > 0)  # The failure survives the restart.
         set_encryption_key(harness.solo, anna.principal, usable)
-        await soon(lambda: not len(gateway.failures))
+        await async_until(lambda: not len(gateway.failures))
         assert epoch(anna.principal) == 2
         sealed_to = harness.a.keyring.recipients(replace(names[anna.principal], epoch=2))
         assert sealed_to is not None

@@ -11,9 +11,9 @@ from gateway.failures import FailurePosition, Failures
 from gateway.follower import FollowedBlock
 from ledger.schema.consent import ConsentGrant
 from node.backend import Busy
-from tests.gateway.following import failures_of, soon
+from tests.gateway.following import Listener, failures_of, following
 from tests.gateway.harness import Harness
-from tests.gateway.test_follower import Listener, following
+from tests.support.waiting import async_until
 
 
 async def loaded(harness: Harness) -> Failures:
@@ -97,11 +97,11 @@ async def test_busy_action_does_not_block_later_ones(
     listener = Waiting()
     async with following(harness, listener) as running:
         await harness.revoke(await harness.grant())
-        await soon(lambda: len(listener.seen) == 1)
+        await async_until(lambda: len(listener.seen) == 1)
         (shown,) = running._failures.document()["first"]
         assert shown["error"] == "Busy attachment.missing"
         is_missing = False
-        await soon(lambda: not len(running._failures))
+        await async_until(lambda: not len(running._failures))
     assert len(listener.seen) == 2
 
 
@@ -117,5 +117,7 @@ async def test_restarted_consumer_gets_a_failed_block_in_order(
         FailurePosition(listener.name, last, 0, 0), b"sender", "ValueError"
     )
     async with following(harness, listener) as running:
-        await soon(lambda: running.heights()[listener.name] == last and not len(running._failures))
+        await async_until(
+            lambda: running.heights()[listener.name] == last and not len(running._failures)
+        )
     assert [each.height for each in listener.seen] == [last - 1, last]

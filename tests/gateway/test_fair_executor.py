@@ -5,8 +5,8 @@ from contextlib import closing
 from threading import Event
 
 from gateway.fair_executor import CALLER_THREADS_MAX, THREADS, FairExecutor
-from tests.gateway.following import soon
 from tests.gateway.harness import SOON_S
+from tests.support.waiting import async_until
 
 
 async def test_caller_gets_no_extra_threads_by_retrying_or_disconnecting() -> None:
@@ -16,14 +16,14 @@ async def test_caller_gets_no_extra_threads_by_retrying_or_disconnecting() -> No
         started.append(None)
         released.wait()
 
-    with closing(FairExecutor()) as turns:
-        greedy = [asyncio.create_task(turns.run(b"greedy", slow)) for _ in range(3 * THREADS)]
+    with closing(FairExecutor()) as executor:
+        greedy = [asyncio.create_task(executor.run(b"greedy", slow)) for _ in range(3 * THREADS)]
         try:
-            await soon(lambda: len(started) >= CALLER_THREADS_MAX)
+            await async_until(lambda: len(started) >= CALLER_THREADS_MAX)
             for each in greedy[:THREADS]:
                 each.cancel()
             for _ in range(3):
-                assert await asyncio.wait_for(turns.run(b"other", lambda: 7), SOON_S) == 7
+                assert await asyncio.wait_for(executor.run(b"other", lambda: 7), SOON_S) == 7
             assert len(started) == CALLER_THREADS_MAX
         finally:
             released.set()

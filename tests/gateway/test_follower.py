@@ -1,65 +1,27 @@
 """Tests that the follower delivers every committed block once and in order."""
 
 import asyncio
-import contextlib
-from collections.abc import AsyncIterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass
+from unittest.mock import Mock
 
 import pytest
 
 from chain.genesis import Parameters
 from gateway import follower as module
-from gateway.follower import FollowedBlock, Follower
+from gateway.follower import Follower
 from gateway.submitter import NoQuorum
-from ledger.actions import ACTION, Action, kind_of
+from ledger.actions import ACTION, kind_of
 from ledger.prepare import prepare
 from ledger.schema.consent import AccessLog, ConsentGrant, ConsentRevoke
 from ledger.schema.identity import PatientRegister
 from ledger.schema.record import RecordPut, RecordRetract
 from node.backend import Busy
 from node.blocks.mempool import Entry
-from tests.gateway.following import failures_of, log, soon
+from tests.gateway.following import Listener, failures_of, following, log
 from tests.gateway.harness import Harness
+from tests.support.waiting import async_until
 
 TEXT = b'{"resourceType":"Condition"}'
-
-
-@dataclass
-class Listener:
-    """A block consumer that records the blocks it receives."""
-
-    name: str = "listener"
-    kinds: frozenset[type[Action]] = frozenset({ConsentGrant, ConsentRevoke})
-    seen: list[FollowedBlock] = field(default_factory=list)
-    hindrances: list[Exception] = field(default_factory=list)
-    held: asyncio.Event | None = None
-
-    def wants(self, block: FollowedBlock) -> bool:
-        return any(type(each.action) in self.kinds for each in block.actions)
-
-    async def consume(self, block: FollowedBlock) -> None:
-        if self.held is not None:
-            await self.held.wait()
-        if self.hindrances:
-            raise self.hindrances.pop(0)
-        self.seen.append(block)
-
-    @property
-    def kinds_seen(self) -> list[type[Action]]:
-        return [type(each.action) for block in self.seen for each in block.actions]
-
-
-@contextlib.asynccontextmanager
-async def following(
-    harness: Harness, *listeners: Listener, lag_s: float = 0.0
-) -> AsyncIterator[Follower]:
-    follower = Follower(harness.solo, harness.a.vault, listeners, failures_of(harness.a), lag_s)
-    task = asyncio.create_task(follower.run())
-    try:
-        yield follower
-    finally:
-        task.cancel()
-        await asyncio.gather(task, return_exceptions=True)
 
 
 def test_action_type_is_read_from_its_tag() -> None:
@@ -86,7 +48,7 @@ async def test_consumers_get_only_successful_actions_of_subscribed_types(
     async with following(harness, consents, accesses) as follower:
         await log(harness, harness.b, consent, records=[record])
         await harness.revoke(consent)
-        await soon(lambda: set(follower.heights().values()) == {harness.height()})
+        await async_until(lambda: set(follower.heights().values()) == {harness.height()})
     assert consents.kinds_seen == [ConsentGrant, ConsentRevoke], (
         "the rejected revocation is not delivered"
     )
@@ -104,12 +66,12 @@ async def test_cursor_is_saved_on_shutdown_and_no_block_repeats(
     listener = Listener()
     async with following(harness, listener) as follower:
         consent = await harness.grant()
-        await soon(lambda: follower.heights()["listener"] == harness.height())
+        await async_until(lambda: follower.heights()["listener"] == harness.height())
     assert harness.a.vault.cursor("listener") == harness.height()
     late = Listener("late")
     async with following(harness, listener, late) as follower:
         await harness.revoke(consent)
-        await soon(lambda: set(follower.heights().values()) == {harness.height()})
+        await async_until(lambda: set(follower.heights().values()) == {harness.height()})
     assert [each.height for each in listener.seen] == [each.height for each in late.seen]
 
 
@@ -121,7 +83,7 @@ async def test_cursors_are_checkpointed_while_idle(
     async with following(harness, Listener("idle", frozenset({PatientRegister}))):
         for _ in range(4):
             await harness.put(TEXT)
-        await soon(lambda: harness.a.vault.cursor("idle") >= 3)
+        await async_until(lambda: harness.a.vault.cursor("idle") >= 3)
 
 
 async def test_nothing_is_delivered_until_the_node_has_caught_up(harness: Harness) -> None:
@@ -129,11 +91,12 @@ async def test_nothing_is_delivered_until_the_node_has_caught_up(harness: Harnes
     await harness.grant()
     listener = Listener()
     harness.solo.is_ready = False
+    can_commit = harness.solo.can_commit = Mock(wraps=harness.solo.can_commit)  # type: ignore[method-assign]
     async with following(harness, listener) as follower:
-        await asyncio.sleep(0.1)
+        await async_until(lambda: can_commit.call_count > 4)
         assert follower.heights() == {"listener": 0}
         harness.solo.is_ready = True
-        await soon(lambda: len(listener.seen) == 1)
+        await async_until(lambda: len(listener.seen) == 1)
 
 
 async def test_slow_consumer_delays_only_itself(harness: Harness) -> None:
@@ -142,11 +105,11 @@ async def test_slow_consumer_delays_only_itself(harness: Harness) -> None:
     async with following(harness, slow, quick) as follower:
         before = harness.height()
         await harness.revoke(await harness.grant())
-        await soon(lambda: follower.heights()["quick"] == harness.height())
+        await async_until(lambda: follower.heights()["quick"] == harness.height())
         assert follower.heights()["slow"] <= before
         assert slow.held is not None
         slow.held.set()
-        await soon(lambda: follower.heights()["slow"] == harness.height())
+        await async_until(lambda: follower.heights()["slow"] == harness.height())
     assert slow.kinds_seen == quick.kinds_seen == [ConsentGrant, ConsentRevoke]
 
 
@@ -155,11 +118,11 @@ async def test_temporary_errors_are_retried_in_order(
 ) -> None:
     monkeypatch.setattr(module, "RETRY_S_MIN", 0.001)
     await harness.register()
-    hindrances = [NoQuorum(submitted=True), Busy("mempool.full", "full")] * 3
-    listener = Listener(hindrances=list(hindrances))
+    errors = [NoQuorum(submitted=True), Busy("mempool.full", "full")] * 3
+    listener = Listener(errors=list(errors))
     async with following(harness, listener):
         await harness.revoke(await harness.grant())
-        await soon(lambda: len(listener.seen) == 2)
+        await async_until(lambda: len(listener.seen) == 2)
     assert listener.kinds_seen == [ConsentGrant, ConsentRevoke]
 
 
@@ -168,7 +131,7 @@ async def test_machine_fault_stops_the_follower_without_advancing_the_cursor(
 ) -> None:
     await harness.register()
     await harness.grant()
-    listener = Listener(hindrances=[OSError("disk")])
+    listener = Listener(errors=[OSError("disk")])
     with pytest.raises(BaseExceptionGroup):
         await Follower(harness.solo, harness.a.vault, [listener], failures_of(harness.a)).run()
     assert harness.a.vault.cursor("listener") < harness.height()
@@ -182,12 +145,12 @@ async def test_queue_is_bounded(harness: Harness, monkeypatch: pytest.MonkeyPatc
         for _ in range(6):
             await harness.put(TEXT)
         state = follower._states[0]
-        await soon(state.queue.full)
-        await asyncio.sleep(0.02)
+        await async_until(state.queue.full)
+        await async_until(lambda: vars(state.queue)["_putters"], "the follower to block")
         assert state.queue.qsize() == 2
         assert listener.held is not None
         listener.held.set()
-        await soon(lambda: len(listener.seen) == 6)
+        await async_until(lambda: len(listener.seen) == 6)
 
 
 async def test_irrelevant_block_is_not_decoded(
@@ -198,7 +161,7 @@ async def test_irrelevant_block_is_not_decoded(
     monkeypatch.setattr(module, "BLOCK", None)
     listener = Listener()
     async with following(harness, listener) as follower:
-        await soon(lambda: follower.heights()["listener"] == height)
+        await async_until(lambda: follower.heights()["listener"] == height)
     assert listener.seen == []
 
 
@@ -207,7 +170,7 @@ async def test_lagging_follower_skips_nothing(harness: Harness) -> None:
     listener = Listener()
     async with following(harness, listener, lag_s=0.001):
         await harness.revoke(await harness.grant())
-        await soon(lambda: len(listener.seen) == 2)
+        await async_until(lambda: len(listener.seen) == 2)
     assert listener.kinds_seen == [ConsentGrant, ConsentRevoke]
 
 
@@ -218,20 +181,20 @@ class BatchListener(Listener):
 
 @pytest.mark.parametrize(("hindrances", "sizes"), [([], [2, 1]), ([ValueError()], [1, 1, 1])])
 async def test_queued_blocks_are_batched_and_split_on_failure(
-    harness: Harness, hindrances: list[Exception], sizes: list[int]
+    harness: Harness, errors: list[Exception], sizes: list[int]
 ) -> None:
     await harness.register(TEXT)
     heights = []
     for _ in range(3):
         await harness.grant()
         heights.append(harness.height())
-    listener = BatchListener(hindrances=list(hindrances))
+    listener = BatchListener(errors=list(errors))
     follower = Follower(harness.solo, harness.a.vault, [listener], failures_of(harness.a))
     (state,) = follower._states
     for height in heights:
         state.queue.put_nowait(follower._blocks.read(height))
     serving = asyncio.create_task(follower._serve(state))
-    await soon(lambda: state.done == heights[-1])
+    await async_until(lambda: state.done == heights[-1])
     serving.cancel()
     await asyncio.gather(serving, return_exceptions=True)
     assert [len(each.actions) for each in listener.seen] == sizes
@@ -244,5 +207,5 @@ async def test_busy_consumer_keeps_reporting_its_last_height(harness: Harness) -
     listener, before = Listener(held=asyncio.Event()), harness.height()
     async with following(harness, listener) as follower:
         await harness.grant()
-        await soon(lambda: follower._states[0].busy)
+        await async_until(lambda: follower._states[0].busy)
         assert follower.heights() == {"listener": before}

@@ -9,7 +9,8 @@ from chain.errors import InvalidMessage, Rejected
 from client.wallets.wallet import card, new_wallet
 from gateway.submitter import VALIDITY_MS, NoQuorum
 from node.backend import Busy
-from tests.gateway.harness import DAY_MS, Harness, until
+from tests.gateway.harness import DAY_MS, Harness
+from tests.support.waiting import async_until
 
 
 async def test_commit_returns_the_position_in_the_chain(harness: Harness) -> None:
@@ -63,7 +64,7 @@ async def test_ledger_rejection_on_admission_or_in_the_block_is_raised(harness: 
         builder = harness.a.submitter.builder()
         builder.retract(record, 2)
         sending.append(asyncio.create_task(harness.a.submitter.commit(builder)))
-    await until(lambda: len(harness.solo._pool) == 2)
+    await async_until(lambda: len(harness.solo._pool) == 2)
     harness.solo.commit()
     outcomes = await asyncio.gather(*sending, return_exceptions=True)
     codes = [each.code for each in outcomes if isinstance(each, Rejected)]

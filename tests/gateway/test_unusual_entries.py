@@ -1,5 +1,6 @@
 """Tests that corrupt state for one patient affects no other, and is processed once repaired."""
 
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -9,17 +10,17 @@ from gateway import failures
 from ledger import queries
 from ledger.access import patient_queries
 from ledger.rules import TABLES
-from tests.gateway.following import log, soon
+from tests.gateway.following import log, running, settled
 from tests.gateway.harness import Harness, Hospitals
-from tests.gateway.test_containment import running, settled
-from tests.gateway.unusual_blocks import odd_values, set_entry
+from tests.gateway.unusual_blocks import arbitrary_values, set_entry
+from tests.support.waiting import async_until
 
 TEXT = b'{"resourceType":"Condition"}'
 EXPECTED = {"access/", "category/", "consent/", "principal/", "record/", "scope/"}
 """Some of a patient's state tables. The test discovers the others itself."""
 
 
-async def story(harness: Harness) -> bytes:
+async def populate(harness: Harness) -> bytes:
     """Gives Anna and Bert a record each that hospital B accessed, and a revoked consent, without
     running a gateway. Returns Bert's ID."""
     anna = harness.anna
@@ -51,27 +52,29 @@ async def test_corrupt_entry_of_one_patient_affects_no_other(
     hospitals: Hospitals, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(failures, "RETRY_S_MIN", 0.05)
-    tried = set()
-    for number, codec in enumerate(TABLES.values()):
+    (tmp_path / "probe").mkdir()
+    with closing(Harness(hospitals, tmp_path / "probe")) as probe:
+        await populate(probe)
+        state, anna = probe.solo.store.state, probe.anna.principal
+        tables = [each for each in TABLES.values() if list(state.scan(each.prefix + anna))]
+    assert {each.prefix.decode() for each in tables} >= EXPECTED
+    for number, codec in enumerate(tables):
         prefix = codec.prefix.decode()
         folder = tmp_path / str(number)
         folder.mkdir()
         harness = Harness(hospitals, folder)
         try:
-            bert = await story(harness)
+            bert = await populate(harness)
             start = prefix.encode() + harness.anna.principal
             found = list(harness.solo.store.state.scan(start))
-            if not found:
-                continue
-            tried.add(prefix)
+            assert found
             for key, _ in found:
-                set_entry(harness.solo, key, codec.encode(odd_values(codec.shape, 3)[-1]))
+                set_entry(harness.solo, key, codec.encode(arbitrary_values(codec.shape, 3)[-1]))
             async with running(harness) as gateway:
                 await settled(harness, gateway)
                 assert is_served(harness, bert), prefix
                 for key, raw in found:
                     set_entry(harness.solo, key, raw)
-                await soon(lambda gateway=gateway: not len(gateway.failures))  # type: ignore[misc]
+                await async_until(lambda gateway=gateway: not len(gateway.failures))  # type: ignore[misc]
         finally:
             harness.close()
-    assert tried >= EXPECTED

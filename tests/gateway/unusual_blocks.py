@@ -24,7 +24,7 @@ from tests.node.api.solo import Solo
 T = TypeVar("T")
 
 
-def odd_values(shape: type[T], count: int) -> list[T]:
+def arbitrary_values(shape: type[T], count: int) -> list[T]:
     """Returns a fixed list of actions or entries with arbitrary decodable field values."""
     found: list[T] = []
 
@@ -45,24 +45,24 @@ def odd_values(shape: type[T], count: int) -> list[T]:
 
 
 @contextmanager
-def slipped_in(harness: Harness, *actions: Action) -> Iterator[None]:
+def injected(harness: Harness, *actions: Action) -> Iterator[None]:
     """Prepends `actions` to new blocks as successful transactions, without changing the state."""
     executor = harness.solo._executor
     build = executor.build
 
     def built(*args: Any) -> Any:
         executed, stale = build(*args)
-        odd = [_prepared(harness, each) for each in actions]
+        invalid = [_prepared(harness, each) for each in actions]
         block = changed(
             executed.block,
-            transactions=(*(each.raw for each in odd), *executed.block.transactions),
+            transactions=(*(each.raw for each in invalid), *executed.block.transactions),
         )
         return (
             replace(
                 executed,
                 block=block,
-                prepared=(*odd, *executed.prepared),
-                results=(*[OK] * len(odd), *executed.results),
+                prepared=(*invalid, *executed.prepared),
+                results=(*[OK] * len(invalid), *executed.results),
             ),
             stale,
         )

@@ -14,7 +14,7 @@ from gateway.keys.vault import Vault, open_vault
 from node.operator.directory import Directory
 from node.operator.keys import find_passphrase, new_organization, save_organization
 from tests.cli.terminal import Terminal
-from tests.gateway.keys.test_vault import OURS, all_rows, keep_patient, key_of
+from tests.gateway.keys.vault_data import OURS, all_rows, key_of, store_patient
 from tests.support.databases import url_of
 from tests.support.randomness import random_bytes
 
@@ -41,7 +41,7 @@ def node(tmp_path: Path, terminal: Terminal) -> Path:
     configure(tmp_path, None)
     with opened(tmp_path) as vault:
         vault.store_write_keys(key_of())
-        keep_patient(vault, "a|1")
+        store_patient(vault, "a|1")
         for namespace in NAMESPACES:
             for name in (b"changed", b"lost"):
                 EncryptedMap(vault.database, namespace).put(name, b"canary")

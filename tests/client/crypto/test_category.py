@@ -104,9 +104,9 @@ def test_rejects_duplicate_missing_or_unsorted_recipients(
     with pytest.raises(InvalidMessage):
         seal_category_key(key, "net", [])
     decoded = SEALS.decode(seals)
-    turned = SEALS.encode(msgspec.structs.replace(decoded, seals=decoded.seals[::-1]))
+    reordered = SEALS.encode(msgspec.structs.replace(decoded, seals=decoded.seals[::-1]))
     with pytest.raises(InvalidMessage) as caught:
-        open_category_key(turned, NAME, "net", [(PATIENT, rings[PATIENT])])
+        open_category_key(reordered, NAME, "net", [(PATIENT, rings[PATIENT])])
     assert caught.value.code == "seals.order"
 
 

@@ -43,7 +43,7 @@ def content_id(key: CategoryKey) -> ContentId:
     return content_id_of(key, "net", RECORD, 1)
 
 
-def refused(
+def failure(
     sealed: SealedContent, content_id: ContentId, key: CategoryKey, attachment: bytes
 ) -> str:
     with pytest.raises(Tampered) as caught:
@@ -73,9 +73,9 @@ def test_each_version_gets_its_own_key(
 def test_detects_every_flipped_byte(key: CategoryKey, content_id: ContentId, rng: Random) -> None:
     sealed = seal_content(b"content", content_id, key, rng)
     for index in range(len(sealed.attachment)):
-        bent = bytearray(sealed.attachment)
-        bent[index] ^= 1 << (index % 8)
-        refused(sealed, content_id, key, bytes(bent))
+        corrupted = bytearray(sealed.attachment)
+        corrupted[index] ^= 1 << (index % 8)
+        failure(sealed, content_id, key, bytes(corrupted))
 
 
 @pytest.mark.parametrize("field", list(ContentId.__struct_fields__))
@@ -86,13 +86,13 @@ def test_ciphertext_is_bound_to_its_content_id(
     value = getattr(content_id, field)
     other = {int: lambda: value + 1, bytes: lambda: b"x" * len(value), str: lambda: "other"}
     moved = msgspec.structs.replace(content_id, **{field: other[type(value)]()})
-    assert refused(sealed, moved, key, sealed.attachment) == "content.wrong_place"
+    assert failure(sealed, moved, key, sealed.attachment) == "content.wrong_place"
 
 
 def test_wrong_category_key_fails(key: CategoryKey, content_id: ContentId, rng: Random) -> None:
     sealed = seal_content(b"content", content_id, key, rng)
     other = new_category_key(NAME, rng)
-    assert refused(sealed, content_id, other, sealed.attachment) == "content.wrong_place"
+    assert failure(sealed, content_id, other, sealed.attachment) == "content.wrong_place"
 
 
 def test_key_commitment_prevents_a_second_ciphertext(
@@ -101,7 +101,7 @@ def test_key_commitment_prevents_a_second_ciphertext(
     """A second ciphertext under the same category key does not match the on-chain commitment."""
     sealed = seal_content(b"for one", content_id, key, rng)
     second = seal_content(b"for another", content_id, key, rng)
-    assert refused(sealed, content_id, key, second.attachment) == "content.other_key"
+    assert failure(sealed, content_id, key, second.attachment) == "content.other_key"
 
 
 def chunks(attachment: bytes) -> list[bytes]:
@@ -128,8 +128,8 @@ def test_detects_truncated_reordered_or_repeated_chunks(
     change: object, key: CategoryKey, content_id: ContentId, rng: Random
 ) -> None:
     sealed = seal_content(rng(CHUNK_BYTES * 3), content_id, key, rng)
-    bent = sealed.attachment[:HEADER_BYTES] + b"".join(change(chunks(sealed.attachment)))  # type: ignore[operator]
-    refused(sealed, content_id, key, bent)
+    corrupted = sealed.attachment[:HEADER_BYTES] + b"".join(change(chunks(sealed.attachment)))  # type: ignore[operator]
+    failure(sealed, content_id, key, corrupted)
 
 
 def test_detects_truncation_at_every_length(
@@ -137,30 +137,29 @@ def test_detects_truncation_at_every_length(
 ) -> None:
     sealed = seal_content(b"content", content_id, key, rng)
     for size in range(len(sealed.attachment)):
-        refused(sealed, content_id, key, sealed.attachment[:size])
+        failure(sealed, content_id, key, sealed.attachment[:size])
 
 
 def test_rejects_a_newer_format_version(
     key: CategoryKey, content_id: ContentId, rng: Random
 ) -> None:
     sealed = seal_content(b"content", content_id, key, rng)
-    assert refused(sealed, content_id, key, b"\x02" + sealed.attachment[1:]) == (
+    assert failure(sealed, content_id, key, b"\x02" + sealed.attachment[1:]) == (
         "codec.version_unsupported"
     )
 
 
-@pytest.mark.parametrize("piece_bytes", [1, 64, 65, 66, 70_000, 1 << 20])
+@pytest.mark.parametrize("part_bytes", [1, 64, 65, 66, 70_000, 1 << 20])
 def test_stream_decrypts_with_any_chunk_size(
-    piece_bytes: int, key: CategoryKey, content_id: ContentId, rng: Random
+    part_bytes: int, key: CategoryKey, content_id: ContentId, rng: Random
 ) -> None:
-    content = rng(CHUNK_BYTES * 2 + 5 if piece_bytes > 1 else 300)
+    content = rng(CHUNK_BYTES * 2 + 5 if part_bytes > 1 else 300)
     data_key = DataKey(content_id, rng(32))
     halves = (content[:99], content[99:])
     attachment = b"".join(seal_stream(halves, len(content), data_key, key, rng))
     opener = ContentOpener(content_id, key, data_key.commitment)
     opened = [
-        opener.update(attachment[i : i + piece_bytes])
-        for i in range(0, len(attachment), piece_bytes)
+        opener.update(attachment[i : i + part_bytes]) for i in range(0, len(attachment), part_bytes)
     ]
     assert b"".join([*opened, opener.finish()]) == content
 
@@ -199,7 +198,7 @@ def test_padding_adds_at_most_12_percent_and_is_monotonic(size: int) -> None:
     assert padded_size(size + 1) >= padded
 
 
-class AuthorsOwnPlaintext:
+class DishonestAuthor:
     """A dishonest author who encrypts malformed plaintext with the correct keys."""
 
     def __init__(self, content_id: ContentId, key: CategoryKey, rng: Random) -> None:
@@ -232,7 +231,7 @@ class AuthorsOwnPlaintext:
 def test_rejects_noncanonical_padding(
     plain: bytes, key: CategoryKey, content_id: ContentId, rng: Random
 ) -> None:
-    author = AuthorsOwnPlaintext(content_id, key, rng)
+    author = DishonestAuthor(content_id, key, rng)
     assert author.opens((7).to_bytes(8, "big") + b"content" + bytes(241)) == b"content"
     with pytest.raises(Tampered) as caught:
         author.opens(plain)
@@ -240,7 +239,7 @@ def test_rejects_noncanonical_padding(
 
 
 def test_final_chunk_must_be_flagged(key: CategoryKey, content_id: ContentId, rng: Random) -> None:
-    author = AuthorsOwnPlaintext(content_id, key, rng)
+    author = DishonestAuthor(content_id, key, rng)
     with pytest.raises(Tampered) as caught:
         author.opens((7).to_bytes(8, "big") + b"content" + bytes(241), last=False)
     assert caught.value.code == "content.tampered"

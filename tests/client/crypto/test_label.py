@@ -28,8 +28,13 @@ def test_long_title_is_truncated_at_a_character_boundary(start: str) -> None:
 
 
 @pytest.mark.parametrize("odd", [7, [], [[]], {"coding": [None]}, {"text": {}, "start": 1}])
-def test_ignores_fields_of_an_unexpected_type(odd: object) -> None:
-    assert fields(resourceType="Basic", code=odd, period=odd, title=odd) == ["Basic", "", "", ""]
+def test_ignores_fields_of_an_unexpected_type(unexpected: object) -> None:
+    assert fields(resourceType="Basic", code=unexpected, period=unexpected, title=unexpected) == [
+        "Basic",
+        "",
+        "",
+        "",
+    ]
 
 
 @pytest.mark.parametrize(

@@ -1,6 +1,5 @@
 """Tests that a recipient with an unusable key is skipped without affecting the others."""
 
-import os
 from collections.abc import Callable, Sequence
 
 import pytest
@@ -20,6 +19,7 @@ from client.crypto.note import open_note, seal_note
 from client.crypto.product_key import open_product_key, seal_product_key
 from client.crypto.sealing import new_private_key
 from client.wallets.wallet import new_wallet
+from tests.support.randomness import random_bytes
 
 UNUSABLE = {
     "zeros": EncryptionKey(1, bytes(32)),
@@ -41,7 +41,7 @@ SEALING: dict[str, tuple[Seal, Callable[..., object], object]] = {
         SECRET,
     ),
     "note": (
-        lambda readers: seal_note("words", "net", PATIENT, readers, os.urandom),
+        lambda readers: seal_note("words", "net", PATIENT, readers, random_bytes),
         lambda raw, keyring: open_note(raw, "net", PATIENT, keyring),
         "words",
     ),
@@ -57,18 +57,18 @@ SEALING: dict[str, tuple[Seal, Callable[..., object], object]] = {
 @pytest.mark.parametrize("what", SEALING)
 def test_unusable_key_skips_only_its_owner(what: str, fault: str) -> None:
     seal, opened, content = SEALING[what]
-    key = new_private_key(Suite.X25519, os.urandom)
+    key = new_private_key(Suite.X25519, random_bytes)
     sealed = seal([Recipient(BAD, UNUSABLE[fault]), Recipient(GOOD, key.public)])
     assert sealed.left_out == (BAD,)
     assert opened(sealed.raw, [(GOOD, key)]) == content
-    with pytest.raises(InvalidMessage) as nobody:
+    with pytest.raises(InvalidMessage) as error:
         seal([Recipient(BAD, UNUSABLE[fault])])
-    assert nobody.value.code.startswith("key.")
+    assert error.value.code.startswith("key.")
 
 
 def test_built_transaction_lists_skipped_recipients() -> None:
-    doctor = new_wallet("clinician", "hospital-a", os.urandom)
-    builder = TransactionBuilder(Network("net", bytes(32)), doctor, os.urandom)
+    doctor = new_wallet("clinician", "hospital-a", random_bytes)
+    builder = TransactionBuilder(Network("net", bytes(32)), doctor, random_bytes)
     reader = Recipient(GOOD, doctor.encryption_keys[0].public)
     builder.open_category(PATIENT, (reader, Recipient(BAD, UNUSABLE["zeros"])))
     assert builder.sign(1).left_out == (BAD,)

@@ -45,10 +45,10 @@ def test_wrong_context_fails(key: PrivateKey) -> None:
 def test_detects_flipped_bytes(key: PrivateKey) -> None:
     sealed = seal(SECRET, key.public, b"place")
     for index in range(0, len(sealed), 1 if key.suite == 1 else 13):
-        bent = bytearray(sealed)
-        bent[index] ^= 1
+        corrupted = bytearray(sealed)
+        corrupted[index] ^= 1
         with pytest.raises(Tampered):
-            open_sealed(bytes(bent), key, b"place")
+            open_sealed(bytes(corrupted), key, b"place")
 
 
 def test_detects_truncation(key: PrivateKey) -> None:

@@ -54,28 +54,28 @@ def document(*events: Any, context: Any = (CONTEXT, EXAMPLE), **fields: Any) -> 
     }
 
 
-def bent(event: dict[str, Any], **fields: Any) -> dict[str, Any]:
+def modified(event: dict[str, Any], **fields: Any) -> dict[str, Any]:
     """Returns a copy of `event` with `fields` changed. A value of None removes the field."""
     copied = {**copy.deepcopy(event), **fields}
     return {name: value for name, value in copied.items() if value is not None}
 
 
-def written(found: Any) -> bytes:
+def encode_json(found: Any) -> bytes:
     return json.dumps(found).encode()
 
 
 def read(event: dict[str, Any], context: Any = (CONTEXT, EXAMPLE)) -> Event:
-    (found,) = parse_document(written(document(event, context=context))).events
+    (found,) = parse_document(encode_json(document(event, context=context))).events
     return found
 
 
 def faults(found: Any) -> list[tuple[str, str]]:
     """Returns the code and pointer of every validation error in a document."""
-    raw = found if isinstance(found, bytes) else written(found)
+    raw = found if isinstance(found, bytes) else encode_json(found)
     try:
         parse_document(raw)
-    except InvalidDocument as refusal:
-        return [(fault.code, fault.pointer) for fault in refusal.faults]
+    except InvalidDocument as error:
+        return [(fault.code, fault.pointer) for fault in error.faults]
     return []
 
 

@@ -32,12 +32,12 @@ from tests.client.epcis.event_harness import (
     SITE,
     TRANSACTION,
     TRANSFORMATION,
-    bent,
     document,
+    encode_json,
     event_faults,
     faults,
+    modified,
     read,
-    written,
 )
 from tests.support import campaign
 
@@ -101,7 +101,7 @@ def test_rejects_the_invalid_example_documents(
 
 def test_parses_all_fields_of_an_event() -> None:
     event = read(
-        bent(
+        modified(
             OBJECT,
             eventID="urn:uuid:374d95fc-9457-4a51-bd6a-0bba133845a8",
             eventTime="2026-07-22T06:45:00.1239+02:00",
@@ -153,12 +153,12 @@ def test_parses_all_fields_of_an_event() -> None:
 
 
 def test_parses_parents_children_inputs_and_outputs() -> None:
-    packing = read(bent(AGGREGATION, childQuantityList=[{"epcClass": LOT, "quantity": 3}]))
+    packing = read(modified(AGGREGATION, childQuantityList=[{"epcClass": LOT, "quantity": 3}]))
     assert packing.parent is not None
     assert packing.parent.text == "00/095201234567891235"
     assert [each.serial for each in packing.children] == ["2017", "2018"]
     assert packing.child_quantities[0].quantity == 3
-    mixing = read(bent(TRANSFORMATION, transformationID="urn:acme:batch:1"))
+    mixing = read(modified(TRANSFORMATION, transformationID="urn:acme:batch:1"))
     assert mixing.action is None
     assert mixing.transformation_id == "urn:acme:batch:1"
     assert mixing.input_quantities[0].epc_class.lot == "L7"
@@ -172,7 +172,7 @@ def test_parses_an_error_declaration() -> None:
         "correctiveEventIDs": ["urn:uuid:374d95fc-9457-4a51-bd6a-0bba133845a8"],
         "example:issuer": "Employee 7",
     }
-    declared = read(bent(OBJECT, errorDeclaration=declaration)).error_declaration
+    declared = read(modified(OBJECT, errorDeclaration=declaration)).error_declaration
     assert declared is not None
     assert declared.time_ms == 1_784_764_800_000
     assert declared.reason == "incorrect_data"
@@ -197,23 +197,23 @@ def test_sensor_reports_inherit_device_and_time() -> None:
         {"exception": "ALARM_CONDITION", "booleanValue": True, "component": "cbv:Comp-x"},
     ]
     event = read(
-        bent(OBJECT, sensorElementList=[{"sensorMetadata": metadata, "sensorReport": reports}])
+        modified(OBJECT, sensorElementList=[{"sensorMetadata": metadata, "sensorReport": reports}])
     )
-    whole, moment, alarm = event.sensor_reports
+    whole, instant, alarm = event.sensor_reports
     assert (whole.minimum, whole.maximum, whole.mean) == (Decimal("2.1"), 8, Decimal("4.5"))
     assert whole.from_ms == 1_784_678_400_000
     assert whole.until_ms == whole.from_ms + 3_600_000
     assert whole.device is not None
     assert whole.device.text == "8004/4000001111"
-    assert moment.from_ms == moment.until_ms == whole.from_ms + 1_800_000
-    assert moment.device is not None
-    assert moment.device.text == "8004/4000001222"
-    assert (moment.type, moment.value) == ("Temperature", -10)
+    assert instant.from_ms == instant.until_ms == whole.from_ms + 1_800_000
+    assert instant.device is not None
+    assert instant.device.text == "8004/4000001222"
+    assert (instant.type, instant.value) == ("Temperature", -10)
     assert (alarm.exception, alarm.component, alarm.type) == ("ALARM_CONDITION", "x", "")
 
 
 def test_numbers_keep_their_original_digits() -> None:
-    raw = written(document(bent(OBJECT, quantityList=[{"epcClass": LOT, "quantity": 0}])))
+    raw = encode_json(document(modified(OBJECT, quantityList=[{"epcClass": LOT, "quantity": 0}])))
     raw = raw.replace(b'"quantity": 0', b'"quantity": 0.10000000000000000000001')
     (event,) = parse_document(raw).events
     assert event.quantities[0].quantity == Decimal("0.10000000000000000000001")
@@ -223,18 +223,18 @@ def test_numbers_keep_their_original_digits() -> None:
 @pytest.mark.parametrize("event", EVENTS, ids=lambda event: event["type"])
 def test_standalone_event_needs_its_own_context(event: dict[str, Any]) -> None:
     alone = {"@context": [CONTEXT, EXAMPLE], **event, "example:note": "x"}
-    (found,) = parse_document(written(alone)).events
-    assert found.raw == fhir_json.parse(written(alone))
+    (found,) = parse_document(encode_json(alone)).events
+    assert found.raw == fhir_json.parse(encode_json(alone))
     assert faults(event) == [("epcis.context", "/@context")]
     assert faults({**alone, "@context": CONTEXT}) == [("epcis.undeclared_prefix", "/example:note")]
 
 
 def test_body_may_contain_a_single_event() -> None:
     found = document(epcisBody={"event": OBJECT})
-    assert [event.raw for event in parse_document(written(found)).events] == [OBJECT]
-    assert parse_document(written(found)).created_ms == 1_784_716_200_000
-    assert parse_document(written(document())).events == ()
-    wrong = bent(OBJECT, action="CREATE")
+    assert [event.raw for event in parse_document(encode_json(found)).events] == [OBJECT]
+    assert parse_document(encode_json(found)).created_ms == 1_784_716_200_000
+    assert parse_document(encode_json(document())).events == ()
+    wrong = modified(OBJECT, action="CREATE")
     found = faults(document(epcisBody={"event": wrong}))
     assert found == [("epcis.action", "/epcisBody/event/action")]
     both = faults(document(epcisBody={"event": OBJECT, "eventList": []}))
@@ -276,22 +276,22 @@ def test_rejects_invalid_contexts(context: Any, found: tuple[str, str]) -> None:
 
 def test_document_and_event_contexts_are_combined() -> None:
     own = {"@context": [{"ex": "urn:x:"}, {"example": "urn:y:"}], "ex:a": 1, "example:b": 2}
-    event = read(bent(OBJECT, **own))
+    event = read(modified(OBJECT, **own))
     assert (event.prefixes["ex"], event.prefixes["example"]) == ("urn:x:", "urn:y:")
     alone = {**event.raw, "@context": list(event.context)}
     (again,) = parse_document(fhir_json.canonical(alone)).events
     assert again.prefixes == event.prefixes
-    many = bent(OBJECT, **{"@context": [{"ex": "urn:x:"}] * 31})
+    many = modified(OBJECT, **{"@context": [{"ex": "urn:x:"}] * 31})
     assert event_faults(many) == [("epcis.too_many", "/@context")]
 
 
 def test_extensions_need_a_declared_prefix() -> None:
     nested = {"example:outer": [{"example:inner": {"@value": 7}}], "https://a.example/x": None}
-    assert event_faults(bent(OBJECT, **nested)) == []
-    assert event_faults(bent(OBJECT, **{"ex:a": 1})) == [("epcis.undeclared_prefix", "/ex:a")]
-    assert event_faults(bent(OBJECT, **{"ex:a": 1, "@context": {"ex": "urn:x:"}})) == []
-    assert event_faults(bent(OBJECT, colour="red")) == [("epcis.unknown_field", "/colour")]
-    inside = bent(OBJECT, bizTransactionList=[{"bizTransaction": "urn:x:1", "example:a": 1}])
+    assert event_faults(modified(OBJECT, **nested)) == []
+    assert event_faults(modified(OBJECT, **{"ex:a": 1})) == [("epcis.undeclared_prefix", "/ex:a")]
+    assert event_faults(modified(OBJECT, **{"ex:a": 1, "@context": {"ex": "urn:x:"}})) == []
+    assert event_faults(modified(OBJECT, colour="red")) == [("epcis.unknown_field", "/colour")]
+    inside = modified(OBJECT, bizTransactionList=[{"bizTransaction": "urn:x:1", "example:a": 1}])
     assert event_faults(inside) == [("epcis.unknown_field", "/bizTransactionList/0/example:a")]
 
 
@@ -307,17 +307,17 @@ def test_extensions_need_a_declared_prefix() -> None:
 )
 def test_extension_contents_are_not_validated(where: Any) -> None:
     own = {"example:truck": {"plate": "AB1", "wheels": [{"left": {"ex:b": True}}, 4]}}
-    event = bent(OBJECT, **where(own))
+    event = modified(OBJECT, **where(own))
     assert event_faults(event) == []
     assert event_hash_id(read(event)).startswith("ni:///")
 
 
 def test_compact_term_needs_no_iri() -> None:
     typed = {"ex": "https://ns.example.org/x/", "ex:count": {"@type": "xsd:integer"}}
-    event = bent(OBJECT, **{"@context": [CONTEXT, typed], "ex:count": 3})
+    event = modified(OBJECT, **{"@context": [CONTEXT, typed], "ex:count": 3})
     assert event_faults(event) == []
     lost = {"count": {"@type": "xsd:integer"}}
-    assert event_faults(bent(OBJECT, **{"@context": [CONTEXT, lost]})) == [
+    assert event_faults(modified(OBJECT, **{"@context": [CONTEXT, lost]})) == [
         ("epcis.context", "/@context/1/count")
     ]
 
@@ -345,22 +345,22 @@ def test_compact_term_needs_no_iri() -> None:
     ],
 )
 def test_rejects_invalid_document_fields(fields: dict[str, Any], found: tuple[str, str]) -> None:
-    assert found in faults(bent(document(OBJECT), **fields))
+    assert found in faults(modified(document(OBJECT), **fields))
 
 
-def answered(*events: Any, **fields: Any) -> dict[str, Any]:
+def query_document(*events: Any, **fields: Any) -> dict[str, Any]:
     """Returns an EPCISQueryDocument with `events`, as another repository would send it."""
     results = {"queryName": "q", "subscriptionID": "s", "resultsBody": {"eventList": list(events)}}
     found = document(type="EPCISQueryDocument", epcisBody={"queryResults": results})
-    return bent(found, **fields)
+    return modified(found, **fields)
 
 
 def test_parses_a_query_document() -> None:
-    sent = [bent(OBJECT, recordTime="2026-07-22T11:00:00Z"), AGGREGATION]
+    sent = [modified(OBJECT, recordTime="2026-07-22T11:00:00Z"), AGGREGATION]
     for fields in ({}, {"schemaVersion": None, "creationDate": None}):
-        found = parse_document(written(answered(*sent, **fields)))
+        found = parse_document(encode_json(query_document(*sent, **fields)))
         assert [event.raw for event in found.events] == sent
-    assert parse_document(written(answered())).events == ()
+    assert parse_document(encode_json(query_document())).events == ()
 
 
 AT = "/epcisBody/queryResults"
@@ -394,13 +394,13 @@ AT = "/epcisBody/queryResults"
 def test_rejects_invalid_query_document_fields(
     fields: dict[str, Any], found: tuple[str, str]
 ) -> None:
-    assert found in faults(answered(OBJECT, **fields))
+    assert found in faults(query_document(OBJECT, **fields))
 
 
 def test_error_in_a_query_document_has_the_right_pointer() -> None:
-    wrong = bent(OBJECT, action="TAKE")
+    wrong = modified(OBJECT, action="TAKE")
     place = f"{AT}/resultsBody/eventList/1/action"
-    assert faults(answered(OBJECT, wrong)) == [("epcis.action", place)]
+    assert faults(query_document(OBJECT, wrong)) == [("epcis.action", place)]
 
 
 @pytest.mark.parametrize("version", ["2.0", "2.0.1", "2.1"])
@@ -434,13 +434,13 @@ def test_rejects_bytes_that_are_not_a_document(raw: bytes, code: str, pointer: s
 def test_limits_events_and_epcs() -> None:
     many = faults(document(*[OBJECT] * (EVENTS_MAX + 1)))
     assert many == [("epcis.too_many", "/epcisBody/eventList")]
-    crowd = [f"https://id.gs1.org/01/09521141012345/21/{serial}" for serial in range(10_001)]
-    assert event_faults(bent(OBJECT, epcList=crowd)) == [("epcis.too_many", "/epcList")]
-    assert event_faults(bent(OBJECT, epcList=crowd[1:])) == []
+    epcs = [f"https://id.gs1.org/01/09521141012345/21/{serial}" for serial in range(10_001)]
+    assert event_faults(modified(OBJECT, epcList=epcs)) == [("epcis.too_many", "/epcList")]
+    assert event_faults(modified(OBJECT, epcList=epcs[1:])) == []
 
 
 def test_limits_the_number_of_reported_errors() -> None:
-    assert len(faults(document(*[bent(OBJECT, action="X")] * 100))) == FAULTS_MAX
+    assert len(faults(document(*[modified(OBJECT, action="X")] * 100))) == FAULTS_MAX
 
 
 def test_errors_never_echo_the_input() -> None:
@@ -455,7 +455,7 @@ def test_errors_never_echo_the_input() -> None:
         "quantityList": [{"epcClass": LOT, "quantity": CANARY, "uom": CANARY}],
     }
     with pytest.raises(InvalidDocument) as caught:
-        parse_document(written(document(wrong)))
+        parse_document(encode_json(document(wrong)))
     assert len(caught.value.faults) == 9
     assert CANARY not in repr(caught.value) + repr(caught.value.faults)
     first = caught.value.faults[0]
@@ -497,5 +497,5 @@ def test_mutated_events_parse_or_are_rejected(
 
 
 def test_fields_of_other_event_types_are_not_allowed() -> None:
-    assert event_faults(bent(ASSOCIATION)) == event_faults(bent(TRANSACTION)) == []
-    assert event_faults(bent(OBJECT, parentID=PALLET)) == [("epcis.unknown_field", "/parentID")]
+    assert event_faults(modified(ASSOCIATION)) == event_faults(modified(TRANSACTION)) == []
+    assert event_faults(modified(OBJECT, parentID=PALLET)) == [("epcis.unknown_field", "/parentID")]

@@ -22,7 +22,7 @@ from tests.client.epcis.event_harness import (
     LOT,
     OBJECT,
     TRANSFORMATION,
-    bent,
+    modified,
     read,
 )
 from tests.support import campaign
@@ -170,7 +170,7 @@ def test_notation_and_event_metadata_do_not_change_the_hash(fields: dict[str, An
     ],
 )
 def test_different_content_changes_the_hash(fields: dict[str, Any]) -> None:
-    assert event_hash_id(read(bent(DEPARTED, **fields))) != event_hash_id(read(DEPARTED))
+    assert event_hash_id(read(modified(DEPARTED, **fields))) != event_hash_id(read(DEPARTED))
 
 
 def test_prefixes_are_expanded_to_namespaces() -> None:
@@ -181,7 +181,7 @@ def test_prefixes_are_expanded_to_namespaces() -> None:
     assert event_hash_id(read(DEPARTED, (CONTEXT, {"example": "urn:else:"}))) != event_hash_id(
         read(DEPARTED)
     )
-    own = read(bent(OBJECT, bizStep="example:tasting"))
+    own = read(modified(OBJECT, bizStep="example:tasting"))
     assert "bizStep=https://ns.example.com/epcis/tastingaction" not in pre_hash_string(own)
     assert "bizStep=https://ns.example.com/epcis/tasting" in pre_hash_string(own)
 
@@ -232,6 +232,12 @@ def test_example_events_with_the_same_hash_have_the_same_content(epcis: Path) ->
     seen = dict[str, tuple[str, Any]]()
     for path in sorted((epcis / "documents").glob("*.json")):
         for event in parse_document(path.read_bytes()).events:
-            said = (event.type.value, event.event_time_ms, event.action, event.epcs, event.biz_step)
-            assert seen.setdefault(event_hash_id(event), said) == said
+            fields = (
+                event.type.value,
+                event.event_time_ms,
+                event.action,
+                event.epcs,
+                event.biz_step,
+            )
+            assert seen.setdefault(event_hash_id(event), fields) == fields
     assert len(seen) == 33

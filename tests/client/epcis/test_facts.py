@@ -32,7 +32,7 @@ from tests.client.epcis.event_harness import (
     PARTY,
     SITE,
     TRANSFORMATION,
-    bent,
+    modified,
     read,
 )
 from tests.support import campaign
@@ -51,14 +51,14 @@ def capture(event: dict[str, Any], **more: Any) -> SupplyCapture:
     )
 
 
-def refused(event: dict[str, Any]) -> tuple[str, str]:
+def rejection(event: dict[str, Any]) -> tuple[str, str]:
     with pytest.raises(InvalidMessage) as caught:
         capture(event)
     return caught.value.code, caught.value.field
 
 
 def observed(**fields: Any) -> dict[str, Any]:
-    return bent(OBJECT, action="OBSERVE", **fields)
+    return modified(OBJECT, action="OBSERVE", **fields)
 
 
 def measured(**report: Any) -> dict[str, Any]:
@@ -82,7 +82,7 @@ def test_every_event_type_gives_a_well_formed_action(event: dict[str, Any]) -> N
 
 
 def test_example_events_are_well_formed_or_rejected(epcis: Any) -> None:
-    told = 0
+    facts = 0
     for path in sorted((epcis / "documents").glob("*.json")):
         for event in parse_document(path.read_bytes()).events:
             try:
@@ -90,14 +90,14 @@ def test_example_events_are_well_formed_or_rejected(epcis: Any) -> None:
             except InvalidMessage:
                 continue
             check_capture(action, "actions[0]")
-            told += 1
-    assert told > 30
+            facts += 1
+    assert facts > 30
 
 
 def test_commissioning_facts() -> None:
     ilmd = {"cbvmda:lotNumber": "L/7", "cbvmda:itemExpirationDate": "2027-12-31"}
     action = capture(
-        bent(
+        modified(
             OBJECT,
             bizStep="commissioning",
             disposition="active",
@@ -117,14 +117,14 @@ def test_commissioning_facts() -> None:
 
 def test_lot_can_come_from_digital_links() -> None:
     links = [f"https://id.gs1.org/01/{GTIN}/10/L7/21/{serial}" for serial in (1, 2)]
-    assert capture(bent(OBJECT, epcList=links)).lot == LotFacts("L7", None)
-    assert capture(bent(OBJECT, epcList=links, action="OBSERVE")).lot is None
-    other = bent(OBJECT, epcList=links, ilmd={"cbvmda:lotNumber": "L8"})
-    assert refused(other) == ("facts.lot", "lot")
+    assert capture(modified(OBJECT, epcList=links)).lot == LotFacts("L7", None)
+    assert capture(modified(OBJECT, epcList=links, action="OBSERVE")).lot is None
+    other = modified(OBJECT, epcList=links, ilmd={"cbvmda:lotNumber": "L8"})
+    assert rejection(other) == ("facts.lot", "lot")
 
 
 def test_packing_and_transformation_facts() -> None:
-    packing = capture(bent(AGGREGATION, childQuantityList=[{"epcClass": LOT, "quantity": 3}]))
+    packing = capture(modified(AGGREGATION, childQuantityList=[{"epcClass": LOT, "quantity": 3}]))
     assert packing.parent == "00/095201234567891235"
     assert packing.items == (ItemGroup(f"01/{GTIN}/21", ("2017", "2018")),)
     assert packing.quantities == (ClassQuantity(f"01/{GTIN}/10/L7", Amount(3, 0, "")),)
@@ -135,10 +135,10 @@ def test_packing_and_transformation_facts() -> None:
 
 def test_associated_individual_assets_are_devices() -> None:
     tote = "urn:epc:id:grai:4012345.55555.987"
-    action = capture(bent(ASSOCIATION, childEPCs=[LOGGER, tote]))
+    action = capture(modified(ASSOCIATION, childEPCs=[LOGGER, tote]))
     assert action.devices == (device_of("8004/4000001111"),)
     assert action.items == (ItemGroup("8003", ("04012345555554987",)),)
-    assert capture(bent(AGGREGATION, childEPCs=[LOGGER])).devices == ()
+    assert capture(modified(AGGREGATION, childEPCs=[LOGGER])).devices == ()
 
 
 @pytest.mark.parametrize(
@@ -153,15 +153,15 @@ def test_associated_individual_assets_are_devices() -> None:
     ],
 )
 def test_converts_quantities_to_amounts(number: float, uom: str | None, amount: Amount) -> None:
-    quantity = bent({"epcClass": LOT, "quantity": number}, uom=uom)
-    (told,) = capture(observed(quantityList=[quantity])).quantities
-    assert told.amount == amount
+    quantity = modified({"epcClass": LOT, "quantity": number}, uom=uom)
+    (facts,) = capture(observed(quantityList=[quantity])).quantities
+    assert facts.amount == amount
 
 
 def test_repeated_class_is_summed() -> None:
     twice = [{"epcClass": LOT, "quantity": 1.5}, {"epcClass": LOT, "quantity": 2.5}]
-    (told,) = capture(observed(quantityList=twice)).quantities
-    assert told.amount == Amount(4, 0, "")
+    (facts,) = capture(observed(quantityList=twice)).quantities
+    assert facts.amount == Amount(4, 0, "")
 
 
 def test_resolves_the_receiver_of_a_shipment() -> None:
@@ -177,8 +177,8 @@ def test_resolves_the_receiver_of_a_shipment() -> None:
     assert sent(("location", "urn:acme:gate:7")) is None
     two = [{"type": "location", "destination": place} for place in (SITE, outsider)]
     event = observed(bizStep="shipping", destinationList=two)
-    assert refused(event) == ("facts.receiver", "receiver")
-    assert capture(bent(event, bizStep="receiving")).receiver is None
+    assert rejection(event) == ("facts.receiver", "receiver")
+    assert capture(modified(event, bizStep="receiving")).receiver is None
 
 
 def test_lists_the_named_parties_and_products() -> None:
@@ -218,9 +218,9 @@ def test_maps_custom_dispositions() -> None:
 
 
 def test_reports_standard_conditions() -> None:
-    said = {"set": ["damaged", "urn:acme:shiny"], "unset": ["cbv:Disp-conformant"]}
+    fields = {"set": ["damaged", "urn:acme:shiny"], "unset": ["cbv:Disp-conformant"]}
     alarm = {"sensorReport": [{"exception": "ALARM_CONDITION", "type": "RelativeHumidity"}]}
-    event = observed(persistentDisposition=said, sensorElementList=[alarm])
+    event = observed(persistentDisposition=fields, sensorElementList=[alarm])
     assert capture(event).conditions == ("-conformant", "ALARM_CONDITION", "damaged")
     assert capture(observed()).conditions == ()
 
@@ -232,8 +232,8 @@ def test_temperatures_are_rounded_outward() -> None:
     assert whole.from_ms == whole.to_ms == 1_784_695_500_000
     (fahrenheit,) = capture(measured(value=36.5, uom="FAH")).readings
     assert (fahrenheit.min_mc, fahrenheit.max_mc) == (2_500, 2_500)
-    (odd,) = capture(measured(value=-10, uom="FAH")).readings
-    assert (odd.min_mc, odd.max_mc) == (-23_334, -23_333)
+    (fractional,) = capture(measured(value=-10, uom="FAH")).readings
+    assert (fractional.min_mc, fractional.max_mc) == (-23_334, -23_333)
     (kelvin,) = capture(measured(value=0, uom="KEL")).readings
     assert kelvin.min_mc == -273_150
 
@@ -257,7 +257,7 @@ def test_temperatures_without_a_device_are_merged() -> None:
     [
         (observed(epcList=["urn:acme:" + "a" * 200]), "facts.name", "items"),
         (observed(epcList=["urn:acme:ü"]), "facts.name", "items"),
-        (bent(AGGREGATION, parentID="urn:acme:" + "a" * 200), "facts.name", "parent"),
+        (modified(AGGREGATION, parentID="urn:acme:" + "a" * 200), "facts.name", "parent"),
         (observed(epcList=[f"{PACK}{n}" for n in range(2_001)]), "facts.too_many", "items"),
         (observed(quantityList=[{"epcClass": LOT}]), "facts.amount", "quantities"),
         (
@@ -280,10 +280,10 @@ def test_temperatures_without_a_device_are_merged() -> None:
             "facts.units",
             "quantities",
         ),
-        (bent(OBJECT, ilmd={"itemExpirationDate": "2027-12-31"}), "facts.lot", "lot"),
-        (bent(OBJECT, ilmd={"lotNumber": "L" * 21}), "facts.name", "lot.lot"),
+        (modified(OBJECT, ilmd={"itemExpirationDate": "2027-12-31"}), "facts.lot", "lot"),
+        (modified(OBJECT, ilmd={"lotNumber": "L" * 21}), "facts.name", "lot.lot"),
         (
-            bent(OBJECT, ilmd={"lotNumber": "L", "itemExpirationDate": "1969-12-30"}),
+            modified(OBJECT, ilmd={"lotNumber": "L", "itemExpirationDate": "1969-12-30"}),
             "facts.time",
             "lot.expires_ms",
         ),
@@ -291,7 +291,7 @@ def test_temperatures_without_a_device_are_merged() -> None:
         (measured(value=4, uom="P1"), "facts.unit", "readings"),
         (measured(value=-300), "facts.temperature", "readings"),
         (
-            bent(ASSOCIATION, childEPCs=[f"{LOGGER}{n}" for n in range(17)]),
+            modified(ASSOCIATION, childEPCs=[f"{LOGGER}{n}" for n in range(17)]),
             "facts.too_many",
             "devices",
         ),
@@ -300,7 +300,7 @@ def test_temperatures_without_a_device_are_merged() -> None:
 def test_rejects_what_the_ledger_cannot_represent(
     event: dict[str, Any], code: str, field: str
 ) -> None:
-    assert refused(event) == (code, field)
+    assert rejection(event) == (code, field)
     if field != "event_time_ms":
         check_capture(capture(event, binding=False), "actions[0]")
 
@@ -322,12 +322,12 @@ def test_item_scanned_twice_counts_once() -> None:
 def test_rejects_too_many_readings() -> None:
     report = {"type": "Temperature", "value": 4, "uom": "CEL"}
     element = {"sensorMetadata": {"deviceID": LOGGER}, "sensorReport": [report] * 65}
-    assert refused(observed(sensorElementList=[element])) == ("facts.too_many", "readings")
+    assert rejection(observed(sensorElementList=[element])) == ("facts.too_many", "readings")
 
 
 def test_error_declaration_has_its_own_key_and_the_same_facts() -> None:
     declared = {"declarationTime": "2026-07-23T00:00:00Z"}
-    event, wrong = capture(OBJECT), capture(bent(OBJECT, errorDeclaration=declared))
+    event, wrong = capture(OBJECT), capture(modified(OBJECT, errorDeclaration=declared))
     assert event.declaration is None
     assert wrong.declares_error
     assert wrong.event == event.event != wrong.declaration
@@ -337,7 +337,7 @@ def test_error_declaration_has_its_own_key_and_the_same_facts() -> None:
         event.event_time_ms,
     )
     later = {"declarationTime": "2026-07-24T00:00:00Z"}
-    assert capture(bent(OBJECT, errorDeclaration=later)).declaration != wrong.declaration
+    assert capture(modified(OBJECT, errorDeclaration=later)).declaration != wrong.declaration
 
 
 def test_hides_serial_numbers() -> None:
@@ -349,7 +349,7 @@ def test_hides_serial_numbers() -> None:
     assert capture(OBJECT, hidden={"04012345666663": b"k" * 32}).items == capture(OBJECT).items
     assert hidden_serial(b"l" * 32, GTIN, "2017") != name
     assert capture(TRANSFORMATION, hidden=hidden).outputs == (group,)
-    inside = capture(bent(AGGREGATION, parentID=f"{PACK}9"), hidden=hidden)
+    inside = capture(modified(AGGREGATION, parentID=f"{PACK}9"), hidden=hidden)
     assert inside.parent == f"01/{GTIN}/21/{hidden_serial(hidden[GTIN], GTIN, '20179')}"
 
 
@@ -365,19 +365,19 @@ def test_list_order_does_not_matter(serials: list[int], rng: Any) -> None:
 
 def test_rejects_serial_numbers_that_cannot_be_hidden() -> None:
     hidden = {GTIN: b"k" * 32}
-    for thing in (
+    for item in (
         f"https://id.gs1.org/01/{GTIN}/235/XYZ",
         f"https://id.gs1.org/8006/{GTIN}0102/21/7",
     ):
-        assert "7" in str(capture(bent(OBJECT, epcList=[thing])).items) or "XYZ" in thing
-        with pytest.raises(InvalidMessage) as refusal:
-            capture(bent(OBJECT, epcList=[thing]), hidden=hidden)
-        assert (refusal.value.code, refusal.value.field) == ("facts.not_hidden", "items")
+        assert "7" in str(capture(modified(OBJECT, epcList=[item])).items) or "XYZ" in item
+        with pytest.raises(InvalidMessage) as error:
+            capture(modified(OBJECT, epcList=[item]), hidden=hidden)
+        assert (error.value.code, error.value.field) == ("facts.not_hidden", "items")
 
 
 def test_lists_the_products_with_serial_numbers() -> None:
     assert serials_named(read(OBJECT)) == (GTIN,)
     assert serials_named(read(TRANSFORMATION)) == (GTIN,)
-    counted = bent(OBJECT, epcList=None, quantityList=[{"epcClass": LOT, "quantity": 2}])
+    counted = modified(OBJECT, epcList=None, quantityList=[{"epcClass": LOT, "quantity": 2}])
     assert serials_named(read(counted)) == ()
     assert products_named(read(counted)) == (GTIN,)

@@ -61,9 +61,9 @@ def test_exposes_the_parts_of_an_identifier() -> None:
 
 def test_distinguishes_classes_from_items() -> None:
     classes = ("01/09521141012345", "01/09521141012345/10/L7", "8003/04012345555554")
-    things = ("01/09521141012345/21/1", "00/095201234567891235", "8004/4000001111", "urn:uuid:x")
+    items = ("01/09521141012345/21/1", "00/095201234567891235", "8004/4000001111", "urn:uuid:x")
     assert all(parse_identifier(text).is_class for text in classes)
-    assert not any(parse_identifier(text).is_class for text in things)
+    assert not any(parse_identifier(text).is_class for text in items)
 
 
 @pytest.mark.parametrize("digits", ["95211411", "614141000012", "9521141012345"])
@@ -77,7 +77,7 @@ def test_shorter_gtins_are_padded(digits: str) -> None:
     [
         "urn:uuid:374d95fc-9457-4a51-bd6a-0bba133845a8",
         "https://transaction.acme.example/po/12345678",
-        "https://acme.example/01/catalogue",
+        "https://acme.example/01/catalog",
         "https://id.example.com/8003/952012200000001004",
         "urn:epcglobal:cbv:bt:0614141073467:1152",
         "urn:acme:asset:7",

@@ -15,8 +15,8 @@ from tests.client.epcis.event_harness import (
     SITE,
     TRANSACTION,
     TRANSFORMATION,
-    bent,
     event_faults,
+    modified,
 )
 
 MISSING = "epcis.missing_field"
@@ -24,19 +24,19 @@ REPORT = {"type": "Temperature", "value": 4, "uom": "CEL"}
 
 
 def sensed(report: Any, metadata: Any = None) -> list[dict[str, Any]]:
-    return [bent({"sensorReport": [report]}, sensorMetadata=metadata)]
+    return [modified({"sensorReport": [report]}, sensorMetadata=metadata)]
 
 
 @pytest.mark.parametrize("event", EVENTS, ids=lambda event: event["type"])
 def test_accepts_a_minimal_event_of_each_type(event: dict[str, Any]) -> None:
     assert event_faults(event) == []
-    assert event_faults(bent(event, recordTime="2026-07-22T06:45:00Z")) == []
+    assert event_faults(modified(event, recordTime="2026-07-22T06:45:00Z")) == []
 
 
 @pytest.mark.parametrize("event", EVENTS, ids=lambda event: event["type"])
 @pytest.mark.parametrize("name", ["eventTime", "eventTimeZoneOffset", "type"])
 def test_required_fields_of_every_type(event: dict[str, Any], name: str) -> None:
-    assert event_faults(bent(event, **{name: None})) == [(MISSING, f"/{name}")]
+    assert event_faults(modified(event, **{name: None})) == [(MISSING, f"/{name}")]
 
 
 @pytest.mark.parametrize(
@@ -129,7 +129,7 @@ def test_required_fields_of_every_type(event: dict[str, Any], name: str) -> None
 def test_rules_of_each_event_type(
     event: dict[str, Any], fields: dict[str, Any], found: list[tuple[str, str]]
 ) -> None:
-    assert event_faults(bent(event, **fields)) == found
+    assert event_faults(modified(event, **fields)) == found
 
 
 @pytest.mark.parametrize(
@@ -142,7 +142,7 @@ def test_rules_of_each_event_type(
     ],
 )
 def test_accepts_valid_times(time: str) -> None:
-    assert event_faults(bent(OBJECT, eventTime=time)) == []
+    assert event_faults(modified(OBJECT, eventTime=time)) == []
 
 
 @pytest.mark.parametrize(
@@ -162,7 +162,7 @@ def test_accepts_valid_times(time: str) -> None:
     ],
 )
 def test_rejects_invalid_times(time: str) -> None:
-    assert event_faults(bent(OBJECT, eventTime=time)) == [("epcis.time", "/eventTime")]
+    assert event_faults(modified(OBJECT, eventTime=time)) == [("epcis.time", "/eventTime")]
 
 
 @pytest.mark.parametrize("value", [7, None, "", "  "])
@@ -173,7 +173,7 @@ def test_time_must_be_a_non_blank_string(value: Any) -> None:
 
 @pytest.mark.parametrize("offset", ["+02:00", "-00:00", "+14:00", "-13:59"])
 def test_accepts_valid_utc_offsets(offset: str) -> None:
-    assert event_faults(bent(OBJECT, eventTimeZoneOffset=offset)) == []
+    assert event_faults(modified(OBJECT, eventTimeZoneOffset=offset)) == []
 
 
 @pytest.mark.parametrize("offset", ["Z", "02:00", "+2:00", "+14:30", "+15:00", "+02:60", 2, ""])
@@ -203,16 +203,16 @@ def test_rejects_invalid_utc_offsets(offset: Any) -> None:
     ],
 )
 def test_validates_quantities(quantity: dict[str, Any], found: list[tuple[str, str]]) -> None:
-    event = bent(OBJECT, quantityList=[quantity])
+    event = modified(OBJECT, quantityList=[quantity])
     at = "/quantityList/0"
     assert event_faults(event) == [(code, at + pointer) for code, pointer in found]
 
 
 def test_master_data_is_only_for_new_items() -> None:
     ilmd = {"cbvmda:lotNumber": "L7"}
-    assert event_faults(bent(OBJECT, ilmd=ilmd)) == []
-    assert event_faults(bent(TRANSFORMATION, ilmd=ilmd)) == []
-    assert event_faults(bent(OBJECT, ilmd=ilmd, action="OBSERVE")) == [("epcis.ilmd", "/ilmd")]
+    assert event_faults(modified(OBJECT, ilmd=ilmd)) == []
+    assert event_faults(modified(TRANSFORMATION, ilmd=ilmd)) == []
+    assert event_faults(modified(OBJECT, ilmd=ilmd, action="OBSERVE")) == [("epcis.ilmd", "/ilmd")]
 
 
 @pytest.mark.parametrize(
@@ -234,13 +234,13 @@ def test_master_data_is_only_for_new_items() -> None:
     ],
 )
 def test_validates_lot_and_expiry(ilmd: dict[str, Any], found: list[tuple[str, str]]) -> None:
-    assert event_faults(bent(OBJECT, ilmd=ilmd)) == found
+    assert event_faults(modified(OBJECT, ilmd=ilmd)) == found
 
 
 def test_sensor_data_with_a_read_point_needs_no_items() -> None:
-    event = bent(OBJECT, epcList=[], sensorElementList=sensed(REPORT))
+    event = modified(OBJECT, epcList=[], sensorElementList=sensed(REPORT))
     assert event_faults(event) == [("epcis.no_identifiers", "/epcList")]
-    assert event_faults(bent(event, readPoint={"id": SITE})) == []
+    assert event_faults(modified(event, readPoint={"id": SITE})) == []
 
 
 @pytest.mark.parametrize(
@@ -285,5 +285,5 @@ def test_sensor_data_with_a_read_point_needs_no_items() -> None:
 )
 def test_validates_sensor_elements(elements: Any, found: list[tuple[str, str]]) -> None:
     at = "/sensorElementList"
-    event = bent(OBJECT, sensorElementList=elements)
+    event = modified(OBJECT, sensorElementList=elements)
     assert event_faults(event) == [(code, at + pointer) for code, pointer in found]

@@ -28,15 +28,15 @@ CBV = (
 @pytest.mark.parametrize(("vocabulary", "urn", "web"), CBV)
 def test_normalizes_every_form_of_every_term(vocabulary: Vocabulary, urn: str, web: str) -> None:
     for word in vocabulary.words:
-        spellings = (
+        forms = (
             word,
             f"urn:epcglobal:cbv:{urn}:{word}",
             f"https://ref.gs1.org/cbv/{web}-{word}",
             f"http://ref.gs1.org/cbv/{web}-{word}",
             f"cbv:{web}-{word}",
         )
-        assert {vocabulary.normalize(spelling) for spelling in spellings} == {word}
-        assert vocabulary.web_uri(word) == spellings[2]
+        assert {vocabulary.normalize(form) for form in forms} == {word}
+        assert vocabulary.web_uri(word) == forms[2]
 
 
 @pytest.mark.parametrize("vocabulary", [MEASUREMENT_TYPES, SENSOR_ALERTS])

@@ -11,7 +11,7 @@ from client.errors import WalletError
 from client.wallets.passphrase import FILE_VARIABLE, read_passphrase
 
 
-def refused(*, environment: dict[str, str] | None = None, **how: object) -> str:
+def failure(*, environment: dict[str, str] | None = None, **how: object) -> str:
     with pytest.raises(WalletError) as caught:
         read_passphrase("Passphrase", environment or {}, **how)  # type: ignore[arg-type]
     assert "CANARY" not in str(caught.value)
@@ -47,7 +47,7 @@ def test_prompts_twice_for_a_new_passphrase() -> None:
 
 def test_rejects_a_mismatched_confirmation() -> None:
     answers = iter(("CANARY one", "CANARY two"))
-    assert refused(confirm=True, ask=lambda _: next(answers)) == "passphrase.differs"
+    assert failure(confirm=True, ask=lambda _: next(answers)) == "passphrase.differs"
 
 
 @pytest.mark.parametrize(
@@ -55,18 +55,18 @@ def test_rejects_a_mismatched_confirmation() -> None:
     [("", "passphrase.empty"), ("\n", "passphrase.empty"), ("C" * 1_025, "passphrase.too_long")],
 )
 def test_rejects_empty_and_overlong_passphrases(typed: str, code: str) -> None:
-    assert refused(ask=lambda _: typed) == code
+    assert failure(ask=lambda _: typed) == code
 
 
 def test_reports_unreadable_sources(tmp_path: Path) -> None:
     missing = {FILE_VARIABLE: str(tmp_path / "none")}
-    assert refused(environment=missing) == "passphrase.unreadable"
-    assert refused(descriptor=987) == "passphrase.unreadable"
+    assert failure(environment=missing) == "passphrase.unreadable"
+    assert failure(descriptor=987) == "passphrase.unreadable"
 
 
 def test_fails_without_a_terminal(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("sys.stdin", io.StringIO("piped"))
-    assert refused() == "passphrase.none"
+    assert failure() == "passphrase.none"
 
 
 def test_disables_core_dumps(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -29,6 +29,7 @@ from client.wallets.wallet import (
     update_wallet,
 )
 from ledger.ids import organization_owner
+from tests.support.randomness import random_bytes
 
 PASSPHRASE = b"correct horse CANARY"
 NAME = CategoryName(b"p" * 16, b"c" * 16, organization_owner("hospital-a"), 0)
@@ -48,7 +49,7 @@ def raw(wallet: Wallet, fast: KdfLimits, rng: Random) -> bytes:
     return encrypt_wallet(wallet, PASSPHRASE, fast, rng)
 
 
-def refused(raw: bytes, passphrase: bytes = PASSPHRASE) -> WalletError:
+def failure(raw: bytes, passphrase: bytes = PASSPHRASE) -> WalletError:
     with pytest.raises(WalletError) as caught:
         decrypt_wallet(raw, passphrase)
     return caught.value
@@ -62,20 +63,20 @@ def test_round_trip(wallet: Wallet, raw: bytes) -> None:
 
 def test_wrong_passphrase_fails(raw: bytes) -> None:
     for wrong in (b"", PASSPHRASE + b" ", PASSPHRASE[:-1], PASSPHRASE.lower()):
-        assert refused(raw, wrong).code == "wallet.does_not_open"
+        assert failure(raw, wrong).code == "wallet.does_not_open"
 
 
 def test_detects_flipped_bytes(raw: bytes) -> None:
     places = [*range(130), *range(130, len(raw), 41), len(raw) - 1]
     for place in places:
-        bent = bytearray(raw)
-        bent[place] ^= 1 << (place % 8)
-        assert refused(bytes(bent)).code in {"wallet.does_not_open", "wallet.malformed"}
+        corrupted = bytearray(raw)
+        corrupted[place] ^= 1 << (place % 8)
+        assert failure(bytes(corrupted)).code in {"wallet.does_not_open", "wallet.malformed"}
 
 
 @pytest.mark.parametrize("cut", [b"", b"\x01", b"{}", b"\x01\x92\xc4\x00\xc4\x00", b"\x02\x90"])
 def test_rejects_files_that_are_not_wallets(cut: bytes) -> None:
-    assert refused(cut).code == "wallet.malformed"
+    assert failure(cut).code == "wallet.malformed"
 
 
 def test_rejects_excessive_kdf_limits(
@@ -85,18 +86,18 @@ def test_rejects_excessive_kdf_limits(
         "client.wallets.encrypted_file._derive", lambda passphrase, header: bytes(32)
     )
     greedy = encrypt_wallet(wallet, PASSPHRASE, KdfLimits(1, 2 << 30), rng)
-    assert refused(greedy).code == "wallet.malformed"
+    assert failure(greedy).code == "wallet.malformed"
     slow = encrypt_wallet(wallet, PASSPHRASE, KdfLimits(1_000, 8_192), rng)
-    assert refused(slow).code == "wallet.malformed"
+    assert failure(slow).code == "wallet.malformed"
 
 
 def test_uses_the_kdf_limits_in_the_header(wallet: Wallet, rng: Random) -> None:
-    dear = encrypt_wallet(wallet, PASSPHRASE, KdfLimits(2, 16_384), rng)
-    assert decrypt_wallet(dear, PASSPHRASE) == wallet
+    expensive = encrypt_wallet(wallet, PASSPHRASE, KdfLimits(2, 16_384), rng)
+    assert decrypt_wallet(expensive, PASSPHRASE) == wallet
 
 
 def test_each_encryption_is_randomized(wallet: Wallet, fast: KdfLimits) -> None:
-    first, second = (encrypt_wallet(wallet, PASSPHRASE, fast, os.urandom) for _ in range(2))
+    first, second = (encrypt_wallet(wallet, PASSPHRASE, fast, random_bytes) for _ in range(2))
     assert first[-200:] != second[-200:]
 
 
@@ -140,11 +141,11 @@ def test_failed_write_keeps_the_old_file(
 
 def test_concurrent_updates_are_all_kept(tmp_path: Path, wallet: Wallet, fast: KdfLimits) -> None:
     path = tmp_path / "a.wallet"
-    save_wallet(path, wallet, PASSPHRASE, os.urandom, fast)
+    save_wallet(path, wallet, PASSPHRASE, random_bytes, fast)
 
     def add(index: int) -> None:
         key = CategoryKey(msgspec.structs.replace(NAME, epoch=10 + index), KEY.secret)
-        update_wallet(path, PASSPHRASE, os.urandom, lambda each: each.with_category_key(key))
+        update_wallet(path, PASSPHRASE, random_bytes, lambda each: each.with_category_key(key))
 
     threads = [threading.Thread(target=add, args=(index,)) for index in range(8)]
     for thread in threads:
@@ -190,7 +191,7 @@ def test_secrets_never_appear_in_output(wallet: Wallet, raw: bytes) -> None:
         assert "CANARY" not in text
         assert not any(secret in text for secret in secrets)
     assert wallet.__rich_repr__() == []
-    error = refused(raw, b"CANARY guess")
+    error = failure(raw, b"CANARY guess")
     assert "CANARY" not in "".join(traceback.format_exception(error))
 
 
@@ -216,5 +217,5 @@ def test_current_key_is_the_newest_epoch_of_the_first_category(wallet: Wallet) -
 def test_rejects_a_wallet_with_a_key_of_the_wrong_length(
     wallet: Wallet, fast: KdfLimits, rng: Random
 ) -> None:
-    bent = msgspec.structs.replace(wallet, encryption_keys=(PrivateKey(2, bytes(96)),))
-    assert refused(encrypt_wallet(bent, PASSPHRASE, fast, rng)).code == "wallet.malformed"
+    corrupted = msgspec.structs.replace(wallet, encryption_keys=(PrivateKey(2, bytes(96)),))
+    assert failure(encrypt_wallet(corrupted, PASSPHRASE, fast, rng)).code == "wallet.malformed"

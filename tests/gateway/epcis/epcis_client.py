@@ -1,6 +1,5 @@
 """An EPCIS test client, sample events, and a webhook receiver."""
 
-import asyncio
 import json
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager
@@ -13,6 +12,7 @@ from aiohttp.test_utils import TestServer
 
 from client.epcis.keys import check_digit
 from tests.gateway.http.harness import Harness, Hospital, Reply, served
+from tests.support.waiting import async_until
 
 __all__ = ["Harness", "Hospital", "Reply", "served"]
 
@@ -20,7 +20,7 @@ BASE = "/epcis"
 CONTEXT = "https://ref.gs1.org/standards/epcis/epcis-context.jsonld"
 NAMESPACE = "https://example.org/own/"
 AS_SENT = {"GS1-EPC-Format": "Never_Translates"}
-SOON_S = 60.0
+STORED = {"name": "stored", "query": {"EQ_bizStep": ["storing"]}}
 _SSCC = "09521141012345678"
 PALLET = f"https://id.gs1.org/00/{_SSCC}{check_digit(_SSCC)}"
 
@@ -36,7 +36,7 @@ class EpcisClient:
     def base(self) -> str:
         return self.hospital.runner.url + BASE
 
-    async def ask(self, method: str, path: str, **request: Any) -> Reply:
+    async def request(self, method: str, path: str, **request: Any) -> Reply:
         headers = dict(request.pop("headers", {}))
         if "body" in request:
             request["data"] = json.dumps(request.pop("body")).encode()
@@ -47,13 +47,13 @@ class EpcisClient:
         return await self.hospital.ask(method, url, who=who, headers=headers, **request)
 
     async def get(self, path: str, **request: Any) -> Reply:
-        return await self.ask("GET", path, **request)
+        return await self.request("GET", path, **request)
 
     async def post(self, path: str, body: Any, **request: Any) -> Reply:
-        return await self.ask("POST", path, body=body, **request)
+        return await self.request("POST", path, body=body, **request)
 
     async def delete(self, path: str, **request: Any) -> Reply:
-        return await self.ask("DELETE", path, **request)
+        return await self.request("DELETE", path, **request)
 
     async def capture(self, *events: Any, behaviour: str = "rollback") -> Any:
         """Captures a document with `events` and returns the finished capture job."""
@@ -63,13 +63,15 @@ class EpcisClient:
         return await self.finished(reply.headers["Location"])
 
     async def finished(self, job: str) -> Any:
-        async with asyncio.timeout(SOON_S):
-            while True:
-                reply = await self.get(job)
-                assert reply.status == 200, reply.body
-                if not reply.document["running"]:
-                    return reply.document
-                await asyncio.sleep(0.005)
+        async def result() -> Any:
+            reply = await self.get(job)
+            assert reply.status == 200, reply.body
+            return None if reply.document["running"] else reply.document
+
+        # Polling the gateway's memory first is much cheaper than polling over HTTP.
+        captures = self.hospital.gateway.supply.captures
+        await async_until(lambda: not captures.usage().used, "the capture jobs", poll_s=0.002)
+        return await async_until(result)
 
     async def captured(self, *events: Any) -> None:
         job = await self.capture(*events)
@@ -178,7 +180,7 @@ def bare(sent: Mapping[str, Any]) -> dict[str, Any]:
     return {name: value for name, value in sent.items() if name not in {"recordTime", "eventID"}}
 
 
-async def some(harness: Harness) -> EpcisClient:
+async def capture_samples(harness: Harness) -> EpcisClient:
     """Captures three varied events at hospital A and returns its client."""
     client = EpcisClient(harness.a)
     await client.captured(
@@ -271,3 +273,19 @@ async def receiving() -> AsyncIterator[Receiver]:
     async with TestServer(app) as server:
         receiver.url = str(server.make_url("")).rstrip("/")
         yield receiver
+
+
+def stored(number: int) -> dict[str, Any]:
+    return event(number, bizStep="storing")
+
+
+async def subscribed(client: EpcisClient, receiver: Receiver, **more: Any) -> str:
+    """Subscribes `receiver` to the query "stored" and returns the subscription's URL."""
+    await client.post("/queries", STORED)
+    body = {"dest": receiver.url + "/hook", "stream": True, **more}
+    reply = await client.post(
+        "/queries/stored/subscriptions",
+        {name: value for name, value in body.items() if value is not None},
+    )
+    assert reply.status == 201, reply.body
+    return reply.headers["Location"]

@@ -8,8 +8,10 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import aiohttp
+import pytest
 from prometheus_client import CollectorRegistry
 
 from client.assertion import make_assertion
@@ -29,6 +31,7 @@ from ledger.actions import Action
 from ledger.schema.consent import AccessEntry, ConsentRevoke
 from node.api.server.app import make_app
 from node.api.server.listener import Runner
+from storage.errors import AttachmentMissing
 from tests.gateway.harness import HOUR_MS, Hospitals, WallClock
 from tests.node.api.conftest import open_port
 from tests.node.api.solo import Clock, Solo
@@ -382,3 +385,12 @@ def transaction(*resources: Any, kind: str = "transaction") -> dict[str, Any]:
 
 def synthea(name: str) -> Any:
     return json.loads((FHIR / name).read_bytes())
+
+
+def hide(harness: Harness, patch: pytest.MonkeyPatch, digest: bytes) -> Mock:
+    """Makes an attachment look missing and returns a mock that counts attempts to read it."""
+    store = harness.solo.attachments
+    has, read, missing = store.has, store.read, Mock(side_effect=AttachmentMissing(digest))
+    patch.setattr(store, "has", lambda each: each != digest and has(each))
+    patch.setattr(store, "read", lambda each: missing() if each == digest else read(each))
+    return missing

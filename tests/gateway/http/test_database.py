@@ -22,6 +22,7 @@ from ledger.access import patient_queries
 from ledger.ids import new_case_id
 from ledger.schema.care import ErasureApprove, ErasureRequest
 from tests.gateway.epcis.epcis_client import EpcisClient, document, event, event_id
+from tests.gateway.following import attested, on_disk
 from tests.gateway.harness import Hospitals
 from tests.gateway.http.harness import (
     Harness,
@@ -32,7 +33,6 @@ from tests.gateway.http.harness import (
     served,
     transaction,
 )
-from tests.gateway.records.test_erasure import attested, on_disk
 from tests.support.databases import leave_unencrypted
 from tests.support.waiting import async_until
 

@@ -20,9 +20,8 @@ from gateway.records.record_index_follower import RecordIndexUpdater
 from ledger import queries
 from ledger.access import patient_queries
 from node.backend import Busy
-from tests.gateway.epcis.service.test_interruptions import hide
 from tests.gateway.harness import Hospitals
-from tests.gateway.http.harness import Harness, observation, patient, served
+from tests.gateway.http.harness import Harness, hide, observation, patient, served
 
 
 @pytest.fixture

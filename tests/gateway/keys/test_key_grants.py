@@ -10,8 +10,9 @@ from ledger.schema.care import EmergencyClose, EmergencyOpen
 from ledger.schema.consent import ConsentRevoke
 from ledger.schema.policies import Policies
 from node.backend import Busy
-from tests.gateway.following import Consumers, epochs, log, released, soon
+from tests.gateway.following import Consumers, epochs, granted_keys, log
 from tests.gateway.harness import DAY_MS, Harness
+from tests.support.waiting import async_until
 
 TEXT = b'{"resourceType":"Condition"}'
 
@@ -33,7 +34,7 @@ async def test_consented_access_is_granted_the_key(
         await consumers.settled()
         (entry,) = harness.accesses()
         assert entry.cited == consent
-        assert released(harness) == [(harness.name(record), opened.access)]
+        assert granted_keys(harness) == [(harness.name(record), opened.access)]
         before = harness.height()
         await harness.b.reader.open(harness.b.requester(), [record])
         await consumers.settled()
@@ -48,7 +49,7 @@ async def test_key_is_recovered_from_the_chain_if_the_vault_lost_it(harness: Har
     consumers = Consumers(harness, harness.a)
     async with consumers.following():
         await log(harness, harness.b, consent, records=[record])
-        await soon(lambda: epochs(harness) == [0])
+        await async_until(lambda: epochs(harness) == [0])
 
 
 async def test_record_access_gets_only_the_epochs_of_its_versions(consumers: Consumers) -> None:
@@ -65,10 +66,10 @@ async def test_record_access_gets_only_the_epochs_of_its_versions(consumers: Con
     consent = await harness.grant()
     async with consumers.following():
         await log(harness, harness.b, consent, records=[record])
-        await soon(lambda: epochs(harness) == [3])
+        await async_until(lambda: epochs(harness) == [3])
         assert (await harness.finish(builder)).ok
         await log(harness, harness.b, consent, records=[old])
-        await soon(lambda: epochs(harness) == [0, 3])
+        await async_until(lambda: epochs(harness) == [0, 3])
 
 
 async def test_category_access_gets_the_current_epoch_and_those_in_use(
@@ -86,8 +87,8 @@ async def test_category_access_gets_the_current_epoch_and_those_in_use(
     consent = await harness.grant()
     async with consumers.following():
         access = await log(harness, harness.b, consent, key=keys[0])
-        await soon(lambda: epochs(harness) == [1, 3])
-    assert {each for _, each in released(harness)} == {access}
+        await async_until(lambda: epochs(harness) == [1, 3])
+    assert {each for _, each in granted_keys(harness)} == {access}
 
 
 async def test_grants_for_one_block_share_a_transaction(consumers: Consumers) -> None:
@@ -103,14 +104,14 @@ async def test_grants_for_one_block_share_a_transaction(consumers: Consumers) ->
             asyncio.create_task(harness.b.reader.open(harness.b.requester(), [each]))
             for each in (record, second, record)
         ]
-        await soon(lambda: len(harness.solo._pool) >= 1)
+        await async_until(lambda: len(harness.solo._pool) >= 1)
         before = harness.solo.commit()
         harness.solo.autocommit = True
         if harness.solo._pool:
             harness.solo.commit()
         await asyncio.gather(*logging)
         await consumers.settled()
-    assert len(released(harness)) == 2
+    assert len(granted_keys(harness)) == 2
     releasing = [
         height
         for height in range(before + 1, harness.height() + 1)
@@ -134,7 +135,7 @@ async def test_no_grant_for_reads_by_the_author_or_the_patient(
         await log(harness, harness.b, None, records=[record], basis="patient", signer=harness.anna)
         await consumers.settled()
         assert harness.height() == before + 3
-    assert released(harness) == []
+    assert granted_keys(harness) == []
 
 
 async def test_no_grant_after_a_revocation(consumers: Consumers) -> None:
@@ -145,9 +146,9 @@ async def test_no_grant_after_a_revocation(consumers: Consumers) -> None:
     await log(harness, harness.b, consent, records=[record])
     assert (await harness.submit(harness.anna, ConsentRevoke(consent))).ok
     before = harness.height()
-    async with consumers.following(consumers.key_releaser):
+    async with consumers.following(consumers.key_granter):
         await consumers.settled()
-    assert released(harness) == []
+    assert granted_keys(harness) == []
     assert harness.height() == before
 
 
@@ -157,7 +158,7 @@ async def test_revocation_during_a_grant_is_not_an_error(
     harness = consumers.harness
     (record,) = await harness.register(TEXT)
     consent = await harness.grant()
-    async with consumers.following(consumers.key_releaser):
+    async with consumers.following(consumers.key_granter):
         await consumers.settled()
         await harness.solo.in_thread(lambda: None)
         harness.solo.autocommit = False
@@ -165,15 +166,15 @@ async def test_revocation_during_a_grant_is_not_an_error(
         builder.add(ConsentRevoke(consent))
         built = harness.sign(builder)
         waiting = asyncio.create_task(harness.b.reader.open(harness.b.requester(), [record]))
-        await soon(lambda: bool(harness.solo._pool))
+        await async_until(lambda: bool(harness.solo._pool))
         harness.solo.commit()
         # The revocation precedes the key grant in the next block.
         await harness.solo.submit(built.raw, ())
-        await soon(lambda: len(harness.solo._pool) == 2)
+        await async_until(lambda: len(harness.solo._pool) == 2)
         harness.solo.commit()
         harness.solo.autocommit = True
         await consumers.settled()
-        assert released(harness) == []
+        assert granted_keys(harness) == []
         waiting.cancel()
         await asyncio.gather(waiting, return_exceptions=True)
 
@@ -190,8 +191,8 @@ async def test_emergency_access_is_granted_the_summary_key(consumers: Consumers)
     assert (await harness.finish(builder)).ok
     async with consumers.following():
         await log(harness, harness.b, emergency, key=summary, basis="emergency", purpose="ETREAT")
-        await soon(lambda: bool(released(harness)))
-    assert [name for name, _ in released(harness)] == [summary.name]
+        await async_until(lambda: bool(granted_keys(harness)))
+    assert [name for name, _ in granted_keys(harness)] == [summary.name]
 
 
 async def test_emergency_surge_is_logged_before_the_next_grant(
@@ -210,11 +211,11 @@ async def test_emergency_surge_is_logged_before_the_next_grant(
             assert (await harness.submit(harness.b.clinician, EmergencyClose(emergency))).ok
     async with consumers.following():
         await log(harness, harness.b, emergency, key=summary, basis="emergency", purpose="ETREAT")
-        await soon(lambda: bool(released(harness)))
-    told = [each.message for each in caplog.records if each.name == "medlock.gateway"]
-    surge = next(place for place, each in enumerate(told) if "opened 10 emergencies" in each)
-    assert told[surge].startswith("hospital-b ")
-    release = next(place for place, each in enumerate(told) if "released 1 keys" in each)
+        await async_until(lambda: bool(granted_keys(harness)))
+    reported = [each.message for each in caplog.records if each.name == "medlock.gateway"]
+    surge = next(place for place, each in enumerate(reported) if "opened 10 emergencies" in each)
+    assert reported[surge].startswith("hospital-b ")
+    release = next(place for place, each in enumerate(reported) if "granted 1 keys" in each)
     assert surge < release
 
 
@@ -227,7 +228,7 @@ async def test_proxy_is_granted_the_key_personally(consumers: Consumers) -> None
     assert (await harness.finish(builder)).ok
     async with consumers.following():
         await log(harness, harness.b, None, records=[record], basis="proxy", signer=proxy)
-        await soon(lambda: epochs(harness, proxy.principal) == [0])
+        await async_until(lambda: epochs(harness, proxy.principal) == [0])
 
 
 async def test_grant_is_retried_when_the_node_is_busy(consumers: Consumers) -> None:
@@ -239,7 +240,7 @@ async def test_grant_is_retried_when_the_node_is_busy(consumers: Consumers) -> N
         harness.solo.busy = Busy("mempool.full", "full")
         await asyncio.sleep(0)
         harness.solo.busy = None
-        await soon(lambda: epochs(harness) == [0])
+        await async_until(lambda: epochs(harness) == [0])
 
 
 async def test_replay_after_a_restart_grants_nothing_twice(
@@ -250,7 +251,7 @@ async def test_replay_after_a_restart_grants_nothing_twice(
     consent = await harness.grant()
     await log(harness, harness.b, consent, records=[record])
     async with consumers.following():
-        await soon(lambda: epochs(harness) == [0])
+        await async_until(lambda: epochs(harness) == [0])
         await consumers.settled()
     assert harness.a.vault.cursor("release") == harness.height()
     harness.a.vault.rewind("release")
@@ -266,6 +267,6 @@ async def test_grant_is_sealed_to_the_key_on_the_ledger(consumers: Consumers) ->
     consent = await harness.grant(until_ms=harness.clock.now_ms + DAY_MS)
     async with consumers.following():
         await log(harness, harness.b, consent, records=[record])
-        await soon(lambda: epochs(harness) == [0])
+        await async_until(lambda: epochs(harness) == [0])
     key = await harness.b.keyring.find(harness.name(record))
     assert key == harness.general

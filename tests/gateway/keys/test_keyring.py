@@ -110,8 +110,8 @@ async def test_key_found_during_an_erasure_is_not_cached(
     name = harness.name(record)
     case = new_case_id(harness.anna.principal, b"erase all of her")
     assert (await harness.submit(harness.anna, ErasureRequest(case, None, None))).ok
-    steward = harness.hospitals.staff["hospital-a"]["administrator"]
-    assert (await harness.submit(steward, ErasureApprove(case))).ok
+    administrator = harness.hospitals.staff["hospital-a"]["administrator"]
+    assert (await harness.submit(administrator, ErasureApprove(case))).ok
     assert await harness.a.keyring.find(name) == harness.general
     assert harness.a.vault.category_key(name) is None
     again = harness.hospital("hospital-a")

@@ -16,9 +16,8 @@ from gateway.records.staff_names import ReaderIntroducer
 from gateway.records.writing import Destination, NewPatient
 from ledger.access import patient_queries
 from ledger.schema.recovery import PatientActivate, RecoveryOpen
-from tests.gateway.following import Consumers, log
+from tests.gateway.following import Consumers, log, name_for, names_in
 from tests.gateway.harness import Harness, Hospital
-from tests.gateway.records.test_staff_names import name_for, names_in
 
 
 def new_phone(harness: Harness, old: Wallet) -> Wallet:
@@ -48,12 +47,12 @@ async def follow(harness: Harness) -> None:
         all_of = Consumers(harness, hospital)
         resealer = KeyResealer(hospital.submitter, hospital.keyring, all_of.key_rotator)
         introducer = ReaderIntroducer(hospital.submitter, names_in(harness.path / "staff.toml"))
-        async with all_of.following(resealer, introducer, all_of.key_releaser, all_of.key_rotator):
+        async with all_of.following(resealer, introducer, all_of.key_granter, all_of.key_rotator):
             await all_of.settled()
-        assert all_of.failures.usage().held == 0
+        assert all_of.failures.usage().used == 0
 
 
-async def at_the_desk(
+async def register_device(
     harness: Harness, kind: type[PatientActivate | RecoveryOpen], phone: Wallet
 ) -> None:
     builder, keys = harness.builder(harness.a.clinician), card(phone)
@@ -84,7 +83,7 @@ async def test_first_device_gets_earlier_records_and_reader_names(
     await follow(harness)
     assert not any(can_open(harness, anna, each) for each in records)
     assert not can_open(harness, harness.a.submitter.wallet, records[1])
-    await at_the_desk(harness, PatientActivate, anna)
+    await register_device(harness, PatientActivate, anna)
     await follow(harness)
     assert all(
         can_open(harness, anna, each) for each in (*records, await write(harness, harness.b))
@@ -102,7 +101,7 @@ async def test_recovered_device_decrypts_all_epochs_of_all_authors(
         await harness.put(b"{}", await harness.open_summary()),
     ]
     phone = new_phone(harness, harness.anna)
-    await at_the_desk(harness, RecoveryOpen, phone)
+    await register_device(harness, RecoveryOpen, phone)
     await complete_due_recoveries(harness.a.submitter)
     await follow(harness)
     assert not any(can_open(harness, phone, each) for each in earlier)

@@ -1,7 +1,5 @@
 """Tests that a rotated key reaches every remaining reader and no one who lost access."""
 
-import asyncio
-
 import pytest
 
 from client.crypto.category import CategoryName
@@ -16,8 +14,9 @@ from ledger.access import patient_queries
 from ledger.schema.care import EmergencyClose, EmergencyOpen, EmergencyReview
 from ledger.schema.consent import ConsentRevoke
 from node.backend import Busy
-from tests.gateway.following import Consumers, epochs, log, opens, soon
+from tests.gateway.following import Consumers, epochs, log, opens
 from tests.gateway.harness import DAY_MS, HOUR_MS, Harness
+from tests.support.waiting import async_until
 
 TEXT = b'{"resourceType":"Condition"}'
 
@@ -59,7 +58,7 @@ async def test_revocation_rotates_the_key_and_hides_later_records(
         await open_to_b(consumers, record)
         assert epochs(harness) == [0]
         await harness.revoke(consent)
-        await soon(lambda: epoch(consumers) == 1)
+        await async_until(lambda: epoch(consumers) == 1)
         written = await consumers.writer.put(harness.anna.principal, b"secret")
         await consumers.settled()
     name = harness.name(written.outcome)
@@ -79,7 +78,7 @@ async def test_denial_rotates_the_key(consumers: Consumers) -> None:
     await harness.register(TEXT)
     async with consumers.following():
         await harness.grant(effect="deny")
-        await soon(lambda: epoch(consumers) == 1)
+        await async_until(lambda: epoch(consumers) == 1)
 
 
 async def test_permit_does_not_rotate_the_key(consumers: Consumers) -> None:
@@ -98,15 +97,15 @@ async def test_rotates_only_own_keys_of_the_affected_categories(
     harness = consumers.harness
     await harness.register(TEXT)
     assert harness.general is not None
-    spared = await harness.open_category()
+    unaffected = await harness.open_category()
     theirs = await harness.open_category(harness.general.name.category, hospital=harness.b)
     consent = await harness.grant(categories=(harness.general.name.category,))
     async with consumers.following():
         await harness.revoke(consent)
-        await soon(lambda: epoch(consumers) == 1)
+        await async_until(lambda: epoch(consumers) == 1)
         await consumers.settled()
     state = harness.solo.store.state
-    for key in (spared, theirs):
+    for key in (unaffected, theirs):
         entry = queries.category(state, key.name.owner, key.name.category, key.name.author)
         assert entry is not None
         assert entry.epoch == 0
@@ -120,16 +119,16 @@ async def test_standing_key_extends_to_new_epochs_until_revoked(consumers: Consu
     other = await harness.grant()
     async with consumers.following():
         await harness.revoke(other)
-        await soon(lambda: epoch(consumers) == 1)
+        await async_until(lambda: epoch(consumers) == 1)
         assert await harness.b.keyring.find(at(consumers, 1)) is not None
         again = await harness.grant()
         await harness.revoke(again)
-        await soon(lambda: epoch(consumers) == 2)
+        await async_until(lambda: epoch(consumers) == 2)
         assert await harness.b.keyring.find(at(consumers, 2)) is not None, (
             "the standing key applies without a new grant"
         )
         await harness.revoke(standing)
-        await soon(lambda: epoch(consumers) == 3)
+        await async_until(lambda: epoch(consumers) == 3)
         assert await harness.b.keyring.find(at(consumers, 3)) is None
 
 
@@ -145,7 +144,7 @@ async def test_denial_ends_a_standing_key_despite_an_active_consent(
     categories = (harness.general.name.category,) if is_closer else ()
     async with consumers.following():
         await harness.grant(effect="deny", categories=categories)
-        await soon(lambda: epoch(consumers) == 1)
+        await async_until(lambda: epoch(consumers) == 1)
     assert await harness.b.keyring.find(at(consumers, 1)) is None
 
 
@@ -164,7 +163,7 @@ async def test_expired_consent_rotates_the_key_with_the_next_block(
         assert epoch(consumers) == 0
         harness.clock.now_s += DAY_MS / 1_000
         await harness.put(TEXT)
-        await soon(lambda: epoch(consumers) == 1)
+        await async_until(lambda: epoch(consumers) == 1)
         await consumers.settled()
     assert epoch(consumers) == 1
     assert await harness.b.keyring.find(at(consumers, 1)) is None
@@ -199,7 +198,7 @@ async def test_consent_expiries_survive_a_restart(consumers: Consumers) -> None:
     async with again.following():
         harness.clock.now_s += DAY_MS / 1_000
         await harness.put(TEXT)
-        await soon(lambda: epoch(consumers) == 1)
+        await async_until(lambda: epoch(consumers) == 1)
 
 
 async def test_failed_expiry_blocks_no_other_and_survives_a_restart(
@@ -216,7 +215,7 @@ async def test_failed_expiry_blocks_no_other_and_survives_a_restart(
     first, restarted = (
         expiry.ConsentExpiry(harness.a.submitter, database, rotate) for _ in range(2)
     )
-    first._keep([expiry.ConsentEnd(n, bytes([n]) * 16, bytes(16)) for n in (0, 1, 2, 3, 4, 99)])
+    first._store([expiry.ConsentEnd(n, bytes([n]) * 16, bytes(16)) for n in (0, 1, 2, 3, 4, 99)])
     with pytest.raises(ValueError):
         await first.consume(FollowedBlock(1, 10, ()))
     assert rotated == [0, 3, 4]
@@ -252,13 +251,13 @@ async def test_closing_or_reviewing_an_emergency_rotates_the_summary_key(
         first = await break_glass()
         await log(harness, harness.b, first, key=summary, basis="emergency", purpose="ETREAT")
         assert (await harness.submit(harness.b.clinician, EmergencyClose(first))).ok
-        await soon(lambda: number() == 1)
+        await async_until(lambda: number() == 1)
         harness.clock.now_s += 1
         second = await break_glass()
         harness.clock.now_s += 4 * HOUR_MS / 1_000
         auditor = harness.hospitals.staff["hospital-a"]["auditor"]
         assert (await harness.submit(auditor, EmergencyReview(second, "justified", None))).ok
-        await soon(lambda: number() == 2)
+        await async_until(lambda: number() == 2)
         await consumers.settled()
 
 
@@ -280,7 +279,7 @@ async def test_write_rotates_a_key_whose_reader_lost_access(
     harness = consumers.harness
     (record,) = await harness.register(TEXT)
     await harness.grant(until_ms=harness.clock.now_ms + DAY_MS)
-    async with consumers.following(consumers.key_releaser):
+    async with consumers.following(consumers.key_granter):
         await open_to_b(consumers, record)
     harness.clock.now_s += DAY_MS / 1_000
     written = await consumers.writer.put(harness.anna.principal, TEXT)
@@ -313,8 +312,9 @@ async def test_write_is_encrypted_again_after_a_concurrent_revocation(consumers:
 
 
 async def test_rotation_waits_for_a_busy_node_without_advancing_its_cursor(
-    consumers: Consumers, monkeypatch: pytest.MonkeyPatch
+    consumers: Consumers, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
+    caplog.set_level("INFO", "medlock.gateway")
     monkeypatch.setattr(follower, "RETRY_S_MIN", 0.005)
     harness = consumers.harness
     await harness.register(TEXT)
@@ -324,11 +324,11 @@ async def test_rotation_waits_for_a_busy_node_without_advancing_its_cursor(
         await harness.revoke(consent)
         reached = harness.height()
         harness.solo.busy = Busy("node.busy", "full")
-        await asyncio.sleep(0.05)
+        await async_until(lambda: caplog.text.count("rotation is waiting") > 1)
         assert epoch(consumers) == 0
         assert consumers.follower.heights()["rotation"] < reached
         harness.solo.busy = None
-        await soon(lambda: epoch(consumers) == 1)
+        await async_until(lambda: epoch(consumers) == 1)
 
 
 async def test_lost_key_is_replaced_by_a_new_epoch(consumers: Consumers) -> None:

@@ -1,6 +1,5 @@
 """Tests that the vault stores data durably, deletes it permanently and keeps it unreadable."""
 
-import os
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
@@ -8,22 +7,24 @@ from random import Random
 
 import pytest
 
-from client.crypto.category import CategoryKey, CategoryName, new_category_key
 from gateway.database import Database
-from gateway.fhir.model.demographics import Demographics
 from gateway.keys.vault import VAULT_KEY, Vault, open_vault, open_vault_key
 from ledger.ids import emergency_summary, owner_of
 from node.operator.errors import OperatorError
 from node.operator.keys import new_organization, save_organization
+from tests.gateway.keys.vault_data import (
+    ANNA,
+    BERT,
+    GENERAL,
+    IMAGING,
+    OTHERS,
+    OURS,
+    all_rows,
+    key_of,
+    store_patient,
+)
 from tests.support.databases import KEY, new_database
-
-OURS = b"our organization"
-OTHERS = b"other organisati"
-ANNA = b"anna............"
-BERT = b"bert............"
-GENERAL = b"general........."
-IMAGING = b"imaging........."
-TABLES = ("category_key", "person", "person_term")
+from tests.support.randomness import random_bytes
 
 
 @pytest.fixture
@@ -31,41 +32,15 @@ def vault(database: Database) -> Vault:
     return Vault(database, OURS)
 
 
-def key_of(
-    owner: bytes = ANNA, category: bytes = GENERAL, epoch: int = 0, author: bytes = OURS
-) -> CategoryKey:
-    rng = Random(f"{owner!r}{category!r}{epoch}{author!r}").randbytes
-    return new_category_key(CategoryName(owner, category, author, epoch), rng)
-
-
-def keep_patient(
-    vault: Vault,
-    number: str,
-    owner: bytes = ANNA,
-    version: int = 1,
-    author: bytes = OURS,
-    category: bytes = GENERAL,
-) -> bytes:
-    """Stores a Patient with the identifier `number` and returns its record ID."""
-    person = Demographics((number,), (), ("ames-canary",), "1970-01-01", "female")
-    vault.store_person(owner + category, version, category, author, person)
-    return owner + category
-
-
 def numbered(vault: Vault, number: str) -> list[bytes]:
     """Returns the pseudonyms of the patients with the identifier `number`."""
     return [owner_of(record) for record, _ in vault.patients_with_number(number)]
 
 
-def all_rows(vault: Vault) -> list[tuple]:
-    with vault.database.reading() as rows:
-        return [row for table in TABLES for row in rows.all(f"SELECT * FROM {table}")]
-
-
 def test_data_survives_a_restart(engine: str, tmp_path: Path) -> None:
     with closing(Vault(new_database(engine, tmp_path), OURS)) as vault:
         vault.store_write_keys(key_of(), key_of(epoch=1), key_of(BERT))
-        keep_patient(vault, "a|1")
+        store_patient(vault, "a|1")
     with closing(Vault(new_database(engine, tmp_path), OURS)) as again:
         assert again.category_key(key_of(epoch=1).name) == key_of(epoch=1)
         assert again.category_key(key_of(epoch=2).name) is None
@@ -93,19 +68,19 @@ def test_recovered_key_does_not_set_the_general_category(vault: Vault) -> None:
 
 def test_rebuilt_vault_infers_the_general_category_from_patient_records(vault: Vault) -> None:
     vault.store_recovered_keys(key_of(category=IMAGING), key_of())
-    keep_patient(vault, "a|1", category=emergency_summary(ANNA))
-    keep_patient(vault, "a|1", category=IMAGING, author=OTHERS)
-    keep_patient(vault, "a|1")
+    store_patient(vault, "a|1", category=emergency_summary(ANNA))
+    store_patient(vault, "a|1", category=IMAGING, author=OTHERS)
+    store_patient(vault, "a|1")
     assert vault.current_key(ANNA) == key_of()
 
 
 def test_identifier_follows_the_latest_patient_version(vault: Vault) -> None:
-    keep_patient(vault, "a|1")
-    anna = keep_patient(vault, "a|3", version=2)
+    store_patient(vault, "a|1")
+    anna = store_patient(vault, "a|3", version=2)
     assert (vault.shared_numbers(), vault.similar_patients()) == ((), ())
-    bert = keep_patient(vault, "a|3", BERT, version=2)
-    keep_patient(vault, "a|2", BERT)
-    keep_patient(vault, "a|3", OTHERS, author=OTHERS)
+    bert = store_patient(vault, "a|3", BERT, version=2)
+    store_patient(vault, "a|2", BERT)
+    store_patient(vault, "a|3", OTHERS, author=OTHERS)
     assert (numbered(vault, "a|1"), numbered(vault, "a|2")) == ([], [])
     assert numbered(vault, "a|3") == [ANNA, BERT], "Patient records by other authors are ignored"
     assert vault.shared_numbers() == ("a|3",)
@@ -115,8 +90,8 @@ def test_identifier_follows_the_latest_patient_version(vault: Vault) -> None:
 
 
 def test_tampered_rows_cannot_reassign_an_identifier(vault: Vault) -> None:
-    keep_patient(vault, "a|1")
-    keep_patient(vault, "a|2", BERT)
+    store_patient(vault, "a|1")
+    store_patient(vault, "a|2", BERT)
     with vault.database.writing() as rows:
         rows.run("UPDATE person_term SET term = ?", (vault._term("a|1"),))
         rows.run("UPDATE person SET owner = ?", (vault._tag(ANNA),))
@@ -133,16 +108,16 @@ def test_concurrent_writes_lose_nothing(vault: Vault) -> None:
 
 def test_forget_deletes_only_its_scope(vault: Vault) -> None:
     vault.store_write_keys(key_of(BERT))
-    keep_patient(vault, "a|2", BERT)
+    store_patient(vault, "a|2", BERT)
     of_bert = all_rows(vault)
     vault.store_write_keys(key_of())
-    keep_patient(vault, "a|1")
+    store_patient(vault, "a|1")
     general = all_rows(vault)
     vault.store_write_keys(key_of(category=IMAGING))
     keys = all_rows(vault)
-    vault.forget(ANNA, record=keep_patient(vault, "a|1", category=IMAGING))
+    vault.forget(ANNA, record=store_patient(vault, "a|1", category=IMAGING))
     assert all_rows(vault) == keys
-    keep_patient(vault, "a|1", category=IMAGING)
+    store_patient(vault, "a|1", category=IMAGING)
     vault.forget(ANNA, category=IMAGING)
     assert all_rows(vault) == general
     for _ in range(2):
@@ -152,7 +127,7 @@ def test_forget_deletes_only_its_scope(vault: Vault) -> None:
 
 def test_rows_contain_no_plaintext(vault: Vault) -> None:
     vault.store_write_keys(key_of())
-    record = keep_patient(vault, "canary number")
+    record = store_patient(vault, "canary number")
     stored = b"".join(each for row in all_rows(vault) for each in row if not isinstance(each, int))
     for secret in (b"canary", b"1970-", ANNA, GENERAL, key_of().secret, KEY, OURS):
         assert secret not in stored
@@ -173,7 +148,7 @@ def test_rejects_files_in_the_obsolete_format(tmp_path: Path) -> None:
     (tmp_path / "gateway").mkdir()
     (tmp_path / "gateway" / "00.vault").touch()
     with pytest.raises(OperatorError, match="E029"):
-        open_vault(tmp_path, b"", OURS, os.urandom)
+        open_vault(tmp_path, b"", OURS, random_bytes)
 
 
 # The vault key.

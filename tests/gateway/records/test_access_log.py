@@ -10,7 +10,8 @@ from gateway.records.access_log import WAITING_MAX, AccessLogger, Logged
 from gateway.submitter import NoQuorum
 from ledger.access import patient_queries
 from node.backend import Busy
-from tests.gateway.harness import SOON_S, Harness, until
+from tests.gateway.harness import SOON_S, Harness
+from tests.support.waiting import async_until
 
 
 def own(harness: Harness, record: bytes) -> AccessClaim:
@@ -19,7 +20,7 @@ def own(harness: Harness, record: bytes) -> AccessClaim:
     return AccessClaim(harness.anna.principal, reader, "TREAT", "author", records=(record,))
 
 
-def baseless(harness: Harness, record: bytes) -> AccessClaim:
+def without_consent(harness: Harness, record: bytes) -> AccessClaim:
     """Returns a claim that cites a consent that does not exist."""
     return AccessClaim(
         harness.anna.principal,
@@ -46,29 +47,29 @@ def transactions(harness: Harness) -> list[int]:
 
 async def test_access_is_sent_immediately_when_idle(harness: Harness) -> None:
     (record,) = await harness.register(b"text")
-    book = AccessLogger(harness.a.submitter)
-    (logged,) = await book.log([own(harness, record)])
+    logger = AccessLogger(harness.a.submitter)
+    (logged,) = await logger.log([own(harness, record)])
     assert isinstance(logged, Logged)
     entry = patient_queries.access(harness.solo.store.state, logged.access)
     assert entry is not None
     assert entry.records == (record,)
     place = harness.solo.store.find_transaction(logged.transaction)
     assert place == (logged.height, 0)
-    assert await book.log([]) == ()
+    assert await logger.log([]) == ()
 
 
 async def test_accesses_during_a_commit_form_the_next_batch(harness: Harness) -> None:
     (record,) = await harness.register(b"text")
-    book = AccessLogger(harness.a.submitter)
+    logger = AccessLogger(harness.a.submitter)
     harness.solo.autocommit = False
-    first = asyncio.create_task(book.log([own(harness, record)]))
-    await until(lambda: len(harness.solo._pool) == 1)
-    others = [asyncio.create_task(book.log([own(harness, record)])) for _ in range(5)]
+    first = asyncio.create_task(logger.log([own(harness, record)]))
+    await async_until(lambda: len(harness.solo._pool) == 1)
+    others = [asyncio.create_task(logger.log([own(harness, record)])) for _ in range(5)]
     await asyncio.sleep(0)
     assert len(harness.solo._pool) == 1
     harness.solo.commit()
     await first
-    await until(lambda: len(harness.solo._pool) == 1)
+    await async_until(lambda: len(harness.solo._pool) == 1)
     harness.solo.commit()
     outcomes = [(await each)[0] for each in others]
     assert len({each.transaction for each in outcomes if isinstance(each, Logged)}) == 1
@@ -78,9 +79,9 @@ async def test_accesses_during_a_commit_form_the_next_batch(harness: Harness) ->
 
 async def test_invalid_access_does_not_affect_its_batch(harness: Harness) -> None:
     (record,) = await harness.register(b"text")
-    book = AccessLogger(harness.a.submitter)
-    claims = [own(harness, record), baseless(harness, record), own(harness, record)]
-    first, second, third = await book.log(claims)
+    logger = AccessLogger(harness.a.submitter)
+    claims = [own(harness, record), without_consent(harness, record), own(harness, record)]
+    first, second, third = await logger.log(claims)
     assert isinstance(first, Logged)
     assert isinstance(second, Rejected)
     assert second.code == "access.basis_not_in_force"
@@ -90,7 +91,7 @@ async def test_invalid_access_does_not_affect_its_batch(harness: Harness) -> Non
 
 async def test_batch_respects_the_transaction_weight_limit(harness: Harness) -> None:
     records = await harness.register(*[bytes([number]) for number in range(128)])
-    book = AccessLogger(harness.a.submitter)
+    logger = AccessLogger(harness.a.submitter)
     claim = AccessClaim(
         harness.anna.principal,
         harness.a.clinician.principal,
@@ -98,7 +99,7 @@ async def test_batch_respects_the_transaction_weight_limit(harness: Harness) -> 
         "author",
         records=tuple(records),
     )
-    outcomes = await book.log([claim] * 20)
+    outcomes = await logger.log([claim] * 20)
     assert all(isinstance(each, Logged) for each in outcomes)
     counts = transactions(harness)
     assert sum(counts) == 20
@@ -107,60 +108,60 @@ async def test_batch_respects_the_transaction_weight_limit(harness: Harness) -> 
 
 async def test_every_caller_gets_no_quorum(harness: Harness) -> None:
     (record,) = await harness.register(b"text")
-    book = AccessLogger(harness.a.submitter, commit_s=0.02)
+    logger = AccessLogger(harness.a.submitter, commit_s=0.02)
     harness.solo.autocommit = False
-    waiting = [asyncio.create_task(book.log([own(harness, record)])) for _ in range(3)]
+    waiting = [asyncio.create_task(logger.log([own(harness, record)])) for _ in range(3)]
     outcomes = await asyncio.gather(*waiting, return_exceptions=True)
     assert [type(each) for each in outcomes] == [NoQuorum] * 3
     harness.solo.autocommit = True
     harness.solo.commit()
-    book._commit_s = SOON_S
-    assert isinstance((await book.log([own(harness, record)]))[0], Logged)
+    logger._commit_s = SOON_S
+    assert isinstance((await logger.log([own(harness, record)]))[0], Logged)
 
 
 async def test_canceled_reader_does_not_affect_others(harness: Harness) -> None:
     (record,) = await harness.register(b"text")
-    book = AccessLogger(harness.a.submitter)
+    logger = AccessLogger(harness.a.submitter)
     harness.solo.autocommit = False
-    first = asyncio.create_task(book.log([own(harness, record)]))
-    await until(lambda: len(harness.solo._pool) == 1)
-    sender = asyncio.create_task(book.log([own(harness, record)]))
+    first = asyncio.create_task(logger.log([own(harness, record)]))
+    await async_until(lambda: len(harness.solo._pool) == 1)
+    sender = asyncio.create_task(logger.log([own(harness, record)]))
     await asyncio.sleep(0)
-    other = asyncio.create_task(book.log([own(harness, record)]))
-    waits = asyncio.create_task(book.log([own(harness, record)]))
+    other = asyncio.create_task(logger.log([own(harness, record)]))
+    waits = asyncio.create_task(logger.log([own(harness, record)]))
     await asyncio.sleep(0)
     waits.cancel()
     harness.solo.commit()
     await first
-    await until(lambda: len(harness.solo._pool) == 1)
+    await async_until(lambda: len(harness.solo._pool) == 1)
     sender.cancel()  # This caller is also sending for the other one.
-    await until(lambda: len(harness.solo._pool) == 2)
+    await async_until(lambda: len(harness.solo._pool) == 2)
     harness.solo.commit()
     assert isinstance((await other)[0], Logged)
     for cancelled in (sender, waits):
         with pytest.raises(asyncio.CancelledError):
             await cancelled
-    assert not book._waiting
-    assert not book._is_sending
+    assert not logger._waiting
+    assert not logger._is_sending
 
 
 async def test_reports_a_busy_node_and_an_invalid_transaction(harness: Harness) -> None:
     (record,) = await harness.register(b"text")
-    book = AccessLogger(harness.a.submitter)
+    logger = AccessLogger(harness.a.submitter)
     harness.solo.busy = Busy("mempool.full", "the mempool is full")
     with pytest.raises(Busy):
-        await book.log([own(harness, record)])
+        await logger.log([own(harness, record)])
     harness.solo.busy = None
     malformed = AccessClaim(
         harness.anna.principal, bytes(16), "TREAT", "author", records=(bytes(32),)
     )
     with pytest.raises(InvalidMessage):
-        await book.log([malformed])
+        await logger.log([malformed])
 
 
 async def test_waiting_accesses_are_limited(harness: Harness) -> None:
     (record,) = await harness.register(b"text")
-    book = AccessLogger(harness.a.submitter)
+    logger = AccessLogger(harness.a.submitter)
     with pytest.raises(Busy) as busy:
-        await book.log([own(harness, record)] * (WAITING_MAX + 1))
+        await logger.log([own(harness, record)] * (WAITING_MAX + 1))
     assert busy.value.code == "access.too_many_waiting"

@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -13,15 +14,15 @@ from gateway.records.local_log import LOG_FILE, LocalLogBroken
 from gateway.submitter import NoQuorum
 from ledger.access import patient_queries
 from ledger.schema.consent import AccessLog, LocalLogEntry
-from tests.gateway.following import soon
 from tests.gateway.harness import Harness
+from tests.support.waiting import async_until
 
 TEXT = b'{"resourceType":"Condition"}'
 
 
 @pytest.fixture(autouse=True)
 def quick(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(module, "LOOK_S", 0.005)
+    monkeypatch.setattr(module, "POLL_S", 0.005)
     monkeypatch.setattr(module, "RETRY_S_MAX", 0.01)
 
 
@@ -56,7 +57,7 @@ async def test_deferred_accesses_are_committed_in_order(harness: Harness) -> Non
     deferred = committer(harness)
     async with running(deferred):
         await read_without_quorum(harness, record, times=3)
-        await soon(lambda: known(harness) == 3 and deferred.document()["waiting"] == 0)
+        await async_until(lambda: known(harness) == 3 and deferred.document()["waiting"] == 0)
     found = [each.deferred for each in harness.accesses()]
     assert len(found) == 3
     assert all(each is not None for each in found)
@@ -85,7 +86,7 @@ async def test_deferred_accesses_wait_for_a_quorum(harness: Harness) -> None:
     assert deferred.document()["waiting"] == 1
     harness.solo.is_ready = True
     async with running(deferred):
-        await soon(lambda: known(harness) == 1)
+        await async_until(lambda: known(harness) == 1)
 
 
 async def test_late_commit_is_not_mistaken_for_tampering(
@@ -123,9 +124,10 @@ async def test_tampering_is_reported_and_no_line_is_skipped(
     raw[-40] ^= 1
     path.write_bytes(raw)
     deferred = committer(harness)
+    attempts = deferred.commit_all = AsyncMock(wraps=deferred.commit_all)  # type: ignore[method-assign]
     async with running(deferred):
-        await soon(lambda: deferred.document()["problem"] is not None)
-        await asyncio.sleep(0.03)
+        await async_until(lambda: deferred.document()["problem"] is not None)
+        await async_until(lambda: attempts.await_count > 2)
     assert "line 2" in deferred.document()["problem"]
     assert known(harness) == 0
     errors = [each for each in caplog.records if "cannot commit deferred accesses" in each.msg]
@@ -153,7 +155,7 @@ async def test_rejected_line_blocks_later_lines(
         await deferred.commit_all()
     assert known(harness) == 1, "the earlier line is committed"
     async with running(deferred):
-        await soon(lambda: deferred.document()["problem"] is not None)
+        await async_until(lambda: deferred.document()["problem"] is not None)
     assert "rejected a line" in deferred.document()["problem"]
     assert deferred.document()["waiting"] == 2
     assert any("rejected a line" in each.getMessage() for each in caplog.records)

@@ -1,7 +1,6 @@
 """Tests that erased data is deleted from disk before the node attests the erasure."""
 
 import asyncio
-from pathlib import Path
 
 import pytest
 
@@ -12,13 +11,13 @@ from gateway.gateway import ErasureService
 from gateway.records import erasure as module
 from ledger import queries
 from ledger.access import patient_queries
-from ledger.ids import new_case_id
-from ledger.schema.care import ErasureApprove, ErasureRequest
+from ledger.schema.care import ErasureApprove
 from ledger.schema.consent import AccessRequest
 from node.backend import Busy
 from storage.errors import AttachmentErased
-from tests.gateway.following import Consumers, log, soon
+from tests.gateway.following import Consumers, approve, attested, log, on_disk, request_erasure
 from tests.gateway.harness import Harness
+from tests.support.waiting import async_until
 
 TEXT = b'{"resourceType":"Condition"}'
 
@@ -32,30 +31,6 @@ def consumers(harness: Harness) -> Consumers:
     return Consumers(harness, harness.a)
 
 
-async def ask(
-    harness: Harness, *, category: bytes | None = None, record: bytes | None = None
-) -> bytes:
-    erasure = new_case_id(harness.anna.principal, harness.hospitals.random(16))
-    assert (await harness.submit(harness.anna, ErasureRequest(erasure, category, record))).ok
-    return erasure
-
-
-async def approve(harness: Harness, erasure: bytes) -> None:
-    """Approves the erasure step by step until it is complete."""
-    administrator = harness.hospitals.staff["hospital-a"]["administrator"]
-    while True:
-        entry = patient_queries.erasure(harness.solo.store.state, erasure)
-        assert entry is not None
-        if entry.status == "erased":
-            return
-        assert (await harness.submit(administrator, ErasureApprove(erasure))).ok
-
-
-def attested(harness: Harness, erasure: bytes) -> bool:
-    found = dict(patient_queries.attestations(harness.solo.store.state, erasure))
-    return found["hospital-a"] is not None
-
-
 def ciphertexts(harness: Harness, *records: bytes) -> dict[bytes, bytes]:
     """Returns the stored attachments of `records`, by hash."""
     found = {}
@@ -65,10 +40,6 @@ def ciphertexts(harness: Harness, *records: bytes) -> dict[bytes, bytes]:
             digest = version.content.ciphertext
             found[digest] = harness.solo.attachments.read(digest)
     return found
-
-
-def on_disk(path: Path) -> bytes:
-    return b"".join(each.read_bytes() for each in sorted(path.rglob("*")) if each.is_file())
 
 
 def is_gone(harness: Harness, raw: bytes) -> bool:
@@ -97,7 +68,7 @@ async def test_erased_patient_is_deleted_from_disk_and_vault_and_attested(
     harness.a.vault.store_person(record, 1, name.category, name.author, person)
     async with consumers.following():
         await log(harness, harness.b, consent, records=[record])
-        await soon(
+        await async_until(
             lambda: bool(
                 patient_queries.releases_of(harness.solo.store.state, harness.anna.principal, 10)
             )
@@ -108,9 +79,9 @@ async def test_erased_patient_is_deleted_from_disk_and_vault_and_attested(
         contents |= {each: harness.solo.attachments.read(each) for each in more}
         assert len(contents) == 5
         assert not any(is_gone(harness, raw) for raw in contents.values())
-        erasure = await ask(harness)
+        erasure = await request_erasure(harness)
         await approve(harness, erasure)
-        await soon(lambda: attested(harness, erasure))
+        await async_until(lambda: attested(harness, erasure))
     for digest, raw in contents.items():
         with pytest.raises(AttachmentErased):
             harness.solo.attachments.read(digest)
@@ -132,9 +103,9 @@ async def test_erasing_one_record_keeps_the_others(consumers: Consumers) -> None
     cleaned: list[tuple[bytes, bytes | None, bytes | None]] = []
     consumers.eraser.add_forget_hook(lambda *scope: cleaned.append(scope))
     async with consumers.following():
-        erasure = await ask(harness, record=record)
+        erasure = await request_erasure(harness, record=record)
         await approve(harness, erasure)
-        await soon(lambda: attested(harness, erasure))
+        await async_until(lambda: attested(harness, erasure))
     assert is_gone(harness, gone)
     assert ciphertexts(harness, other)
     assert [each for each, _ in harness.a.vault.patients_of(harness.anna.principal)] == [other]
@@ -147,14 +118,14 @@ async def test_nothing_is_deleted_until_the_erasure_is_complete(consumers: Consu
     harness = consumers.harness
     records = await harness.register(*(b"%d" % each for each in range(80)))
     async with consumers.following():
-        erasure = await ask(harness)
+        erasure = await request_erasure(harness)
         administrator = harness.hospitals.staff["hospital-a"]["administrator"]
         assert (await harness.submit(administrator, ErasureApprove(erasure))).ok
         await consumers.settled()
         assert len(ciphertexts(harness, *records)) == 80
         assert not attested(harness, erasure)
         await approve(harness, erasure)
-        await soon(lambda: attested(harness, erasure))
+        await async_until(lambda: attested(harness, erasure))
 
 
 @pytest.mark.parametrize("line", ["erase", "forget", "commit"])
@@ -162,7 +133,7 @@ async def test_crash_at_any_step_is_recovered_on_restart(consumers: Consumers, l
     harness = consumers.harness
     (record,) = await harness.register(TEXT)
     (raw,) = ciphertexts(harness, record).values()
-    erasure = await ask(harness)
+    erasure = await request_erasure(harness)
 
     def crash(*_: object) -> None:
         raise Crashed
@@ -184,7 +155,7 @@ async def test_crash_at_any_step_is_recovered_on_restart(consumers: Consumers, l
     assert not attested(harness, erasure)
     again = Consumers(harness, harness.a)
     async with again.following():
-        await soon(lambda: attested(harness, erasure))
+        await async_until(lambda: attested(harness, erasure))
     assert is_gone(harness, raw)
 
 
@@ -197,20 +168,20 @@ async def test_deletes_in_batches_and_waits_for_a_busy_node(
     records = await harness.register(*(b"%d" % each for each in range(10)))
     contents = ciphertexts(harness, *records)
     async with consumers.following():
-        erasure = await ask(harness)
+        erasure = await request_erasure(harness)
         administrator = harness.hospitals.staff["hospital-a"]["administrator"]
         assert (await harness.submit(administrator, ErasureApprove(erasure))).ok
         harness.solo.busy = Busy("node.busy", "full")
-        await soon(lambda: all(harness.solo.attachments.erased(each) for each in contents))
+        await async_until(lambda: all(harness.solo.attachments.erased(each) for each in contents))
         assert not attested(harness, erasure)
         harness.solo.busy = None
-        await soon(lambda: attested(harness, erasure))
+        await async_until(lambda: attested(harness, erasure))
 
 
 async def test_node_without_a_gateway_deletes_but_does_not_attest(harness: Harness) -> None:
     (record,) = await harness.register(TEXT)
     (digest,) = ciphertexts(harness, record)
-    erasure = await ask(harness)
+    erasure = await request_erasure(harness)
     await approve(harness, erasure)
     folder = harness.path / "node"
     folder.mkdir()
@@ -218,7 +189,7 @@ async def test_node_without_a_gateway_deletes_but_does_not_attest(harness: Harne
     for _ in range(2):
         erasing = ErasureService(folder, harness.solo)
         task = asyncio.create_task(erasing.run())
-        await soon(lambda: harness.solo.attachments.erased(digest))
+        await async_until(lambda: harness.solo.attachments.erased(digest))
         task.cancel()
         await asyncio.gather(task, return_exceptions=True)
         erasing.close()

@@ -130,14 +130,14 @@ def cut_off(raw: bytearray, starts: list[int]) -> bytes:
     return bytes(raw[: starts[1]])
 
 
-def write_anew(raw: bytearray, starts: list[int]) -> bytes:
+def forge(raw: bytearray, starts: list[int]) -> bytes:
     """Forges lines with correct hashes, as anyone who edits the file could."""
     line = module._line(access("forged"), 1_000, bytes(raw[starts[1] - 32 : starts[1]]))
     after = module._line(access("forged too"), 1_000, line.head)
     return bytes(raw[: starts[1]]) + line.raw + after.raw
 
 
-@pytest.mark.parametrize("tamper", [flip, leave_out, exchange, cut_off, write_anew])
+@pytest.mark.parametrize("tamper", [flip, leave_out, exchange, cut_off, forge])
 @pytest.mark.parametrize("when", ["at the start", "before a commit"])
 def test_tampering_is_detected_with_its_line_number(
     tmp_path: Path, tamper: Tampering, when: str, caplog: pytest.LogCaptureFixture

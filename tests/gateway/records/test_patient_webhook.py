@@ -14,8 +14,9 @@ from client.wallets.wallet import card, new_wallet
 from gateway.records import patient_webhook
 from gateway.records.patient_webhook import SIGNATURE, SIGNED_PREFIX, PatientWebhook
 from ledger.schema.person import PatientMerge
-from tests.gateway.following import Consumers, log, soon
+from tests.gateway.following import Consumers, log
 from tests.gateway.harness import Harness
+from tests.support.waiting import async_until
 
 
 @dataclass
@@ -86,7 +87,7 @@ async def test_notification_is_retried_without_following_redirects(
         PatientWebhook(harness.a.submitter, receiver.url),
     )
     async with consumers.following(webhook):
-        await soon(lambda: webhook.problem == f"the receiver returned HTTP {status}")
+        await async_until(lambda: webhook.problem == f"the receiver returned HTTP {status}")
         receiver.status = 200
         await consumers.settled()
     assert webhook.problem is None
@@ -101,6 +102,6 @@ async def test_unreachable_receiver_is_tolerated_and_old_notifications_are_dropp
     consumers = Consumers(harness, harness.a)
     webhook = PatientWebhook(harness.a.submitter, "http://127.0.0.1:1/")
     async with consumers.following(webhook):
-        await soon(lambda: webhook.problem is not None)
+        await async_until(lambda: webhook.problem is not None)
         monkeypatch.setattr(patient_webhook, "AGE_MS_MAX", -1_000)
         await consumers.settled()

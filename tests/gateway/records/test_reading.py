@@ -29,7 +29,8 @@ from ledger.schema.fields import Period
 from ledger.schema.record import RecordAmend
 from node.backend import Busy
 from storage.errors import AttachmentMissing
-from tests.gateway.harness import DAY_MS, Harness, until
+from tests.gateway.harness import DAY_MS, Harness
+from tests.support.waiting import async_until
 
 TEXT = b'{"resourceType":"Condition"}'
 
@@ -63,7 +64,7 @@ async def test_unsafe_narrative_from_an_author_is_not_displayed(
     assert b"onclick" in opened.content
     shown = resource_of(opened)
     assert "onclick" not in str(shown)
-    assert "not shown" in str(shown["text"])
+    assert "hidden because it is not safe" in str(shown["text"])
 
 
 async def test_nothing_is_decrypted_before_the_access_is_committed(harness: Harness) -> None:
@@ -72,7 +73,7 @@ async def test_nothing_is_decrypted_before_the_access_is_committed(harness: Harn
     opened = []
     harness.a.reader._contents.open = opened.append  # type: ignore[method-assign,assignment]
     opening = asyncio.create_task(harness.a.reader.open(harness.a.requester(), [record]))
-    await until(lambda: bool(harness.solo._pool))
+    await async_until(lambda: bool(harness.solo._pool))
     assert not opened
     harness.solo.commit()
     (read,) = await opening
@@ -119,7 +120,7 @@ async def test_author_grants_the_key_after_a_consented_access(
     (record,) = await harness.register(TEXT)
     assert harness.general is not None
     consent = await harness.grant()
-    async with harness.answering(harness.general):
+    async with harness.granting_keys(harness.general):
         (opened,) = await harness.b.reader.open(harness.b.requester(), [record])
     assert opened.content == TEXT
     (entry,) = harness.accesses()
@@ -172,7 +173,7 @@ async def test_finds_a_granted_key_whose_attachment_arrives_late(
         return read(digest)
 
     harness.solo.attachments.read = late  # type: ignore[method-assign]
-    async with harness.answering(harness.general):
+    async with harness.granting_keys(harness.general):
         (opened,) = await harness.b.reader.open(harness.b.requester(), [record])
     assert opened.content == TEXT
 
@@ -222,7 +223,7 @@ async def test_consent_revoked_before_the_commit_gives_no_plaintext(
     await harness.b.reader.open(harness.b.requester(), [record])
     harness.solo.autocommit = False
     opening = asyncio.create_task(harness.b.reader.outcomes(harness.b.requester(), [record]))
-    await until(lambda: len(harness.solo._pool) == 1)
+    await async_until(lambda: len(harness.solo._pool) == 1)
     builder = harness.builder(harness.anna)
     builder.add(ConsentRevoke(consent))
     built = harness.sign(builder)
@@ -246,7 +247,7 @@ async def test_read_falls_back_to_another_consent(harness: Harness) -> None:
     first = await harness.grant(standing=(harness.general,), categories=(category,))
     harness.solo.autocommit = False
     opening = asyncio.create_task(harness.b.reader.outcomes(harness.b.requester(), [record]))
-    await until(lambda: len(harness.solo._pool) == 1)
+    await async_until(lambda: len(harness.solo._pool) == 1)
     harness.solo.autocommit = True
     waiting, harness.solo._pool = harness.solo._pool, {}
     second = await harness.grant()
@@ -273,7 +274,7 @@ async def test_emergency_opens_only_the_summary(harness: Harness) -> None:
     name = harness.name(summary)
     key = harness.a.vault.category_key(name)
     assert key is not None
-    async with harness.answering(key):
+    async with harness.granting_keys(key):
         (opened,) = await harness.b.reader.open(requester, [summary])
     assert opened.content == b"allergic to penicillin"
     (entry,) = harness.accesses()
@@ -399,8 +400,8 @@ async def test_erased_record_cannot_be_read(harness: Harness) -> None:
     record, other = await harness.register(TEXT, b"stays")
     case = new_case_id(harness.anna.principal, b"erase one record")
     assert (await harness.submit(harness.anna, ErasureRequest(case, None, record))).ok
-    steward = harness.hospitals.staff["hospital-a"]["administrator"]
-    assert (await harness.submit(steward, ErasureApprove(case))).ok
+    administrator = harness.hospitals.staff["hospital-a"]["administrator"]
+    assert (await harness.submit(administrator, ErasureApprove(case))).ok
     for hospital in (harness.a, harness.b):
         with pytest.raises(Erased):
             await hospital.reader.open(hospital.requester(), [record])
@@ -413,7 +414,7 @@ async def test_erased_record_cannot_be_read(harness: Harness) -> None:
         assert not permissions.sees(name.owner, name.category, name.author, record)
     everything = new_case_id(harness.anna.principal, b"erase all of her")
     assert (await harness.submit(harness.anna, ErasureRequest(everything, None, None))).ok
-    assert (await harness.submit(steward, ErasureApprove(everything))).ok
+    assert (await harness.submit(administrator, ErasureApprove(everything))).ok
     with pytest.raises(Erased):
         await harness.a.reader.open_groups(harness.a.requester(), harness.anna.principal)
 
@@ -496,11 +497,11 @@ async def test_content_that_contradicts_the_chain_is_unreadable(harness: Harness
     assert unreadable.value.code == "content.wrong_place"
     stream = await harness.a.reader.stream(harness.a.requester(), record)
     with pytest.raises(Unreadable):
-        _ = [piece async for piece in stream.chunks]
+        _ = [chunk async for chunk in stream.chunks]
 
 
 async def test_large_content_is_streamed(harness: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(reading, "PIECE_BYTES", 70_000)
+    monkeypatch.setattr(reading, "STREAM_CHUNK_BYTES", 70_000)
     await harness.register(TEXT)
     content = bytes(range(256)) * 1_600
     builder = harness.a.submitter.builder()
@@ -509,16 +510,16 @@ async def test_large_content_is_streamed(harness: Harness, monkeypatch: pytest.M
     await harness.a.submitter.commit(builder)
     stream = await harness.a.reader.stream(harness.a.requester(), record)
     assert len(harness.accesses()) == 1
-    pieces = [piece async for piece in stream.chunks]
-    assert b"".join(pieces) == content
-    assert len(pieces) > 1
+    chunks = [chunk async for chunk in stream.chunks]
+    assert b"".join(chunks) == content
+    assert len(chunks) > 1
 
 
 async def test_missing_attachment_is_unavailable(harness: Harness) -> None:
     (record,) = await harness.register(TEXT)
     entry = (await harness.a.reader.open(harness.a.requester(), [record]))[0].entry
     assert entry.content is not None
-    harness.solo.attachments._destroy([entry.content.ciphertext], leave=None)
+    harness.solo.attachments._destroy([entry.content.ciphertext], marker=None)
     with pytest.raises(Unavailable) as missing:
         await harness.a.reader.open(harness.a.requester(), [record])
     assert missing.value.code == "attachment.missing"

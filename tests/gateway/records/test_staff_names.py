@@ -6,16 +6,14 @@ from pathlib import Path
 import pytest
 
 from client.builder import ProxyScope
-from client.crypto.note import open_note
 from client.errors import NotARecipient
-from client.wallets.wallet import Wallet, card, new_wallet
-from gateway.database.encrypted_map import EncryptedMap
-from gateway.database.sqlite import in_memory
-from gateway.records.staff_names import ReaderIntroducer, StaffNames, read_names
+from client.wallets.wallet import card, new_wallet
+from gateway.records.staff_names import ReaderIntroducer, read_names
 from ledger.access import patient_queries
 from ledger.schema.consent import ProxyRevoke
-from tests.gateway.following import Consumers, log, soon
+from tests.gateway.following import Consumers, log, name_for, names_in
 from tests.gateway.harness import Harness
+from tests.support.waiting import async_until
 
 NAME = "Dr Bo Lind, cardiology"
 
@@ -26,20 +24,6 @@ def staff(harness: Harness, tmp_path: Path) -> Path:
     path = tmp_path / "staff.toml"
     path.write_text(f'{harness.b.clinician.principal.hex()} = "{NAME}"\n')
     return path
-
-
-def names_in(path: Path) -> StaffNames:
-    """Returns the staff names in the file `path`, with none from an identity provider."""
-    return StaffNames(path, EncryptedMap(in_memory(), "names"))
-
-
-def name_for(harness: Harness, reader: Wallet, reading: Wallet) -> str:
-    """Returns the disclosed name of `reading`, decrypted by `reader`."""
-    anna = harness.anna.principal
-    entry = patient_queries.reader(harness.solo.store.state, anna, reading.principal)
-    assert entry is not None
-    raw = harness.solo.attachments.read(entry.note)
-    return open_note(raw, harness.hospitals.genesis.chain_id, anna, reader.keyring())
 
 
 async def test_reader_is_disclosed_to_the_patient_once(harness: Harness, staff: Path) -> None:
@@ -58,7 +42,7 @@ async def test_reader_is_disclosed_to_the_patient_once(harness: Harness, staff: 
     introducer = ReaderIntroducer(harness.b.submitter, names_in(staff))
     async with consumers.following(introducer):
         await log(harness, harness.b, consent, records=[record])
-        await soon(
+        await async_until(
             lambda: (
                 patient_queries.reader(
                     harness.solo.store.state, harness.anna.principal, harness.b.clinician.principal

@@ -219,9 +219,7 @@ async def test_only_a_standing_consent_works_while_the_authors_node_is_down(
         assert last.entry.records == (standing.record,)
         rejected = await gateways.get(B, ordinary.path, "doctor-b")
         assert (rejected.status, rejected.reason) == (503, "key.not_released")
-        assert (
-            rejected.issue["details"]["text"] == "waiting for hospital-a's node to release the key"
-        )
+        assert rejected.issue["details"]["text"] == "waiting for hospital-a's node to grant the key"
         assert rejected.headers["Retry-After"]
     finally:
         gateways.network.up()

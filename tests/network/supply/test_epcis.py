@@ -242,4 +242,4 @@ async def test_a_private_event_is_visible_to_the_receiver_but_not_to_others(
     assert await seen(third) == ["receiving"], "the later, public event must be visible"
     log = (Directory(hidden.path / B).log_path / "node.log").read_text()
     assert "an event" not in log
-    assert "cannot be opened" not in log
+    assert "cannot decrypt" not in log

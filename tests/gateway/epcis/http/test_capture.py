@@ -73,7 +73,7 @@ async def test_numbers_keep_their_digits(harness: Harness) -> None:
     raw = json.dumps(document(event(1, **{"own:weight": 0}))).replace(
         '"own:weight": 0', '"own:weight": 1.500'
     )
-    reply = await client.ask("POST", "/capture", data=raw.encode())
+    reply = await client.request("POST", "/capture", data=raw.encode())
     await client.finished(reply.headers["Location"])
     found = await client.get(f"/events/{encoded(event_id(1))}")
     assert b'"own:weight":1.500' in found.body
@@ -295,7 +295,7 @@ async def test_rejects_bodies_that_are_not_documents(
     harness: Harness, data: bytes, status: int, exception: str
 ) -> None:
     for path in ("/capture", "/events"):
-        reply = await EpcisClient(harness.a).ask("POST", path, data=io.BytesIO(data))
+        reply = await EpcisClient(harness.a).request("POST", path, data=io.BytesIO(data))
         assert reply.status == status, reply.body
         assert problem(reply)["type"] == f"epcisException:{exception}"
         if status == 413:
@@ -318,13 +318,13 @@ async def test_errors_never_echo_the_request(harness: Harness) -> None:
 async def test_negotiates_media_types_and_headers(harness: Harness) -> None:
     client = EpcisClient(harness.a)
     body = json.dumps(document(event(1))).encode()
-    xml = await client.ask("POST", "/capture", data=body, headers={"Content-Type": "text/xml"})
+    xml = await client.request("POST", "/capture", data=body, headers={"Content-Type": "text/xml"})
     assert (xml.status, problem(xml)["type"]) == (
         415,
         "epcisException:UnsupportedMediaTypeException",
     )
     ld = {"Content-Type": "application/ld+json", "Accept": "application/ld+json"}
-    reply = await client.ask("POST", "/capture", data=body, headers=ld)
+    reply = await client.request("POST", "/capture", data=body, headers=ld)
     assert (reply.status, reply.headers["Content-Type"]) == (202, "application/ld+json")
     for name, value, status in (
         ("GS1-Capture-Error-Behaviour", "shrug", 400),
@@ -468,7 +468,7 @@ async def test_every_example_document_round_trips(harness: Harness, epcis: Path)
     client = EpcisClient(harness.a)
     sent: list[dict[str, object]] = []
     for path in sorted((epcis / "documents").iterdir()):
-        reply = await client.ask("POST", "/capture", data=path.read_bytes())
+        reply = await client.request("POST", "/capture", data=path.read_bytes())
         assert reply.status == 202, (path.name, reply.body)
         job = await client.finished(reply.headers["Location"])
         assert job["success"], (path.name, job)
@@ -490,11 +490,11 @@ async def _all(client: EpcisClient, **request: Any) -> list[dict[str, object]]:
 
 
 async def test_concurrent_callers_have_separate_jobs(harness: Harness) -> None:
-    speakers = [EpcisClient(harness.a, who) for who in ("service", "clinician", "administrator")]
+    clients = [EpcisClient(harness.a, who) for who in ("service", "clinician", "administrator")]
     await asyncio.gather(
         *(
             client.captured(*(event(100 * index + number) for number in range(10)))
-            for index, client in enumerate(speakers)
+            for index, client in enumerate(clients)
         )
     )
-    assert len(await speakers[0].ids("")) == 30
+    assert len(await clients[0].ids("")) == 30

@@ -23,22 +23,22 @@ from tests.gateway.epcis.epcis_client import (
     NAMESPACE,
     EpcisClient,
     Harness,
+    capture_samples,
     encoded,
     event,
     event_id,
     events_in,
     members_in,
     next_link,
-    some,
 )
-from tests.gateway.following import soon
 from tests.gateway.http.helpers import vote
+from tests.support.waiting import async_until
 
 SECRET = "blood-of-anna"
 
 
 async def test_pagination_excludes_events_captured_after_the_first_page(harness: Harness) -> None:
-    client = await some(harness)
+    client = await capture_samples(harness)
     first = await client.get("/events?perPage=2")
     await client.captured(event(9))
     second = await client.get(next_link(first) or "")
@@ -48,7 +48,7 @@ async def test_pagination_excludes_events_captured_after_the_first_page(harness:
 
 
 async def test_other_members_can_read_consortium_events(harness: Harness) -> None:
-    await some(harness)
+    await capture_samples(harness)
     await harness.settled()
     neighbour = EpcisClient(harness.b)
     assert sorted(await neighbour.ids("")) == [event_id(1), event_id(2), event_id(3)]
@@ -73,7 +73,7 @@ async def test_suspended_member_gets_no_events_until_reinstated(
     monkeypatch.setattr(events, "RETRY_S", 0.01)
     async with asyncio.TaskGroup() as tasks:
         subscriber = tasks.create_task(theirs.next_for_subscriber(b"caller", Query(()), 0, 1, 10))
-        await soon(lambda: subscriber.done() or asked.await_count > 1)
+        await async_until(lambda: subscriber.done() or asked.await_count > 1)
         assert not subscriber.done()
         await vote(harness, OrganizationReinstate("hospital-b"))
     assert len(subscriber.result().events) == 1
@@ -93,8 +93,8 @@ async def test_flags_events_that_contradict_the_ledger(
         return replace(truth, step="storing")
 
     def compose(draft: Any) -> None:
-        told = EventToCapture(event_id(1), _document(event(1)), facts)
-        add_event(draft.builder, told, draft.key(place))
+        reported = EventToCapture(event_id(1), _document(event(1)), facts)
+        add_event(draft.builder, reported, draft.key(place))
 
     await gateway.writer.write([place], compose)
     await EpcisClient(harness.a).captured(event(2))

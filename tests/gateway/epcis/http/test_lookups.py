@@ -12,6 +12,7 @@ from tests.gateway.epcis.epcis_client import (
     AS_SENT,
     NAMESPACE,
     EpcisClient,
+    capture_samples,
     encoded,
     epc,
     event_id,
@@ -19,7 +20,6 @@ from tests.gateway.epcis.epcis_client import (
     members_in,
     next_link,
     problem,
-    some,
 )
 from tests.gateway.harness import Hospitals
 from tests.gateway.http.harness import served
@@ -34,8 +34,8 @@ async def client(
 ) -> AsyncIterator[EpcisClient]:
     """A client for hospital A with three sample events, shared by these read-only tests."""
     recording = EpcisSettings(binding=False)
-    async with served(hospitals, tmp_path_factory.mktemp("shelves"), epcis=recording) as harness:
-        yield await some(harness)
+    async with served(hospitals, tmp_path_factory.mktemp("lookups"), epcis=recording) as harness:
+        yield await capture_samples(harness)
 
 
 @pytest.mark.parametrize(

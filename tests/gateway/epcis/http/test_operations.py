@@ -24,10 +24,10 @@ from tests.gateway.epcis.epcis_client import (
 Check = Callable[[Any], None]
 INSTANT = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?(Z|[+-]\d\d:\d\d)\Z")
 VERSION = re.compile(r"\d+(\.\d+)*\Z")
-ANSWERED = ("GS1-EPCIS-Version", "GS1-CBV-Version", "GS1-Extensions")
+RESPONSE_HEADERS = ("GS1-EPCIS-Version", "GS1-CBV-Version", "GS1-Extensions")
 """The headers required in every response that has a body."""
 DISCOVERED = (
-    *ANSWERED,
+    *RESPONSE_HEADERS,
     *("GS1-EPCIS-Min", "GS1-EPCIS-Max", "GS1-CBV-Min", "GS1-CBV-Max"),
     *("GS1-EPC-Format", "GS1-CBV-XML-Format", "GS1-Vendor-Version"),
 )
@@ -140,7 +140,7 @@ class Operation:
     path: str
     status: int = 200
     shape: Check | None = None
-    headers: Sequence[str] = ANSWERED
+    headers: Sequence[str] = RESPONSE_HEADERS
     body: Any = None
     asks: str = ""
     sends: Mapping[str, str] = field(default_factory=dict)
@@ -179,7 +179,7 @@ ASKED = "EQ_bizStep=storing%7Cshipping&GE_eventTime=2023-01-01T00%3A00%3A00.000-
 STREAM = {"dest": "http://127.0.0.1:1/hook", "signatureToken": "13df38d8", "stream": True}
 NIGHTLY = {"dest": "http://127.0.0.1:1/hook", "schedule": {"hour": "1", "minute": "5"}}
 NEW = {"name": "stored", "query": {"eventType": ["ObjectEvent"], "EQ_bizStep": ["storing"]}}
-CREATED = (*ANSWERED, "Location")
+CREATED = (*RESPONSE_HEADERS, "Location")
 
 OPERATIONS = (
     Operation("GET", "/", shape=collection),
@@ -196,7 +196,11 @@ OPERATIONS = (
     ),
     Operation("GET", "/events", shape=query_document, asks=ASKED),
     Operation(
-        "GET", "/events", shape=query_document, headers=(*ANSWERED, "Link"), asks="perPage=1"
+        "GET",
+        "/events",
+        shape=query_document,
+        headers=(*RESPONSE_HEADERS, "Link"),
+        asks="perPage=1",
     ),
     Operation("GET", "/events/{eventID}", shape=query_document),
     *(Operation("GET", f"/{many}", shape=collection, asks="perPage=100") for many, _ in LISTS),
@@ -260,43 +264,43 @@ class OperationRunner:
         self.known = dict(KNOWN)
 
     async def do(self, operation: Operation) -> None:
-        reply = await self._ask(operation)
-        said = (operation.method, operation.path, reply.status, reply.body)
-        assert reply.status == operation.status, said
+        reply = await self._send(operation)
+        details = (operation.method, operation.path, reply.status, reply.body)
+        assert reply.status == operation.status, details
         for name in operation.headers:
-            assert name in reply.headers, (name, said)
-            assert HEADER_VALUES.get(name, bool)(reply.headers[name]), (name, said)
+            assert name in reply.headers, (name, details)
+            assert HEADER_VALUES.get(name, bool)(reply.headers[name]), (name, details)
         if operation.method == "OPTIONS":
-            assert set(reply.headers["Allow"].split(", ")) == METHODS[operation.path], said
+            assert set(reply.headers["Allow"].split(", ")) == METHODS[operation.path], details
         if reply.status == 204:
-            assert reply.body == b"", said
+            assert reply.body == b"", details
         else:
             media_type = self._media_type.partition(";")[0]
-            assert reply.headers["Content-Type"].partition(";")[0] == media_type, said
+            assert reply.headers["Content-Type"].partition(";")[0] == media_type, details
         if operation.shape is not None:
             operation.shape(reply.document)
         if operation.learns:
             self.known[operation.learns] = reply.headers["Location"].rpartition("/")[2]
         if reply.status == 202:
             # The job was only accepted, so wait until its events can be queried.
-            assert (await self._client.finished(reply.headers["Location"]))["success"], said
+            assert (await self._client.finished(reply.headers["Location"]))["success"], details
         if 'rel="next"' in reply.headers.get("Link", ""):
             token = re.search("nextPageToken=([^&>]+)", reply.headers["Link"])
-            assert token is not None, said
+            assert token is not None, details
             self.known["token"] = token[1]
 
-    async def _ask(self, operation: Operation) -> Reply:
+    async def _send(self, operation: Operation) -> Reply:
         path = re.sub(r"\{(\w+)\}", lambda name: encoded(self.known[name[1]]), operation.path)
         query = f"?{operation.asks}" if operation.asks else ""
         headers = {"Accept": self._media_type, "GS1-EPCIS-Min": "1.2", **operation.sends}
         if operation.body is None:
-            return await self._client.ask(operation.method, path + query, headers=headers)
+            return await self._client.request(operation.method, path + query, headers=headers)
         headers |= {
             "Content-Type": self._media_type,
             "GS1-EPCIS-Version": "2.0.1",
             "GS1-CBV-Version": "2.0",
         }
-        return await self._client.ask(
+        return await self._client.request(
             operation.method, path + query, headers=headers, body=operation.body
         )
 
@@ -323,7 +327,7 @@ def test_operation_table_covers_every_route() -> None:
 
 
 @dataclass(frozen=True)
-class Refusal:
+class ErrorCase:
     method: str
     path: str
     status: int
@@ -339,11 +343,11 @@ NO_CONTEXT = {name: value for name, value in TWO.items() if name != "@context"}
 TOO_MANY = document(*(event(100 + number) for number in range(65)))
 OTHER = document(event(1, disposition="damaged"))
 LIMITS = ("GS1-EPCIS-Capture-Limit", "GS1-EPCIS-Capture-File-Size-Limit")
-REFUSALS = (
-    Refusal("GET", "/events", 401, "SecurityException", who=None),
-    Refusal("POST", "/capture", 403, "SecurityException", TWO, who="auditor"),
+ERROR_CASES = (
+    ErrorCase("GET", "/events", 401, "SecurityException", who=None),
+    ErrorCase("POST", "/capture", 403, "SecurityException", TWO, who="auditor"),
     *(
-        Refusal("GET", path, 404, "NoSuchNameException")
+        ErrorCase("GET", path, 404, "NoSuchNameException")
         for path in (
             "/capture/id9261379075",
             "/events/urn:uuid:none",
@@ -360,10 +364,10 @@ REFUSALS = (
             "/queries/stored/subscriptions/df5a33e3-5aa3-4403-ae01-99b83234e27b",
         )
     ),
-    Refusal("DELETE", "/queries/none", 404, "NoSuchNameException"),
-    Refusal("POST", "/queries/none/subscriptions", 404, "NoSuchNameException", STREAM),
+    ErrorCase("DELETE", "/queries/none", 404, "NoSuchNameException"),
+    ErrorCase("POST", "/queries/none/subscriptions", 404, "NoSuchNameException", STREAM),
     *(
-        Refusal("GET", path, 406, "NotAcceptableException", sends=sends)
+        ErrorCase("GET", path, 406, "NotAcceptableException", sends=sends)
         for path in ("/", "/events", "/queries")
         for sends in (
             {"Accept": "text/html"},
@@ -372,30 +376,36 @@ REFUSALS = (
             {"GS1-CBV-Max": "1.2"},
         )
     ),
-    Refusal("POST", "/capture", 406, "NotAcceptableException", TWO, {"GS1-EPCIS-Version": "1.2.0"}),
+    ErrorCase(
+        "POST", "/capture", 406, "NotAcceptableException", TWO, {"GS1-EPCIS-Version": "1.2.0"}
+    ),
     *(
-        Refusal(
+        ErrorCase(
             "POST", path, 415, "UnsupportedMediaTypeException", {}, {"Content-Type": media_type}
         )
         for path in ("/capture", "/events", "/queries", "/queries/stored/subscriptions")
         for media_type in ("application/xml", "text/plain")
     ),
-    Refusal("POST", "/capture", 400, "ValidationException", NO_CONTEXT),
-    Refusal("POST", "/events", 400, "ValidationException", {"type": "ObjectEvent"}),
-    Refusal("POST", "/capture", 413, "CaptureLimitExceededException", TOO_MANY, headers=LIMITS),
-    Refusal("POST", "/events", 409, "ResourceAlreadyExistsException", OTHER),
-    Refusal("POST", "/queries", 409, "ResourceAlreadyExistsException", NEW),
-    Refusal("POST", "/queries", 400, "QueryParameterException", {**NEW, "query": {"EQ_no": 1}}),
+    ErrorCase("POST", "/capture", 400, "ValidationException", NO_CONTEXT),
+    ErrorCase("POST", "/events", 400, "ValidationException", {"type": "ObjectEvent"}),
+    ErrorCase("POST", "/capture", 413, "CaptureLimitExceededException", TOO_MANY, headers=LIMITS),
+    ErrorCase("POST", "/events", 409, "ResourceAlreadyExistsException", OTHER),
+    ErrorCase("POST", "/queries", 409, "ResourceAlreadyExistsException", NEW),
+    ErrorCase("POST", "/queries", 400, "QueryParameterException", {**NEW, "query": {"EQ_no": 1}}),
     *(
-        Refusal("GET", f"{path}?EQ_action=NONE", 400, "QueryParameterException")
+        ErrorCase("GET", f"{path}?EQ_action=NONE", 400, "QueryParameterException")
         for path in ("/events", "/eventTypes/ObjectEvent/events", "/bizSteps/storing/events")
     ),
     *(
-        Refusal("GET", f"{path}?EQ_bizStep={'a' * 500}%7C{'b' * 8_000}", 414, "URITooLongException")
+        ErrorCase(
+            "GET", f"{path}?EQ_bizStep={'a' * 500}%7C{'b' * 8_000}", 414, "URITooLongException"
+        )
         for path in ("/events", "/eventTypes/ObjectEvent/events", "/queries/stored/events")
     ),
     *(
-        Refusal("POST", "/queries/stored/subscriptions", 400, "SubscriptionControlsException", body)
+        ErrorCase(
+            "POST", "/queries/stored/subscriptions", 400, "SubscriptionControlsException", body
+        )
         for body in (
             {"dest": STREAM["dest"]},
             {**STREAM, "schedule": {"hour": "1"}},
@@ -403,7 +413,7 @@ REFUSALS = (
         )
     ),
     *(
-        Refusal("GET", f"/queries/stored/events?{asked}", 400, "SubscriptionControlsException")
+        ErrorCase("GET", f"/queries/stored/events?{asked}", 400, "SubscriptionControlsException")
         for asked in ("stream=true", "minute=5&hour=1", "reportIfEmpty=true")
     ),
 )
@@ -413,11 +423,13 @@ async def test_every_standard_error(harness: Harness) -> None:
     client = EpcisClient(harness.a)
     await client.capture(*TWO["epcisBody"]["eventList"])
     assert (await client.post("/queries", NEW)).status == 201
-    for each in REFUSALS:
+    for each in ERROR_CASES:
         body = {} if each.body is None else {"body": each.body}
-        reply = await client.ask(each.method, each.path, who=each.who, headers=each.sends, **body)
-        said = (each, reply.status, reply.body)
-        assert reply.status == each.status, said
-        assert problem(reply)["type"] == f"epcisException:{each.exception}", said
-        for name in (*ANSWERED, *each.headers):
-            assert name in reply.headers, (name, said)
+        reply = await client.request(
+            each.method, each.path, who=each.who, headers=each.sends, **body
+        )
+        details = (each, reply.status, reply.body)
+        assert reply.status == each.status, details
+        assert problem(reply)["type"] == f"epcisException:{each.exception}", details
+        for name in (*RESPONSE_HEADERS, *each.headers):
+            assert name in reply.headers, (name, details)

@@ -10,19 +10,9 @@ from gateway.http.recalls import CANDIDATES_MAX
 from ledger.schema.quality import RecallOpen
 from testnet.goods import events
 from tests.gateway.epcis.epcis_client import EpcisClient, encoded
-from tests.gateway.epcis.http.test_visibility import (
-    AT_MS,
-    PACK,
-    PRODUCT,
-    B,
-    Market,
-    commissioning,
-    market,
-    traders,
-)
+from tests.gateway.epcis.http.market import AT_MS, PACK, PRODUCT, B, Market, commissioning
 from tests.gateway.http.harness import Reply
 
-__all__ = ["market", "traders"]
 RECALL = bytes(16)
 PATIENT = "CANARY, bed 12"
 
@@ -45,10 +35,10 @@ async def recall(market: Market) -> None:
 
 async def ask(client: EpcisClient, path: str, who: str = "clinician", **more: Any) -> Reply:
     method = "POST" if "body" in more else "GET"
-    return await client.ask(method, f"{client.hospital.runner.url}/v1/{path}", who=who, **more)
+    return await client.request(method, f"{client.hospital.runner.url}/v1/{path}", who=who, **more)
 
 
-def with_a_visitor(market: Market) -> None:
+def add_visitor(market: Market) -> None:
     """Lets a clinician of a third member sign in at hospital B as "visitor"."""
     there = market.harness.b
     there.staff = {**there.staff, "visitor": market.third.hospital.staff["clinician"]}
@@ -56,7 +46,7 @@ def with_a_visitor(market: Market) -> None:
 
 async def test_hidden_serial_numbers_are_resolved_only_for_own_staff(market: Market) -> None:
     await deliver(market)
-    with_a_visitor(market)
+    add_visitor(market)
     path = f"supply/verdict?code={encoded(PACK)}"
     own = (await ask(market.b, path)).document
     assert (own["item"], own["dispensable"], own["current"]) == (PACK, True, True)
@@ -88,7 +78,7 @@ async def test_invalid_code_gets_no_verdict(market: Market) -> None:
 
 async def test_recall_note_is_readable_only_by_its_recipients_staff(market: Market) -> None:
     await deliver(market)
-    with_a_visitor(market)
+    add_visitor(market)
     path = f"recalls/{RECALL.hex()}/note"
     assert (await ask(market.b, path)).status == 404
     await recall(market)
@@ -101,7 +91,7 @@ async def test_matching_recall_patients_requires_patient_search_scope(
     market: Market, caplog: pytest.LogCaptureFixture
 ) -> None:
     await deliver(market)
-    with_a_visitor(market)
+    add_visitor(market)
     given = events.document([events.dispensing(B, [PACK], AT_MS)], AT_MS)
     await market.b.post("/events", given, headers={"Medlock-Patient": PATIENT})
     path = f"recalls/{RECALL.hex()}/patients"

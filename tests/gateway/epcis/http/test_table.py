@@ -62,23 +62,25 @@ def _path(pattern: str) -> str:
 async def test_denies_callers_without_the_scope(harness: Harness) -> None:
     for route in EPCIS_ROUTES:
         client = EpcisClient(harness.a, "auditor")
-        unauthenticated = await client.ask(route.method, _path(route.path), who=None)
+        unauthenticated = await client.request(route.method, _path(route.path), who=None)
         found = problem(unauthenticated)
         assert (unauthenticated.status, found["type"]) == (401, "epcisException:SecurityException")
         assert unauthenticated.headers["WWW-Authenticate"].startswith("Bearer")
         if route.name in CAPTURE:
-            reply = await client.ask(route.method, _path(route.path))
+            reply = await client.request(route.method, _path(route.path))
             assert (reply.status, problem(reply)["code"]) == (403, "auth.scope"), route.name
         elif route.access is not None and route.access.scopes == {Scope.EPCIS_QUERY}:
             narrow = "system/epcis.capture"
-            reply = await client.ask(route.method, _path(route.path), who="service", scope=narrow)
+            reply = await client.request(
+                route.method, _path(route.path), who="service", scope=narrow
+            )
             assert (reply.status, problem(reply)["code"]) == (403, "auth.scope"), route.name
 
 
 async def test_options_reports_capabilities(harness: Harness) -> None:
     client = EpcisClient(harness.a, "auditor")
     for path in sorted(PATHS):
-        reply = await client.ask("OPTIONS", _path(f"/epcis{path}"))
+        reply = await client.request("OPTIONS", _path(f"/epcis{path}"))
         assert reply.status == 204, path
         allowed = set(reply.headers["Allow"].split(", "))
         assert allowed == {
@@ -98,10 +100,10 @@ async def test_options_reports_capabilities(harness: Harness) -> None:
 
 async def test_rejects_other_methods_and_unexpected_bodies(harness: Harness) -> None:
     client = EpcisClient(harness.a)
-    reply = await client.ask("PUT", "/capture")
+    reply = await client.request("PUT", "/capture")
     assert (reply.status, problem(reply)["code"]) == (405, "http.method_not_allowed")
     assert "POST" in reply.headers["Allow"]
-    reply = await client.ask("GET", "/events", data=b"{}")
+    reply = await client.request("GET", "/events", data=b"{}")
     assert (reply.status, problem(reply)["code"]) == (400, "http.unexpected_body")
     everything = await client.get("")
     assert set(members_in(everything)) >= {"capture", "events", "epcs", "queries"}

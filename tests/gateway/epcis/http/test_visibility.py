@@ -1,26 +1,18 @@
 """Tests parties-only and consortium-wide event visibility, and hidden serial numbers."""
 
 import logging
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
-from pathlib import Path
-from typing import Any, ClassVar
+from typing import Any
 
 import pytest
 
 from client.epcis.facts import hidden_serial
-from client.submission import organization_recipient
 from gateway.epcis.service import product_keys
 from gateway.epcis.service.supply import EpcisSettings
-from ledger import queries
-from ledger.schema.goods import EVENT, ITEM, PartyRegister, ProductRegister
 from ledger.schema.identity import OrganizationRekey
-from ledger.state import decoded
 from testnet.goods import events, names
 from tests.gateway.epcis.epcis_client import (
-    EpcisClient,
-    Harness,
     commissioned,
     document,
     encoded,
@@ -28,101 +20,25 @@ from tests.gateway.epcis.epcis_client import (
     event_id,
     events_in,
     problem,
-    served,
 )
-from tests.gateway.harness import Hospitals
-from tests.gateway.http.harness import hospital
+from tests.gateway.epcis.http.market import (
+    AT_MS,
+    PACK,
+    PRODUCT,
+    B,
+    Market,
+    commissioning,
+)
 
-AT_MS = 1_700_000_000_000
-A, B, THIRD = "hospital-a", "hospital-b", "wholesaler"
-PRODUCT = names.gtin(10_103)
-PACK = names.pack(PRODUCT, "SERIAL00471")
 PARTIES = {"Medlock-Visibility": "parties"}
 
 
-class Traders(Hospitals):
-    """Hospital A is a manufacturer here."""
-
-    roles: ClassVar[Any] = {A: "manufacturer", THIRD: "wholesaler"}
-
-
-@dataclass
-class Market:
-    """`third` is not a party to the trade between A and B."""
-
-    harness: Harness
-    third: EpcisClient
-
-    @property
-    def a(self) -> EpcisClient:
-        return EpcisClient(self.harness.a)
-
-    @property
-    def b(self) -> EpcisClient:
-        return EpcisClient(self.harness.b)
-
-    async def settled(self) -> None:
-        await self.harness.settled()
-        attended = self.third.hospital.gateway.document()
-        tip = self.harness.solo.store.tip()
-        assert tip is not None
-        events_there = self.third.hospital.gateway.supply.indexer
-        number = max(
-            (number for number in range(1, 100) if self.entry(number) is not None), default=0
-        )
-        if number:
-            assert await events_there.wait_until_settled_past(number - 1) >= number
-        assert attended
-
-    def entry(self, number: int) -> Any:
-        return EVENT.get(decoded(self.harness.solo.store.state), number)
-
-    def item(self, name: str) -> Any:
-        return ITEM.get(decoded(self.harness.solo.store.state), name)
-
-    async def hide(self) -> bytes:
-        """A registers the product; returns the key for its serial numbers."""
-        service = self.harness.a.staff["service"]
-        builder = self.harness.builder(service)
-        action = ProductRegister(PRODUCT, None, 0, None, True, None, None)
-        secret = builder.register_product(action, (self.harness.a.gateway.submitter.recipient,))
-        await self.harness.finish(builder)
-        return secret
-
-    async def share(self, secret: bytes, member: str) -> None:
-        members = queries.members(self.harness.solo.store.state)
-        (reader,) = (each for each in members if each.id == member)
-        builder = self.harness.builder(self.harness.a.staff["service"])
-        builder.share_product(PRODUCT, secret, member, organization_recipient(reader))
-        await self.harness.finish(builder)
-
-
 @contextmanager
-def no_complaint(caplog: pytest.LogCaptureFixture) -> Iterator[None]:
+def no_warnings(caplog: pytest.LogCaptureFixture) -> Iterator[None]:
     """Fails if a gateway logs a warning."""
     caplog.clear()
     yield
     assert [each for each in caplog.records if each.levelno >= logging.WARNING] == []
-
-
-@pytest.fixture(scope="module")
-def traders() -> Traders:
-    return Traders()
-
-
-@pytest.fixture(params=[EpcisSettings()])
-async def market(
-    traders: Traders, tmp_path: Path, request: pytest.FixtureRequest
-) -> AsyncIterator[Market]:
-    settings: EpcisSettings = request.param
-    async with (
-        served(traders, tmp_path, epcis=settings) as harness,
-        hospital(traders, tmp_path, harness.solo, THIRD, harness.a.session, settings) as there,
-    ):
-        for member, who in ((A, harness.a), (B, harness.b), (THIRD, there)):
-            number = names.gln({A: "manufacturer", B: "hospital-b", THIRD: "wholesaler"}[member])
-            await harness.submit(who.staff["service"], PartyRegister(number))
-        yield Market(harness, EpcisClient(there))
 
 
 def shipment(number: int, **more: Any) -> dict[str, Any]:
@@ -138,14 +54,10 @@ def shipment(number: int, **more: Any) -> dict[str, Any]:
     )
 
 
-def commissioning(pack: str = PACK) -> dict[str, Any]:
-    return events.commissioning("manufacturer", [pack], "L1", "2031-06-30", AT_MS)
-
-
 async def test_parties_only_event_is_hidden_from_other_members(
     market: Market, caplog: pytest.LogCaptureFixture
 ) -> None:
-    with no_complaint(caplog):
+    with no_warnings(caplog):
         await market.a.captured(commissioned(1))
         reply = await market.a.post("/capture", document(shipment(2)), headers=PARTIES)
         job = await market.a.finished(reply.headers["Location"])
@@ -184,7 +96,7 @@ async def test_event_of_an_earlier_epoch_can_be_declared_erroneous(
     new = await market.harness.b.gateway.service_keys.prepare_organization_key()
     await market.harness.submit(market.harness.b.staff["administrator"], OrganizationRekey(new, 0))
     wrong = shipment(2, errorDeclaration={"declarationTime": "2023-11-14T22:13:20Z"})
-    with no_complaint(caplog):
+    with no_warnings(caplog):
         for each in (wrong, wrong, shipment(2)):
             reply = await market.a.post("/events", document(each), headers=PARTIES)
             assert reply.status == 201, reply.body
@@ -221,8 +133,8 @@ async def test_each_event_in_a_document_is_sealed_to_its_own_parties(market: Mar
 async def test_node_setting_is_the_default_visibility(market: Market) -> None:
     await market.a.captured(commissioned(1))
     headers = {"Medlock-Visibility": "consortium"}
-    told = event(2, bizStep="inspecting", epcList=commissioned(1)["epcList"])
-    reply = await market.a.post("/events", document(told), headers=headers)
+    reported = event(2, bizStep="inspecting", epcList=commissioned(1)["epcList"])
+    reply = await market.a.post("/events", document(reported), headers=headers)
     assert reply.status == 201, reply.body
     await market.settled()
     assert await market.a.ids("") == [event_id(1), event_id(2)]
@@ -245,7 +157,7 @@ async def test_hidden_serial_numbers_become_tags(
     secret = await market.hide()
     await market.share(secret, B)
     tag = names.pack(PRODUCT, hidden_serial(secret, PRODUCT, "SERIAL00471"))
-    with no_complaint(caplog):
+    with no_warnings(caplog):
         reply = await market.a.post("/events", events.document([commissioning()], AT_MS))
         assert reply.status == 201, reply.body
         sent = events.shipping("manufacturer", [PACK], "hospital-b", AT_MS)
@@ -268,10 +180,10 @@ async def test_capturing_a_hidden_pack_requires_the_product_key(market: Market) 
     received = events.receiving("hospital-b", [PACK], AT_MS)
     for path in ("/events", "/capture"):
         reply = await market.b.post(path, events.document([received], AT_MS))
-        refusal = problem(reply)
-        assert (reply.status, refusal["code"]) == (422, "product.key_not_shared")
-        assert refusal["field"] == "/epcisBody/eventList/0"
-        assert f"medlock supply product share {PRODUCT}" in refusal["fix"]
+        rejection = problem(reply)
+        assert (reply.status, rejection["code"]) == (422, "product.key_not_shared")
+        assert rejection["field"] == "/epcisBody/eventList/0"
+        assert f"medlock supply product share {PRODUCT}" in rejection["fix"]
     job = await market.b.capture(received, behaviour="proceed")
     (error,) = job["errors"]
     assert (error["code"], error["eventIndex"]) == ("product.key_not_shared", 0)

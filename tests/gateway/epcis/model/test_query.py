@@ -22,15 +22,15 @@ from gateway.epcis.model.query import (
 )
 from gateway.epcis.problem import EpcisProblem
 
-ASKER = QueryContext(2026, {**STANDARD_PREFIXES, "own": "https://example.org/own/"})
+QUERY_CONTEXT = QueryContext(2026, {**STANDARD_PREFIXES, "own": "https://example.org/own/"})
 
 
-def asked(*pairs: tuple[str, str]) -> Query:
-    return from_url(pairs, ASKER)
+def parse_query(*pairs: tuple[str, str]) -> Query:
+    return from_url(pairs, QUERY_CONTEXT)
 
 
-def one(name: str, text: str) -> Any:
-    (criterion,) = asked((name, text)).criteria
+def criterion_for(name: str, text: str) -> Any:
+    (criterion,) = parse_query((name, text)).criteria
     return criterion
 
 
@@ -41,11 +41,16 @@ def test_normalizes_terms() -> None:
         "https://ref.gs1.org/cbv/BizStep-shipping",
         "cbv:BizStep-shipping",
     ):
-        assert one("EQ_bizStep", text) == OneOf(("bizStep",), frozenset({"shipping"}))
-    assert one("EQ_bizStep", "own:weighing").values == {"https://example.org/own/weighing"}
-    assert one("EQ_disposition", "in_transit|cbv:Disp-damaged").values == {"in_transit", "damaged"}
-    assert one("EQ_type", "gs1:Temperature").values == {"Temperature"}
-    assert one("EQ_bizTransaction_urn:epcglobal:cbv:btt:po", "urn:own:1").facets == (
+        assert criterion_for("EQ_bizStep", text) == OneOf(("bizStep",), frozenset({"shipping"}))
+    assert criterion_for("EQ_bizStep", "own:weighing").values == {
+        "https://example.org/own/weighing"
+    }
+    assert criterion_for("EQ_disposition", "in_transit|cbv:Disp-damaged").values == {
+        "in_transit",
+        "damaged",
+    }
+    assert criterion_for("EQ_type", "gs1:Temperature").values == {"Temperature"}
+    assert criterion_for("EQ_bizTransaction_urn:epcglobal:cbv:btt:po", "urn:own:1").facets == (
         "bizTransaction_po",
     )
 
@@ -59,33 +64,35 @@ def test_normalizes_identifiers() -> None:
         "(01)09521141012345(21)2017",
         "]d201095211410123452120170000".replace("20170000", "2017"),
     ):
-        assert one("MATCH_epc", text).values == {"01/09521141012345/21/2017"}, text
-    assert one("EQ_readPoint", "urn:epc:id:sgln:9521141.00001.0").values == {"414/9521141000014"}
-    assert one("EQ_deviceID", "urn:own:probe").values == {"urn:own:probe"}
+        assert criterion_for("MATCH_epc", text).values == {"01/09521141012345/21/2017"}, text
+    assert criterion_for("EQ_readPoint", "urn:epc:id:sgln:9521141.00001.0").values == {
+        "414/9521141000014"
+    }
+    assert criterion_for("EQ_deviceID", "urn:own:probe").values == {"urn:own:probe"}
 
 
 def test_parses_epc_patterns() -> None:
-    product = one("MATCH_epc", "urn:epc:idpat:sgtin:9521141.001234.*")
+    product = criterion_for("MATCH_epc", "urn:epc:idpat:sgtin:9521141.001234.*")
     assert isinstance(product, Matching)
     (pattern,) = product.patterns
     assert pattern.product == "01/09521141012345"
     assert pattern.expression.match("01/09521141012345/21/1")
     assert not pattern.expression.match("01/095211410123451/21/1")
-    company = one("MATCH_anyEPC", "urn:epc:idpat:sgtin:9521141.*.*").patterns[0]
+    company = criterion_for("MATCH_anyEPC", "urn:epc:idpat:sgtin:9521141.*.*").patterns[0]
     assert company.product is None
     assert company.expression.match("01/09521141012345/21/1")
     assert company.expression.match("01/19521141012342/21/1")
     assert not company.expression.match("01/09521140000000/21/1")
-    everything = one("MATCH_epc", "urn:epc:idpat:sscc:*.*").patterns[0]
+    everything = criterion_for("MATCH_epc", "urn:epc:idpat:sscc:*.*").patterns[0]
     assert everything.expression.match("00/095211410123456789")
     # In a class query, a wildcard serial number names the class itself.
-    assert one("MATCH_epcClass", "urn:epc:idpat:sgtin:9521141.001234.*") == OneOf(
+    assert criterion_for("MATCH_epcClass", "urn:epc:idpat:sgtin:9521141.001234.*") == OneOf(
         ("epcClass",), frozenset({"01/09521141012345"})
     )
 
 
 def test_parses_times_and_numbers() -> None:
-    query = asked(
+    query = parse_query(
         ("GE_eventTime", "2026-05-06T07:08:09.123Z"),
         ("LT_eventTime", "2026-05-06T09:08:09.123 02:00"),
         ("GE_recordTime", "2026-05-06T07:08:09Z"),
@@ -93,46 +100,46 @@ def test_parses_times_and_numbers() -> None:
     assert query.event_times == Times(1778051289123, 1778051289123)
     assert query.record_times == Times(1778051289000, None)
     assert not query.event_times.hold(1778051289123)
-    assert one("GE_value_CEL", "-20.5") == Compared(
+    assert criterion_for("GE_value_CEL", "-20.5") == Compared(
         "value_CEL", "GE", (Decimal("-20.5"),), timed=False
     )
-    assert one("EQ_quantity", "1|2").bounds == (Decimal(1), Decimal(2))
-    assert one("LT_quantity_KGM", "1e3").bounds == (Decimal(1000),)
-    assert one("GE_errorDeclaration_Time", "2026-05-06T07:08:09Z").timed
-    assert one("GE_time", "2026-05-06T07:08:09Z").facet == "time"
+    assert criterion_for("EQ_quantity", "1|2").bounds == (Decimal(1), Decimal(2))
+    assert criterion_for("LT_quantity_KGM", "1e3").bounds == (Decimal(1000),)
+    assert criterion_for("GE_errorDeclaration_Time", "2026-05-06T07:08:09Z").timed
+    assert criterion_for("GE_time", "2026-05-06T07:08:09Z").facet == "time"
 
 
 def test_parses_user_defined_fields() -> None:
-    assert one("EQ_own:note", "a|b") == OneOf(
+    assert criterion_for("EQ_own:note", "a|b") == OneOf(
         ("/top/https://example.org/own#note",), frozenset({"a", "b"})
     )
-    assert one("EQ_https://example.org/own/#note", "a").facets == (
+    assert criterion_for("EQ_https://example.org/own/#note", "a").facets == (
         "/top/https://example.org/own#note",
     )
-    assert one("EXISTS_INNER_ILMD_own:note", "") == Exists(
+    assert criterion_for("EXISTS_INNER_ILMD_own:note", "") == Exists(
         "ILMD/inner/https://example.org/own#note"
     )
-    assert one("GT_own:weight", "3").bounds == (Decimal(3),)
-    assert one("GE_ILMD_own:made", "2026-05-06T07:08:09Z").timed
-    assert one("EQ_SENSORREPORT_own:x", "a").facets == (
+    assert criterion_for("GT_own:weight", "3").bounds == (Decimal(3),)
+    assert criterion_for("GE_ILMD_own:made", "2026-05-06T07:08:09Z").timed
+    assert criterion_for("EQ_SENSORREPORT_own:x", "a").facets == (
         "SENSORREPORT/top/https://example.org/own#x",
     )
-    assert one("EQ_INNER_ERROR_DECLARATION_own:x", "a").facets == (
+    assert criterion_for("EQ_INNER_ERROR_DECLARATION_own:x", "a").facets == (
         "ERROR_DECLARATION/inner/https://example.org/own#x",
     )
-    number = one("EQ_own:weight", "3")
+    number = criterion_for("EQ_own:weight", "3")
     assert {type(each) for each in number.among} == {OneOf, Compared}
-    assert one("EQ_other:note", "a").facets == ("/top/other#note",)
+    assert criterion_for("EQ_other:note", "a").facets == ("/top/other#note",)
 
 
 def test_parses_sublocation_queries() -> None:
-    assert one("WD_readPoint", "urn:epc:id:sgln:9521141.00001.0") == Within(
+    assert criterion_for("WD_readPoint", "urn:epc:id:sgln:9521141.00001.0") == Within(
         "readPoint", frozenset({"414/9521141000014"})
     )
 
 
 def test_parses_order_limits_and_pagination() -> None:
-    query = asked(
+    query = parse_query(
         ("orderBy", "eventTime"),
         ("orderDirection", "ASC"),
         ("eventCountLimit", "7"),
@@ -141,9 +148,9 @@ def test_parses_order_limits_and_pagination() -> None:
     )
     assert (query.order_by, query.descending, query.limit) == ("eventTime", False, 7)
     assert (query.per_page, query.token) == (PER_PAGE_MAX, "abc")
-    assert asked().per_page == PER_PAGE_DEFAULT
-    assert asked(("orderBy", "own:rank")).order_by == "/top/https://example.org/own#rank"
-    assert asked(("maxEventCount", "3")).max_event_count == 3
+    assert parse_query().per_page == PER_PAGE_DEFAULT
+    assert parse_query(("orderBy", "own:rank")).order_by == "/top/https://example.org/own#rank"
+    assert parse_query(("maxEventCount", "3")).max_event_count == 3
 
 
 @pytest.mark.parametrize("name", PARAMETERS)
@@ -161,7 +168,7 @@ def test_accepts_every_standard_parameter(name: str) -> None:
     }
     timed = name.endswith("Time") or name in {"GE_time", "LT_time"}
     text = values.get(name, "2026-05-06T07:08:09Z" if timed and name != "orderBy" else "urn:own:1")
-    assert isinstance(asked((name, text)), Query)
+    assert isinstance(parse_query((name, text)), Query)
 
 
 SECRET = "blood-of-anna"
@@ -173,7 +180,7 @@ ANY_TEXT = {"EQ_stringValue", "nextPageToken", *(each for each in PARAMETERS if 
 def test_rejects_a_value_that_no_event_can_have(name: str) -> None:
     """Otherwise a typo would look like an empty result."""
     with pytest.raises(EpcisProblem) as refused:
-        asked((name, SECRET))
+        parse_query((name, SECRET))
     assert (refused.value.status, refused.value.code) == (400, "epcis.wrong_value")
 
 
@@ -195,7 +202,7 @@ def test_rejects_a_value_that_no_event_can_have(name: str) -> None:
 )
 def test_rejects_a_term_or_identifier_of_the_wrong_kind(name: str, text: str) -> None:
     with pytest.raises(EpcisProblem) as refused:
-        asked((name, text))
+        parse_query((name, text))
     assert refused.value.status == 400
 
 
@@ -242,7 +249,7 @@ def test_rejects_a_term_or_identifier_of_the_wrong_kind(name: str, text: str) ->
 )
 def test_rejects_invalid_parameters_without_echoing_them(pairs: list[tuple[str, str]]) -> None:
     with pytest.raises(EpcisProblem) as refused:
-        from_url(pairs, ASKER)
+        from_url(pairs, QUERY_CONTEXT)
     problem = refused.value
     assert (problem.status, problem.exception) == (400, "QueryParameterException")
     assert problem.field == "query" or problem.field.startswith("query[")
@@ -251,7 +258,7 @@ def test_rejects_invalid_parameters_without_echoing_them(pairs: list[tuple[str, 
 
 def test_rejects_too_many_values() -> None:
     with pytest.raises(EpcisProblem) as refused:
-        asked(("EQ_bizStep", "|".join(["shipping"] * (VALUES_MAX + 1))))
+        parse_query(("EQ_bizStep", "|".join(["shipping"] * (VALUES_MAX + 1))))
     assert (refused.value.status, refused.value.exception) == (413, "QueryTooComplexException")
 
 
@@ -268,7 +275,7 @@ def test_json_query_equals_url_query() -> None:
         "EXISTS_own:note": null, "EQ_own:weight": [3, "4"], "EQ_booleanValue": true,
         "GE_eventTime": "2026-05-06T07:08:09Z", "eventCountLimit": 5}"""
     )
-    assert query == asked(
+    assert query == parse_query(
         ("eventType", "ObjectEvent"),
         ("EQ_bizStep", "shipping|storing"),
         ("GE_value_CEL", "2.50"),

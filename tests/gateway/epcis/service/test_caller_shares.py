@@ -20,7 +20,8 @@ from tests.gateway.epcis.epcis_client import (
     receiving,
     served,
 )
-from tests.gateway.harness import Hospitals, until
+from tests.gateway.harness import Hospitals
+from tests.support.waiting import async_until
 
 LIMIT = 4
 SHARE = LIMIT // 2
@@ -138,9 +139,9 @@ async def test_slow_receivers_do_not_delay_another_caller(
             await subscribed(greedy, slow.url)
         harness.clock.now_s += 1
         await greedy.captured(event(1))
-        await until(lambda: held >= SHARE)
+        await async_until(lambda: held >= SHARE)
         await subscribed(other, quick.url)
         harness.clock.now_s += 1
         await greedy.captured(event(2))
-        await until(lambda: bool(quick.ids))
+        await async_until(lambda: bool(quick.ids))
         assert held == SHARE

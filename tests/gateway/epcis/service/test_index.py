@@ -20,7 +20,7 @@ from gateway.epcis.service import event_index
 from gateway.epcis.service.event_index import EventIndex, Listing, Progress
 from tests.gateway.epcis.epcis_client import NAMESPACE, event
 
-ASKER = QueryContext(2026, {"own": NAMESPACE})
+QUERY_CONTEXT = QueryContext(2026, {"own": NAMESPACE})
 STEPS = ("shipping", "receiving", "storing", "urn:own:step:weighing")
 PLACES = ("urn:epc:id:sgln:9521141.00001.0", "urn:epc:id:sgln:9521141.00001.A7")
 
@@ -96,7 +96,7 @@ def test_filtered_candidates_equal_a_full_scan(
     for few, question, order in product((1, 1_000), QUESTIONS, ORDERS):
         for name in ("FEW_EVENTS", "PERIOD_EVENTS_MAX"):
             monkeypatch.setattr(event_index, name, few)
-        query = from_url((*question, *order), ASKER)
+        query = from_url((*question, *order), QUERY_CONTEXT)
         matching = {n for n in events if all(one.met(facets[n]) for one in query.criteria)}
         sign = -1 if query.descending else 1
         expected = sorted(
@@ -136,7 +136,7 @@ def test_stores_list_members_and_the_contradiction_flag(database: Database) -> N
     assert index.listed("readPoint", (), 0, 9) == [PLACES[0]]
     assert index.known(["bizStep"], ["shipping", "storing"]) == {"shipping"}
     assert not index.known(["bizStep"], ["shipping"], bound=0)
-    found = index.find(from_url([], ASKER), None, None, 9)
+    found = index.find(from_url([], QUERY_CONTEXT), None, None, 9)
     assert [each.differs for each in found] == [False, True]
     assert (index.bound(), index.absent([2, 3])) == (2, [3])
 
@@ -208,7 +208,7 @@ def test_page_costs_less_than_a_scan(database: Database, monkeypatch: pytest.Mon
             with database.writing() as rows:
                 rows.run(statement)
         for text in PLANNED:
-            query = from_url(parse_qsl(text), ASKER)
+            query = from_url(parse_qsl(text), QUERY_CONTEXT)
             work = _work(database, partial(index.find, query, None, count, 10))
             assert 0 < work < count // 2, (text, statement)
 

@@ -20,7 +20,6 @@ from gateway.epcis.service.supply import EpcisSettings
 from ledger.access import patient_queries
 from ledger.schema.goods import EVENT, EventEntry
 from ledger.state import decoded
-from storage.errors import AttachmentMissing
 from tests.gateway.epcis.epcis_client import (
     EpcisClient,
     Harness,
@@ -29,17 +28,13 @@ from tests.gateway.epcis.epcis_client import (
     event,
     event_id,
     problem,
-)
-from tests.gateway.epcis.service.test_subscriptions import (
-    receiver,
-    short_pauses,
     stored,
     subscribed,
 )
-from tests.gateway.harness import Hospitals, until
-from tests.gateway.http.harness import Hospital, hospital, served
+from tests.gateway.harness import Hospitals
+from tests.gateway.http.harness import Hospital, hide, hospital, served
+from tests.support.waiting import async_until
 
-__all__ = ["receiver", "short_pauses"]
 SETTINGS = EpcisSettings(binding=False, hosts=("127.0.0.1",))
 THREE = [event_id(1), event_id(2), event_id(3)]
 
@@ -65,15 +60,6 @@ def entry(harness: Harness, number: int) -> EventEntry:
     found = EVENT.get(decoded(harness.solo.store.state), number)
     assert found is not None
     return found
-
-
-def hide(harness: Harness, patch: pytest.MonkeyPatch, digest: bytes) -> Mock:
-    """Makes an attachment look missing and returns a mock that counts attempts to read it."""
-    store = harness.solo.attachments
-    has, read, missing = store.has, store.read, Mock(side_effect=AttachmentMissing(digest))
-    patch.setattr(store, "has", lambda each: each != digest and has(each))
-    patch.setattr(store, "read", lambda each: missing() if each == digest else read(each))
-    return missing
 
 
 async def test_startup_decrypts_events_only_if_the_database_was_lost(
@@ -106,7 +92,7 @@ async def test_unconfirmed_delivery_is_repeated_after_a_restart_and_rebuild(
     receiver.answer = fail
     await subscribed(EpcisClient(harness.b), receiver)
     await EpcisClient(harness.a).captured(stored(1), event(7), event(8), event(9), stored(2))
-    await until(tried.is_set)
+    await async_until(tried.is_set)
     await harness.b.stop()
     await EpcisClient(harness.a).captured(stored(3))
     async with restarted(harness, tmp_path) as harness.b:
@@ -116,7 +102,7 @@ async def test_unconfirmed_delivery_is_repeated_after_a_restart_and_rebuild(
         reindex = harness.b.runner.url + "/v1/gateway/reindex"
         assert (await harness.b.ask("POST", reindex, who="administrator")).document["events"] == 6
         receiver.answer = None
-        await until(lambda: event_id(3) in receiver.ids)
+        await async_until(lambda: event_id(3) in receiver.ids)
     assert receiver.ids == THREE
 
 
@@ -139,7 +125,7 @@ async def test_subscribers_wait_for_a_late_event(
             assert await EpcisClient(harness.b).ids("") == THREE[1:]
             assert harness.b.gateway.supply.document()["awaited_event"] == 1
     async with restarted(harness, tmp_path):
-        await until(lambda: len(receiver.ids) >= 3)
+        await async_until(lambda: len(receiver.ids) >= 3)
     assert receiver.ids == THREE
 
 
@@ -152,8 +138,8 @@ async def test_subscribers_wait_for_a_document_lost_after_indexing(
     with monkeypatch.context() as patch:
         missed = hide(harness, patch, entry(harness, 2).content.ciphertext)
         await subscribed(client, receiver, initialRecordTime="2000-01-01T00:00:00Z")
-        await until(lambda: missed.called)
-    await until(lambda: event_id(3) in receiver.ids)
+        await async_until(lambda: missed.called)
+    await async_until(lambda: event_id(3) in receiver.ids)
     assert receiver.ids == THREE
 
 
@@ -182,7 +168,7 @@ async def test_database_outage_returns_503_and_loses_nothing(
             assert (reply.status, problem(reply)["code"]) == (503, "database.unreachable")
         assert list(gateway.supply.usage()) == before
     assert (await client.finished(job))["success"]
-    await until(lambda: len(receiver.ids) >= 3)
+    await async_until(lambda: len(receiver.ids) >= 3)
     assert receiver.ids == await client.ids("") == THREE
 
 
@@ -200,7 +186,7 @@ async def test_time_limit_applies_to_queries_but_not_to_capture_or_delivery(
     for path in ("/events", "/bizSteps", "/epcs"):
         found = problem(await client.get(path))
         assert (found["status"], found["type"]) == (413, "epcisException:QueryTooComplexException")
-    await until(lambda: receiver.ids == [event_id(1)])
+    await async_until(lambda: receiver.ids == [event_id(1)])
 
 
 async def test_unindexable_event_does_not_block_others(

@@ -1,10 +1,8 @@
 """Tests named queries and their webhook and WebSocket subscriptions."""
 
-import asyncio
 import base64
 import hmac
 import json
-from collections.abc import AsyncIterator
 from hashlib import sha256
 from pathlib import Path
 from typing import Any
@@ -14,10 +12,10 @@ import pytest
 from aiohttp import web
 
 from gateway.database.encrypted_map import EncryptedMap
-from gateway.epcis.service import subscriptions as sending
 from gateway.epcis.service.stored_queries import SUBSCRIPTION
 from gateway.epcis.service.supply import SUBSCRIPTIONS_NAMESPACE, EpcisSettings
 from tests.gateway.epcis.epcis_client import (
+    STORED,
     EpcisClient,
     Harness,
     Receiver,
@@ -26,42 +24,15 @@ from tests.gateway.epcis.epcis_client import (
     events_in,
     next_link,
     problem,
-    receiving,
+    stored,
+    subscribed,
 )
-from tests.gateway.harness import Hospitals, until
+from tests.gateway.harness import Hospitals
 from tests.gateway.http.harness import Hospital, hospital, served
+from tests.support.waiting import TIMEOUT_S, async_until
 
-STORED = {"name": "stored", "query": {"EQ_bizStep": ["storing"]}}
 TOKEN = "a secret of the receiver's"
 URN = "urn:epc:id:sgtin:9521141.001234.3"
-
-
-@pytest.fixture
-async def receiver() -> AsyncIterator[Receiver]:
-    async with receiving() as there:
-        yield there
-
-
-@pytest.fixture(autouse=True)
-def short_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(sending, "RETRY_S_MIN", 0.01)
-    monkeypatch.setattr(sending, "WAIT_S_MAX", 0.01)
-
-
-def stored(number: int) -> dict[str, Any]:
-    return event(number, bizStep="storing")
-
-
-async def subscribed(client: EpcisClient, receiver: Receiver, **more: Any) -> str:
-    """Subscribes `receiver` to the query "stored" and returns the subscription's URL."""
-    await client.post("/queries", STORED)
-    body = {"dest": receiver.url + "/hook", "stream": True, **more}
-    reply = await client.post(
-        "/queries/stored/subscriptions",
-        {name: value for name, value in body.items() if value is not None},
-    )
-    assert reply.status == 201, reply.body
-    return reply.headers["Location"]
 
 
 # Named queries.
@@ -145,7 +116,7 @@ async def test_webhook_receives_new_events(harness: Harness, receiver: Receiver)
     harness.clock.now_s += 1
     await client.captured(event(2), stored(3))
     await client.captured(stored(4))
-    await until(lambda: len(receiver.ids) == 2)
+    await async_until(lambda: len(receiver.ids) == 2)
     assert receiver.ids == [event_id(3), event_id(4)]
     headers, body = receiver.received[0]
     assert (
@@ -176,7 +147,7 @@ async def test_webhook_receives_new_events(harness: Harness, receiver: Receiver)
     ],
 )
 async def test_webhook_uses_the_requested_epc_format(
-    harness: Harness, receiver: Receiver, asked: str | None, said: str, pack: str
+    harness: Harness, receiver: Receiver, asked: str | None, details: str, pack: str
 ) -> None:
     client = EpcisClient(harness.a)
     await client.post("/queries", STORED)
@@ -185,23 +156,19 @@ async def test_webhook_uses_the_requested_epc_format(
         {"dest": receiver.url, "stream": True},
         headers={} if asked is None else {"GS1-EPC-Format": asked},
     )
-    assert reply.document["epcFormat"] == said
+    assert reply.document["epcFormat"] == details
     assert "lastNotifiedAt" not in reply.document
     harness.clock.now_s += 1
     await client.captured(event(3, bizStep="storing", epcList=[URN]))
-    await until(lambda: len(receiver.received) == 1)
+    await async_until(lambda: len(receiver.received) == 1)
     results = receiver.documents[0]["epcisBody"]["queryResults"]
     assert [each["epcList"] for each in results["resultsBody"]["eventList"]] == [[pack]]
 
     async def notified() -> Any:
-        async with asyncio.timeout(10):
-            while True:
-                shown = (await client.get(reply.headers["Location"])).document
-                if "lastNotifiedAt" in shown:
-                    return shown
-                await asyncio.sleep(0.005)
+        shown = (await client.get(reply.headers["Location"])).document
+        return "lastNotifiedAt" in shown and shown
 
-    shown = await notified()
+    shown = await async_until(notified)
     assert shown["lastNotifiedAt"] > shown["createdAt"]
 
 
@@ -212,7 +179,7 @@ async def test_initial_record_time_delivers_earlier_events(
     await client.captured(stored(1))
     await harness.settled()
     await subscribed(client, receiver, initialRecordTime="2020-01-01T00:00:00Z")
-    await until(lambda: receiver.ids == [event_id(1)])
+    await async_until(lambda: receiver.ids == [event_id(1)])
 
 
 async def test_failed_delivery_is_retried(harness: Harness, receiver: Receiver) -> None:
@@ -226,19 +193,15 @@ async def test_failed_delivery_is_retried(harness: Harness, receiver: Receiver) 
     harness.clock.now_s += 1
     await client.captured(stored(1))
 
-    async def trouble() -> Any:
-        async with asyncio.timeout(10):
-            while True:
-                found = (await client.get(location)).document.get("deliveryError")
-                if found is not None and int(found["attempts"]) > 1:
-                    return found
-                await asyncio.sleep(0.005)
+    async def repeated_error() -> Any:
+        found = (await client.get(location)).document.get("deliveryError")
+        return found is not None and int(found["attempts"]) > 1 and found
 
-    assert (await trouble())["code"] == "epcis.receiver_500"
+    assert (await async_until(repeated_error))["code"] == "epcis.receiver_500"
     receiver.answer = None
-    await until(lambda: receiver.ids == [event_id(1)])
+    await async_until(lambda: receiver.ids == [event_id(1)])
     await client.captured(stored(2))
-    await until(lambda: receiver.ids == [event_id(1), event_id(2)])
+    await async_until(lambda: receiver.ids == [event_id(1), event_id(2)])
     assert "deliveryError" not in (await client.get(location)).document
 
 
@@ -254,7 +217,7 @@ async def test_redirects_are_not_followed(harness: Harness, receiver: Receiver) 
     receiver.answer = redirecting
     harness.clock.now_s += 1
     await client.captured(stored(1))
-    await until(lambda: len(led) > 1)
+    await async_until(lambda: len(led) > 1)
     assert set(led) == {"/hook"}
     found = (await client.get(location)).document["deliveryError"]
     assert found["code"] == "epcis.receiver_307"
@@ -274,7 +237,7 @@ async def test_batch_is_split_after_a_413(harness: Harness, receiver: Receiver) 
     receiver.answer = choosy
     harness.clock.now_s += 1
     await client.captured(*(stored(number) for number in range(4)))
-    await until(lambda: sizes.count(1) == 4)
+    await async_until(lambda: sizes.count(1) == 4)
     assert max(sizes) > 1
 
 
@@ -287,10 +250,10 @@ async def test_scheduled_delivery(harness: Harness, receiver: Receiver) -> None:
     await harness.settled()
     assert receiver.received == []
     harness.clock.now_s += 600
-    await until(lambda: len(receiver.received) == 1)
+    await async_until(lambda: len(receiver.received) == 1)
     assert receiver.ids == [event_id(1)]
     harness.clock.now_s += 600
-    await until(lambda: len(receiver.received) == 2)
+    await async_until(lambda: len(receiver.received) == 2)
     assert receiver.ids == [event_id(1)]
 
 
@@ -309,13 +272,13 @@ async def test_subscription_survives_a_restart(
         harness.clock.now_s += 1
         await EpcisClient(harness.b).captured(stored(1))
         # A restart before the confirmation is stored would correctly resend the event.
-        await until(lambda: has_stored_a_delivery(harness.b))
+        await async_until(lambda: has_stored_a_delivery(harness.b))
         assert receiver.ids == [event_id(1)]
         await harness.settled()
         await harness.b.stop()
         await EpcisClient(harness.a).captured(stored(2))
         async with hospital(hospitals, tmp_path, solo, "hospital-b", session, recording) as again:
-            await until(lambda: len(receiver.ids) > 1)
+            await async_until(lambda: len(receiver.ids) > 1)
             assert receiver.ids == [event_id(1), event_id(2)]
             path = location.partition("/epcis")[2]
             assert (await EpcisClient(again).get(path)).status == 200
@@ -392,11 +355,11 @@ async def test_websocket_receives_new_events(harness: Harness) -> None:
     await harness.settled()
     async with await listening(client, "stream=true") as socket:
         await client.captured(event(2), stored(3))
-        heard = json.loads((await socket.receive(timeout=10)).data)
+        heard = json.loads((await socket.receive(timeout=TIMEOUT_S)).data)
         results = heard["epcisBody"]["queryResults"]
         assert [each["eventID"] for each in results["resultsBody"]["eventList"]] == [event_id(3)]
         assert (await client.delete("/queries/stored")).status == 204
-        assert (await socket.receive(timeout=10)).type is aiohttp.WSMsgType.CLOSE
+        assert (await socket.receive(timeout=TIMEOUT_S)).type is aiohttp.WSMsgType.CLOSE
 
 
 async def test_websocket_receives_earlier_events(harness: Harness) -> None:
@@ -406,7 +369,7 @@ async def test_websocket_receives_earlier_events(harness: Harness) -> None:
     await harness.settled()
     query = "stream=true&initialRecordTime=2020-01-01T00:00:00Z"
     async with await listening(client, query) as socket:
-        heard = json.loads((await socket.receive(timeout=10)).data)
+        heard = json.loads((await socket.receive(timeout=TIMEOUT_S)).data)
         assert event_id(1) in json.dumps(heard)
 
 

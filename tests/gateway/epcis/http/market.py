@@ -1,0 +1,81 @@
+"""A manufacturer, a hospital and a wholesaler, each with its own gateway."""
+
+from dataclasses import dataclass
+from typing import Any, ClassVar
+
+from client.submission import organization_recipient
+from ledger import queries
+from ledger.schema.goods import EVENT, ITEM, ProductRegister
+from ledger.state import decoded
+from testnet.goods import events, names
+from tests.gateway.epcis.epcis_client import (
+    EpcisClient,
+    Harness,
+)
+from tests.gateway.harness import Hospitals
+
+AT_MS = 1_700_000_000_000
+A, B, THIRD = "hospital-a", "hospital-b", "wholesaler"
+PRODUCT = names.gtin(10_103)
+PACK = names.pack(PRODUCT, "SERIAL00471")
+
+
+class Traders(Hospitals):
+    """Hospital A is a manufacturer here."""
+
+    roles: ClassVar[Any] = {A: "manufacturer", THIRD: "wholesaler"}
+
+
+@dataclass
+class Market:
+    """`third` is not a party to the trade between A and B."""
+
+    harness: Harness
+    third: EpcisClient
+
+    @property
+    def a(self) -> EpcisClient:
+        return EpcisClient(self.harness.a)
+
+    @property
+    def b(self) -> EpcisClient:
+        return EpcisClient(self.harness.b)
+
+    async def settled(self) -> None:
+        await self.harness.settled()
+        attended = self.third.hospital.gateway.document()
+        tip = self.harness.solo.store.tip()
+        assert tip is not None
+        events_there = self.third.hospital.gateway.supply.indexer
+        number = max(
+            (number for number in range(1, 100) if self.entry(number) is not None), default=0
+        )
+        if number:
+            assert await events_there.wait_until_settled_past(number - 1) >= number
+        assert attended
+
+    def entry(self, number: int) -> Any:
+        return EVENT.get(decoded(self.harness.solo.store.state), number)
+
+    def item(self, name: str) -> Any:
+        return ITEM.get(decoded(self.harness.solo.store.state), name)
+
+    async def hide(self) -> bytes:
+        """A registers the product; returns the key for its serial numbers."""
+        service = self.harness.a.staff["service"]
+        builder = self.harness.builder(service)
+        action = ProductRegister(PRODUCT, None, 0, None, True, None, None)
+        secret = builder.register_product(action, (self.harness.a.gateway.submitter.recipient,))
+        await self.harness.finish(builder)
+        return secret
+
+    async def share(self, secret: bytes, member: str) -> None:
+        members = queries.members(self.harness.solo.store.state)
+        (reader,) = (each for each in members if each.id == member)
+        builder = self.harness.builder(self.harness.a.staff["service"])
+        builder.share_product(PRODUCT, secret, member, organization_recipient(reader))
+        await self.harness.finish(builder)
+
+
+def commissioning(pack: str = PACK) -> dict[str, Any]:
+    return events.commissioning("manufacturer", [pack], "L1", "2031-06-30", AT_MS)
