@@ -29,12 +29,13 @@ from node.api.server.calls import Call
 from node.api.server.paging import read_page, read_state
 from node.api.server.parameters import LIMIT, paginated
 from node.api.server.problems import Problem
-from node.api.server.routing import Route, responds_with
+from node.api.server.routing import Router, responds_with
 
 Flag = Literal["no_encounter", "colleague", "same_family_name"]
 
 ENCOUNTER_MARGIN_MS: Final = 30 * DAY_MS
 """How long before and after an encounter a read counts as normal preparation or follow-up."""
+ACCESS_ROUTES: Final = Router()
 
 
 class AccessFlags:
@@ -91,7 +92,16 @@ class GivenKeys(Record, frozen=True):
     name: str | None
 
 
-async def accesses(call: Call) -> web.Response:
+@ACCESS_ROUTES.route(
+    "GET /v1/gateway/accesses",
+    scoped(Scope.LEDGER_AUDIT),
+    responds_with(Page[FlaggedAccess]),
+    *ACCESS_FILTERS,
+    LIMIT,
+    problems=(503,),
+)
+async def list_flagged_accesses(call: Call) -> web.Response:
+    """Lists record accesses by this organization's staff, with names and anomaly flags."""
     gateway = gateway_of(call)
     member = _own_organization(call)
     await gateway.indexed()
@@ -113,7 +123,15 @@ async def accesses(call: Call) -> web.Response:
     return call.reply(await read_state(call, read))
 
 
-async def given_keys(call: Call) -> web.Response:
+@ACCESS_ROUTES.route(
+    "GET /v1/gateway/given-keys",
+    scoped(Scope.LEDGER_AUDIT),
+    responds_with(Page[GivenKeys]),
+    *PERIOD,
+    *paginated(GIVEN_KEYS_CURSOR_BYTES),
+)
+async def list_given_keys(call: Call) -> web.Response:
+    """Lists patient activations and key recoveries signed by this organization's staff."""
     member = _own_organization(call)
     names = await call.backend.in_thread(gateway_of(call).staff_names.current)
     from_ms, until_ms = call.arguments["from"], call.arguments["until"]
@@ -138,28 +156,3 @@ def _own_organization(call: Call) -> str:
             fix=f"send this request to the node of {call.authenticated.member}",
         )
     return member
-
-
-ACCESS_ROUTES: Final = (
-    Route(
-        "GET",
-        "/v1/gateway/accesses",
-        "listFlaggedAccesses",
-        "List record accesses by this organization's staff, with names and anomaly flags",
-        accesses,
-        scoped(Scope.LEDGER_AUDIT),
-        responds_with(Page[FlaggedAccess]),
-        (*ACCESS_FILTERS, LIMIT),
-        problems=(503,),
-    ),
-    Route(
-        "GET",
-        "/v1/gateway/given-keys",
-        "listGivenKeys",
-        "List patient activations and key recoveries signed by this organization's staff",
-        given_keys,
-        scoped(Scope.LEDGER_AUDIT),
-        responds_with(Page[GivenKeys]),
-        (*PERIOD, *paginated(GIVEN_KEYS_CURSOR_BYTES)),
-    ),
-)

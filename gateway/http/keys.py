@@ -15,9 +15,10 @@ from gateway.keys.service_keys import KeysDocument, ServiceKeys
 from node.api.auth.access import Scope, scoped
 from node.api.server.calls import Call
 from node.api.server.problems import Problem
-from node.api.server.routing import Route, responds_with
+from node.api.server.routing import Router, responds_with
 
 _OPERATE: Final = scoped(Scope.NODE_OPERATE)
+KEY_ROUTES: Final = Router()
 
 
 class StaffName(Record, frozen=True):
@@ -33,22 +34,39 @@ class StaffNameList(Record, frozen=True):
     names: tuple[StaffName, ...]
 
 
-async def keys(call: Call) -> web.Response:
-    """Returns the status of the gateway's keys, after bringing the wallet file up to date."""
+@KEY_ROUTES.route("GET /v1/gateway/keys", _OPERATE, responds_with(KeysDocument), problems=(503,))
+async def get_gateway_keys(call: Call) -> web.Response:
+    """Returns the status of the gateway's keys and of any key replacement.
+
+    The wallet file is brought up to date first.
+    """
     service_keys = gateway_of(call).service_keys
     await service_keys.activate_registered_keys()
     return call.reply(await call.backend.in_thread(service_keys.document))
 
 
+@KEY_ROUTES.route(
+    "POST /v1/gateway/keys/service", _OPERATE, responds_with(GenesisPrincipal), problems=(409, 503)
+)
 async def prepare_service_keys(call: Call) -> web.Response:
+    """Generates new service keys for a key.rotate action (administrators only)."""
     return await _reply_with_key(call, _require_administrator(call).prepare_service_keys())
 
 
+@KEY_ROUTES.route(
+    "POST /v1/gateway/keys/organization",
+    _OPERATE,
+    responds_with(EncryptionKey),
+    problems=(409, 422, 503),
+)
 async def prepare_organization_key(call: Call) -> web.Response:
+    """Generates a new organization key for an organization.rekey action (administrators only)."""
     return await _reply_with_key(call, _require_administrator(call).prepare_organization_key())
 
 
-async def names(call: Call) -> web.Response:
+@KEY_ROUTES.route("GET /v1/gateway/staff-names", _OPERATE, responds_with(StaffNameList))
+async def list_staff_names(call: Call) -> web.Response:
+    """Lists staff names."""
     found = await call.backend.in_thread(gateway_of(call).staff_names.current)
     return call.reply(StaffNameList(tuple(StaffName(*each) for each in found.items())))
 
@@ -70,46 +88,3 @@ async def _reply_with_key(call: Call, public: Awaitable[Record]) -> web.Response
         return call.reply(await public)
     except WalletError as error:
         raise Problem(409, error.code, error.cause, fix=error.fix) from None
-
-
-KEY_ROUTES: Final = (
-    Route(
-        "GET",
-        "/v1/gateway/keys",
-        "getGatewayKeys",
-        "Get the status of the gateway's keys and of any key replacement",
-        keys,
-        _OPERATE,
-        responds_with(KeysDocument),
-        problems=(503,),
-    ),
-    Route(
-        "POST",
-        "/v1/gateway/keys/service",
-        "prepareServiceKeys",
-        "Generate new service keys for a key.rotate action (administrators only)",
-        prepare_service_keys,
-        _OPERATE,
-        responds_with(GenesisPrincipal),
-        problems=(409, 503),
-    ),
-    Route(
-        "POST",
-        "/v1/gateway/keys/organization",
-        "prepareOrganizationKey",
-        "Generate a new organization key for an organization.rekey action (administrators only)",
-        prepare_organization_key,
-        _OPERATE,
-        responds_with(EncryptionKey),
-        problems=(409, 422, 503),
-    ),
-    Route(
-        "GET",
-        "/v1/gateway/staff-names",
-        "listStaffNames",
-        "List staff names",
-        names,
-        _OPERATE,
-        responds_with(StaffNameList),
-    ),
-)

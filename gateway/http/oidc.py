@@ -25,13 +25,13 @@ from node.api.auth.access import PUBLIC
 from node.api.server.bodies import read_document
 from node.api.server.calls import JSON, Call
 from node.api.server.problems import Problem
-from node.api.server.routing import Media, ResponseSpec, Route, responds_with
+from node.api.server.routing import Media, ResponseSpec, Router, responds_with
 from node.backend import Busy
 
 _LOG: Final = logging.getLogger("medlock.gateway")
-_BASE: Final = "/auth/oidc"
 _Secret = Annotated[bytes, Meta(min_length=SECRET_BYTES, max_length=SECRET_BYTES, extra=HEX)]
 _Parameter = Annotated[str, Meta(min_length=1, max_length=4_096)]
+OIDC_ROUTES: Final = Router()
 
 
 class ProviderDocument(Record, frozen=True):
@@ -83,17 +83,31 @@ class SignOut(Record, frozen=True):
     session: _Secret
 
 
-async def provider(call: Call) -> web.Response:
+@OIDC_ROUTES.route("GET /auth/oidc", PUBLIC, responds_with(ProviderDocument))
+async def get_identity_provider(call: Call) -> web.Response:
+    """Returns the OpenID Connect provider for staff sign-in."""
     sessions = gateway_of(call).staff_sessions
     return call.reply(ProviderDocument(None if sessions is None else sessions.issuer))
 
 
-async def begin(call: Call) -> web.Response:
+@OIDC_ROUTES.route(
+    "POST /auth/oidc/begin", PUBLIC, responds_with(StartedSignIn), problems=(404, 502)
+)
+async def begin_sign_in(call: Call) -> web.Response:
+    """Starts a sign-in at the identity provider, which redirects back to /app/."""
     with _sessions(call) as sessions:
         return call.reply(StartedSignIn(*await sessions.begin(_redirect(call))))
 
 
-async def finish(call: Call) -> web.Response:
+@OIDC_ROUTES.route(
+    "POST /auth/oidc/finish",
+    PUBLIC,
+    responds_with(StaffSession),
+    body=(Media(JSON, FinishSignIn),),
+    problems=(400, 401, 403, 404, 413, 415, 502),
+)
+async def finish_sign_in(call: Call) -> web.Response:
+    """Exchanges an authorization code for a session bound to a signing key."""
     body = from_document(FinishSignIn, await read_document(call.request), "body")
     check_public_key(body.signing_key, "body.signing_key")
     with _sessions(call) as sessions:
@@ -103,13 +117,29 @@ async def finish(call: Call) -> web.Response:
     return call.reply(StaffSession(token, person.kinds))
 
 
-async def renew(call: Call) -> web.Response:
+@OIDC_ROUTES.route(
+    "POST /auth/oidc/renew",
+    PUBLIC,
+    responds_with(LeaseDocument),
+    body=(Media(JSON, RenewLease),),
+    problems=(400, 401, 403, 404, 413, 415, 422, 502, 503),
+)
+async def renew_lease(call: Call) -> web.Response:
+    """Leases a session's key for a few minutes, after rechecking with the provider."""
     body = from_document(RenewLease, await read_document(call.request), "body")
     with _sessions(call) as sessions:
         return call.reply(LeaseDocument(*await sessions.renew(body.session, body.kind)))
 
 
-async def end(call: Call) -> web.Response:
+@OIDC_ROUTES.route(
+    "POST /auth/oidc/end",
+    PUBLIC,
+    (ResponseSpec(204, "the session has ended"),),
+    body=(Media(JSON, SignOut),),
+    problems=(400, 404, 413, 415, 422, 503),
+)
+async def sign_out(call: Call) -> web.Response:
+    """Ends a session and its key lease."""
     body = from_document(SignOut, await read_document(call.request), "body")
     with _sessions(call) as sessions:
         await sessions.end(body.session)
@@ -145,59 +175,3 @@ def _sessions(call: Call) -> Iterator[StaffSessions]:
         raise Problem(502, "oidc.provider_failed", detail, fix=fix) from None
     except NoQuorum as error:
         raise Busy(error.code, error.cause) from None
-
-
-OIDC_ROUTES: Final = (
-    Route(
-        "GET",
-        _BASE,
-        "getIdentityProvider",
-        "Get the OpenID Connect provider for staff sign-in",
-        provider,
-        PUBLIC,
-        responds_with(ProviderDocument),
-    ),
-    Route(
-        "POST",
-        f"{_BASE}/begin",
-        "beginSignIn",
-        "Start a sign-in at the identity provider, which redirects back to /app/",
-        begin,
-        PUBLIC,
-        responds_with(StartedSignIn),
-        problems=(404, 502),
-    ),
-    Route(
-        "POST",
-        f"{_BASE}/finish",
-        "finishSignIn",
-        "Exchange an authorization code for a session bound to a signing key",
-        finish,
-        PUBLIC,
-        responds_with(StaffSession),
-        body=(Media(JSON, FinishSignIn),),
-        problems=(400, 401, 403, 404, 413, 415, 502),
-    ),
-    Route(
-        "POST",
-        f"{_BASE}/renew",
-        "renewLease",
-        "Lease a session's key on the ledger for a few minutes, after rechecking with the provider",
-        renew,
-        PUBLIC,
-        responds_with(LeaseDocument),
-        body=(Media(JSON, RenewLease),),
-        problems=(400, 401, 403, 404, 413, 415, 422, 502, 503),
-    ),
-    Route(
-        "POST",
-        f"{_BASE}/end",
-        "signOut",
-        "End a session and its key lease",
-        end,
-        PUBLIC,
-        (ResponseSpec(204, "the session has ended"),),
-        body=(Media(JSON, SignOut),),
-        problems=(400, 404, 413, 415, 422, 503),
-    ),
-)

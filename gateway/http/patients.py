@@ -23,13 +23,13 @@ from node.api.server.calls import JSON, Call
 from node.api.server.limits import DOCUMENT_BODY_BYTES_MAX
 from node.api.server.parameters import cursor
 from node.api.server.problems import Problem
-from node.api.server.routing import Media, Route, responds_with
+from node.api.server.routing import Media, Router, responds_with
 from node.backend import Busy
 
 _LOG: Final = logging.getLogger("medlock.gateway")
-_BASE: Final = "/v1/gateway/patients"
 CHOSEN_MAX: Final = 1_024
 _PATIENT: Final = {"type": "object", "description": "a FHIR R4 Patient resource"}
+PATIENT_ROUTES: Final = Router()
 
 
 class RecognizedPatient(Record, frozen=True):
@@ -80,7 +80,16 @@ class Separated(Record, frozen=True):
     unclear: tuple[RecordId, ...]
 
 
-async def recognize(call: Call) -> web.Response:
+@PATIENT_ROUTES.route(
+    "POST /v1/gateway/patients/recognize",
+    fhir("rs", "Patient"),
+    responds_with(RecognizedPatient),
+    cursor("patient", 16, "the pseudonym that the Patient resource is expected to match"),
+    body=tuple(Media(each, _PATIENT) for each in JSON_TYPES),
+    problems=(400, 409, 413, 415, 503),
+)
+async def recognize_patient(call: Call) -> web.Response:
+    """Finds the pseudonym of the known patient who matches a Patient resource."""
     gateway = gateway_of(call)
     value = parse(await read_bounded(call.request, JSON_TYPES, DOCUMENT_BODY_BYTES_MAX))
     person = None
@@ -122,9 +131,17 @@ def _identity_conflict(other: AnotherPerson) -> Problem:
     )
 
 
-async def duplicates(call: Call) -> web.Response:
-    """Lists possible duplicate patients. Human users must name a patient, because the full list
-    would amount to a patient directory (see `gateway.fhir.http.patient_searches`)."""
+@PATIENT_ROUTES.route(
+    "GET /v1/gateway/patients/duplicates",
+    fhir("rs", "Patient"),
+    responds_with(Duplicates),
+    cursor("patient", 16, "list only the possible duplicates of this patient"),
+)
+async def list_duplicates(call: Call) -> web.Response:
+    """Lists possible duplicate patients, matched by identifier or by name, birth date and sex.
+
+    Staff must name a patient, because the full list would amount to a patient directory.
+    """
     patient: bytes = call.arguments["patient"]
     if not patient and call.authenticated.kind != "service":
         raise Problem(
@@ -143,7 +160,15 @@ async def duplicates(call: Call) -> web.Response:
     return call.reply(Duplicates(tuple(DuplicateDocument(*each) for each in found)))
 
 
-async def merge(call: Call) -> web.Response:
+@PATIENT_ROUTES.route(
+    "POST /v1/gateway/patients/merge",
+    fhir("u", "Patient"),
+    responds_with(Merge),
+    body=(Media(JSON, Merge),),
+    problems=(400, 404, 409, 413, 415, 422, 503),
+)
+async def merge_patients(call: Call) -> web.Response:
+    """Merges two patients who are the same person."""
     body = from_document(Merge, await read_document(call.request))
     gateway = gateway_of(call)
     known = gateway.known_patients
@@ -157,7 +182,15 @@ async def merge(call: Call) -> web.Response:
     return call.reply(body)
 
 
-async def separate(call: Call) -> web.Response:
+@PATIENT_ROUTES.route(
+    "POST /v1/gateway/patients/separate",
+    fhir("u", "Patient"),
+    responds_with(Separated),
+    body=(Media(JSON, Separate),),
+    problems=(400, 404, 409, 413, 415, 422, 503),
+)
+async def separate_patients(call: Call) -> web.Response:
+    """Separates two people who share a patient record, and moves the affected records."""
     body = from_document(Separate, await read_document(call.request))
     gateway = gateway_of(call)
     await gateway.indexed()
@@ -184,51 +217,3 @@ async def separate(call: Call) -> web.Response:
             fix="list only the readable records, and do not include a Patient resource",
         ) from None
     return call.reply(Separated(*done))
-
-
-PATIENT_ROUTES: Final = (
-    Route(
-        "POST",
-        f"{_BASE}/recognize",
-        "recognizePatient",
-        "Find the pseudonym of the known patient who matches a Patient resource",
-        recognize,
-        fhir("rs", "Patient"),
-        responds_with(RecognizedPatient),
-        (cursor("patient", 16, "the pseudonym that the Patient resource is expected to match"),),
-        body=tuple(Media(each, _PATIENT) for each in JSON_TYPES),
-        problems=(400, 409, 413, 415, 503),
-    ),
-    Route(
-        "GET",
-        f"{_BASE}/duplicates",
-        "listDuplicates",
-        "List possible duplicate patients, matched by identifier or by name, birth date and sex",
-        duplicates,
-        fhir("rs", "Patient"),
-        responds_with(Duplicates),
-        (cursor("patient", 16, "list only the possible duplicates of this patient"),),
-    ),
-    Route(
-        "POST",
-        f"{_BASE}/merge",
-        "mergePatients",
-        "Merge two patients who are the same person",
-        merge,
-        fhir("u", "Patient"),
-        responds_with(Merge),
-        body=(Media(JSON, Merge),),
-        problems=(400, 404, 409, 413, 415, 422, 503),
-    ),
-    Route(
-        "POST",
-        f"{_BASE}/separate",
-        "separatePatients",
-        "Separate two people who share a patient record, and move the affected records",
-        separate,
-        fhir("u", "Patient"),
-        responds_with(Separated),
-        body=(Media(JSON, Separate),),
-        problems=(400, 404, 409, 413, 415, 422, 503),
-    ),
-)

@@ -25,7 +25,7 @@ from node.api.server.bodies import parse_json, read_bounded
 from node.api.server.calls import JSON, Call
 from node.api.server.paging import or_404, read_state
 from node.api.server.parameters import number
-from node.api.server.routing import Media, Route, responds_with
+from node.api.server.routing import Media, Router, responds_with
 from storage.errors import AttachmentErased, AttachmentMissing
 
 _LOG: Final = logging.getLogger("medlock.gateway")
@@ -33,6 +33,7 @@ CANDIDATES_MAX: Final = 5_000
 DISPENSINGS_MAX: Final = 50
 """Page size limit. A request computes one MAC for each pair of candidate and dispensing."""
 _BODY_BYTES_MAX: Final = 1 << 20
+RECALL_ROUTES: Final = Router()
 
 
 class Candidates(Redacted, frozen=True):
@@ -53,8 +54,27 @@ class MatchDocument(Redacted, frozen=True):
     readable: bool
 
 
-async def patients(call: Call) -> web.Response:
-    """Matches candidate patients to dispensings of recalled goods, without storing any names."""
+# The response identifies patients, so the supply chain query scope is not enough.
+@RECALL_ROUTES.route(
+    "POST /v1/recalls/{id}/patients",
+    fhir("rs", "Patient"),
+    responds_with(Page[MatchDocument]),
+    RECALL_ID,
+    AFTER_DISPENSING,
+    number(
+        "limit",
+        1,
+        DISPENSINGS_MAX,
+        "maximum number of dispensings per page",
+        DISPENSINGS_MAX,
+    ),
+    body=(Media(JSON, Candidates),),
+)
+async def find_recall_patients(call: Call) -> web.Response:
+    """Finds which of the given patients received recalled goods from this organization.
+
+    The names are not stored.
+    """
     gateway = gateway_of(call)
     body = await read_bounded(call.request, (JSON,), _BODY_BYTES_MAX)
     names = from_document(Candidates, parse_json(body)).patients
@@ -82,7 +102,11 @@ async def patients(call: Call) -> web.Response:
     return call.reply(Page(matches, page.next))
 
 
-async def note(call: Call) -> web.Response:
+@RECALL_ROUTES.route(
+    "GET /v1/recalls/{id}/note", scoped(Scope.EPCIS_QUERY), responds_with(NoteDocument), RECALL_ID
+)
+async def read_recall_note(call: Call) -> web.Response:
+    """Decrypts the note attached to a recall."""
     submitter = gateway_of(call).submitter
 
     def opened(state: StateReader) -> str | None:
@@ -97,41 +121,3 @@ async def note(call: Call) -> web.Response:
             return None
 
     return call.reply(NoteDocument(or_404(await read_state(call, opened), "note", "path.id")))
-
-
-RECALL_ROUTES: Final = (
-    Route(
-        "POST",
-        "/v1/recalls/{id}/patients",
-        "findRecallPatients",
-        "Find which of the given patients received recalled goods from this organization",
-        patients,
-        # The response identifies patients, so the supply chain query scope is not enough.
-        fhir("rs", "Patient"),
-        responds_with(Page[MatchDocument]),
-        (
-            RECALL_ID,
-            AFTER_DISPENSING,
-            number(
-                "limit",
-                1,
-                DISPENSINGS_MAX,
-                "maximum number of dispensings per page",
-                DISPENSINGS_MAX,
-            ),
-        ),
-        (Media(JSON, Candidates),),
-        (404,),
-    ),
-    Route(
-        "GET",
-        "/v1/recalls/{id}/note",
-        "readRecallNote",
-        "Decrypt the note attached to a recall",
-        note,
-        scoped(Scope.EPCIS_QUERY),
-        responds_with(NoteDocument),
-        (RECALL_ID,),
-        problems=(404,),
-    ),
-)

@@ -33,8 +33,18 @@ from node.api.server.calls import Call
 from node.api.server.paging import or_404, read_state
 from node.api.server.parameters import choice, identifier, number
 from node.api.server.problems import Problem, not_found
-from node.api.server.routing import Media, ResponseSpec, Route, responds_with
+from node.api.server.routing import Media, ResponseSpec, Router, responds_with
 from storage.errors import AttachmentErased, AttachmentMissing
+
+OCTETS: Final = "application/octet-stream"
+_NOT_GRANTED: Final = "key.not_released"
+_CONTENT: Final = Media(OCTETS, {"type": "string"})
+_READING: Final = (
+    identifier("id", 32, "the record ID"),
+    number("version", 1, 2**32 - 1, "the version to read (default: the current version)"),
+    choice("purpose", get_args(Purpose), "TREAT", "the purpose of the read (HL7 v3 PurposeOfUse)"),
+)
+RECORD_ROUTES: Final = Router()
 
 
 class NoteDocument(Record, frozen=True):
@@ -49,16 +59,31 @@ class ReferenceDocument(Record, frozen=True):
     reference: Reference
 
 
-OCTETS: Final = "application/octet-stream"
-_NOT_GRANTED: Final = "key.not_released"
-
-
-async def content(call: Call) -> web.Response:
+# The resource type is not known until the record is decrypted.
+@RECORD_ROUTES.route(
+    "GET /v1/records/{id}/content",
+    fhir("r", ANY_TYPE),
+    (ResponseSpec(200, "the content exactly as its author wrote it", (_CONTENT,)),),
+    *_READING,
+    problems=(410, 413, 422, 424, 503),
+)
+async def read_content(call: Call) -> web.Response:
+    """Logs an access and returns the decrypted content of a record."""
     return web.Response(body=(await _read_record(call)).content, content_type=OCTETS)
 
 
-async def reference(call: Call) -> web.Response:
-    """Returns the keyed hash that cites a record on the chain. Only its readers may learn it."""
+@RECORD_ROUTES.route(
+    "GET /v1/records/{id}/reference",
+    fhir("r", ANY_TYPE),
+    responds_with(ReferenceDocument),
+    *_READING,
+    problems=(410, 413, 422, 424, 503),
+)
+async def read_reference(call: Call) -> web.Response:
+    """Returns the reference that care plans use to cite a record (logged as a read).
+
+    The reference is a keyed hash that only the record's readers may learn.
+    """
     opened = await _read_record(call)
     found = await call.backend.in_thread(lambda: document_reference(gateway_of(call), opened))
     return call.reply(ReferenceDocument(or_404(found, "record", "path.id")))
@@ -79,8 +104,18 @@ async def _read_record(call: Call) -> Opened:
     return opened
 
 
-async def note(call: Call) -> web.Response:
-    """Returns the decrypted text of a note about a patient, unless the caller is suspended."""
+@RECORD_ROUTES.route(
+    "GET /v1/patients/{owner}/notes/{hash}",
+    Access(frozenset({Scope.LEDGER_AUDIT}), fhir=FhirNeed("r", "CarePlan")),
+    responds_with(NoteDocument),
+    identifier("owner", 16, "the patient ID"),
+    identifier("hash", 32, "the hash of the note"),
+)
+async def read_note(call: Call) -> web.Response:
+    """Decrypts a note (privacy officers: any note; other staff: care plan responses).
+
+    A suspended caller gets no notes.
+    """
     submitter, inheritance = gateway_of(call).submitter, gateway_of(call).inheritance
     patient, digest = call.arguments["owner"], call.arguments["hash"]
     if not call.may(Scope.LEDGER_AUDIT) and not await _is_care_plan_response(call, patient, digest):
@@ -129,52 +164,3 @@ def _problem(error: ReadError) -> Problem:
     return Problem(
         status, first.reason, first.text, field="path.id", fix=first.fix, headers=found.headers
     )
-
-
-_READING: Final = (
-    identifier("id", 32, "the record ID"),
-    number("version", 1, 2**32 - 1, "the version to read (default: the current version)"),
-    choice("purpose", get_args(Purpose), "TREAT", "the purpose of the read (HL7 v3 PurposeOfUse)"),
-)
-RECORD_ROUTES: Final = (
-    Route(
-        "GET",
-        "/v1/records/{id}/content",
-        "readContent",
-        "Log an access and return the decrypted content of a record",
-        content,
-        # The resource type is not known until the record is decrypted.
-        fhir("r", ANY_TYPE),
-        (
-            ResponseSpec(
-                200,
-                "the content exactly as its author wrote it",
-                (Media(OCTETS, {"type": "string"}),),
-            ),
-        ),
-        _READING,
-        problems=(404, 410, 413, 422, 424, 503),
-    ),
-    Route(
-        "GET",
-        "/v1/records/{id}/reference",
-        "readReference",
-        "Get the reference that care plans use to cite a record (logged as a read)",
-        reference,
-        fhir("r", ANY_TYPE),
-        responds_with(ReferenceDocument),
-        _READING,
-        problems=(404, 410, 413, 422, 424, 503),
-    ),
-    Route(
-        "GET",
-        "/v1/patients/{owner}/notes/{hash}",
-        "readNote",
-        "Decrypt a note (privacy officers: any note; other staff: care plan responses)",
-        note,
-        Access(frozenset({Scope.LEDGER_AUDIT}), fhir=FhirNeed("r", "CarePlan")),
-        responds_with(NoteDocument),
-        (identifier("owner", 16, "the patient ID"), identifier("hash", 32, "the hash of the note")),
-        problems=(404,),
-    ),
-)

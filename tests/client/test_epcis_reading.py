@@ -11,7 +11,7 @@ from client.event_capture import event_key, standalone
 from ledger.ids import event_category, organization_owner
 from ledger.schema.goods import EventContent, EventEntry
 from ledger.supply.events.facts import facts_of
-from tests.client.epcis.event_harness import AGGREGATION, OBJECT, OTHER_PACK, PACK, bent, read
+from tests.client.epcis.event_harness import AGGREGATION, OBJECT, OTHER_PACK, PACK, modified, read
 
 GTIN = "09521141012345"
 SECRET = b"k" * 32
@@ -58,7 +58,7 @@ def opened(
     return compare(standalone(read(event))[1], entry, KEY, {}, hidden)
 
 
-@pytest.mark.parametrize("event", [OBJECT, AGGREGATION, bent(AGGREGATION, parentID=f"{PACK}9")])
+@pytest.mark.parametrize("event", [OBJECT, AGGREGATION, modified(AGGREGATION, parentID=f"{PACK}9")])
 @pytest.mark.parametrize(("key", "unverifiable"), [(SECRET, ()), (None, (GTIN,))])
 def test_serial_numbers_are_verified_only_with_the_key(
     event: dict[str, Any], key: bytes | None, unverifiable: tuple[str, ...]
@@ -68,8 +68,8 @@ def test_serial_numbers_are_verified_only_with_the_key(
 
 
 def test_another_pack_is_noticed_by_who_has_the_key_alone() -> None:
-    said = bent(OBJECT, epcList=[OTHER_PACK], eventID="urn:uuid:1")
-    entry = told(bent(OBJECT, eventID="urn:uuid:1"), {GTIN: SECRET})
+    said = modified(OBJECT, epcList=[OTHER_PACK], eventID="urn:uuid:1")
+    entry = told(modified(OBJECT, eventID="urn:uuid:1"), {GTIN: SECRET})
     assert opened(said, entry, {GTIN: SECRET}).differs == (REST,)
     assert opened(said, entry, {GTIN: b"l" * 32}).differs == (REST,), "another key"
     found = opened(said, entry, {GTIN: None})
@@ -78,10 +78,10 @@ def test_another_pack_is_noticed_by_who_has_the_key_alone() -> None:
 
 @pytest.mark.parametrize("key", [SECRET, None])
 def test_everything_else_is_compared_all_the_same(key: bytes | None) -> None:
-    entry = told(bent(OBJECT, eventID="urn:uuid:1", bizStep="storing"), {GTIN: SECRET})
-    said = bent(OBJECT, eventID="urn:uuid:1", bizStep="inspecting")
+    entry = told(modified(OBJECT, eventID="urn:uuid:1", bizStep="storing"), {GTIN: SECRET})
+    said = modified(OBJECT, eventID="urn:uuid:1", bizStep="inspecting")
     assert opened(said, entry, {GTIN: key}).differs == ("step",)
-    other = bent(OBJECT, eventID="urn:uuid:2", bizStep="storing")
+    other = modified(OBJECT, eventID="urn:uuid:2", bizStep="storing")
     assert opened(other, entry, {GTIN: key}).differs == ("eventID",)
 
 

@@ -35,7 +35,7 @@ from node.operator.tomlfile import node_toml
 from p2p import frames, wire
 from p2p.handshake import HANDSHAKE, Refused, check_hello
 from tests.chain.harness import Harness
-from tests.client.epcis.event_harness import EVENTS, document, written
+from tests.client.epcis.event_harness import EVENTS, document, encode_json
 from tests.fuzz.strategies import GARBAGE, damaged, garbage, values
 from tests.support import campaign
 
@@ -165,13 +165,13 @@ def test_fhir_json(raw: bytes) -> None:
     if error is not None:
         assert error.code.startswith("json.")
         return
-    written = fhir_json.canonical(value)
-    assert fhir_json.parse(written) == value
-    assert fhir_json.canonical(fhir_json.parse(written)) == written
+    encode_json = fhir_json.canonical(value)
+    assert fhir_json.parse(encode_json) == value
+    assert fhir_json.canonical(fhir_json.parse(encode_json)) == encode_json
 
 
 @BUDGET
-@given(damaged(st.just(written(document(*EVENTS)))) | JSON_TEXT | st.binary(max_size=80))
+@given(damaged(st.just(encode_json(document(*EVENTS)))) | JSON_TEXT | st.binary(max_size=80))
 def test_epcis_documents(raw: bytes) -> None:
     found, error = attempt(lambda: parse_document(raw), InvalidMessage)
     if error is not None:

@@ -179,7 +179,7 @@ class BatchListener(Listener):
     batch_actions: int = 2
 
 
-@pytest.mark.parametrize(("hindrances", "sizes"), [([], [2, 1]), ([ValueError()], [1, 1, 1])])
+@pytest.mark.parametrize(("errors", "sizes"), [([], [2, 1]), ([ValueError()], [1, 1, 1])])
 async def test_queued_blocks_are_batched_and_split_on_failure(
     harness: Harness, errors: list[Exception], sizes: list[int]
 ) -> None:

@@ -15,7 +15,8 @@ from client.crypto.content import CHUNK_BYTES, HEADER_BYTES, content_id_of, seal
 from client.crypto.sealing import new_private_key
 from client.wallets.wallet import card, card_code, recipient
 from testnet.links import link
-from tests.client.crypto.test_content import AuthorsOwnPlaintext, chunks
+from tests.client.crypto.dishonest_author import DishonestAuthor
+from tests.client.crypto.test_content import chunks
 from tests.web.checks import check, loaded, pages_kept
 from tests.web.harness import Consortium, Devices
 from tests.web.patients import Patient, go, press, shows
@@ -60,7 +61,7 @@ def test_contents_open_with_any_number_of_chunks_and_only_as_they_were_sealed(
     assert opened(page, header[:-1], sealed.key_commitment) == REFUSED
     assert opened(page, sealed.attachment, bytes(32)) == REFUSED
     assert opened(page, sealed.attachment, sealed.key_commitment, version=1) == REFUSED
-    author = AuthorsOwnPlaintext(ID, KEY, os.urandom)
+    author = DishonestAuthor(ID, KEY, os.urandom)
     for plain in (bytes(256), bytes(255) + b"\1", bytes(300), b"\xff" * 256):
         outcome = opened(page, author.seals(plain), author.data_key.commitment)
         assert (outcome == REFUSED) == (plain != bytes(256))

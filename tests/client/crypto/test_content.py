@@ -4,7 +4,6 @@ from hashlib import sha256
 
 import msgspec
 import pytest
-from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -12,7 +11,6 @@ from chain.errors import InvalidMessage
 from client.crypto.category import CategoryKey, CategoryName, new_category_key
 from client.crypto.content import (
     CHUNK_BYTES,
-    CONTENT_ID,
     HEADER_BYTES,
     PADDED_BYTES_MIN,
     ContentId,
@@ -27,6 +25,7 @@ from client.crypto.content import (
 )
 from client.crypto.sealing import Random
 from client.errors import Tampered
+from tests.client.crypto.dishonest_author import DishonestAuthor
 
 NAME = CategoryName(b"o" * 16, b"c" * 16, b"a" * 16, 3)
 RECORD = b"o" * 16 + b"r" * 16
@@ -196,25 +195,6 @@ def test_padding_adds_at_most_12_percent_and_is_monotonic(size: int) -> None:
     assert size <= padded <= max(size * 1.12, PADDED_BYTES_MIN)
     assert padded_size(padded) == padded
     assert padded_size(size + 1) >= padded
-
-
-class DishonestAuthor:
-    """A dishonest author who encrypts malformed plaintext with the correct keys."""
-
-    def __init__(self, content_id: ContentId, key: CategoryKey, rng: Random) -> None:
-        self.content_id, self.key = content_id, key
-        self.data_key = DataKey(content_id, rng(32))
-        self.header = next(seal_stream((), 0, self.data_key, key, rng))
-
-    def seals(self, plain: bytes, *, last: bool = True) -> bytes:
-        bound = CONTENT_ID.encode(self.content_id) + self.header
-        nonce = bytes(11) + bytes((last,))
-        return self.header + AESGCM(self.data_key.secret).encrypt(nonce, plain, bound)
-
-    def opens(self, plain: bytes, *, last: bool = True) -> bytes:
-        return open_content(
-            self.seals(plain, last=last), self.content_id, self.key, self.data_key.commitment
-        )
 
 
 @pytest.mark.parametrize(

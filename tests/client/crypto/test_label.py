@@ -27,7 +27,7 @@ def test_long_title_is_truncated_at_a_character_boundary(start: str) -> None:
     assert fields(resourceType="CarePlan", title=start + "ä" * 200)[3].endswith("ää…")
 
 
-@pytest.mark.parametrize("odd", [7, [], [[]], {"coding": [None]}, {"text": {}, "start": 1}])
+@pytest.mark.parametrize("unexpected", [7, [], [[]], {"coding": [None]}, {"text": {}, "start": 1}])
 def test_ignores_fields_of_an_unexpected_type(unexpected: object) -> None:
     assert fields(resourceType="Basic", code=unexpected, period=unexpected, title=unexpected) == [
         "Basic",

@@ -139,7 +139,7 @@ async def test_webhook_receives_new_events(harness: Harness, receiver: Receiver)
 
 
 @pytest.mark.parametrize(
-    ("asked", "said", "pack"),
+    ("asked", "reported", "pack"),
     [
         (None, "Always_GS1_Digital_Link", "https://id.gs1.org/01/09521141012345/21/3"),
         ("Always_EPC_URN", "Always_EPC_URN", URN),
@@ -147,7 +147,7 @@ async def test_webhook_receives_new_events(harness: Harness, receiver: Receiver)
     ],
 )
 async def test_webhook_uses_the_requested_epc_format(
-    harness: Harness, receiver: Receiver, asked: str | None, details: str, pack: str
+    harness: Harness, receiver: Receiver, asked: str | None, reported: str, pack: str
 ) -> None:
     client = EpcisClient(harness.a)
     await client.post("/queries", STORED)
@@ -156,7 +156,7 @@ async def test_webhook_uses_the_requested_epc_format(
         {"dest": receiver.url, "stream": True},
         headers={} if asked is None else {"GS1-EPC-Format": asked},
     )
-    assert reply.document["epcFormat"] == details
+    assert reply.document["epcFormat"] == reported
     assert "lastNotifiedAt" not in reply.document
     harness.clock.now_s += 1
     await client.captured(event(3, bizStep="storing", epcList=[URN]))
