@@ -31,7 +31,7 @@ def from_document(
 
     Unknown fields are errors unless `ignore_unknown` is set, which is only for API responses.
     """
-    plain = _from(document, _type_info(shape), field, ignore_unknown)
+    plain = _from(document, _type_info(shape), field, lenient=ignore_unknown)
     try:
         return msgspec.convert(plain, shape)
     except msgspec.ValidationError as error:
@@ -102,19 +102,19 @@ def _struct_to(value: msgspec.Struct, kind: inspect.StructType) -> dict[str, Any
     return document
 
 
-def _from(document: Any, kind: inspect.Type, field: str, lenient: bool) -> Any:
+def _from(document: Any, kind: inspect.Type, field: str, *, lenient: bool) -> Any:
     """Builds the nested lists that `msgspec.convert` expects for array-like structs."""
     bare = _unwrap(kind)
     match bare:
         case inspect.StructType():
-            return _struct_from(document, bare, field, lenient)
+            return _struct_from(document, bare, field, lenient=lenient)
         case inspect.UnionType():
-            return _union_from(document, bare, field, lenient)
+            return _union_from(document, bare, field, lenient=lenient)
         case inspect.VarTupleType() | inspect.ListType():
             if not isinstance(document, list):
                 raise InvalidMessage("document.wrong_type", field, "expected an array")
             return [
-                _from(each, bare.item_type, f"{field}[{index}]", lenient)
+                _from(each, bare.item_type, f"{field}[{index}]", lenient=lenient)
                 for index, each in enumerate(document)
             ]
         case inspect.BytesType():
@@ -123,7 +123,9 @@ def _from(document: Any, kind: inspect.Type, field: str, lenient: bool) -> Any:
             return document
 
 
-def _struct_from(document: Any, kind: inspect.StructType, field: str, lenient: bool) -> list[Any]:
+def _struct_from(
+    document: Any, kind: inspect.StructType, field: str, *, lenient: bool
+) -> list[Any]:
     if not isinstance(document, Mapping):
         raise InvalidMessage("document.wrong_type", field, "expected an object")
     known = {each.encode_name for each in kind.fields}
@@ -141,7 +143,7 @@ def _struct_from(document: Any, kind: inspect.StructType, field: str, lenient: b
     for each in kind.fields:
         pointer = f"{field}.{each.encode_name}" if field else each.encode_name
         if each.encode_name in document:
-            values.append(_from(document[each.encode_name], each.type, pointer, lenient))
+            values.append(_from(document[each.encode_name], each.type, pointer, lenient=lenient))
         elif not each.required:
             values.append(_default(each))
         else:
@@ -154,20 +156,20 @@ def _default(field: inspect.Field) -> Any:
     return msgspec.to_builtins(value, builtin_types=(bytes,))
 
 
-def _union_from(document: Any, kind: inspect.UnionType, field: str, lenient: bool) -> Any:
+def _union_from(document: Any, kind: inspect.UnionType, field: str, *, lenient: bool) -> Any:
     if document is None and kind.includes_none:
         return None
     structs = [each for each in map(_unwrap, kind.types) if isinstance(each, inspect.StructType)]
     if len(structs) == 1 and structs[0].tag is None:
-        return _struct_from(document, structs[0], field, lenient)
+        return _struct_from(document, structs[0], field, lenient=lenient)
     if structs and isinstance(document, Mapping):
         for struct in structs:
             if struct.tag == document.get(TYPE_FIELD):
-                return _struct_from(document, struct, field, lenient)
+                return _struct_from(document, struct, field, lenient=lenient)
         raise InvalidMessage("document.unknown_type", f"{field}.{TYPE_FIELD}".lstrip("."))
     for each in kind.types:
         if not isinstance(_unwrap(each), inspect.NoneType):
-            return _from(document, each, field, lenient)
+            return _from(document, each, field, lenient=lenient)
     return document
 
 
@@ -192,7 +194,7 @@ def _unbase64url(text: str) -> bytes:
     return base64.b64decode(text + "=" * (-len(text) % 4), altchars=b"-_", validate=True)
 
 
-def _schema(kind: inspect.Type, components: dict[str, Any] | None) -> dict[str, Any]:  # noqa: C901, PLR0911, PLR0912 - a single exhaustive match
+def _schema(kind: inspect.Type, components: dict[str, Any] | None) -> dict[str, Any]:  # noqa: C901, PLR0911 - a single exhaustive match
     bare = _unwrap(kind)
     match bare:
         case inspect.StructType() | inspect.TypedDictType():

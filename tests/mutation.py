@@ -37,10 +37,10 @@ MODULES: Final = (
 )
 """The modules that decide whether a node accepts a message, a proposal or a transaction."""
 TESTS: Final = (
-    "tests/node/test_signatures.py",
-    "tests/node/test_refused_proposals.py",
-    "tests/node/test_engine.py",
-    "tests/node/test_admission.py",
+    "tests/node/blocks/test_signatures.py",
+    "tests/node/blocks/test_invalid_proposals.py",
+    "tests/node/blocks/test_engine.py",
+    "tests/node/blocks/test_admission.py",
     "tests/ledger/test_prepare.py",
     "tests/ledger/governance/test_amendments.py",
     "tests/node/test_amendments.py",

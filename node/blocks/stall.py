@@ -48,7 +48,9 @@ SENTENCES: Final[Mapping[str, str]] = {
     "silent": "{member}: connected, but has not sent its status yet.",
     # What happens next.
     "abstains": "It must first learn the heights of the other validators.",
-    "abstains-until": "It will vote again once it has committed block {until}; it is at block {height}.",
+    "abstains-until": (
+        "It will vote again once it has committed block {until}; it is at block {height}."
+    ),
     "accept-loss": (
         "If too few other validators are voting to reach that point, stop the node and run "
         "`medlock votes accept-loss --dir DIR`."

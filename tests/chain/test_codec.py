@@ -29,7 +29,7 @@ CODEC = Codec[Leaf | Branch](Leaf | Branch, name="tree", bytes_max=1_000)
 TREE = Branch((Leaf(1, ("a",)), Leaf(2, ())))
 
 
-def refusal(raw: bytes) -> InvalidMessage:
+def decode_error(raw: bytes) -> InvalidMessage:
     with pytest.raises(InvalidMessage) as caught:
         CODEC.decode(raw)
     return caught.value
@@ -86,7 +86,7 @@ def test_decode_all_rejects_oversized_and_non_canonical_input() -> None:
     ],
 )
 def test_rejects_wrong_types(value: object, code: str, field: str) -> None:
-    caught = refusal(b"\x01" + msgpack.packb(value))
+    caught = decode_error(b"\x01" + msgpack.packb(value))
     assert caught.code == code
     assert caught.field.startswith(field)
 
@@ -116,35 +116,35 @@ def header() -> Header:
     ],
 )
 def test_rejects_overlong_encodings(body: bytes) -> None:
-    assert refusal(b"\x01" + body).code == "codec.not_canonical"
+    assert decode_error(b"\x01" + body).code == "codec.not_canonical"
 
 
 def test_newer_format_version_advises_an_upgrade() -> None:
-    caught = refusal(b"\x02" + CODEC.encode(TREE)[1:])
+    caught = decode_error(b"\x02" + CODEC.encode(TREE)[1:])
     assert caught.code == "codec.version_unsupported"
     assert "upgrade" in caught.cause
 
 
 @pytest.mark.parametrize("raw", [b"", b"\x00", b"\xff", b"\x01", b"\x01\xc1", b"\x90"])
 def test_foreign_bytes_are_malformed(raw: bytes) -> None:
-    assert refusal(raw).code == "codec.malformed"
+    assert decode_error(raw).code == "codec.malformed"
 
 
 def test_rejects_deep_nesting_without_recursing() -> None:
     bomb = b"\x01\x92\xa6branch" + b"\x91" * 900
-    assert refusal(bomb).code == "codec.wrong_type"
+    assert decode_error(bomb).code == "codec.wrong_type"
 
 
 def test_claimed_array_length_allocates_nothing() -> None:
-    assert refusal(b"\x01\x92\xa6branch\xdd\xff\xff\xff\xff").code == "codec.wrong_type"
+    assert decode_error(b"\x01\x92\xa6branch\xdd\xff\xff\xff\xff").code == "codec.wrong_type"
 
 
 def test_rejects_oversized_input_before_parsing() -> None:
-    assert refusal(b"\x01" * 1_001).code == "codec.too_large"
+    assert decode_error(b"\x01" * 1_001).code == "codec.too_large"
 
 
 def test_rejects_invalid_utf8() -> None:
-    assert refusal(b"\x01\x93\xa4leaf\x01\x91\xa2\xc3\x28").code.startswith("codec.")
+    assert decode_error(b"\x01\x93\xa4leaf\x01\x91\xa2\xc3\x28").code.startswith("codec.")
 
 
 @given(st.binary(max_size=64))
@@ -192,6 +192,6 @@ def test_identifiers_in_an_optional_list_are_hex_in_json() -> None:
 
 @pytest.mark.parametrize("value", [["MARISOL", 1, []], ["leaf", 1, ["MARISOL"] * 4], "MARISOL"])
 def test_errors_never_echo_the_input(value: object) -> None:
-    refused = refusal(bytes([FORMAT_VERSION]) + msgpack.packb(value))
+    refused = decode_error(bytes([FORMAT_VERSION]) + msgpack.packb(value))
     assert "MARISOL" not in f"{refused} {refused.cause} {refused.field}"
     assert refused.cause

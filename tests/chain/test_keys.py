@@ -16,6 +16,7 @@ from chain.keys import (
     payload,
     verify,
 )
+from tests.support.randomness import random_bytes
 
 KEY = SigningKey(b"k" * 32)
 GENESIS = bytes(range(32))
@@ -114,7 +115,7 @@ def test_rejects_small_order_x25519_keys_in_every_suite(coordinate: int) -> None
     """OpenSSL also fails on these keys, whatever the private key is."""
     public = X25519PublicKey.from_public_bytes(x25519(coordinate))
     with pytest.raises(ValueError, match="computing shared key"):
-        X25519PrivateKey.generate().exchange(public)
+        X25519PrivateKey.from_private_bytes(random_bytes(32)).exchange(public)
     assert not accepts(EncryptionKey(1, x25519(coordinate)))
     assert not accepts(EncryptionKey(2, ML_KEM + x25519(coordinate)))
 

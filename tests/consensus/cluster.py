@@ -43,7 +43,7 @@ from consensus.replica import Replica
 from consensus.timing import Timing
 from consensus.tip import Tip
 from consensus.votes import VOTE_RECORD, VoteRecord
-from tests.consensus.forms import (
+from tests.consensus.builders import (
     NAMES,
     TERM_BLOCKS,
     block_on,

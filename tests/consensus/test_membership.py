@@ -15,19 +15,19 @@ from chain.validators import ValidatorSet, faults_max
 from consensus.abstention import HEIGHTS_BEYOND
 from consensus.effects import Broadcast, CatchUp, Effect, Persist, PollPeers, Send, SendDecided
 from consensus.messages import Message, Prepare, Status, ViewChange
-from tests.consensus.cluster import Cluster, Faults
-from tests.consensus.forms import (
+from tests.consensus.builders import (
     NAMES,
     genesis_tip,
     key_name,
     nested,
     new_view,
     seal,
-    seats,
+    validator_set,
     validators_of,
 )
-from tests.consensus.seat import (
-    Seat,
+from tests.consensus.cluster import Cluster, Faults
+from tests.consensus.driver import (
+    Driver,
     adopt,
     adopt_change,
     committed,
@@ -61,8 +61,8 @@ def keys_used(effects: list[Effect], *names: str) -> set[str]:
     }
 
 
-def receive_unverified(seat: Seat, member: str, message: Message) -> list[Effect]:
-    return seat.perform(seat.replica.receive_unverified(member, message, seat.now))
+def receive_unverified(driver: Driver, member: str, message: Message) -> list[Effect]:
+    return driver.perform(driver.replica.receive_unverified(member, message, driver.now))
 
 
 def is_silent(effects: list[Effect]) -> bool:
@@ -71,131 +71,135 @@ def is_silent(effects: list[Effect]) -> bool:
 
 class TestObserver:
     def test_follows_decisions_without_sending_anything(self) -> None:
-        seat = Seat("e")
-        seat.perform(seat.replica.connected("a", seat.now))
-        block = seat.block("a", b"x")
-        seat.propose_by("a", block)
-        seat.prepare_by("abc", block)
-        assert finalized(seat.hear_all("ab", Commit(1, 0, block.header.hash))) == []
-        assert finalized(seat.hear("c", Commit(1, 0, block.header.hash))) == [block.header.hash]
-        adopt(seat, block)
-        seat.perform(seat.replica.set_work(True, seat.now))
-        seat.sleep(120)
-        assert is_silent(seat.effects)
-        assert seat.replica.height == 2
+        driver = Driver("e")
+        driver.perform(driver.replica.connected("a", driver.now))
+        block = driver.block("a", b"x")
+        driver.propose_by("a", block)
+        driver.prepare_by("abc", block)
+        assert finalized(driver.hear_all("ab", Commit(1, 0, block.header.hash))) == []
+        assert finalized(driver.hear("c", Commit(1, 0, block.header.hash))) == [block.header.hash]
+        adopt(driver, block)
+        driver.perform(driver.replica.set_work(True, driver.now))
+        driver.sleep(120)
+        assert is_silent(driver.effects)
+        assert driver.replica.height == 2
 
     def test_stays_silent_on_view_changes_suspicion_and_old_messages(self) -> None:
-        seat = Seat("e")
-        adopt(seat, seat.block("a", b"x"))
-        seat.perform(seat.replica.connected("a", seat.now))
-        seat.sleep(2)
-        seat.ask_by("abc", 3)
-        seat.hear("a", Prepare(1, 0, bytes(32)))
-        seat.perform(seat.replica.suspect_primary("a", seat.now))
-        adopt(seat, seat.block("a", b"y"), view=1)
-        seat.sleep(60)
-        spoken = [each for each in seat.effects if not isinstance(each, SendDecided)]
+        driver = Driver("e")
+        adopt(driver, driver.block("a", b"x"))
+        driver.perform(driver.replica.connected("a", driver.now))
+        driver.sleep(2)
+        driver.ask_by("abc", 3)
+        driver.hear("a", Prepare(1, 0, bytes(32)))
+        driver.perform(driver.replica.suspect_primary("a", driver.now))
+        adopt(driver, driver.block("a", b"y"), view=1)
+        driver.sleep(60)
+        spoken = [each for each in driver.effects if not isinstance(each, SendDecided)]
         assert is_silent(spoken)
-        assert seat.replica.proposal_due is None
+        assert driver.replica.proposal_due is None
 
     def test_observer_votes_are_not_counted(self) -> None:
-        seat = Seat("a", n=4)
-        block = seat.block("b", b"x")
-        assert finalized(seat.hear_all("efg", Commit(1, 0, block.header.hash))) == []
+        driver = Driver("a", n=4)
+        block = driver.block("b", b"x")
+        assert finalized(driver.hear_all("efg", Commit(1, 0, block.header.hash))) == []
 
     def test_follows_a_new_view(self) -> None:
-        seat = Seat("e")
-        block = seat.block("b", b"x")
+        driver = Driver("e")
+        block = driver.block("b", b"x")
         asked = [nested(member, ViewChange(1, 1, None)) for member in "acd"]
-        seat.take(new_view("b", 1, 1, block, *asked))
-        assert seat.replica.view == 1
-        seat.hear_all("abc", Commit(1, 1, block.header.hash))
-        assert finalized(seat.effects) == [block.header.hash]
+        driver.take(new_view("b", 1, 1, block, *asked))
+        assert driver.replica.view == 1
+        driver.hear_all("abc", Commit(1, 1, block.header.hash))
+        assert finalized(driver.effects) == [block.header.hash]
 
     def test_catches_up_from_a_certificate_in_a_status(self) -> None:
-        seat = Seat("e")
-        proof = committed(seat, seat.block("a", b"x"))
-        assert of(seat.hear("b", status(2, tip=proof)), CatchUp) == [CatchUp(proof, "b")]
+        driver = Driver("e")
+        proof = committed(driver, driver.block("a", b"x"))
+        assert of(driver.hear("b", status(2, tip=proof)), CatchUp) == [CatchUp(proof, "b")]
 
     def test_polls_peers_when_idle(self) -> None:
-        seat = Seat("e")
-        assert len(of(seat.sleep(16), PollPeers)) == 3
-        adopt(seat, seat.block("a", b"x"))
-        seat.effects.clear()
-        assert of(seat.sleep(4), PollPeers) == []
+        driver = Driver("e")
+        assert len(of(driver.sleep(16), PollPeers)) == 3
+        adopt(driver, driver.block("a", b"x"))
+        driver.effects.clear()
+        assert of(driver.sleep(4), PollPeers) == []
 
     def test_explains_that_it_observes_and_what_it_waits_for(self) -> None:
-        seat = Seat("e")
-        assert (seat.replica.phase, seat.replica.explain().waiting_for) == ("observing", "work")
-        block = seat.block("a", b"x")
-        seat.propose_by("a", block)
-        seat.hear_all("ab", Commit(1, 0, block.header.hash))
-        said = seat.replica.explain()
+        driver = Driver("e")
+        assert (driver.replica.phase, driver.replica.explain().waiting_for) == ("observing", "work")
+        block = driver.block("a", b"x")
+        driver.propose_by("a", block)
+        driver.hear_all("ab", Commit(1, 0, block.header.hash))
+        said = driver.replica.explain()
         assert (said.waiting_for, said.missing, said.needed) == ("commits", ("c", "d"), 1)
 
     def test_validator_without_its_key_observes(self) -> None:
-        seat = Seat("b", signer=holding("b", "B"))
-        block = seat.block("a", b"x")
-        seat.propose_by("a", block)
-        seat.hear_all("acd", Commit(1, 0, block.header.hash))
-        assert finalized(seat.effects) == [block.header.hash]
-        seat.sleep(60)
-        assert is_silent(seat.effects)
+        driver = Driver("b", signer=holding("b", "B"))
+        block = driver.block("a", b"x")
+        driver.propose_by("a", block)
+        driver.hear_all("acd", Commit(1, 0, block.header.hash))
+        assert finalized(driver.effects) == [block.header.hash]
+        driver.sleep(60)
+        assert is_silent(driver.effects)
 
 
-class TestOverheard:
+class TestVotesFromOtherHeights:
     """Messages that come directly from a member but cannot be verified at this height."""
 
     def test_lagging_sender_gets_the_decided_block_once_a_second(self) -> None:
-        seat = Seat("b")
-        adopt(seat, seat.block("a", b"x"))
-        seat.perform(seat.replica.connected("z", seat.now))
-        seat.sleep(1)
+        driver = Driver("b")
+        adopt(driver, driver.block("a", b"x"))
+        driver.perform(driver.replica.connected("z", driver.now))
+        driver.sleep(1)
         said = [
-            *receive_unverified(seat, "z", Prepare(1, 0, bytes(32))),
-            *receive_unverified(seat, "z", status(1)),
+            *receive_unverified(driver, "z", Prepare(1, 0, bytes(32))),
+            *receive_unverified(driver, "z", status(1)),
         ]
         assert of(said, SendDecided) == [SendDecided("z", 1)]
-        assert receive_unverified(seat, "y", Prepare(1, 0, bytes(32))) == [], "y is not connected"
+        assert receive_unverified(driver, "y", Prepare(1, 0, bytes(32))) == [], "y is not connected"
 
     def test_sender_that_claims_to_be_ahead_is_polled_once_a_second_but_not_trusted(self) -> None:
-        seat = Seat("b")
+        driver = Driver("b")
         far = Certificate(900, 0, bytes(32), ())
-        assert receive_unverified(seat, "z", status(901, tip=far)) == [CatchUp(far, "z")]
-        assert receive_unverified(seat, "y", status(901, tip=far)) == []
-        seat.sleep(1)
-        assert of(receive_unverified(seat, "y", status(901, tip=far)), CatchUp) == [
+        assert receive_unverified(driver, "z", status(901, tip=far)) == [CatchUp(far, "z")]
+        assert receive_unverified(driver, "y", status(901, tip=far)) == []
+        driver.sleep(1)
+        assert of(receive_unverified(driver, "y", status(901, tip=far)), CatchUp) == [
             CatchUp(far, "y")
         ]
-        assert seat.replica.phase == "new"
+        assert driver.replica.phase == "new"
 
     def test_unverified_votes_are_not_counted(self) -> None:
-        seat = Seat("b")
-        block = seat.block("a", b"x")
-        seat.propose_by("a", block)
+        driver = Driver("b")
+        block = driver.block("a", b"x")
+        driver.propose_by("a", block)
         for member in "acd":
-            receive_unverified(seat, member, Prepare(1, 0, block.header.hash))
-            receive_unverified(seat, member, Commit(1, 0, block.header.hash))
-            receive_unverified(seat, member, ViewChange(1, 3, None))
-        assert (seat.replica.phase, seat.replica.view, seat.replica.height) == ("accepted", 0, 1)
+            receive_unverified(driver, member, Prepare(1, 0, block.header.hash))
+            receive_unverified(driver, member, Commit(1, 0, block.header.hash))
+            receive_unverified(driver, member, ViewChange(1, 3, None))
+        assert (driver.replica.phase, driver.replica.view, driver.replica.height) == (
+            "accepted",
+            0,
+            1,
+        )
 
 
 class TestChange:
     def test_new_validator_votes_from_its_first_height(self) -> None:
-        seat = Seat("e")
-        assert is_silent(seat.effects)
-        adopt_change(seat, validators_of(5))
-        block = seat.block("a", b"x")
-        effects = seat.propose_by("a", block)
+        driver = Driver("e")
+        assert is_silent(driver.effects)
+        adopt_change(driver, validators_of(5))
+        block = driver.block("a", b"x")
+        effects = driver.propose_by("a", block)
         assert sent(effects, Prepare) == [Prepare(2, 0, block.header.hash)]
-        seat.sleep(0.1)
-        assert [each.height for each in sent(seat.effects, Status)] == [2]
+        driver.sleep(0.1)
+        assert [each.height for each in sent(driver.effects, Status)] == [2]
 
     def test_removed_validator_is_silent_and_not_counted(self) -> None:
-        out, rest = Seat("b"), Seat("a")
-        for seat in (out, rest):
-            adopt_change(seat, seats({name: name for name in "acd"}))
-            seat.effects.clear()
+        out, rest = Driver("b"), Driver("a")
+        for driver in (out, rest):
+            adopt_change(driver, validator_set({name: name for name in "acd"}))
+            driver.effects.clear()
         block = out.block("a", b"x")
         out.propose_by("a", block)
         out.prepare_by("acd", block)
@@ -214,52 +218,54 @@ class TestChange:
         assert finalized(rest.effects) == [block.header.hash]
 
     def test_drops_buffered_votes_of_a_removed_validator(self) -> None:
-        seat = Seat("a")
-        seat.hear("b", ViewChange(2, 1, None))
-        adopt_change(seat, seats({name: name for name in "acd"}))
-        seat.hear("c", ViewChange(2, 1, None))
-        assert seat.replica.view == 1, "with f = 0, one validator is enough to trigger a jump"
-        again = Seat("a")
+        driver = Driver("a")
+        driver.hear("b", ViewChange(2, 1, None))
+        adopt_change(driver, validator_set({name: name for name in "acd"}))
+        driver.hear("c", ViewChange(2, 1, None))
+        assert driver.replica.view == 1, "with f = 0, one validator is enough to trigger a jump"
+        again = Driver("a")
         again.hear("b", ViewChange(2, 1, None))
-        adopt_change(again, seats({name: name for name in "acd"}))
+        adopt_change(again, validator_set({name: name for name in "acd"}))
         assert again.replica.view == 0
 
     def test_removed_primary_is_replaced_by_its_successor(self) -> None:
         for name, is_primary in (("c", True), ("d", False), ("a", False)):
-            seat = Seat(name)
-            adopt_change(seat, seats({name: name for name in "acd"}), proposer="b", view=1)
-            seat.perform(seat.replica.set_work(True, seat.now))
-            assert (seat.replica.primary, seat.replica.view) == ("c", 0)
-            assert (seat.replica.proposal_due is not None) == is_primary
+            driver = Driver(name)
+            adopt_change(
+                driver, validator_set({name: name for name in "acd"}), proposer="b", view=1
+            )
+            driver.perform(driver.replica.set_work(True, driver.now))
+            assert (driver.replica.primary, driver.replica.view) == ("c", 0)
+            assert (driver.replica.proposal_due is not None) == is_primary
 
     def test_rule_13_replaces_the_old_proposer_only_if_it_would_still_lead(self) -> None:
         for after, view in ((FOUR, 1), ({name: name for name in "bcd"}, 0)):
-            seat = Seat("c")
-            adopt_change(seat, seats(after), proposer="a", view=1)
-            assert seat.replica.view == view
+            driver = Driver("c")
+            adopt_change(driver, validator_set(after), proposer="a", view=1)
+            assert driver.replica.view == view
 
 
 class TestRotation:
     def test_signs_with_the_key_of_each_height(self) -> None:
-        seat = Seat("b", signer=holding("b", "b", "B"))
-        block = seat.block("a", b"x")
-        seat.propose_by("a", block)
-        assert keys_used(seat.effects, "b", "B") == {"b"}
-        adopt_change(seat, seats({**FOUR, "b": "B"}))
-        seat.effects.clear()
-        seat.propose_by("a", seat.block("a", b"y"))
-        seat.sleep(4)
-        assert {type(each.packet.signed.message) for each in of(seat.effects, Broadcast)} == {
+        driver = Driver("b", signer=holding("b", "b", "B"))
+        block = driver.block("a", b"x")
+        driver.propose_by("a", block)
+        assert keys_used(driver.effects, "b", "B") == {"b"}
+        adopt_change(driver, validator_set({**FOUR, "b": "B"}))
+        driver.effects.clear()
+        driver.propose_by("a", driver.block("a", b"y"))
+        driver.sleep(4)
+        assert {type(each.packet.signed.message) for each in of(driver.effects, Broadcast)} == {
             Prepare,
             Status,
             ViewChange,
         }
-        assert keys_used(seat.effects, "b", "B") == {"B"}
+        assert keys_used(driver.effects, "b", "B") == {"B"}
 
     def test_restart_repeats_votes_with_the_key_of_their_height(
         self,
     ) -> None:
-        before = Seat("b", signer=holding("b", "b", "B"))
+        before = Driver("b", signer=holding("b", "b", "B"))
         before.propose_by("a", before.block("a", b"x"))
         said = {each.packet.signed for each in of(before.effects, Broadcast)}
         again = before.restart(holding("b", "B", "b"))
@@ -271,7 +277,7 @@ class TestRotation:
     def test_restart_without_the_old_key_is_silent_until_the_new_key_is_active(
         self,
     ) -> None:
-        before = Seat("b", signer=holding("b", "b"))
+        before = Driver("b", signer=holding("b", "b"))
         before.propose_by("a", before.block("a", b"x"))
         again = before.restart(holding("b", "B"))
         block = again.block("a", b"y")
@@ -279,18 +285,18 @@ class TestRotation:
         again.prepare_by("acd", block)
         again.sleep(60)
         assert is_silent(again.effects)
-        adopt_change(again, seats({**FOUR, "b": "B"}))
+        adopt_change(again, validator_set({**FOUR, "b": "B"}))
         assert len(sent(again.propose_by("a", again.block("a", b"z")), Prepare)) == 1
 
     def test_stays_silent_below_its_vote_record_across_a_key_change(self) -> None:
-        before = Seat("b")
+        before = Driver("b")
         adopt(before, before.block("a", b"x"))
         before.propose_by("a", before.block("a", b"y"))
-        wiped = Seat("b", record=before.record, tip=genesis_tip(4), signer=holding("b", "b", "B"))
+        wiped = Driver("b", record=before.record, tip=genesis_tip(4), signer=holding("b", "b", "B"))
         wiped.propose_by("a", wiped.block("a", b"x"))
         wiped.sleep(30)
         assert sent(wiped.effects, Prepare) == sent(wiped.effects, ViewChange) == []
-        adopt_change(wiped, seats({**FOUR, "b": "B"}))
+        adopt_change(wiped, validator_set({**FOUR, "b": "B"}))
         assert wiped.replica.phase == "accepted", "it must resume from its record"
 
 
@@ -298,43 +304,43 @@ class TestAbstention:
     def test_proofs_from_a_previous_validator_set_do_not_end_an_abstention(self) -> None:
         """Three of four validators reported height 1 and were then replaced. The fourth may have
         kept voting with the new ones, which are far ahead."""
-        seat = Seat("d", abstaining=True)
-        seat.hear_all("abc", status(1))
-        assert seat.replica.explain().abstains_until == HEIGHTS_BEYOND
-        adopt_change(seat, seats({name: name for name in "defg"}))
-        assert seat.replica.explain().abstains_until is None
+        driver = Driver("d", abstaining=True)
+        driver.hear_all("abc", status(1))
+        assert driver.replica.explain().abstains_until == HEIGHTS_BEYOND
+        adopt_change(driver, validator_set({name: name for name in "defg"}))
+        assert driver.replica.explain().abstains_until is None
         for _ in range(HEIGHTS_BEYOND + 1):
-            adopt(seat, seat.block("e", b"x"))
-        assert seat.replica.phase == "abstaining"
+            adopt(driver, driver.block("e", b"x"))
+        assert driver.replica.phase == "abstaining"
 
     def test_observer_without_a_record_abstains_until_validators_prove_their_tips(self) -> None:
-        seat = Seat("e", abstaining=True)
-        assert seat.replica.phase == "abstaining"
-        seat.hear_all("abc", status(1))
+        driver = Driver("e", abstaining=True)
+        assert driver.replica.phase == "abstaining"
+        driver.hear_all("abc", status(1))
         for _ in range(HEIGHTS_BEYOND):
-            adopt(seat, seat.block("a", b"x"))
-        assert seat.replica.phase == "observing"
+            adopt(driver, driver.block("a", b"x"))
+        assert driver.replica.phase == "observing"
 
 
 class TestInStep:
-    def heard(self, seat: Seat, members: str, height: int = 1) -> None:
+    def heard(self, driver: Driver, members: str, height: int = 1) -> None:
         for member in members:
-            seat.perform(seat.replica.connected(member, seat.now))
-            proof = committed(seat, seat.block("a", b"x")) if height > 1 else None
-            seat.hear(member, status(height, tip=proof))
+            driver.perform(driver.replica.connected(member, driver.now))
+            proof = committed(driver, driver.block("a", b"x")) if height > 1 else None
+            driver.hear(member, status(height, tip=proof))
 
     def test_counts_connected_validators_that_are_not_ahead(self) -> None:
         for me, own in (("b", 1), ("e", 0)):
-            seat = Seat(me)
-            assert seat.replica.validators_in_sync == own
-            seat.perform(seat.replica.connected("a", seat.now))
-            assert seat.replica.validators_in_sync == own, "a peer counts only after its Status"
-            self.heard(seat, "ac")
-            assert seat.replica.validators_in_sync == own + 2
-            self.heard(seat, "d", height=2)
-            assert seat.replica.validators_in_sync == own + 2, "d is ahead"
-            seat.perform(seat.replica.disconnected("a", seat.now))
-            assert seat.replica.validators_in_sync == own + 1
+            driver = Driver(me)
+            assert driver.replica.validators_in_sync == own
+            driver.perform(driver.replica.connected("a", driver.now))
+            assert driver.replica.validators_in_sync == own, "a peer counts only after its Status"
+            self.heard(driver, "ac")
+            assert driver.replica.validators_in_sync == own + 2
+            self.heard(driver, "d", height=2)
+            assert driver.replica.validators_in_sync == own + 2, "d is ahead"
+            driver.perform(driver.replica.disconnected("a", driver.now))
+            assert driver.replica.validators_in_sync == own + 1
 
 
 @pytest.mark.parametrize(

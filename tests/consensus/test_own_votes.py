@@ -20,9 +20,9 @@ from consensus.messages import (
 )
 from consensus.own_votes import rules_out
 from consensus.votes import Accepted, VoteRecord
+from tests.consensus.builders import nested, new_view, signed
 from tests.consensus.cluster import Cluster, Faults
-from tests.consensus.forms import nested, new_view, signed
-from tests.consensus.seat import Seat, adopt, committed, of, sent, status
+from tests.consensus.driver import Driver, adopt, committed, of, sent, status
 
 X, Y = b"x" * 32, b"y" * 32
 EMPTY = VoteRecord(1, 0)
@@ -73,38 +73,40 @@ def test_record_rules_out_exactly_the_votes_it_would_contain(
 class TestUnknownVotes:
     """A replica that has not voted at this height receives a vote signed with its key."""
 
-    def silenced(self, seat: Seat) -> None:
-        assert len(of(seat.effects, Distrust)) == 1
-        assert seat.replica.phase == "abstaining"
-        seat.effects.clear()
-        seat.propose_by("a", seat.block("a", b"y"))
-        seat.sleep(60)
-        assert sent(seat.effects, Prepare) == sent(seat.effects, ViewChange) == []
+    def silenced(self, driver: Driver) -> None:
+        assert len(of(driver.effects, Distrust)) == 1
+        assert driver.replica.phase == "abstaining"
+        driver.effects.clear()
+        driver.propose_by("a", driver.block("a", b"y"))
+        driver.sleep(60)
+        assert sent(driver.effects, Prepare) == sent(driver.effects, ViewChange) == []
 
     def test_detects_a_relayed_vote(self) -> None:
-        seat = Seat("b")
-        seat.take(signed("b", Prepare(1, 0, X)), direct=False)
-        self.silenced(seat)
+        driver = Driver("b")
+        driver.take(signed("b", Prepare(1, 0, X)), direct=False)
+        self.silenced(driver)
 
     def test_detects_a_vote_inside_a_prepared_certificate(self) -> None:
-        seat = Seat("b")
+        driver = Driver("b")
         prepares = tuple(SignedPrepare(member, b"s" * 64) for member in "abc")
-        seat.hear("c", ViewChange(1, 1, PreparedCertificate(0, X, prepares)))
-        self.silenced(seat)
+        driver.hear("c", ViewChange(1, 1, PreparedCertificate(0, X, prepares)))
+        self.silenced(driver)
 
     def test_detects_a_vote_inside_a_new_view(self) -> None:
-        seat = Seat("d")
+        driver = Driver("d")
         changes = [nested(member, ViewChange(1, 1, None)) for member in "acd"]
-        seat.take(new_view("b", 1, 1, seat.block("b", b"x"), *changes))
-        self.silenced(seat)
+        driver.take(new_view("b", 1, 1, driver.block("b", b"x"), *changes))
+        self.silenced(driver)
 
     def test_detects_a_vote_inside_a_commit_certificate(self) -> None:
-        seat = Seat("b")
-        block = seat.block("a", b"x")
-        tip_before = seat.replica.tip
-        adopt(seat, block)
-        assert of(seat.effects, Distrust) == [], "the certificate has only other validators' seals"
-        other = Seat("b", tip=tip_before)
+        driver = Driver("b")
+        block = driver.block("a", b"x")
+        tip_before = driver.replica.tip
+        adopt(driver, block)
+        assert of(driver.effects, Distrust) == [], (
+            "the certificate has only other validators' seals"
+        )
+        other = Driver("b", tip=tip_before)
         seals = committed(other, block, members="abc")
         other.perform(
             other.replica.adopt(type(tip_before)(block.header, seals, tip_before.validators), 0)
@@ -112,30 +114,30 @@ class TestUnknownVotes:
         self.silenced(other)
 
     def test_ignores_votes_for_other_heights(self) -> None:
-        seat = Seat("b")
-        adopt(seat, seat.block("a", b"x"))
+        driver = Driver("b")
+        adopt(driver, driver.block("a", b"x"))
         for height in (1, 3):
-            seat.take(signed("b", Prepare(height, 0, X)), direct=False)
-        assert seat.replica.phase == "new"
+            driver.take(signed("b", Prepare(height, 0, X)), direct=False)
+        assert driver.replica.phase == "new"
 
     def test_ignores_votes_from_before_an_accepted_loss(self) -> None:
-        seat = Seat("b")
-        seat.replica.unrecorded_ms = seat.replica.tip.header.timestamp_ms
-        seat.take(signed("b", Prepare(1, 0, X)), direct=False)
-        assert seat.replica.phase == "new"
-        adopt(seat, seat.block("a", b"x"))
-        seat.take(signed("b", Prepare(2, 0, X)), direct=False)
-        self.silenced(seat)
+        driver = Driver("b")
+        driver.replica.unrecorded_ms = driver.replica.tip.header.timestamp_ms
+        driver.take(signed("b", Prepare(1, 0, X)), direct=False)
+        assert driver.replica.phase == "new"
+        adopt(driver, driver.block("a", b"x"))
+        driver.take(signed("b", Prepare(2, 0, X)), direct=False)
+        self.silenced(driver)
 
 
 def test_sends_a_peer_the_votes_that_its_status_denies() -> None:
-    seat = Seat("b")
+    driver = Driver("b")
     vote = signed("c", Prepare(1, 0, X))
-    seat.take(vote)
-    assert of(seat.hear("c", status(1, phase="accepted", sequence=2)), Send) == []
-    assert of(seat.hear("c", status(1, sequence=3)), Send) == [Send("c", vote)]
+    driver.take(vote)
+    assert of(driver.hear("c", status(1, phase="accepted", sequence=2)), Send) == []
+    assert of(driver.hear("c", status(1, sequence=3)), Send) == [Send("c", vote)]
     told_by_another = signed("c", status(1, sequence=4))
-    assert of(seat.take(told_by_another, direct=False), Send) == []
+    assert of(driver.take(told_by_another, direct=False), Send) == []
 
 
 class Echoing(Cluster):

@@ -23,8 +23,8 @@ from consensus.messages import (
 from consensus.replica import Replica
 from consensus.timing import Timing
 from consensus.votes import VOTE_RECORD, VoteRecord
+from tests.consensus.builders import block_on, nested, new_view, seal
 from tests.consensus.cluster import TWIN, Cluster, record_of
-from tests.consensus.forms import block_on, nested, new_view, seal
 
 Rule = Callable[[str, str, Packet], bool]
 
@@ -398,8 +398,8 @@ def test_r34_long_isolated_node_completes_the_quorum_at_n_7() -> None:
     cluster.crash("b")
     cluster.heal()
     cluster.submit(b"x")
-    patience = sum(cluster.timing.view_timeout_s(view) for view in range(3))
-    assert cluster.run_until_committed(b"x", within=patience + 1) <= patience
+    timeout_s = sum(cluster.timing.view_timeout_s(view) for view in range(3))
+    assert cluster.run_until_committed(b"x", within=timeout_s + 1) <= timeout_s
 
 
 @pytest.mark.parametrize("then", ["continues", "dies", "restarts d"])
@@ -425,8 +425,10 @@ def test_r35_certificate_without_its_block_does_not_silence_a_node_forever(then:
         cluster.crash("a")
     if then == "restarts d":
         cluster.restart("d")
-    patience = sum(cluster.timing.view_timeout_s(view) for view in range(3))
-    cluster.run_until(lambda: all(b"x" in cluster.committed(one) for one in "bcd"), within=patience)
+    timeout_s = sum(cluster.timing.view_timeout_s(view) for view in range(3))
+    cluster.run_until(
+        lambda: all(b"x" in cluster.committed(one) for one in "bcd"), within=timeout_s
+    )
 
 
 def test_a_dead_primary_is_replaced_before_the_next_transaction_arrives() -> None:

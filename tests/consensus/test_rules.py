@@ -11,15 +11,6 @@ ROOT: Final = Path(__file__).parents[2]
 PAGE: Final = "consensus.md"
 PACKAGES: Final = ("consensus", "node", "storage", "simulator", "testnet", "gateway", "tests")
 """The packages whose files may cite the protocol's rules."""
-CITING: Final = sorted(
-    path.relative_to(ROOT)
-    for path in (
-        *(path for package in PACKAGES for path in (ROOT / package).rglob("*.py")),
-        *ROOT.glob("*.md"),
-        *ROOT.glob("docs/**/*.md"),
-    )
-    if path.name not in {PAGE, "CHANGELOG.md", "test_rules.py"}
-)
 _NUMBERS: Final = re.compile(
     r"\b[Rr]ules?\s(\d+(?:(?:,| to| and|, and)\s\d+)*)"  # in prose, possibly across a line break
     r"|#rule-(\d+)"
@@ -28,7 +19,14 @@ _NUMBERS: Final = re.compile(
 )
 _HEADING: Final = re.compile(r'^### <a id="rule-(\d+)"></a>Rule (\d+): ', re.MULTILINE)
 _BUG: Final = re.compile(r'"([^"]+)"')
-_STORY: Final = re.compile(r"\bR(\d+)\b")
+_REGRESSION: Final = re.compile(r"\bR(\d+)\b")
+
+
+def citing_files() -> list[Path]:
+    paths = [path for package in PACKAGES for path in (ROOT / package).rglob("*.py")]
+    paths += [*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")]
+    excluded = {PAGE, "CHANGELOG.md", "test_rules.py"}
+    return sorted(path.relative_to(ROOT) for path in paths if path.name not in excluded)
 
 
 def cited(text: str) -> set[int]:
@@ -76,7 +74,7 @@ def test_recognizes_citations(text: str, numbers: set[int]) -> None:
 def test_every_cited_rule_is_on_the_page_and_the_page_is_named() -> None:
     known = {number for number, _ in sections()}
     wrong = []
-    for path in CITING:
+    for path in citing_files():
         text = (ROOT / path).read_text()
         numbers = cited(text)
         wrong += [f"{path}: there is no rule {number}" for number in sorted(numbers - known)]
@@ -86,9 +84,9 @@ def test_every_cited_rule_is_on_the_page_and_the_page_is_named() -> None:
 
 
 def test_seeded_bugs_and_regression_tests_listed_for_each_rule_exist() -> None:
-    bank = (ROOT / "docs" / "seeded-bugs.md").read_text()
+    seeded_bugs = (ROOT / "docs" / "seeded-bugs.md").read_text()
     regressions = (ROOT / "tests/simulator/regressions").glob("test_*.py")
-    stories = {
+    regression_numbers = {
         int(number)
         for path in regressions
         for number in re.findall(r"^def test_r(\d+)_", path.read_text(), re.MULTILINE)
@@ -98,5 +96,7 @@ def test_seeded_bugs_and_regression_tests_listed_for_each_rule_exist() -> None:
         shown = " ".join(shown.partition("\n\n")[0].split())
         assert shown, f"no test is listed for rule {rule}"
         for name in _BUG.findall(shown):
-            assert f"\n| {name} | rule {rule}: " in bank, f"no bug {name!r} breaks rule {rule}"
-        assert {int(number) for number in _STORY.findall(shown)} <= stories
+            assert f"\n| {name} | rule {rule}: " in seeded_bugs, (
+                f"no bug {name!r} breaks rule {rule}"
+            )
+        assert {int(number) for number in _REGRESSION.findall(shown)} <= regression_numbers

@@ -27,7 +27,7 @@ from consensus.messages import (
 )
 from consensus.relay import RELAYED_MESSAGES_MAX, RelayTable
 from consensus.timing import Backoff, Timing
-from tests.consensus.forms import block_on, genesis_tip, nested, new_view, seal, validators_of
+from tests.consensus.builders import block_on, genesis_tip, nested, new_view, seal, validators_of
 
 X, Y = b"x" * 32, b"y" * 32
 
@@ -247,7 +247,7 @@ class TestCensorship:
         watch.watch(held(b"mine", lane=lane))
         return watch
 
-    def test_suspects_after_two_blocks_with_spare_capacity_and_five_seconds(self) -> None:
+    def test_suspects_after_two_non_full_blocks_and_five_seconds(self) -> None:
         watch = self.watch()
         watch.committed(block_of(room=100), 1.0)
         assert watch.suspect(7.0) is None

@@ -9,8 +9,8 @@ from random import Random
 import pytest
 
 from chain.validators import faults_max
+from tests.consensus.builders import NAMES
 from tests.consensus.cluster import Cluster, Faults, member_of
-from tests.consensus.forms import NAMES
 
 pytestmark = pytest.mark.slow
 

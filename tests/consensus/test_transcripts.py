@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.consensus import transcript
-from tests.consensus.transcript import Unclear, play
+from tests.consensus.transcript import TranscriptError, play
 
 SCENARIOS = sorted((Path(__file__).parent.parent / "scenarios").glob("*.txt"))
 SMALL = "# One decides alone.\nnodes 1\nsubmit put\nuntil put\n----\n"
@@ -59,11 +59,11 @@ def test_replaying_overwrites_wrong_output() -> None:
     ],
 )
 def test_invalid_command_is_reported_with_its_line(line: str, cause: str) -> None:
-    with pytest.raises(Unclear) as refused:
+    with pytest.raises(TranscriptError) as refused:
         play(SMALL.replace("submit put", line))
     assert f"line 3: {line}: {cause}" in str(refused.value)
 
 
 def test_nodes_command_must_come_first() -> None:
-    with pytest.raises(Unclear, match="line 1: submit put: start with: nodes N"):
+    with pytest.raises(TranscriptError, match="line 1: submit put: start with: nodes N"):
         play("submit put\n----\n")

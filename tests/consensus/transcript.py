@@ -31,7 +31,7 @@ KINDS: Final[dict[str, type[Message]]] = {
 }
 
 
-class Unclear(Exception):  # noqa: N818 - a state of the file
+class TranscriptError(Exception):
     """A command in a transcript is invalid."""
 
 
@@ -70,9 +70,9 @@ def play(text: str) -> str:
         for place, command in enumerate(step.commands):
             try:
                 stage.do(command)
-            except Unclear as unclear:
+            except TranscriptError as unclear:
                 line = step.line + len(step.prose) + place
-                raise Unclear(f"line {line}: {command}: {unclear}") from None
+                raise TranscriptError(f"line {line}: {command}: {unclear}") from None
         step.answer = stage.told()
     return "\n\n".join(map(str, steps)) + "\n"
 
@@ -92,27 +92,27 @@ class _Stage:
         name, *words = command.split() or [""]
         deed: Callable[..., None] | None = getattr(self, f"_do_{name.replace('-', '_')}", None)
         if deed is None:
-            raise Unclear("no such command")
+            raise TranscriptError("no such command")
         try:
             deed(*words)
         except (TypeError, ValueError, KeyError) as error:
-            raise Unclear(f"invalid arguments: {error}") from error
+            raise TranscriptError(f"invalid arguments: {error}") from error
 
     @property
     def _there(self) -> "_Recorder":
         if self._cluster is None:
-            raise Unclear("start with: nodes N")
+            raise TranscriptError("start with: nodes N")
         return self._cluster
 
     def _node(self, name: str) -> str:
         if name not in self._there.nodes:
-            raise Unclear(f"no node is called {name!r}")
+            raise TranscriptError(f"no node is called {name!r}")
         return name
 
     def _do_nodes(self, count: str, observers: str = "0") -> None:
         """nodes N [OBSERVERS]: creates N validators and some observers."""
         if self._cluster is not None:
-            raise Unclear("there are nodes already")
+            raise TranscriptError("there are nodes already")
         self._cluster = _Recorder(int(count), observers=int(observers))
         self._cluster.run(1.0)
         self._cluster.told()
@@ -137,7 +137,7 @@ class _Stage:
         try:
             self._there.run_until(is_there, within=WITHIN_S)
         except AssertionError as error:
-            raise Unclear(str(error)) from error
+            raise TranscriptError(str(error)) from error
 
     def _do_crash(self, name: str, effects: str = "") -> None:
         """crash NODE [EFFECTS]: crashes the node now, or after that many more effects."""
@@ -169,7 +169,7 @@ class _Stage:
     def _do_hide(self, kind: str, *to: str) -> None:
         """hide KIND [NODE…]: drops such messages to these, or all, nodes until `heal`."""
         if kind not in KINDS:
-            raise Unclear(f"one of {', '.join(KINDS)}")
+            raise TranscriptError(f"one of {', '.join(KINDS)}")
         self._there.hidden[KINDS[kind]] = tuple(map(self._node, to)) or self._there.names
 
     def _do_state(self) -> None:

@@ -1,7 +1,7 @@
 """Four complete nodes in one process: the production classes, connected by function calls."""
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Collection, Sequence
+from collections.abc import AsyncIterator, Collection, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from hashlib import sha256
@@ -29,6 +29,7 @@ from storage.attachments import AttachmentStore
 from storage.memory import MemoryKeyValues
 from storage.store import LedgerStore
 from storage.votes import VoteStore
+from tests.support.waiting import TIMEOUT_S
 
 NAMES = ("hospital-a", "hospital-b", "manufacturer", "wholesaler")
 ENCRYPTION = EncryptionKey(1, b"e" * 32)
@@ -43,7 +44,7 @@ class Switchboard:
     def __init__(self) -> None:
         self.events: dict[str, PeerEvents] = {}
         self.cut: set[frozenset[str]] = set()
-        self.punished: list[tuple[str, str, str]] = []
+        self.penalties: list[tuple[str, str, str]] = []
 
     def linked(self, one: str, other: str) -> bool:
         return (
@@ -112,8 +113,8 @@ class Mesh:
             return
         try:
             events.frame(self._me, channel, kind, payload)
-        except InvalidMessage as refusal:
-            self._board.punished.append((member, self._me, refusal.code))
+        except InvalidMessage as error:
+            self._board.penalties.append((member, self._me, error.code))
 
     def broadcast(self, channel: Channel, kind: int, payload: bytes) -> tuple[str, ...]:
         return tuple(name for name in NAMES if self.send(name, channel, kind, payload))
@@ -150,7 +151,7 @@ class Mesh:
         }
 
     def penalize(self, member: str, points: int, reason: str) -> None:
-        self._board.punished.append((self._me, member, reason))
+        self._board.penalties.append((self._me, member, reason))
 
     def cut(self, members: Collection[str]) -> None:
         for member in members:
@@ -258,7 +259,7 @@ class Cluster:
                 self.principal(sender),
                 nonce,
                 SystemClock().wall_ms() + 600_000,
-                tuple(ACTION.encode(each) for each in actions or (self.enrolment(nonce),)),
+                tuple(ACTION.encode(each) for each in actions or (self.enrollment(nonce),)),
                 (),
                 (),
             ),
@@ -290,7 +291,7 @@ class Cluster:
         )
 
     @staticmethod
-    def enrolment(seed: bytes) -> PrincipalEnroll:
+    def enrollment(seed: bytes) -> PrincipalEnroll:
         return PrincipalEnroll(
             seed, "clinician", SigningKey(seed.ljust(32, b"p")).public, ENCRYPTION
         )
@@ -303,16 +304,8 @@ class Cluster:
                 if each >= height:
                     return
 
-        async with asyncio.timeout(60):
+        async with asyncio.timeout(TIMEOUT_S):
             await asyncio.gather(*(reached(name) for name in names))
-
-    async def until(self, condition: Callable[[], bool]) -> None:
-        """Waits until `condition` is true."""
-        async with asyncio.timeout(60):
-            while True:
-                if condition():
-                    return
-                await asyncio.sleep(0)
 
     def tips(self, names: Sequence[str] = NAMES) -> set[tuple[bytes, bytes]]:
         """Returns the distinct (block hash, state root) pairs of the nodes' tips."""

@@ -30,11 +30,11 @@ OTHERS: Final = ("a", "b", "c")
 T = TypeVar("T")
 
 
-class _Blame(Observer):
+class _PenaltyRecorder(Observer):
     def __init__(self) -> None:
         self.found: list[tuple[str, str]] = []
 
-    def punished(self, machine: Machine, member: str, reason: str) -> None:
+    def penalized(self, machine: Machine, member: str, reason: str) -> None:
         """Records a penalty."""
         self.found.append((member, reason))
 
@@ -43,10 +43,10 @@ class LoneValidator(AbstractContextManager["LoneValidator"]):
     """Runs the node of member `d`, and records the (member, reason) of each penalty."""
 
     def __init__(self) -> None:
-        blame = _Blame()
-        self.punished = blame.found
+        recorder = _PenaltyRecorder()
+        self.penalties = recorder.found
         # Disable the invariants, which would blame the node for penalizing forged senders.
-        self.simulation = Simulation(4, invariants=(), observers=(blame,))
+        self.simulation = Simulation(4, invariants=(), observers=(recorder,))
         self.simulation.start("d")
         process = self.simulation.machines["d"].process
         assert process is not None

@@ -46,7 +46,7 @@ class Voted(LoneValidator):
         at_ms = self.now_ms + valid_ms - VALID_MS
         return consortium._signed(sender, consortium._next_nonce(), at_ms, actions, ())
 
-    def enact(self, subject: Subject) -> None:
+    def apply_proposal(self, subject: Subject) -> None:
         proposal, consortium = self.simulation.consortium._next_nonce(), self.simulation.consortium
         shown = []
         for member in OTHERS if isinstance(subject, RulesActivate) else ():
@@ -60,7 +60,9 @@ class Voted(LoneValidator):
         self.decide(executed.block)
 
     def set(self, **values: int) -> None:
-        self.enact(ParametersChange(tuple(ParameterValue(*it) for it in sorted(values.items()))))
+        self.apply_proposal(
+            ParametersChange(tuple(ParameterValue(*it) for it in sorted(values.items())))
+        )
 
     def gossiped(self, raw: bytes) -> bool:
         """Gossips a transaction to the node and returns whether it was admitted."""
@@ -154,17 +156,17 @@ def test_peer_with_other_parameters_or_rules_is_not_penalized(one: Voted) -> Non
     one.set(actions_max=64)
     for raw in (one.signed(*enrolments(65)), one.signed(NoticePost(digest("notice")))):
         assert not one.gossiped(raw)
-    assert one.punished == []
+    assert one.penalties == []
     assert not one.gossiped(one.transaction()[:-1] + b"?")
     forged = SignedReadiness(Readiness("a", key("a").public, 0, one.now_ms, 1), bytes(64))
     assert not one.gossiped(one.signed(ProposalVote(bytes(16), "for", (forged,))))
-    codes = [code for _, code in one.punished]
+    codes = [code for _, code in one.penalties]
     assert codes == ["transaction.wrong_signature", "readiness.wrong_signature"]
 
 
 def test_pending_transactions_are_rechecked_under_newly_active_rules(one: Voted) -> None:
     usual, strict = one.awaited(one.transaction()), one.awaited(one.signed(DEVICE))
-    one.enact(RulesActivate(2, NEW.name, 1, forced=True))
+    one.apply_proposal(RulesActivate(2, NEW.name, 1, forced=True))
     assert strict.exception().code == next_version.STRICTER
     (waiting,) = one.node.parts.mempool
     one.decide(one.executed(waiting.prepared.raw, one.signed(NoticePost(digest("n")))).block)
@@ -173,7 +175,7 @@ def test_pending_transactions_are_rechecked_under_newly_active_rules(one: Voted)
 
 def test_client_is_told_to_retry_if_the_rules_change_during_admission(one: Voted) -> None:
     before = one.node.parameters
-    one.enact(RulesActivate(2, NEW.name, 1, forced=True))
+    one.apply_proposal(RulesActivate(2, NEW.name, 1, forced=True))
     one.node.parameters = before
     with pytest.raises(Busy, match=r"rules\.changed"):
         one.result(NodeBackend(one.node).submit(one.transaction(), ()))
@@ -181,7 +183,7 @@ def test_client_is_told_to_retry_if_the_rules_change_during_admission(one: Voted
 
 def test_build_overtaken_by_an_activation_drops_no_transaction(one: Voted) -> None:
     entry, tip = one.pool(one.transaction()), one.node.engine.tip
-    one.enact(RulesActivate(2, NEW.name, 1, forced=True))
+    one.apply_proposal(RulesActivate(2, NEW.name, 1, forced=True))
     executor = one.node.proposals._executor
     executed, stale = executor.build(tip.header, tip.validators, [entry], one.now_ms, "d")
     assert (executed.prepared, stale) == ([], [])
@@ -191,7 +193,7 @@ def test_old_software_warns_after_the_vote_and_stops_at_the_activation(
     one: Voted,
 ) -> None:
     store = one.node.parts.store
-    one.enact(RulesActivate(2, NEW.name, 2, forced=True))
+    one.apply_proposal(RulesActivate(2, NEW.name, 2, forced=True))
     one.node.active = ActiveParameters(store, OLD)
     (warning,) = one.node.health.warnings()
     assert warning.cause.startswith("this chain needs Medlock 0.2.0 or later from height 3;")

@@ -22,6 +22,7 @@ from node.blocks.overrides import VoteOverride, accept_loss
 from p2p.wire import TransactionBatch, TransactionItem
 from storage.votes import VoteStore
 from tests.node.cluster import NAMES, cluster
+from tests.support.waiting import TIMEOUT_S, async_until
 
 
 async def test_four_nodes_commit_one_block(tmp_path: Path) -> None:
@@ -182,7 +183,7 @@ async def test_operator_override_restores_a_quorum_after_lost_vote_records(tmp_p
         def gave_up(name: str) -> bool:
             return four.nodes[name].node.engine.replica.view > 0
 
-        await four.until(lambda: gave_up("hospital-a") and gave_up("hospital-b"))
+        await async_until(lambda: gave_up("hospital-a") and gave_up("hospital-b"))
         phases = {four.nodes[name].node.engine.replica.phase for name in lost}
         assert phases == {"abstaining"}
         assert await backend.committed(waiting, 0) is None
@@ -221,7 +222,7 @@ async def test_invalid_submissions_are_rejected_with_specific_codes(tmp_path: Pa
     async with cluster(tmp_path) as four:
         backend = four.nodes["hospital-a"].backend
         raw = four.transaction()
-        enrolled = four.enrolment(b"\7" * 16)
+        enrolled = four.enrollment(b"\7" * 16)
         bad = {
             "codec.malformed": b"\xff" * 100,
             "transaction.wrong_signature": raw[:-1] + bytes([raw[-1] ^ 1]),
@@ -255,8 +256,8 @@ async def test_wrong_body_under_a_certified_header_penalizes_only_its_sender(
         forged = Block(block.header, (four.transaction(),))
         victim, done = four.nodes["wholesaler"], asyncio.Event()
         victim.node.engine.offer(Certified([(forged, certificate)], "hospital-a", done))
-        await asyncio.wait_for(done.wait(), 10)
-        assert ("wholesaler", "hospital-a", "block.other_root") in four.board.punished
+        await asyncio.wait_for(done.wait(), TIMEOUT_S)
+        assert ("wholesaler", "hospital-a", "block.other_root") in four.board.penalties
         assert not victim.task.done()
         four.board.heal()
         await four.height(place.height)
@@ -275,24 +276,24 @@ async def test_full_attachment_quota_affects_only_that_node(tmp_path: Path) -> N
         assert place is not None
         await four.height(place.height)
         digest = sha256(b"t" * 100).digest()
-        await four.until(lambda: full.node.parts.attachments.has(digest))
+        await async_until(lambda: full.node.parts.attachments.has(digest))
 
 
 async def test_node_with_a_full_quota_still_votes_when_needed(tmp_path: Path) -> None:
     """This covers both inline and fetched attachments."""
     async with cluster(tmp_path) as four:
         await four.stop("manufacturer")
-        full, desk = (
+        full, backend = (
             four.nodes["wholesaler"].node.parts.attachments,
             four.nodes["hospital-a"].backend,
         )
         full._pending.budget.total = 10
         uploaded = b"u" * 100
-        desk.attachments.put(sha256(uploaded).digest(), uploaded)
+        backend.attachments.put(sha256(uploaded).digest(), uploaded)
         for content, along in ((b"t" * 100, (b"t" * 100,)), (uploaded, ())):
-            place = await desk.committed(await desk.submit(four.sealed(content), along), 10)
+            place = await backend.committed(await backend.submit(four.sealed(content), along), 10)
             assert place is not None
-            await four.until(lambda content=content: full.has(sha256(content).digest()))  # type: ignore[misc]
+            await async_until(lambda content=content: full.has(sha256(content).digest()))  # type: ignore[misc]
 
 
 async def test_proposal_is_exempt_from_the_quota_only_until_its_height_is_decided(

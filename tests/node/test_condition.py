@@ -24,50 +24,63 @@ from node.condition import (
 from node.observations import ATTACHMENT_GRACE_S, Observations
 from tests.node import cluster as clusters
 from tests.node.cluster import NAMES, Cluster, cluster
+from tests.support.waiting import async_until
 
-WELL: Final = Facts(quorum=3, in_reach=4)
+HEALTHY: Final = Facts(quorum=3, in_reach=4)
 TABLE: Final[dict[str, tuple[Facts, str, str]]] = {
-    "not admitted": (replace(WELL, is_admitted=False, in_reach=0), "member.not_admitted", "card"),
-    "former": (replace(WELL, is_former=True, in_reach=0), "member.former", "stop the node"),
-    "abstains": (replace(WELL, vote_record="missing"), "votes.lost", "abstains"),
+    "not admitted": (
+        replace(HEALTHY, is_admitted=False, in_reach=0),
+        "member.not_admitted",
+        "card",
+    ),
+    "former": (replace(HEALTHY, is_former=True, in_reach=0), "member.former", "stop the node"),
+    "abstains": (replace(HEALTHY, vote_record="missing"), "votes.lost", "is abstaining"),
     "abstains up to a block": (
-        replace(WELL, vote_record="behind", abstains_until=17),
+        replace(HEALTHY, vote_record="behind", abstains_until=17),
         "votes.lost",
         "it has committed block 17",
     ),
     "own votes unknown": (
-        replace(WELL, vote_record="contradicted"),
+        replace(HEALTHY, vote_record="contradicted"),
         "votes.unknown",
         "no other node uses this key",
     ),
-    "no quorum": (replace(WELL, in_reach=2), "quorum.out_of_reach", "3 are needed"),
+    "no quorum": (replace(HEALTHY, in_reach=2), "quorum.out_of_reach", "3 are needed"),
     "no quorum, and behind": (
-        replace(WELL, in_reach=2, behind_s=60.0),
+        replace(HEALTHY, in_reach=2, behind_s=60.0),
         "quorum.out_of_reach",
         "2 validators are connected",
     ),
-    "behind": (replace(WELL, behind_s=BEHIND_S), "chain.behind", "catching up"),
-    "stalled": (replace(WELL, stalled_s=20.0), "transactions.stalled", "for 20 s"),
-    "clock behind": (replace(WELL, clock_ms=10_001), "clock.differs", "10 s behind the others'"),
-    "clock ahead": (replace(WELL, clock_ms=-3_600_000), "clock.differs", "3600 s ahead of"),
+    "behind": (replace(HEALTHY, behind_s=BEHIND_S), "chain.behind", "catching up"),
+    "stalled": (replace(HEALTHY, stalled_s=20.0), "transactions.stalled", "for 20 s"),
+    "clock behind": (replace(HEALTHY, clock_ms=10_001), "clock.differs", "10 s behind the others'"),
+    "clock ahead": (replace(HEALTHY, clock_ms=-3_600_000), "clock.differs", "3600 s ahead of"),
     "rejected a decided block": (
-        replace(WELL, refused=Refused(7, "block.time_off", 1.0)),
+        replace(HEALTHY, refused=Refused(7, "block.time_off", 1.0)),
         "proposal.refused",
-        "height 7 (block.time_off)",
+        "block 7 (block.time_off)",
     ),
-    "passed over": (replace(WELL, unaccepted=Unaccepted(2, 1.0)), "proposals.not_accepted", "2"),
-    "one attachment": (replace(WELL, attachments_missing=1), "attachments.missing", "1 attachment"),
-    "attachments": (replace(WELL, attachments_missing=9), "attachments.missing", "9 attachments"),
+    "passed over": (replace(HEALTHY, unaccepted=Unaccepted(2, 1.0)), "proposals.not_accepted", "2"),
+    "one attachment": (
+        replace(HEALTHY, attachments_missing=1),
+        "attachments.missing",
+        "1 committed attachment",
+    ),
+    "attachments": (
+        replace(HEALTHY, attachments_missing=9),
+        "attachments.missing",
+        "9 committed attachments",
+    ),
 }
 HARMLESS: Final[dict[str, Facts]] = {
-    "nothing": WELL,
-    "briefly one block behind": replace(WELL, behind_s=BEHIND_S / 2),
-    "a few view changes": replace(WELL, stalled_s=15.0),
-    "a long timeout": replace(WELL, stalled_s=100.0, timeout_s=6.0),
-    "a clock within the limit": replace(WELL, clock_ms=-10_000),
-    "an old rejection": replace(WELL, refused=Refused(7, "block.time_off", RECENT_S)),
-    "one proposal lost": replace(WELL, unaccepted=Unaccepted(1, 1.0)),
-    "proposals lost long ago": replace(WELL, unaccepted=Unaccepted(5, RECENT_S)),
+    "nothing": HEALTHY,
+    "briefly one block behind": replace(HEALTHY, behind_s=BEHIND_S / 2),
+    "a few view changes": replace(HEALTHY, stalled_s=15.0),
+    "a long timeout": replace(HEALTHY, stalled_s=100.0, timeout_s=6.0),
+    "a clock within the limit": replace(HEALTHY, clock_ms=-10_000),
+    "an old rejection": replace(HEALTHY, refused=Refused(7, "block.time_off", RECENT_S)),
+    "one proposal lost": replace(HEALTHY, unaccepted=Unaccepted(1, 1.0)),
+    "proposals lost long ago": replace(HEALTHY, unaccepted=Unaccepted(5, RECENT_S)),
 }
 
 
@@ -158,28 +171,31 @@ class TestObservations:
         assert observed.late(1, awaited.__contains__, 101.0 + ATTACHMENT_GRACE_S) == 1
 
 
-def refusal_codes() -> set[str]:
+def rejection_codes() -> set[str]:
     """Returns the code of every `InvalidBlock` that a node can raise."""
     found = set()
     for path in (Path(__file__).parents[2] / "node").rglob("*.py"):
-        for each in ast.walk(ast.parse(path.read_text())):
+        source = path.read_text()
+        if "InvalidBlock" not in source:
+            continue
+        for each in ast.walk(ast.parse(source)):
             if isinstance(each, ast.Call) and getattr(each.func, "id", "") == "InvalidBlock":
                 assert isinstance(each.args[0], ast.Constant), f"{path}: the code must be a literal"
                 found.add(each.args[0].value)
     return found
 
 
-def refuse(four: Cluster, name: str, code: str, proposer: str | None = None) -> None:
+def reject(four: Cluster, name: str, code: str, proposer: str | None = None) -> None:
     """Makes node `name` reject the proposals of `proposer`, or of every member."""
     proposals = four.nodes[name].node.proposals
     validate = type(proposals).validate
 
-    async def refusing(tip: Any, block: Block, parameters: Any, *, fresh: bool) -> Executed:
+    async def rejecting(tip: Any, block: Block, parameters: Any, *, fresh: bool) -> Executed:
         if proposer in {None, block.header.proposer}:
             raise InvalidBlock(code)
         return await validate(proposals, tip, block, parameters, fresh=fresh)
 
-    proposals.validate = refusing  # type: ignore[method-assign]
+    proposals.validate = rejecting  # type: ignore[method-assign]
 
 
 async def commit(four: Cluster, name: str) -> int:
@@ -197,20 +213,22 @@ def codes(four: Cluster, name: str) -> list[str]:
 async def test_node_that_rejects_a_decided_block_reports_it_for_every_code(
     tmp_path: Path,
 ) -> None:
-    found = refusal_codes()
+    found = rejection_codes()
     assert len(found) > 10
     async with cluster(tmp_path) as four:
-        odd = four.nodes["wholesaler"]
+        outlier = four.nodes["wholesaler"]
         for code in sorted(found):
-            refuse(four, "wholesaler", code)
+            reject(four, "wholesaler", code)
             await commit(four, "hospital-b")
-            await four.until(lambda: "proposal.refused" in codes(four, "wholesaler"))
-            told = next(each for each in odd.backend.reasons() if each.code == "proposal.refused")
+            await async_until(lambda: "proposal.refused" in codes(four, "wholesaler"))
+            told = next(
+                each for each in outlier.backend.reasons() if each.code == "proposal.refused"
+            )
             assert f"({code})" in told.cause
             assert "proposal.refused" not in codes(four, "hospital-b")
-            del odd.node.proposals.validate  # type: ignore[attr-defined]
+            del outlier.node.proposals.validate  # type: ignore[attr-defined]
             await commit(four, "hospital-b")
-            await four.until(lambda: "proposal.refused" not in codes(four, "wholesaler"))
+            await async_until(lambda: "proposal.refused" not in codes(four, "wholesaler"))
 
 
 async def test_node_reports_that_its_proposals_are_rejected(
@@ -219,7 +237,7 @@ async def test_node_reports_that_its_proposals_are_rejected(
     monkeypatch.setattr(clusters, "PARAMETERS", changed(clusters.PARAMETERS, term_blocks=2))
     async with cluster(tmp_path) as four:
         for name in NAMES[1:]:
-            refuse(four, name, "block.too_large", proposer=NAMES[0])
+            reject(four, name, "block.too_large", proposer=NAMES[0])
         for _ in range(30):
             await commit(four, "hospital-b")
             if "proposals.not_accepted" in codes(four, "hospital-a"):

@@ -18,15 +18,9 @@ from p2p.wire import (
     TransactionItem,
     encode,
 )
-from storage.errors import StoreProblem
+from storage.errors import StoreDamaged
 from tests.node.cluster import cluster
-
-
-class Damaged(StoreProblem):
-    """A stand-in for any storage fault."""
-
-    def __init__(self) -> None:
-        Exception.__init__(self)
+from tests.support.waiting import async_until
 
 
 def failed(node: MemberNode) -> float:
@@ -54,7 +48,11 @@ async def test_failed_frame_is_counted_and_local_faults_propagate(
         for kind in Kind:
             assert events.frame("hospital-b", Channel.BULK, kind, b"") is None
         assert failed(node) == len(Kind)
-        for fault in (AssertionError(), OSError(5, "EIO"), Damaged()):
+        for fault in (
+            AssertionError(),
+            OSError(5, "EIO"),
+            StoreDamaged("store.damaged", "injected"),
+        ):
             with pytest.raises(type(fault)):
                 events.frame("hospital-b", Channel.BULK, Kind.TRANSACTIONS, b"")
         fault = ValueError("in consensus, the state of the replica is unknown")
@@ -79,7 +77,7 @@ async def test_failing_transaction_does_not_affect_its_batch(
         monkeypatch.setattr(node.admission, "admit", admitted)
         items = tuple(TransactionItem(each, ()) for each in (bad, good))
         node.gossip.offered("hospital-b", TransactionBatch(items))
-        await four.until(lambda: failed(node) == 1)
+        await async_until(lambda: failed(node) == 1)
         await four.height(1)
         assert await backend.submit(good, ()), "the good transaction must be committed"
 
@@ -104,5 +102,5 @@ async def test_failing_request_does_not_block_other_requests(
         for number in range(8):  # more than there are server tasks
             events.frame("hospital-b", Channel.BULK, *encode(BlockRequest(number, 1, 1)))
         events.frame("hospital-b", Channel.BULK, *encode(BlockByHashRequest(9, bytes(32))))
-        await four.until(lambda: answered == 1)
+        await async_until(lambda: answered == 1)
         assert failed(node) == 8

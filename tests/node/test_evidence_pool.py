@@ -14,17 +14,20 @@ from node.evidence_pool import EvidencePool
 from p2p.wire import EvidenceShare
 from storage.votes import VoteStore
 from tests.node.cluster import NAMES, Cluster, cluster
+from tests.support.waiting import async_until
 
 X, Y = b"x" * 32, b"y" * 32
-LIAR = "wholesaler"
+BYZANTINE = "wholesaler"
 
 
-def signed(four: Cluster, message: Prepare, by: str = LIAR, key: str = LIAR) -> SignedVote:
+def signed(
+    four: Cluster, message: Prepare, by: str = BYZANTINE, key: str = BYZANTINE
+) -> SignedVote:
     signature = four.keys[key].sign(four.genesis.hash, Domain.PREPARE, MESSAGE.encode(message))
     return SignedVote(by, message, signature)
 
 
-def twice(four: Cluster, height: int = 1, view: int = 0, key: str = LIAR) -> Evidence:
+def twice(four: Cluster, height: int = 1, view: int = 0, key: str = BYZANTINE) -> Evidence:
     """Returns two conflicting Prepares from `BYZANTINE` in one view."""
     first, second = (signed(four, Prepare(height, view, each), key=key) for each in (X, Y))
     return Evidence(first, second)
@@ -45,44 +48,44 @@ async def test_equivocation_is_shared_with_all_nodes_and_persisted(tmp_path: Pat
         for each in (twice(four).first, twice(four).second):
             vote = Signed(each.sender, each.message, each.signature)
             raw = PACKET.encode(Packet(vote, None))
-            four.nodes["hospital-a"].node.engine.receive(LIAR, raw)
-        there = ("hospital-a", "manufacturer", LIAR)
-        await four.until(lambda: all(accused(four, name) == [LIAR] for name in there))
+            four.nodes["hospital-a"].node.engine.receive(BYZANTINE, raw)
+        there = ("hospital-a", "manufacturer", BYZANTINE)
+        await async_until(lambda: all(accused(four, name) == [BYZANTINE] for name in there))
         for name in there:
             await four.stop(name)
         four.start("hospital-a")
-        assert accused(four, "hospital-a") == [LIAR], "the evidence must survive a restart"
+        assert accused(four, "hospital-a") == [BYZANTINE], "the evidence must survive a restart"
         four.start("hospital-b")
-        await four.until(lambda: accused(four, "hospital-b") == [LIAR])
+        await async_until(lambda: accused(four, "hospital-b") == [BYZANTINE])
         (verified,) = four.nodes["hospital-b"].backend.list_evidence()
-        assert verified.key == four.keys[LIAR].public
+        assert verified.key == four.keys[BYZANTINE].public
         assert verified.evidence.slot == twice(four).slot
 
 
 async def test_accused_node_abstains_if_it_did_not_cast_the_votes(tmp_path: Path) -> None:
     async with cluster(tmp_path) as four:
-        tell(four, LIAR, twice(four))
-        await four.until(lambda: four.nodes[LIAR].node.engine.replica.phase == "abstaining")
-        codes = [each.code for each in four.nodes[LIAR].backend.reasons()]
+        tell(four, BYZANTINE, twice(four))
+        await async_until(lambda: four.nodes[BYZANTINE].node.engine.replica.phase == "abstaining")
+        codes = [each.code for each in four.nodes[BYZANTINE].backend.reasons()]
         assert "votes.unknown" in codes
-        others = [four.nodes[name].backend for name in NAMES if name != LIAR]
-        await four.until(lambda: all(backend.reasons() == () for backend in others))
+        others = [four.nodes[name].backend for name in NAMES if name != BYZANTINE]
+        await async_until(lambda: all(backend.reasons() == () for backend in others))
 
 
 async def test_votes_from_before_an_accepted_loss_cause_no_abstention(tmp_path: Path) -> None:
     async with cluster(tmp_path) as four:
-        await four.stop(LIAR)
-        path = tmp_path / LIAR / "votes"
+        await four.stop(BYZANTINE)
+        path = tmp_path / BYZANTINE / "votes"
         (path / "mark").write_bytes(b"rotten")
         votes = VoteStore(path)
         condition = votes.load().condition
         now_ms = SystemClock().wall_ms()
         accept_loss(votes, VoteOverride(now_ms, "Ada", "the disk was replaced", condition, 0))
         votes.close()
-        engine = four.start(LIAR).node.engine
-        tell(four, LIAR, twice(four))
-        assert accused(four, LIAR) == [LIAR]
-        await four.until(lambda: engine.waiting_inputs == 0)
+        engine = four.start(BYZANTINE).node.engine
+        tell(four, BYZANTINE, twice(four))
+        assert accused(four, BYZANTINE) == [BYZANTINE]
+        await async_until(lambda: engine.waiting_inputs == 0)
         assert engine.replica.phase == "new"
 
 
@@ -112,7 +115,7 @@ async def test_evidence_for_a_future_height_waits_for_its_validator_set(tmp_path
         assert accused(four, "hospital-a") == []
         backend = four.nodes["hospital-a"].backend
         assert await backend.committed(await backend.submit(four.transaction(), ()), 10)
-        await four.until(lambda: accused(four, "hospital-b") == [LIAR])
+        await async_until(lambda: accused(four, "hospital-b") == [BYZANTINE])
         assert len(four.nodes["hospital-a"].node.evidence_pool) == 1, "the forged one is dropped"
 
 

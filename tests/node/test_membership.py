@@ -17,6 +17,7 @@ from node.blocks.engine import PacketReceived
 from node.operator.validator_status import check_validator_status
 from p2p.wire import AttachmentHave
 from tests.node.cluster import NAMES, Cluster, cluster
+from tests.support.waiting import async_until
 
 NEXT = SigningKey(b"n" * 32)
 
@@ -34,7 +35,7 @@ async def commit(four: Cluster, via: str, raw: bytes) -> int:
 async def readiness(four: Cluster, name: str) -> tuple[SignedReadiness, ...]:
     """Waits until the node is ready and returns its readiness statements."""
     replica = four.nodes[name].node.engine.replica
-    await four.until(lambda: replica.validators_in_sync >= replica.tip.validators.quorum)
+    await async_until(lambda: replica.validators_in_sync >= replica.tip.validators.quorum)
     return four.nodes[name].backend.readiness()
 
 
@@ -63,7 +64,7 @@ class TestReadiness:
             await four.stop("wholesaler")
             assert len(await readiness(four, "hospital-a")) == 1
             await four.stop("manufacturer")
-            await four.until(lambda: not backend.can_commit())
+            await async_until(lambda: not backend.can_commit())
             with pytest.raises(NotReady, match="3 are needed"):
                 backend.readiness()
 
@@ -72,7 +73,7 @@ class TestReadiness:
             await four.stop("wholesaler")
             for name in ("slot-0", "slot-1"):
                 (tmp_path / "wholesaler" / "votes" / name).write_bytes(b"rot")
-            with pytest.raises(NotReady, match="abstains"):
+            with pytest.raises(NotReady, match="is abstaining"):
                 four.start("wholesaler").backend.readiness()
 
 
@@ -87,7 +88,7 @@ class TestRotation:
             certificate = store.certificate(height + 1)
             assert certificate is not None
             assert "hospital-a" in [seal.validator for seal in certificate.seals]
-            assert four.board.punished == []
+            assert four.board.penalties == []
 
     async def test_node_without_the_new_key_observes_and_reports_it(self, tmp_path: Path) -> None:
         async with cluster(tmp_path, next_keys={"hospital-a": (NEXT,)}) as four:
@@ -112,9 +113,9 @@ class TestRotation:
                 state, "hospital-b", [four.keys["hospital-b"].public], b"other"
             )
             assert "a different certificate" in finding.sentence
-            await four.until(running.backend.can_commit)
+            await async_until(running.backend.can_commit)
             await four.stop("wholesaler")
-            await four.until(lambda: not running.backend.can_commit())
+            await async_until(lambda: not running.backend.can_commit())
 
     async def test_votes_signed_with_the_key_of_another_height_are_not_penalized(
         self, tmp_path: Path
@@ -133,8 +134,8 @@ class TestRotation:
 
             for at in (height, height + 2, height + 1):
                 say(at)
-            await four.until(lambda: four.board.punished != [])
-            assert [reason for *_, reason in four.board.punished] == ["consensus.wrong_signature"]
+            await async_until(lambda: four.board.penalties != [])
+            assert [reason for *_, reason in four.board.penalties] == ["consensus.wrong_signature"]
             assert len(engine.evidence) == 0
 
     async def test_messages_that_cannot_be_verified_are_not_forwarded(
@@ -157,8 +158,8 @@ class TestRotation:
                 packet = Packet(Signed("hospital-b", message, signature), None)
                 told.append(PACKET.encode(packet))
                 node.engine.offer(PacketReceived("hospital-b", told[-1], packet))
-            await four.until(lambda: told[0] in sent)
-            await four.until(lambda: node.engine.waiting_inputs == 0)
+            await async_until(lambda: told[0] in sent)
+            await async_until(lambda: node.engine.waiting_inputs == 0)
             assert told[1] not in sent
 
     async def test_early_votes_with_the_old_key_are_not_evidence(self, tmp_path: Path) -> None:
@@ -172,7 +173,7 @@ class TestRotation:
                 )
                 packet = Packet(Signed("hospital-a", message, signature), None)
                 engine.offer(PacketReceived("wholesaler", PACKET.encode(packet), packet))
-            await four.until(lambda: engine.waiting_inputs == 0)
+            await async_until(lambda: engine.waiting_inputs == 0)
             assert await rotate(four, "hospital-a") == 1
             for _ in heights:
                 await commit(four, "hospital-b", four.transaction())
@@ -184,8 +185,8 @@ async def test_only_validators_count_as_holders_of_an_attachment(tmp_path: Path)
         replication = four.nodes["hospital-a"].node.replication
         for member in ("wholesaler", "hospital-b", "unknown"):
             replication.announced(member, AttachmentHave((bytes(32),)))
-        seats = four.genesis.validators.members
-        assert replication.holders(bytes(32), seats) == 2
+        validators = four.genesis.validators.members
+        assert replication.holders(bytes(32), validators) == 2
 
 
 async def test_peers_are_updated_when_a_block_changes_the_members(

@@ -1,11 +1,9 @@
-"""What an operator is told to do about a damaged store: a safe command for each kind of damage."""
+"""Every kind of store damage comes with a repair command that is safe to run."""
 
 import ast
 import re
 import shlex
 from pathlib import Path
-
-import pytest
 
 from node.operator.errors import store_error
 from storage.errors import StoreDamaged
@@ -14,35 +12,34 @@ ROOT = Path(__file__).parents[2]
 RAISED = frozenset(("StoreDamaged", "StoreMissing", "StoreTooNew", "StoreTooOld"))
 
 
-def codes() -> list[str]:
-    """Every code of damage that the source names."""
-    return sorted(
-        {
-            str(ast.literal_eval(call.args[0]))
-            for package in ("storage", "gateway", "node", "simulator")
-            for path in (ROOT / package).rglob("*.py")
-            for call in ast.walk(ast.parse(path.read_text("utf-8")))
-            if isinstance(call, ast.Call)
-            and isinstance(call.func, ast.Name)
-            and call.func.id in RAISED
-        }
+def damage_codes() -> set[str]:
+    """Returns every error code that the product passes to one of the `RAISED` exceptions."""
+    sources = (
+        path.read_text("utf-8")
+        for package in ("storage", "gateway", "node", "simulator")
+        for path in (ROOT / package).rglob("*.py")
     )
+    return {
+        str(ast.literal_eval(call.args[0]))
+        for source in sources
+        if any(name in source for name in RAISED)
+        for call in ast.walk(ast.parse(source))
+        if isinstance(call, ast.Call) and isinstance(call.func, ast.Name) and call.func.id in RAISED
+    }
 
 
-@pytest.mark.parametrize("code", codes())
-def test_each_kind_of_damage_has_a_command_that_spares_votes_and_keys(code: str) -> None:
-    error = store_error(StoreDamaged(code, "what is wrong"), "/srv/my node")
-    assert f"({code})" in error.cause
-    if error.code != "E051":
-        return
-    for command in re.findall(r"\b(?:rm|mv) [^(]*", error.fix):
-        _, *paths = [word for word in shlex.split(command) if word != "-r"]
-        assert paths
-        assert {Path(each).parent for each in paths} == {Path("/srv/my node")}
-        assert not {Path(each).name for each in paths} & {"votes", "keys", "my node"}
-    assert "/srv/my node" in error.fix
-    assert "backup" not in error.fix
-
-
-def test_there_are_codes() -> None:
-    assert len(codes()) > 20
+def test_no_repair_command_touches_votes_or_keys() -> None:
+    codes = damage_codes()
+    assert len(codes) > 20
+    for code in sorted(codes):
+        error = store_error(StoreDamaged(code, "what is wrong"), "/srv/my node")
+        assert f"({code})" in error.cause
+        if error.code != "E051":
+            continue
+        for command in re.findall(r"\b(?:rm|mv) [^(]*", error.fix):
+            _, *paths = [word for word in shlex.split(command) if word != "-r"]
+            assert paths, code
+            assert {Path(each).parent for each in paths} == {Path("/srv/my node")}, code
+            assert not {Path(each).name for each in paths} & {"votes", "keys", "my node"}, code
+        assert "/srv/my node" in error.fix, code
+        assert "backup" not in error.fix, code

@@ -2,7 +2,6 @@
 
 import asyncio
 import base64
-import os
 import random
 import ssl
 import struct
@@ -21,9 +20,11 @@ from p2p.mesh import Channel, PeerAddress
 from p2p.network import Network
 from p2p.tls import Identity, TrustedPeers
 from p2p.versions import SoftwareVersion
+from tests.support.randomness import random_bytes
+from tests.support.waiting import TIMEOUT_S, async_until
 
 GENESIS = b"g" * 32
-RELEASE = SoftwareVersion("0.1.0", 1, 1, 1)
+SOFTWARE = SoftwareVersion("0.1.0", 1, 1, 1)
 LIMITS = Limits(
     tick_s=0.02,
     close_s=0.2,
@@ -36,13 +37,6 @@ LIMITS = Limits(
 def identity_of(name: str) -> Identity:
     """Returns a deterministic identity for `name`."""
     return Identity(SigningKey(name.encode().ljust(32, b".")))
-
-
-async def until(condition: Callable[[], object], within_s: float = 10.0) -> None:
-    """Waits for `condition`; fails the test after a timeout."""
-    async with asyncio.timeout(within_s):
-        while not condition():  # noqa: ASYNC110 - most conditions have no event
-            await asyncio.sleep(0.002)
 
 
 class Recorder:
@@ -79,11 +73,11 @@ class Node:
             name,
             how.get("identity", identity_of(name)),
             how.get("genesis", GENESIS),
-            how.get("release", RELEASE),
+            how.get("release", SOFTWARE),
             ("127.0.0.1", how.get("port", 0)),
             (lambda: self.now_s) if clock == "fake" else clock,
             lambda: time.time_ns() // 1_000_000 + int(how.get("ahead_ms", 0)),
-            random.Random(os.urandom(8)),
+            random.Random(random_bytes(8)),
             how.get("limits", LIMITS),
             self.events,
         )
@@ -147,7 +141,7 @@ class Harness:
                     for other in nodes
                 ]
             )
-        await until(lambda: connected(nodes))
+        await async_until(lambda: connected(nodes))
         return nodes
 
     @staticmethod
@@ -201,7 +195,7 @@ class RawPeer:
         )
 
     async def upgrade(self, channel: Channel = Channel.BULK) -> None:
-        key = base64.b64encode(os.urandom(16)).decode()
+        key = base64.b64encode(random_bytes(16)).decode()
         self.write(
             f"GET /medlock/peer/{channel.value} HTTP/1.1\r\nHost: x\r\nUpgrade: websocket\r\n"
             f"Connection: Upgrade\r\nSec-WebSocket-Key: {key}\r\n"
@@ -220,7 +214,7 @@ class RawPeer:
     ) -> HandshakeMessage:
         await self.upgrade(channel)
         return await self.say(
-            HANDSHAKE.encode(Hello(genesis, member, channel.value, instance, RELEASE))
+            HANDSHAKE.encode(Hello(genesis, member, channel.value, instance, SOFTWARE))
         )
 
     async def say(self, hello: bytes) -> HandshakeMessage:
@@ -239,8 +233,8 @@ class RawPeer:
         assert self.writer is not None
         self.writer.write(raw)
 
-    async def read_message(self, within_s: float = 5.0) -> bytes:
-        async with asyncio.timeout(within_s):
+    async def read_message(self) -> bytes:
+        async with asyncio.timeout(TIMEOUT_S):
             return await self._read_message()
 
     async def _read_message(self) -> bytes:
@@ -253,9 +247,9 @@ class RawPeer:
         assert opcode == 0x82, (opcode, payload)
         return payload
 
-    async def hung_up(self, within_s: float = 5.0) -> None:
+    async def hung_up(self) -> None:
         """Waits for the other side to close the connection."""
-        async with asyncio.timeout(within_s):
+        async with asyncio.timeout(TIMEOUT_S):
             with suppress(OSError, ssl.SSLError):
                 while await self.reader.read(1 << 16):
                     pass
@@ -277,11 +271,6 @@ async def harness() -> AsyncIterator[Harness]:
     made = Harness()
     yield made
     await made.close()
-
-
-@pytest.fixture
-def wait_until():
-    return until
 
 
 @pytest.fixture

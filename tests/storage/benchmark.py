@@ -6,8 +6,6 @@
 Fills a store with KEYS keys, then commits blocks of 1,000 single-key transactions.
 """
 
-import os
-import random
 import sys
 import tempfile
 import time
@@ -25,6 +23,7 @@ from storage.integrity import create_store
 from storage.leveldb import LevelKeyValues
 from storage.store import LedgerStore
 from storage.votes import VoteStore
+from tests.support.randomness import random_bytes, rng
 
 TRANSACTIONS = 1_000
 BLOCKS = 60
@@ -41,7 +40,7 @@ def commit(store: LedgerStore, writes: dict[bytes, bytes], bodies: list[bytes]) 
     assert tip is not None
     transactions = tuple(SIGNED.encode(SignedTransaction(each, bytes(64))) for each in bodies)
     ids = [sha256(each).digest() for each in bodies]
-    begun = time.perf_counter()
+    start = time.perf_counter()
     staged = store.stage(writes)
     staged_at = time.perf_counter()
     new = header(tip.header.height + 1, tip.header.hash, staged.root)
@@ -49,7 +48,7 @@ def commit(store: LedgerStore, writes: dict[bytes, bytes], bodies: list[bytes]) 
     ready = time.perf_counter()
     results = [OK] * len(bodies)
     store.commit(block, certificate, results, writes, staged, None, transaction_ids=ids)
-    return [staged_at - begun, time.perf_counter() - ready]
+    return [staged_at - start, time.perf_counter() - ready]
 
 
 def key(number: int) -> bytes:
@@ -76,17 +75,17 @@ def bench_store(directory: Path, keys: int, buckets: int) -> None:
     store.begin(header(0, ZERO_HASH, store.state_root), b"", {})
     for start in range(0, keys, 10_000):
         numbers = range(start, min(keys, start + 10_000))
-        commit(store, {key(each): os.urandom(200) for each in numbers}, [])
+        commit(store, {key(each): random_bytes(200) for each in numbers}, [])
     for kind in ("new", "changed"):
         spent = [0.0, 0.0]
         cpu = time.process_time()
         for _ in range(BLOCKS):
             chosen = [
-                os.urandom(38) if kind == "new" else key(random.randrange(keys))
+                random_bytes(38) if kind == "new" else key(rng.randrange(keys))
                 for _ in range(TRANSACTIONS)
             ]
-            bodies = [os.urandom(400) for _ in range(TRANSACTIONS)]
-            took = commit(store, {each: os.urandom(200) for each in chosen}, bodies)
+            bodies = [random_bytes(400) for _ in range(TRANSACTIONS)]
+            took = commit(store, {each: random_bytes(200) for each in chosen}, bodies)
             spent = [a + b for a, b in zip(spent, took, strict=True)]
         stage_us, commit_us = (each / BLOCKS / TRANSACTIONS * 1e6 for each in spent)
         cpu_us = (time.process_time() - cpu) / BLOCKS / TRANSACTIONS * 1e6
@@ -96,32 +95,32 @@ def bench_store(directory: Path, keys: int, buckets: int) -> None:
         )
     sizes = [
         len(STATE_PROOF.encode(store.prove(key(each)).proof))
-        for each in random.sample(range(keys), min(keys, 5_000))
+        for each in rng.sample(range(keys), min(keys, 5_000))
     ]
     print(f"proofs: {sum(sizes) / len(sizes):.0f} bytes on average, {max(sizes)} at most")
     print(f"private memory: {resident_bytes() >> 20} MiB")
     store.close()
-    begun = time.perf_counter()
+    start = time.perf_counter()
     reopen(directory).close()
-    print(f"open, digests of all buckets included: {time.perf_counter() - begun:.2f} s")
+    print(f"open, digests of all buckets included: {time.perf_counter() - start:.2f} s")
 
 
 def bench_votes(directory: Path) -> None:
     votes = VoteStore(directory)
     votes.create()
     votes.load()
-    for size, blocks in ((300, {}), (300, {bytes(32): os.urandom(500_000)})):
-        begun = time.perf_counter()
+    for size, blocks in ((300, {}), (300, {bytes(32): random_bytes(500_000)})):
+        start = time.perf_counter()
         for i in range(100):
-            votes.save(os.urandom(size), {bytes([i]) * 32: raw for raw in blocks.values()})
-        each_ms = (time.perf_counter() - begun) * 10
+            votes.save(random_bytes(size), {bytes([i]) * 32: raw for raw in blocks.values()})
+        each_ms = (time.perf_counter() - start) * 10
         print(f"vote record of {size} bytes, {len(blocks)} new block: {each_ms:.2f} ms")
     votes.close()
 
 
 def bench_attachments(directory: Path) -> None:
     store = AttachmentStore.create(directory, lambda: 0)
-    items = [(sha256(raw).digest(), raw) for raw in (os.urandom(2_000) for _ in range(1_000))]
+    items = [(sha256(raw).digest(), raw) for raw in (random_bytes(2_000) for _ in range(1_000))]
     for what, act in (
         ("put_many", lambda: store.put_many(items)),
         ("sync", store.sync),
@@ -129,9 +128,9 @@ def bench_attachments(directory: Path) -> None:
         ("read", lambda: [store.read(each) for each, _ in items]),
         ("erase", lambda: store.erase([each for each, _ in items])),
     ):
-        begun = time.perf_counter()
+        start = time.perf_counter()
         act()
-        print(f"1,000 attachments of 2 kB, {what}: {(time.perf_counter() - begun) * 1e3:.1f} ms")
+        print(f"1,000 attachments of 2 kB, {what}: {(time.perf_counter() - start) * 1e3:.1f} ms")
     store.close()
 
 

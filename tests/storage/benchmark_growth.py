@@ -8,7 +8,6 @@ and writes as a node. `total` is CPU time including LevelDB's threads but not in
 other figures cover only this thread. All are µs per transaction in that step.
 """
 
-import os
 import sys
 import tempfile
 import time
@@ -26,11 +25,12 @@ from chain.transaction import SIGNED, SignedTransaction
 from storage.attachments import AttachmentStore
 from storage.integrity import create_store
 from storage.store import LedgerStore
+from tests.support.randomness import random_bytes
 
 BLOCK_TRANSACTIONS = 500
 ADMITTED_AT_ONCE = 128
 FIRST_STEP = 10_000
-OWNER = os.urandom(16)
+OWNER = b"o" * 16
 WINDOW_MS = 1 << 40
 
 
@@ -48,29 +48,29 @@ class Growth:
         self.spent_s: Counter[str] = Counter()
 
     def timed(self, what: str, work: Callable[[], object]) -> None:
-        begun = time.thread_time()
+        start = time.thread_time()
         work()
-        self.spent_s[what] += time.thread_time() - begun
+        self.spent_s[what] += time.thread_time() - start
 
     def grow(self) -> None:
         """Processes one block, from admitting its transactions to committing it."""
-        begun = time.thread_time()
-        bodies = [os.urandom(330) for _ in range(BLOCK_TRANSACTIONS)]
+        start = time.thread_time()
+        bodies = [random_bytes(330) for _ in range(BLOCK_TRANSACTIONS)]
         ids = [sha256(each).digest() for each in bodies]
         transactions = tuple(SIGNED.encode(SignedTransaction(each, bytes(64))) for each in bodies)
-        writes = {b"record/" + OWNER + os.urandom(16): os.urandom(170) for _ in bodies}
-        sealed = [os.urandom(240) for _ in bodies]
+        writes = {b"record/" + OWNER + random_bytes(16): random_bytes(170) for _ in bodies}
+        sealed = [random_bytes(240) for _ in bodies]
         items = [(sha256(each).digest(), each) for each in sealed]
-        self.spent_s["input"] += time.thread_time() - begun
+        self.spent_s["input"] += time.thread_time() - start
         store, attachments = self.store, self.attachments
         for known, put in zip(_parts(ids), _parts(items), strict=True):
             self.timed("known", lambda ids=known: [*map(store.is_recent, ids)])
             self.timed("put", lambda items=put: attachments.put_many(items))
         self.timed("sync", attachments.sync)
         self.timed("read", lambda: [*map(store.state.get, writes)])
-        begun = time.thread_time()
+        start = time.thread_time()
         staged = store.stage(writes)
-        self.spent_s["stage"] += time.thread_time() - begun
+        self.spent_s["stage"] += time.thread_time() - start
         tip = store.tip()
         assert tip is not None
         new = header(tip.header.height + 1, tip.header.hash, staged.root)
@@ -119,9 +119,9 @@ def main() -> None:
         for size in (min(FIRST_STEP, upto), *range(step, upto + 1, step)):
             growth.grow_to(size)
         growth.close()
-        begun = time.perf_counter()
+        start = time.perf_counter()
         reopen(Path(folder, "data")).close()
-        print(f"open, journal and digests included: {time.perf_counter() - begun:.2f} s")
+        print(f"open, journal and digests included: {time.perf_counter() - start:.2f} s")
 
 
 if __name__ == "__main__":

@@ -82,10 +82,10 @@ def test_intact_store_passes(grown: Chain) -> None:
     ],
 )
 def test_missing_key_is_reported_with_its_code(grown: Chain, key: bytes, code: str) -> None:
-    with pytest.raises(StoreDamaged) as refusal:
+    with pytest.raises(StoreDamaged) as raised:
         check_store(altered(grown, key, None), GENESIS_HASH)
-    assert refusal.value.code == code
-    assert refusal.value.what
+    assert raised.value.code == code
+    assert raised.value.what
 
 
 def test_missing_or_altered_journal_is_detected(grown: Chain) -> None:
@@ -266,11 +266,11 @@ def test_busy_error_names_the_lock_holder(grown: Chain) -> None:
         open_store(directory, GENESIS_HASH)
     context = multiprocessing.get_context("spawn")
     with context.Pool(1) as pool:
-        what = pool.apply(_refusal, (directory,))
+        what = pool.apply(_open_error, (directory,))
     assert f"process {multiprocessing.current_process().pid}" in what
 
 
-def _refusal(directory: Path) -> str:
+def _open_error(directory: Path) -> str:
     try:
         open_store(directory, GENESIS_HASH)
     except StoreBusy as busy:

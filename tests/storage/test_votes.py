@@ -157,7 +157,7 @@ def test_no_truncation_or_bit_flip_revives_an_older_record(directory: Path) -> N
     """Damaging any byte gives the newest record or a reported loss (Tendermint 573, 3246)."""
     saved(directory, (b"one", {}), (b"two", {A: b"block a"}), (b"three", {A: b"block a"}))
     newest = (b"three", {A: b"block a"}, "ok")
-    refusals = 0
+    detected = 0
     for path in [each for each in directory.rglob("*") if each.is_file()]:
         name = path.name
         whole = path.read_bytes()
@@ -169,9 +169,9 @@ def test_no_truncation_or_bit_flip_revives_an_older_record(directory: Path) -> N
                 path.write_bytes(damaged)
                 votes = loaded(directory)
                 assert votes == newest or votes.condition in ("behind", "corrupt"), (name, place)
-                refusals += votes.condition != "ok"
+                detected += votes.condition != "ok"
         path.write_bytes(whole)
-    assert refusals > 100, "damage to the newest record must be reported"
+    assert detected > 100, "damage to the newest record must be reported"
     assert loaded(directory) == newest
 
 

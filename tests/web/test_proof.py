@@ -16,17 +16,9 @@ from chain.errors import InvalidMessage
 from chain.receipt import RECEIPT, verify_receipt
 from node.operator.chain_file import verify_chain
 from node.operator.errors import OperatorError
-from tests.node.test_change_of_validators import (
-    FIRST,
-    GENESIS,
-    Chain,
-    admit_regulator,
-    announcement,
-    key,
-    plain,
-    vote,
-    votes_of,
-)
+from tests.ledger.governance_harness import announcement, vote, votes_of
+from tests.ledger.harness import key
+from tests.node.chain_builder import FIRST, GENESIS, Chain, admit_regulator, plain
 from tests.web.checks import check, loaded
 from tests.web.harness import Consortium, Devices
 

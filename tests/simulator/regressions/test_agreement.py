@@ -16,8 +16,8 @@ from simulator.adversary import Adversary
 from simulator.cluster import Violation
 from simulator.faults.adversaries import Equivocator
 from simulator.runtime.network import Frame
-from tests.consensus.forms import genesis_tip, signed
-from tests.consensus.seat import Seat, finalized
+from tests.consensus.builders import genesis_tip, signed
+from tests.consensus.driver import Driver, finalized
 from tests.simulator.regressions import switches
 from tests.simulator.regressions.scripted_simulation import (
     Perturbation,
@@ -47,14 +47,14 @@ def members(n: int) -> tuple[Tip, list[str]]:
 
 def decides(tip: Tip, me: str, voters: Collection[str], transaction: bytes) -> bool:
     """Returns whether `me` commits a block with `transaction` given the votes of `voters`."""
-    seat = Seat(me, tip=tip)
+    driver = Driver(me, tip=tip)
     primary = tip.validators.members[0]
-    block = seat.block(primary, transaction)
-    seat.propose_by(primary, block)
+    block = driver.block(primary, transaction)
+    driver.propose_by(primary, block)
     effects = []
     for kind in (Prepare, Commit):
         for member in voters:
-            effects += seat.take(signed(member, kind(1, 0, block.header.hash)))
+            effects += driver.take(signed(member, kind(1, 0, block.header.hash)))
     return bool(finalized(effects))
 
 

@@ -22,8 +22,8 @@ from consensus.votes import VoteRecord
 from p2p.mesh import Channel
 from simulator.adversary import Adversary
 from simulator.runtime.network import Frame
-from tests.consensus.forms import signed
-from tests.consensus.seat import Seat
+from tests.consensus.builders import signed
+from tests.consensus.driver import Driver
 from tests.simulator.regressions import switches
 from tests.simulator.regressions.scripted_simulation import (
     Perturbation,
@@ -225,8 +225,8 @@ def test_r13_memory_stays_bounded_under_votes_for_many_views_and_heights(
 ) -> None:
     rng = perturbation.rng()
     n = rng.choice((4, 5, 6, 7))
-    seat = Seat("a", n)
-    assert all(table.limit <= 100 * n for table in seat.replica.usage())
+    driver = Driver("a", n)
+    assert all(table.limit <= 100 * n for table in driver.replica.usage())
     for _ in range(3_000):
         sender = rng.choice("bcdefg"[: n - 1])
         height, view = 1 + rng.choice((0, 0, 1, 5, 11, 10**6)), rng.randrange(1, 2**32)
@@ -234,8 +234,8 @@ def test_r13_memory_stays_bounded_under_votes_for_many_views_and_heights(
         message = ViewChange(height, view, None)
         if kind is not ViewChange:
             message = kind(height, view, rng.randbytes(32))
-        seat.take(signed(sender, message))
-        for table in seat.replica.usage():
+        driver.take(signed(sender, message))
+        for table in driver.replica.usage():
             assert table.used <= table.limit, table
 
 

@@ -85,8 +85,8 @@ async def test_block_that_reuses_an_attachment_gets_no_vote(tmp_path: Path) -> N
         voter = four.nodes["hospital-b"].node
         for in_its_pool in (False, True):
             raw = naming(four, "wholesaler", 9, SEALS)
-            traitor = four.nodes["wholesaler"].node
-            executed = await proposal(traitor, raw)
+            byzantine = four.nodes["wholesaler"].node
+            executed = await proposal(byzantine, raw)
             if in_its_pool:
                 voter.parts.mempool._settled.hashes.clear()
                 voter.parts.mempool.add(entry(four, raw))

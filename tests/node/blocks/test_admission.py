@@ -20,7 +20,7 @@ def admitted(one: LoneValidator, raw: bytes, *attachments: bytes, strict: bool =
     return outcome
 
 
-def refusal(outcome: Outcome) -> tuple[str, str]:
+def code_and_field(outcome: Outcome) -> tuple[str, str]:
     assert isinstance(outcome, InvalidMessage | Rejected), outcome
     return outcome.code, outcome.field
 
@@ -32,7 +32,7 @@ def test_client_gets_a_ledger_rejection_immediately() -> None:
             for _ in range(2)
         )
         one.decide(one.executed(first).block)
-        assert refusal(admitted(one, second)) == ("principal.exists", "actions[0].principal")
+        assert code_and_field(admitted(one, second)) == ("principal.exists", "actions[0].principal")
         assert isinstance(admitted(one, second, strict=False), Admitted)
         assert isinstance(admitted(one, first), OnChain)
 
@@ -41,7 +41,7 @@ def test_client_is_told_which_attachment_is_missing() -> None:
     with LoneValidator() as one:
         raw = one.naming(b"sealed")
         missing = ("transaction.attachment_missing", "attachments[0]")
-        assert refusal(admitted(one, raw)) == missing
+        assert code_and_field(admitted(one, raw)) == missing
         assert isinstance(admitted(one, raw, strict=False), Admitted)
         assert isinstance(admitted(one, raw, b"sealed"), Admitted)
 
@@ -51,14 +51,16 @@ def test_inline_attachments_must_be_named_and_within_the_size_limit(strict: bool
     with LoneValidator() as one:
         raw = one.naming(b"sealed")
         unnamed = ("transaction.attachment_wrong", "attachments")
-        assert refusal(admitted(one, raw, b"sealed", b"more", strict=strict)) == unnamed
+        assert code_and_field(admitted(one, raw, b"sealed", b"more", strict=strict)) == unnamed
         too_large = ("transaction.attachments_too_large", "attachments")
         largest = bytes(INLINE_ATTACHMENT_BYTES_MAX + 1)
-        assert refusal(admitted(one, one.naming(largest), largest, strict=strict)) == too_large
+        assert (
+            code_and_field(admitted(one, one.naming(largest), largest, strict=strict)) == too_large
+        )
         one.node.parameters = replace(one.node.parameters, inline_attachment_bytes_max=5)
         outcome = admitted(one, raw, b"sealed", strict=strict)
         if strict:
-            assert refusal(outcome) == too_large
+            assert code_and_field(outcome) == too_large
         else:
             assert isinstance(outcome, Admitted), "a peer may have admitted it under a higher limit"
 
@@ -69,7 +71,7 @@ def test_attachment_must_have_the_declared_size() -> None:
         opening = CategoryOpen(organization_owner("a"), bytes(16), digest)
         named = (AttachmentRef(digest, 1),)
         raw = consortium._signed("a", bytes(16), one.now_ms + 60_000, (opening,), named)
-        assert refusal(admitted(one, raw, b"sealed"))[0] == "transaction.attachment_wrong"
+        assert code_and_field(admitted(one, raw, b"sealed"))[0] == "transaction.attachment_wrong"
 
 
 def test_rejects_an_expired_transaction_unless_it_is_committed() -> None:
@@ -81,4 +83,4 @@ def test_rejects_an_expired_transaction_unless_it_is_committed() -> None:
         one.node.parts.store.remember_recent(0)
         assert not one.node.parts.store.is_recent(SIGNED.decode(kept).id)
         assert isinstance(admitted(one, kept), OnChain)
-        assert refusal(admitted(one, late)) == ("transaction.expired", "valid_until_ms")
+        assert code_and_field(admitted(one, late)) == ("transaction.expired", "valid_until_ms")

@@ -37,10 +37,10 @@ _KEY_NAMES = {key: name for name, key in KEYS.items()}
 
 
 def validators_of(n: int) -> ValidatorSet:
-    return seats({name: name for name in NAMES[:n]})
+    return validator_set({name: name for name in NAMES[:n]})
 
 
-def seats(keys: Mapping[str, str]) -> ValidatorSet:
+def validator_set(keys: Mapping[str, str]) -> ValidatorSet:
     """Returns a validator set, given each member's key name."""
     return ValidatorSet(tuple(Validator(member, KEYS[name]) for member, name in keys.items()))
 
@@ -96,7 +96,7 @@ def validators_after(before: ValidatorSet, transactions: tuple[bytes, ...]) -> V
             keys.pop(member, None)
         elif kind == b"~" and member in keys:
             keys[member] = member.upper()
-    return seats(keys)
+    return validator_set(keys)
 
 
 def block_on(tip: Tip, proposer: str, *transactions: bytes, late_ms: int = 1) -> Block:

@@ -54,14 +54,9 @@ from tests.node.lone_validator import OTHERS, LoneValidator
 
 STRANGER: Final = "e"
 """A member that has a key but is not a validator."""
-NOT_FROM_OTHERS: Final = {"entry", "message", "proposal", "receipt", "vote_record"}
+NOT_FROM_PEERS: Final = {"entry", "message", "proposal", "receipt", "vote_record"}
 """Codecs with signatures that peers never send directly: files, receipts, state entries, and
 messages (which arrive inside packets)."""
-FROM_OTHERS: Final = [
-    inspect.type_info(codec.shape)
-    for codec in all_codecs().values()
-    if codec.name not in NOT_FROM_OTHERS
-]
 T = TypeVar("T")
 
 
@@ -317,7 +312,12 @@ def signatures(value: object, place: str = "") -> Iterator[str]:
 
 
 def test_there_is_an_example_of_every_signature() -> None:
-    places = {place for shape in FROM_OTHERS for place in signed_in(shape)}
+    shapes = [
+        inspect.type_info(codec.shape)
+        for codec in all_codecs().values()
+        if codec.name not in NOT_FROM_PEERS
+    ]
+    places = {place for shape in shapes for place in signed_in(shape)}
     with LoneValidator() as one:
         found = {place for example in EXAMPLES for place in signatures(example(Peers(one)))}
     assert found == places

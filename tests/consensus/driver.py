@@ -19,13 +19,13 @@ from consensus.timing import Timing
 from consensus.tip import Tip
 from consensus.vote_signer import Signer
 from consensus.votes import VoteRecord
-from tests.consensus.forms import TERM_BLOCKS, block_on, changing, genesis_tip, seal, signed
+from tests.consensus.builders import TERM_BLOCKS, block_on, changing, genesis_tip, seal, signed
 
 E = TypeVar("E", bound=Effect)
 M = TypeVar("M")
 
 
-class Seat:
+class Driver:
     """Runs replica `me` of `n` at height 1. `valid` is the immediate response to each `Validate`;
     None leaves it unanswered."""
 
@@ -108,7 +108,7 @@ class Seat:
     def ask_by(self, members: str, view: int) -> list[Effect]:
         return self.hear_all(members, ViewChange(self.replica.height, view, None))
 
-    def restart(self, signer: Signer | None = None) -> "Seat":
+    def restart(self, signer: Signer | None = None) -> "Driver":
         """Returns a new replica restored from the persisted state, with a long view timeout."""
         blocks = [
             block
@@ -116,7 +116,7 @@ class Seat:
             if isinstance(effect, Persist)
             for block in effect.blocks
         ]
-        return Seat(
+        return Driver(
             self.me,
             record=self.record,
             blocks=blocks,
@@ -145,9 +145,9 @@ def finalized(effects: list[Effect]) -> list[bytes]:
     return [effect.certificate.block_hash for effect in of(effects, Finalize)]
 
 
-def committed(seat: Seat, block: Block, view: int = 0, members: str = "") -> Certificate:
+def committed(driver: Driver, block: Block, view: int = 0, members: str = "") -> Certificate:
     """Returns a commit certificate. By default it omits this replica, which knows its own votes."""
-    members = members or "abcd".replace(seat.me, "")[:3]
+    members = members or "abcd".replace(driver.me, "")[:3]
     commit = Commit(block.header.height, view, block.header.hash)
     seals = tuple(Seal(member, seal(member, commit)) for member in members)
     return Certificate(commit.height, view, commit.block_hash, seals)
@@ -163,15 +163,15 @@ def status(
     return Status(height, view, phase, tip, (), sequence)  # type: ignore[arg-type]
 
 
-def adopt(seat: Seat, block: Block, view: int = 0) -> list[Effect]:
-    tip = Tip(block.header, committed(seat, block, view), seat.replica.tip.validators)
-    return seat.perform(seat.replica.adopt(tip, seat.now))
+def adopt(driver: Driver, block: Block, view: int = 0) -> list[Effect]:
+    tip = Tip(block.header, committed(driver, block, view), driver.replica.tip.validators)
+    return driver.perform(driver.replica.adopt(tip, driver.now))
 
 
 def adopt_change(
-    seat: Seat, validators: ValidatorSet, proposer: str = "a", view: int = 0
+    driver: Driver, validators: ValidatorSet, proposer: str = "a", view: int = 0
 ) -> list[Effect]:
     """Adopts a block that changes the validator set to `validators`."""
-    block = changing(seat.block(proposer, b"change"), validators)
-    tip = Tip(block.header, committed(seat, block, view), validators)
-    return seat.perform(seat.replica.adopt(tip, seat.now))
+    block = changing(driver.block(proposer, b"change"), validators)
+    tip = Tip(block.header, committed(driver, block, view), validators)
+    return driver.perform(driver.replica.adopt(tip, driver.now))

@@ -18,37 +18,38 @@ from p2p.handshake import HANDSHAKE, Hello, Rejection
 from p2p.mesh import Channel, PeerAddress
 from p2p.tls import Identity
 from p2p.versions import SoftwareVersion
+from tests.support.waiting import async_until
 
 
-async def test_different_genesis_is_rejected_by_name_without_a_penalty(harness, wait_until):
+async def test_different_genesis_is_rejected_by_name_without_a_penalty(harness):
     alice = await harness.node("alice")
     bob = await harness.node("bob", genesis=b"h" * 32)
     harness.introduce([alice, bob])
-    await wait_until(lambda: "other_genesis" in (alice.view("bob").last_error or ""))
-    await wait_until(lambda: "other_genesis" in (bob.view("alice").last_error or ""))
+    await async_until(lambda: "other_genesis" in (alice.view("bob").last_error or ""))
+    await async_until(lambda: "other_genesis" in (bob.view("alice").last_error or ""))
     assert alice.events.ups == bob.events.ups == []
     assert alice.view("bob").score == 0
     assert alice.view("bob").genesis_hash == b"h" * 32
 
 
-async def test_an_unknown_certificate_fails_inside_the_tls_handshake(harness, wait_until, identity):
+async def test_an_unknown_certificate_fails_inside_the_tls_handshake(harness, identity):
     node = await harness.node_that_knows("bob")
     peer = await harness.raw_peer(node)
     with pytest.raises((OSError, asyncio.IncompleteReadError)):
         await peer.upgrade()
-    await wait_until(lambda: node.network.refused_count == 1)
+    await async_until(lambda: node.network.refused_count == 1)
     assert node.network._listener._web.requests_count == 0, "the request must not reach HTTP"
     assert node.events.ups == []
 
 
-async def test_node_without_members_rejects_everyone(harness, wait_until):
+async def test_node_without_members_rejects_everyone(harness):
     node = await harness.node("hospital")
     peer = await harness.raw_peer(node)
     with pytest.raises((OSError, asyncio.IncompleteReadError)):
         await peer.upgrade()
 
 
-async def test_a_client_without_a_certificate_fails_in_the_handshake(harness, wait_until):
+async def test_a_client_without_a_certificate_fails_in_the_handshake(harness):
     node = await harness.node_that_knows("mallory")
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
@@ -60,11 +61,11 @@ async def test_a_client_without_a_certificate_fails_in_the_handshake(harness, wa
         answer = await reader.read()
     assert answer == b""
     writer.transport.abort()
-    await wait_until(lambda: node.network.refused_count == 1)
+    await async_until(lambda: node.network.refused_count == 1)
     assert node.network._listener._web.requests_count == 0, "the request must not reach HTTP"
 
 
-async def test_rejects_tls_1_2_even_from_a_member(harness, wait_until):
+async def test_rejects_tls_1_2_even_from_a_member(harness):
     node = await harness.node_that_knows("mallory")
     with pytest.raises(OSError):
         await harness.raw_peer(node, maximum=ssl.TLSVersion.TLSv1_2)
@@ -72,12 +73,12 @@ async def test_rejects_tls_1_2_even_from_a_member(harness, wait_until):
     assert isinstance(await modern.handshake(), Hello)
 
 
-async def test_dialer_rejects_a_different_member_at_the_address(harness, wait_until, identity):
+async def test_dialer_rejects_a_different_member_at_the_address(harness, identity):
     alice, bob, carol = [await harness.node(name) for name in ("alice", "bob", "carol")]
     alice.network.set_members([replace(bob.card, addresses=carol.card.addresses), carol.card])
     for node in (bob, carol):
         node.network.set_members([replace(alice.card, addresses=())])
-    await wait_until(lambda: "a different member" in (alice.view("bob").last_error or ""))
+    await async_until(lambda: "a different member" in (alice.view("bob").last_error or ""))
     assert alice.sees("bob") == ()
 
 
@@ -100,12 +101,12 @@ def issued_by(identity: Identity, member: str) -> Identity:
     return forged
 
 
-async def test_rejects_a_certificate_issued_by_a_member(harness, wait_until, identity):
+async def test_rejects_a_certificate_issued_by_a_member(harness, identity):
     node = await harness.node_that_knows("mallory")
     peer = await harness.raw_peer(node, issued_by(identity("mallory"), "mallory"))
     with pytest.raises((OSError, asyncio.IncompleteReadError, AssertionError)):
         await peer.handshake()
-    await wait_until(lambda: node.network.refused_count == 1)
+    await async_until(lambda: node.network.refused_count == 1)
     assert node.events.ups == []
 
 
@@ -128,7 +129,7 @@ HELLOS = {
 
 
 @pytest.mark.parametrize("what", HELLOS)
-async def test_invalid_hello_is_rejected_with_its_code_and_penalized(harness, wait_until, what):
+async def test_invalid_hello_is_rejected_with_its_code_and_penalized(harness, what):
     hello, code = HELLOS[what]
     node = await harness.node_that_knows("mallory", "bob")
     peer = await harness.raw_peer(node)
@@ -141,7 +142,7 @@ async def test_invalid_hello_is_rejected_with_its_code_and_penalized(harness, wa
     assert node.events.ups == []
 
 
-async def test_newer_format_is_rejected_with_upgrade_advice_and_no_penalty(harness, wait_until):
+async def test_newer_format_is_rejected_with_upgrade_advice_and_no_penalty(harness):
     node = await harness.node_that_knows("mallory")
     peer = await harness.raw_peer(node)
     await peer.upgrade()
@@ -151,7 +152,7 @@ async def test_newer_format_is_rejected_with_upgrade_advice_and_no_penalty(harne
     assert node.view("mallory").score == 0
 
 
-async def test_rejects_text_instead_of_a_hello(harness, wait_until):
+async def test_rejects_text_instead_of_a_hello(harness):
     node = await harness.node_that_knows("mallory")
     peer = await harness.raw_peer(node)
     await peer.upgrade()
@@ -161,12 +162,12 @@ async def test_rejects_text_instead_of_a_hello(harness, wait_until):
 
 
 @pytest.mark.parametrize("request_", [b"GET / HTTP/1.1\r\nHost: x\r\n\r\n", b"\0\1\2\r\n\r\n"])
-async def test_rejects_http_requests_for_other_paths(harness, wait_until, request_):
+async def test_rejects_http_requests_for_other_paths(harness, request_):
     node = await harness.node_that_knows("mallory", limits={"handshake_s": 0.2})
     peer = await harness.raw_peer(node)
     peer.write(request_)
     await peer.hung_up()
-    await wait_until(lambda: node.network.refused_count == 1)
+    await async_until(lambda: node.network.refused_count == 1)
     assert node.events.ups == []
 
 
@@ -178,11 +179,11 @@ class TestSlowLoris:
         # The stages before the one under test must fit in, also on a busy machine.
         return await harness.node_that_knows("mallory", limits={"handshake_s": 1.0})
 
-    async def test_silent_socket_is_dropped(self, node, wait_until):
+    async def test_silent_socket_is_dropped(self, node):
         reader, writer = await asyncio.open_connection("127.0.0.1", node.port)
         assert await reader.read() == b""
         writer.close()
-        await wait_until(lambda: node.network.refused_count == 1)
+        await async_until(lambda: node.network.refused_count == 1)
 
     async def test_half_a_request_is_dropped(self, harness, node):
         peer = await harness.raw_peer(node)
@@ -200,7 +201,7 @@ class TestSlowLoris:
         peer.write(b"\x82\xa0\0\0\0\0\1")
         await peer.hung_up()
 
-    async def test_handshake_flood_evicts_the_oldest_and_admits_members(self, harness, wait_until):
+    async def test_handshake_flood_evicts_the_oldest_and_admits_members(self, harness):
         crowd_limits = {"handshakes_max": 4, "handshake_s": 30.0}
         node = await harness.node_that_knows("mallory", limits=crowd_limits)
         crowd = [await asyncio.open_connection("127.0.0.1", node.port) for _ in range(12)]
@@ -211,7 +212,7 @@ class TestSlowLoris:
         for _, writer in crowd:
             writer.close()
 
-    async def test_dial_to_a_silent_host_times_out(self, harness, wait_until, identity):
+    async def test_dial_to_a_silent_host_times_out(self, harness, identity):
         async def silent(reader, writer):
             await reader.read()
             writer.close()
@@ -222,13 +223,13 @@ class TestSlowLoris:
         node.network.set_members(
             [PeerAddress("bob", identity("bob").certificate_der, (f"127.0.0.1:{port}",))]
         )
-        await wait_until(lambda: "timed out" in (node.view("bob").last_error or ""))
+        await async_until(lambda: "timed out" in (node.view("bob").last_error or ""))
         await node.stop()
         server.close()
         await server.wait_closed()
 
     @pytest.mark.long
-    async def test_stopping_during_a_connection_flood_leaks_no_socket(self, harness, wait_until):
+    async def test_stopping_during_a_connection_flood_leaks_no_socket(self, harness):
         """Sockets that are accepted just as the network is canceled must be closed."""
         for _ in range(5):
             node = await harness.node_that_knows("mallory", limits={"handshakes_max": 2})

@@ -13,6 +13,7 @@ from p2p.mesh import Channel
 from p2p.wire import AttachmentHave, AttachmentOffer, AttachmentRequest, encode
 from storage.attachments import AttachmentStore
 from tests.node.cluster import NAMES, Cluster, cluster
+from tests.support.waiting import TIMEOUT_S, async_until
 
 LARGE = bytes(range(256)) * 1_200
 """An attachment above the 256 KiB inline limit."""
@@ -27,10 +28,10 @@ async def test_upload_replicates_before_a_transaction_names_it(tmp_path: Path) -
         digest = sha256(LARGE).digest()
         store(four, "hospital-b").put(digest, LARGE)
         four.nodes["hospital-b"].backend.uploaded(digest, len(LARGE))
-        await four.until(lambda: all(store(four, name).has(digest) for name in NAMES))
+        await async_until(lambda: all(store(four, name).has(digest) for name in NAMES))
         assert {four.nodes[name].node.engine.tip.header.height for name in NAMES} == {0}
         holders = four.nodes["hospital-a"].node.replication.holders
-        await four.until(lambda: holders(digest, NAMES) == 3)
+        await async_until(lambda: holders(digest, NAMES) == 3)
         backend = four.nodes["hospital-b"].backend
         place = await backend.committed(await backend.submit(four.sealed(LARGE), ()), 10)
         assert place is not None
@@ -48,7 +49,7 @@ async def test_large_attachment_is_not_proposed_until_a_quorum_has_it(tmp_path: 
         backend = four.nodes["hospital-a"].backend
         backend.uploaded(digest, len(LARGE))
         waiting = await backend.submit(four.sealed(LARGE), ())
-        await four.until(lambda: store(four, "hospital-b").has(digest))
+        await async_until(lambda: store(four, "hospital-b").has(digest))
         entry = four.nodes["hospital-a"].node.parts.mempool.get(waiting)
         assert entry is not None
         assert not four.nodes["hospital-a"].node._is_replicated(entry)
@@ -80,9 +81,9 @@ async def test_reconnecting_node_learns_who_has_pending_attachments(tmp_path: Pa
         await four.stop("wholesaler")
         store(four, "hospital-a").put(digest, LARGE)
         four.nodes["hospital-a"].backend.uploaded(digest, len(LARGE))
-        await four.until(lambda: store(four, "manufacturer").has(digest))
+        await async_until(lambda: store(four, "manufacturer").has(digest))
         holders = four.start("wholesaler").node.replication.holders
-        await four.until(lambda: holders(digest, NAMES) == 3)
+        await async_until(lambda: holders(digest, NAMES) == 3)
 
 
 async def test_offers_use_only_part_of_the_quota(
@@ -96,14 +97,14 @@ async def test_offers_use_only_part_of_the_quota(
             store(four, "hospital-a").put(digest, raw)
             four.nodes["hospital-a"].backend.uploaded(digest, len(raw))
         holders = four.nodes["hospital-a"].node.replication.holders
-        await four.until(lambda: sum(holders(each, NAMES) for each in contents) == 5)
+        await async_until(lambda: sum(holders(each, NAMES) for each in contents) == 5)
         (left_out,) = [each for each in contents if not kept.has(each)]
         backend = four.nodes["hospital-a"].backend
         place = await backend.committed(
             await backend.submit(four.sealed(contents[left_out]), ()), 10
         )
         assert place is not None
-        await four.until(lambda: kept.has(left_out))
+        await async_until(lambda: kept.has(left_out))
 
 
 async def test_offer_with_a_wrong_or_excessive_size_is_not_stored(
@@ -116,11 +117,11 @@ async def test_offer_with_a_wrong_or_excessive_size_is_not_stored(
         most = node.parameters.attachment_bytes_max
         for size in (0, len(LARGE) - 1, most + 1):
             node.frame("hospital-a", Channel.BULK, *encode(AttachmentOffer(digest, size)))
-        await four.until(lambda: not node.replication._peers["hospital-a"].offers)
+        await async_until(lambda: not node.replication._peers["hospital-a"].offers)
         honest = sha256(b"honest").digest()
         store(four, "hospital-a").put(honest, b"honest")
         node.frame("hospital-a", Channel.BULK, *encode(AttachmentOffer(honest, 6)))
-        await four.until(lambda: node.parts.attachments.has(honest))
+        await async_until(lambda: node.parts.attachments.has(honest))
         assert not node.parts.attachments.has(digest)
 
 
@@ -135,8 +136,8 @@ async def test_peer_with_an_impossible_size_is_penalized_and_another_is_used(
         monkeypatch.setattr(store(four, "hospital-a"), "size", lambda _: most + 1)
         node = four.nodes["wholesaler"].node
         node.replication.want([digest], "hospital-a", bytes(16))
-        await four.until(lambda: node.parts.attachments.has(digest))
-        assert ("wholesaler", "hospital-a", "attachment.too_large") in four.board.punished
+        await async_until(lambda: node.parts.attachments.has(digest))
+        assert ("wholesaler", "hospital-a", "attachment.too_large") in four.board.penalties
 
 
 async def test_offers_of_one_peer_are_limited(
@@ -222,7 +223,7 @@ async def test_erased_attachments_are_not_fetched_again(tmp_path: Path) -> None:
         node.parts.attachments.erase(digests[:1])
         node.replication._is_erased = lambda digest: digest == digests[1]
         node.replication.want_committed(node.parts.attachments.mark_committed(digests))
-        await four.until(lambda: node.replication.missing == 0)
+        await async_until(lambda: node.replication.missing == 0)
         assert not any(map(node.parts.attachments.has, digests))
 
 
@@ -245,7 +246,7 @@ async def test_fetches_more_attachments_than_fit_in_memory_in_few_requests(
         late.node.replication.want_committed(late.backend.attachments.mark_committed(contents))
         assert late.backend.status()["attachments_missing"] == 2_000
         assert len(late.node.replication._wanted) <= 300
-        await four.until(lambda: late.backend.status()["attachments_missing"] == 0)
+        await async_until(lambda: late.backend.status()["attachments_missing"] == 0)
         assert all(map(late.backend.attachments.has, contents))
         assert sum(asked.values()) < 100
         assert min(asked.values()) > 0, "every peer must be asked"
@@ -273,9 +274,9 @@ async def test_large_attachment_is_fetched_in_chunks(tmp_path: Path) -> None:
             store(four, name).put_many(contents.items())
         late = four.nodes["wholesaler"].node
         late.replication.want_committed(late.parts.attachments.mark_committed(contents))
-        await four.until(lambda: late.replication.missing == 0)
+        await async_until(lambda: late.replication.missing == 0)
         assert all(late.parts.attachments.read(each) == raw for each, raw in contents.items())
-        await four.until(lambda: not late.parts.attachments._unsynced)
+        await async_until(lambda: not late.parts.attachments._unsynced)
 
 
 async def test_flooding_peer_is_ignored_and_penalized(
@@ -288,7 +289,7 @@ async def test_flooding_peer_is_ignored_and_penalized(
         for number in range(48):
             hashes = tuple((number * 4_096 + each).to_bytes(32, "big") for each in range(4_096))
             node.replication.announced("hospital-a", AttachmentHave(hashes))
-        assert ("wholesaler", "hospital-a", "attachment.flood") in four.board.punished
+        assert ("wholesaler", "hospital-a", "attachment.flood") in four.board.penalties
         assert node.replication.holders(honest, NAMES) == 1
         assert all(table.used <= table.limit for table in node.replication.usage())
 
@@ -298,10 +299,10 @@ async def test_a_vote_waits_for_an_attachment_until_its_height_is_decided(tmp_pa
     async with cluster(tmp_path) as four:
         node = four.nodes["wholesaler"].node
         waiting = asyncio.create_task(node.replication.fetch_for_vote([b"?" * 32]))
-        await asyncio.sleep(0.1)
+        await async_until(lambda: len(node.replication._wanted) == 1)
         assert not waiting.done()
-        desk = four.nodes["hospital-a"].backend
-        assert await desk.committed(await desk.submit(four.transaction(), ()), 10)
+        backend = four.nodes["hospital-a"].backend
+        assert await backend.committed(await backend.submit(four.transaction(), ()), 10)
         with pytest.raises(InvalidBlock, match=r"block\.attachment_missing"):
-            await asyncio.wait_for(waiting, 10)
+            await asyncio.wait_for(waiting, TIMEOUT_S)
         assert len(node.replication._wanted) == 0

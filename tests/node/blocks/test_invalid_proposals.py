@@ -18,7 +18,7 @@ from node.blocks.execution import Executed, InvalidBlock
 from p2p.wire import TransactionBatch, TransactionItem
 from tests.node.lone_validator import LoneValidator
 
-NODE: Final = Path(__file__).parents[2] / "node"
+NODE: Final = Path(__file__).parents[3] / "node"
 Proposal = Callable[[LoneValidator, bool], Executed]
 """Has the validator check a block, which is faulty if the second argument is true."""
 OTHER_HASH: Final = b"\7" * 32

@@ -29,7 +29,7 @@ from tests.node.lone_validator import LoneValidator
 def test_malformed_frame_penalizes_its_sender() -> None:
     with LoneValidator() as one:
         one.node.engine.receive("b", b"\xff")
-        assert one.punished == [("b", "codec.malformed")]
+        assert one.penalties == [("b", "codec.malformed")]
 
 
 @pytest.mark.parametrize(("told_by", "is_heard"), [("e", True), ("b", False)])
@@ -44,7 +44,7 @@ def test_non_validator_is_heard_only_over_its_own_connection(told_by: str, is_he
         )
         one.settle()
         assert (one.node.sync.target == 9) is is_heard
-        assert one.punished == []
+        assert one.penalties == []
 
 
 def test_largest_packets_fit_in_the_queue() -> None:
@@ -72,7 +72,7 @@ def test_duplicate_decided_block_is_committed_once_without_a_penalty() -> None:
             one.send_decided(block, one.certificate(block), source)
         one.settle()
         assert one.node.engine.tip.hash == block.header.hash
-        assert one.punished == []
+        assert one.penalties == []
 
 
 def test_certified_block_with_different_roots_stops_the_node() -> None:

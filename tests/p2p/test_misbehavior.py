@@ -11,6 +11,7 @@ from p2p import frames
 from p2p.handshake import Hello
 from p2p.mesh import Channel
 from p2p.scores import MALFORMED_POINTS
+from tests.support.waiting import async_until
 
 SMALL = {"bulk_frame_bytes_max": 4_096, "batch_frames_max": 4}
 
@@ -39,14 +40,14 @@ GARBAGE = {
 
 
 @pytest.mark.parametrize("what", GARBAGE)
-async def test_malformed_frame_is_penalized_and_disconnects(harness, wait_until, what):
+async def test_malformed_frame_is_penalized_and_disconnects(harness, what):
     raw, code = GARBAGE[what]
     node = await harness.node_that_knows("mallory", limits=SMALL)
     peer = await harness.raw_peer(node)
     await peer.handshake()
     peer.message(raw)
     await peer.hung_up()
-    await wait_until(lambda: node.view("mallory").score > 0)
+    await async_until(lambda: node.view("mallory").score > 0)
     assert code in node.view("mallory").last_error
     assert node.events.frames == []
     assert node.events.downs == node.events.ups == [("mallory", Channel.BULK)]
@@ -86,19 +87,19 @@ async def _offend(peer, how: str) -> None:
         "a compressed frame",
     ],
 )
-async def test_websocket_violation_is_penalized_and_disconnects(harness, wait_until, how):
+async def test_websocket_violation_is_penalized_and_disconnects(harness, how):
     node = await harness.node_that_knows("mallory", limits=SMALL)
     peer = await harness.raw_peer(node)
     await peer.handshake()
     await _offend(peer, how)
     await peer.hung_up()
-    await wait_until(lambda: node.view("mallory").score > 0)
+    await async_until(lambda: node.view("mallory").score > 0)
     assert node.view("mallory").last_error.startswith("frame.")
     assert node.sees("mallory") == ()
     assert node.events.frames == []
 
 
-async def test_invalid_message_from_the_handler_penalizes_the_sender(harness, wait_until):
+async def test_invalid_message_from_the_handler_penalizes_the_sender(harness):
     node = await harness.node_that_knows("mallory", clock="fake")
 
     def refuse(kind, payload):
@@ -109,16 +110,16 @@ async def test_invalid_message_from_the_handler_penalizes_the_sender(harness, wa
     await peer.handshake()
     peer.message(b"\x01\x20anything")
     await peer.hung_up()
-    await wait_until(lambda: node.view("mallory").score == MALFORMED_POINTS)
+    await async_until(lambda: node.view("mallory").score == MALFORMED_POINTS)
     assert "announce.malformed" in node.view("mallory").last_error
 
 
-async def test_ban_closes_both_connections_and_then_expires(harness, wait_until):
+async def test_ban_closes_both_connections_and_then_expires(harness):
     node = await harness.node_that_knows("mallory", clock="fake", limits={"ban_s": 60.0})
     both = [await harness.raw_peer(node) for _ in Channel]
     for peer, channel in zip(both, Channel, strict=True):
         await peer.handshake(channel)
-    await wait_until(lambda: len(node.sees("mallory")) == 2)
+    await async_until(lambda: len(node.sees("mallory")) == 2)
     node.network.penalize("mallory", 99, "a reason")
     assert len(node.sees("mallory")) == 2
     node.network.penalize("mallory", 1, "the last straw")
@@ -135,22 +136,22 @@ async def test_ban_closes_both_connections_and_then_expires(harness, wait_until)
     assert node.view("mallory").banned_until is None
 
 
-async def test_banned_peer_is_redialed_after_the_ban(harness, wait_until):
+async def test_banned_peer_is_redialed_after_the_ban(harness):
     alice = await harness.node("alice", clock="fake")
     bob = await harness.node("bob")
     harness.introduce([alice, bob])
-    await wait_until(lambda: len(alice.sees("bob")) == 2)
+    await async_until(lambda: len(alice.sees("bob")) == 2)
     alice.network.penalize("bob", 100, "a reason")
-    await wait_until(lambda: "hello.banned" in (bob.view("alice").last_error or ""))
+    await async_until(lambda: "hello.banned" in (bob.view("alice").last_error or ""))
     alice.now_s = 61.0
-    await wait_until(lambda: len(alice.sees("bob")) == len(bob.sees("alice")) == 2)
+    await async_until(lambda: len(alice.sees("bob")) == len(bob.sees("alice")) == 2)
 
 
-async def test_full_consensus_queue_closes_the_connection(harness, wait_until):
+async def test_full_consensus_queue_closes_the_connection(harness):
     node = await harness.node_that_knows("mallory", limits={"consensus_queue_bytes_max": 1 << 20})
     peer = await harness.raw_peer(node)
     await peer.handshake(Channel.CONSENSUS)
-    await wait_until(lambda: node.sees("mallory"))
+    await async_until(lambda: node.sees("mallory"))
     peer.writer.transport.pause_reading()
     payload = bytes(100_000)
     sent = 0
@@ -159,16 +160,16 @@ async def test_full_consensus_queue_closes_the_connection(harness, wait_until):
         assert node.view("mallory").queue_bytes <= 1 << 20
         assert sent < 1_000, "the queue is bounded"
         await asyncio.sleep(0)
-    await wait_until(lambda: node.sees("mallory") == ())
+    await async_until(lambda: node.sees("mallory") == ())
     assert node.view("mallory").last_error == "queue full"
     assert node.view("mallory").score == 0
 
 
-async def test_full_bulk_queue_rejects_frames_until_it_drains(harness, wait_until):
+async def test_full_bulk_queue_rejects_frames_until_it_drains(harness):
     node = await harness.node_that_knows("mallory", limits={"bulk_queue_bytes_max": 1 << 20})
     peer = await harness.raw_peer(node)
     await peer.handshake()
-    await wait_until(lambda: node.sees("mallory"))
+    await async_until(lambda: node.sees("mallory"))
     peer.writer.transport.pause_reading()
     payload = bytes(100_000)
     sent = 0
@@ -185,11 +186,11 @@ async def test_full_bulk_queue_rejects_frames_until_it_drains(harness, wait_unti
     assert node.send("mallory", payload)
 
 
-async def test_stalled_or_silent_peer_is_dropped(harness, wait_until):
+async def test_stalled_or_silent_peer_is_dropped(harness):
     node = await harness.node_that_knows("mallory", clock="fake")
     stuck = await harness.raw_peer(node)
     await stuck.handshake()
-    await wait_until(lambda: node.sees("mallory"))
+    await async_until(lambda: node.sees("mallory"))
     stuck.writer.transport.pause_reading()
     for _ in range(400):
         node.send("mallory", bytes(100_000))
@@ -197,18 +198,18 @@ async def test_stalled_or_silent_peer_is_dropped(harness, wait_until):
         node.now_s += 9.0
         seen = len(node.payloads)
         stuck.message(b"\x01\x20alive")
-        await wait_until(lambda n=seen: len(node.payloads) > n or not node.sees("mallory"))
+        await async_until(lambda n=seen: len(node.payloads) > n or not node.sees("mallory"))
     assert node.view("mallory").last_error == "write stalled"
 
     mute = await harness.raw_peer(node)
     await mute.handshake()
-    await wait_until(lambda: node.sees("mallory"))
+    await async_until(lambda: node.sees("mallory"))
     node.now_s += 10.1
-    await wait_until(lambda: node.sees("mallory") == ())
+    await async_until(lambda: node.sees("mallory") == ())
     assert node.view("mallory").last_error == "silent"
 
 
-async def test_reading_is_throttled_to_the_rate_limit(harness, wait_until):
+async def test_reading_is_throttled_to_the_rate_limit(harness):
     loop = asyncio.get_running_loop()
     node = await harness.node_that_knows("mallory", limits={"bulk_receive_bytes_per_s": 1_000_000})
     peer = await harness.raw_peer(node)
@@ -216,12 +217,12 @@ async def test_reading_is_throttled_to_the_rate_limit(harness, wait_until):
     began = loop.time()
     for _ in range(15):
         peer.message(b"\x01\x20" + bytes(100_000))
-    await wait_until(lambda: len(node.payloads) == 15)
+    await async_until(lambda: len(node.payloads) == 15)
     assert loop.time() - began >= 0.3, "only one second's worth may arrive unthrottled"
     assert node.view("mallory").score == 0
 
 
-async def test_slow_frames_do_not_monopolize_the_event_loop(harness, wait_until):
+async def test_slow_frames_do_not_monopolize_the_event_loop(harness):
     """The frames are tiny, so only their processing time can throttle them."""
     node = await harness.node_that_knows("mallory", limits={"work_share": 0.2})
     node.events.answer = lambda kind, payload: time.sleep(0.01)

@@ -77,8 +77,10 @@ def test_idle_node_without_a_quorum_names_the_unreachable_validators() -> None:
     gone = link("d", up=False, error="connection refused")
     assert sentences(said, link("b"), link("c", cut=True), gone) == [
         "No transactions are waiting to be committed.",
-        "New transactions will have to wait: a quorum is 3 of 4 validators, and only 2 are "
-        "reachable.",
+        (
+            "New transactions will have to wait: a quorum is 3 of 4 validators, and only 2 are "
+            "reachable."
+        ),
         "c: the connection was cut for testing.",
         "d: unreachable for 3.0 s (connection refused).",
     ]

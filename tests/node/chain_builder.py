@@ -1,0 +1,169 @@
+"""Builds a certified chain, including validator set changes, without running consensus."""
+
+import io
+from collections.abc import Sequence
+from itertools import count
+from pathlib import Path
+
+from chain.certificate import COMMIT, Certificate, Commit, Seal
+from chain.keys import Domain
+from chain.transaction import SIGNED, Transaction, sign_transaction
+from chain.validators import ValidatorSet
+from ledger import queries
+from ledger.actions import ACTION, Action
+from ledger.request import BlockContext
+from node.assembly import begin_chain
+from node.blocks.admission import Admission, Admitted, Offered, Outcome
+from node.blocks.execution import Executed, Executor
+from node.blocks.mempool import Entry
+from node.blocks.receipts import ReceiptWriter
+from node.operator.chain_file import ChainEntry, ChainWriter
+from storage.attachments import AttachmentStore
+from storage.memory import MemoryKeyValues, memory_store
+from tests.ledger.governance_harness import (
+    admission,
+    announcement,
+    ready,
+    removal,
+    vote,
+    votes_of,
+)
+from tests.ledger.harness import BLOCK_MS, START_MS, genesis, key, person
+
+GENESIS = genesis()
+FIRST = GENESIS.validators.members
+FOUR = tuple(sorted((*FIRST, "regulator")))
+BUCKETS = GENESIS.parameters.state_buckets
+
+
+class Chain:
+    """A proposer and a follower with their own stores. Validators sign whatever both agree on."""
+
+    def __init__(self, path: Path) -> None:
+        self.stores = [memory_store(BUCKETS), memory_store(BUCKETS)]
+        for store in self.stores:
+            begin_chain(store, GENESIS)
+        self.proposer, self.follower = (Executor(GENESIS, store) for store in self.stores)
+        self.attachments = AttachmentStore.create(
+            path / "attachments", lambda: START_MS, pending_bytes_max=1, pairs=MemoryKeyValues()
+        )
+        self.admission_check = Admission(GENESIS, self.stores[0], self.attachments, self._now_ms)
+        self.keys = {member: key(votes_of(member)) for member in FOUR}
+        self._nonces = count()
+
+    @property
+    def height(self) -> int:
+        tip = self.stores[0].tip()
+        assert tip is not None
+        return tip.header.height
+
+    @property
+    def next_block(self) -> BlockContext:
+        return BlockContext(self.height + 1, self._now_ms())
+
+    @property
+    def validators(self) -> ValidatorSet:
+        here, there = (queries.validators(store.state) for store in self.stores)
+        assert here == there
+        return here
+
+    def _now_ms(self) -> int:
+        tip = self.stores[0].tip()
+        assert tip is not None
+        return tip.header.timestamp_ms + BLOCK_MS
+
+    def signed(self, sender: str, *actions: Action) -> bytes:
+        transaction = Transaction(
+            person(sender),
+            next(self._nonces).to_bytes(16, "big"),
+            self.next_block.timestamp_ms + 60_000,
+            tuple(ACTION.encode(action) for action in actions),
+            (),
+            (),
+        )
+        return SIGNED.encode(sign_transaction(transaction, key(sender), GENESIS.hash))
+
+    def offered(self, raw: bytes, *, strict: bool = True) -> Outcome:
+        (outcome,) = self.admission_check.admit(
+            [Offered(raw, ())], GENESIS.parameters, strict=strict
+        )
+        return outcome
+
+    def admitted(self, raw: bytes) -> Entry:
+        outcome = self.offered(raw, strict=False)
+        assert isinstance(outcome, Admitted), outcome
+        return Entry(outcome.prepared, outcome.key, outcome.member, 0.0)
+
+    def built(self, *transactions: bytes) -> tuple[Executed, list[Entry]]:
+        entries = [self.admitted(raw) for raw in transactions]
+        tip = self.stores[0].tip()
+        assert tip is not None
+        executed, stale = self.proposer.build(
+            tip.header, self.validators, entries, self._now_ms(), FIRST[0]
+        )
+        assert not stale
+        return executed, entries
+
+    def commit(self, *transactions: bytes, seals: Sequence[str] | None = None) -> Executed:
+        """Executes and commits a block on both stores, certified by `seals` or else by a quorum."""
+        executed, entries = self.built(*transactions)
+        voting = self.validators
+        tip = self.stores[1].tip()
+        assert tip is not None
+        agreed = self.follower.validate(tip.header, voting, executed.block, entries)
+        certificate = self.certified(executed, seals or voting.members[: voting.quorum])
+        for store, mine in zip(self.stores, (executed, agreed), strict=True):
+            changed = mine.validators != voting
+            store.commit(
+                mine.block,
+                certificate,
+                mine.results,
+                mine.writes,
+                mine.staged,
+                mine.validators.encode() if changed else None,
+                transaction_ids=[each.id for each in mine.prepared],
+            )
+        return executed
+
+    def certified(self, executed: Executed, seals: Sequence[str]) -> Certificate:
+        height, block_hash = executed.block.header.height, executed.block_hash
+        word = COMMIT.encode(Commit(height, 0, block_hash))
+        signed = (
+            Seal(each, self.keys[each].sign(GENESIS.hash, Domain.COMMIT, word)) for each in seals
+        )
+        return Certificate(height, 0, block_hash, tuple(signed))
+
+    def receipt(self, raw: bytes) -> bytes:
+        here, there = (ReceiptWriter(store).write(SIGNED.decode(raw).id) for store in self.stores)
+        assert here == there
+        assert here is not None
+        return here
+
+    def export(self) -> io.BytesIO:
+        file = io.BytesIO()
+        writer = ChainWriter(file, GENESIS.chain_id, GENESIS.hash)
+        store = self.stores[0]
+        steps = store.lineage_steps(self.height + 1)
+        changes = {step.header.height: step.validators for step in steps}
+        for height in range(1, self.height + 1):
+            block, certificate = store.block(height), store.certificate(height)
+            results = store.results(height)
+            assert block is not None
+            assert certificate is not None
+            assert results is not None
+            writer.add(ChainEntry(block, certificate, results, changes.get(height)))
+        file.seek(0)
+        return file
+
+
+def admit_regulator(chain: Chain) -> Executed:
+    """Announces, proposes and admits the regulator. Returns the block with the deciding vote."""
+    chain.commit(chain.signed("admin-r", announcement(chain, "regulator")))
+    chain.commit(chain.signed("admin-a", admission("in", "regulator"), vote("in")))
+    chain.commit(chain.signed("admin-b", vote("in")))
+    return chain.commit(chain.signed("admin-w", vote("in", "for", ready(chain, "regulator"))))
+
+
+def plain(chain: Chain) -> bytes:
+    """Returns an arbitrary valid transaction."""
+    return chain.signed("admin-a", removal(f"{chain.height}", "wholesaler"))
