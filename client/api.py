@@ -8,6 +8,7 @@ to trust the node.
 import asyncio
 import re
 import ssl
+import time
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
@@ -31,6 +32,7 @@ from chain.keys import SigningKey
 from chain.transaction import SIGNED
 from chain.types import PrincipalId
 from client import endpoints
+from client.builder import TransactionBuilder
 from client.endpoints import Endpoint, Listing
 from client.errors import ApiError, Tampered
 from client.models.blocks import TransactionStatus
@@ -47,6 +49,8 @@ PAGE_SIZE: Final = 200
 AHEAD_MS_MAX: Final = 7_200_000
 """The furthest that a node's chain time is trusted to be ahead of the local clock. Two hours,
 because most wrong clocks are off by one hour."""
+VALIDITY_MS: Final = 300_000
+"""How long a transaction signed by `Client.commit` stays valid."""
 UPLOAD_CHUNK_BYTES: Final = 1 << 18
 ALERT_BLOCKS: Final = 1_000
 """The number of recent blocks that `Client.supply_alerts` searches by default."""
@@ -119,14 +123,15 @@ class Client:
         while True:
             page = await self.get(endpoint, *path, **query, **{cursor: previous})
             yield page
-            if page.next is None:
+            following: Any = page.next
+            if following is None:
                 return
             # Without this check, a faulty node could keep the caller in the loop forever.
             if previous is not None and (
-                type(previous) is not type(page.next) or page.next <= previous
+                type(previous) is not type(following) or following <= previous
             ):
                 raise unusable("the cursor of the next page does not advance")
-            previous = page.next
+            previous = following
 
     async def items(
         self, listing: Listing[T], *path: Argument, **query: Argument | None
@@ -171,6 +176,17 @@ class Client:
                 return await self.submit(raw, attachments, wait)
             return await self._earlier_attempt(raw, error)
         return _submitted(response)
+
+    async def commit(self, builder: TransactionBuilder) -> bytes:
+        """Signs and submits a transaction, waits until it is committed, and returns its receipt.
+
+        Raises `ApiError` with the ledger's code if the transaction is rejected.
+        """
+        built = builder.sign(await self.signing_ms(time.time_ns() // 1_000_000) + VALIDITY_MS)
+        outcome = await self.submit(built.raw, built.attachments)
+        if (result := outcome.result) is not None and not result.ok:
+            raise ApiError(result.code, "the ledger rejected the transaction", field=result.field)
+        return outcome.receipt or await self.receipt(built.id)
 
     async def receipt(self, transaction_id: bytes) -> bytes:
         """Returns the canonical receipt of a committed transaction, without verifying it."""

@@ -9,7 +9,8 @@ from chain.certificate import Certificate
 from chain.errors import InvalidMessage
 from chain.genesis import Genesis
 from chain.lineage import LineageStep, check_certified
-from chain.receipt import RECEIPT, Verified, verify_receipt
+from chain.receipt import RECEIPT, Verified
+from chain.receipt import verify_receipt as verify_decoded
 from chain.state_proof import StateProof, verify_state_proof
 from chain.transaction import BODY, SIGNED, Transaction
 from client.errors import ClientError
@@ -23,13 +24,15 @@ class NotVerified(ClientError):  # noqa: N818 - says what is the matter
     """The receipt or state proof is not valid: `code` says which check failed, `field` where."""
 
 
-def verify(raw: bytes, genesis: Genesis, trusted: tuple[int, bytes] | None = None) -> Verified:
+def verify_receipt(
+    raw: bytes, genesis: Genesis, trusted: tuple[int, bytes] | None = None
+) -> Verified:
     """What the receipt in `raw` proves; raises `NotVerified` if it is not valid.
 
     `trusted` is a (height, block hash) known from another source. Every byte of `raw` is checked:
     the encoding must be canonical, and every hash and signature is verified.
     """
-    return _checked("receipt", lambda: verify_receipt(RECEIPT.decode(raw), genesis, trusted))
+    return _checked("receipt", lambda: verify_decoded(RECEIPT.decode(raw), genesis, trusted))
 
 
 def verify_state(
@@ -79,7 +82,7 @@ def statement(verified: Verified) -> str:
 
 
 def contents(raw: bytes) -> tuple[Transaction, tuple[Action, ...]]:
-    """The transaction in a receipt and its actions, for display; call `verify` first."""
+    """The transaction in a receipt and its actions, for display; call `verify_receipt` first."""
     signed = SIGNED.decode(RECEIPT.decode(raw).transaction)
     transaction = BODY.decode(signed.body)
     return transaction, tuple(ACTION.decode(each) for each in transaction.actions)

@@ -10,8 +10,7 @@ from cli.arguments import hex_id, output_option, proof_file
 from cli.connection import ConnectionOptions, connection_options, resolve
 from cli.output import json_option, print_document
 from client.files import read_bounded, write_atomically
-from client.verifier import statement
-from client.verifier import verify as verify_receipt
+from client.verifier import statement, verify_receipt
 from node.operator.directory import read_genesis
 
 receipt = click.Group("receipt")

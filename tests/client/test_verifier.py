@@ -4,7 +4,7 @@ import pytest
 
 from chain.errors import InvalidMessage
 from chain.receipt import RECEIPT
-from client.verifier import NotVerified, parse_trusted, statement, verify
+from client.verifier import NotVerified, parse_trusted, statement, verify_receipt
 from tests.chain.harness import Harness
 
 
@@ -14,9 +14,9 @@ def harness() -> Harness:
 
 
 def test_a_receipt_is_stated_in_one_line(harness: Harness) -> None:
-    accepted = verify(RECEIPT.encode(harness.receipt(0)), harness.genesis)
+    accepted = verify_receipt(RECEIPT.encode(harness.receipt(0)), harness.genesis)
     assert statement(accepted) == "VALID height 7, 3 of 4 signatures, result ok"
-    refused = verify(RECEIPT.encode(harness.receipt(1)), harness.genesis)
+    refused = verify_receipt(RECEIPT.encode(harness.receipt(1)), harness.genesis)
     assert statement(refused).endswith("result rejected record.exists")
 
 
@@ -26,29 +26,29 @@ def test_no_flipped_byte_is_valid(harness: Harness) -> None:
         bent = bytearray(raw)
         bent[place] ^= 0xFF
         with pytest.raises(NotVerified):
-            verify(bytes(bent), harness.genesis)
+            verify_receipt(bytes(bent), harness.genesis)
 
 
 @pytest.mark.parametrize("raw", [b"", b"\x01", b"VALID", bytes(1_000)])
 def test_what_is_no_receipt_is_refused(harness: Harness, raw: bytes) -> None:
     with pytest.raises(NotVerified) as caught:
-        verify(raw, harness.genesis)
+        verify_receipt(raw, harness.genesis)
     assert caught.value.code.startswith("codec.")
     assert caught.value.fix
 
 
 def test_bytes_after_the_end_are_refused(harness: Harness) -> None:
     with pytest.raises(NotVerified):
-        verify(RECEIPT.encode(harness.receipt()) + b"\0", harness.genesis)
+        verify_receipt(RECEIPT.encode(harness.receipt()) + b"\0", harness.genesis)
 
 
 def test_a_trusted_block_is_compared(harness: Harness) -> None:
     receipt = harness.receipt()
     raw = RECEIPT.encode(receipt)
     text = f"7:{receipt.header.hash.hex()}"
-    assert verify(raw, harness.genesis, parse_trusted(text)).height == 7
+    assert verify_receipt(raw, harness.genesis, parse_trusted(text)).height == 7
     with pytest.raises(NotVerified) as caught:
-        verify(raw, harness.genesis, (7, bytes(32)))
+        verify_receipt(raw, harness.genesis, (7, bytes(32)))
     assert caught.value.code == "receipt.other_history"
 
 

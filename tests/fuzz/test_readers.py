@@ -22,7 +22,7 @@ from client.epcis.document import parse_document
 from client.epcis.identifiers import parse_identifier
 from client.errors import WalletError
 from client.genesis_file import load_genesis
-from client.verifier import NotVerified, parse_trusted, verify
+from client.verifier import NotVerified, parse_trusted, verify_receipt
 from client.wallets.wallet import KdfLimits, decrypt_wallet, encrypt_wallet, new_wallet
 from client.wire import SUBMISSION, to_base64url
 from node.api.auth import assertions
@@ -109,10 +109,10 @@ def test_receipts(harness: Harness, data: st.DataObject) -> None:
     raw = RECEIPT.encode(harness.receipt())
     corrupted = data.draw(damaged(st.just(raw)) | garbage())
     if corrupted == raw:
-        verify(corrupted, harness.genesis)
+        verify_receipt(corrupted, harness.genesis)
         return
     with pytest.raises(NotVerified):
-        verify(corrupted, harness.genesis)
+        verify_receipt(corrupted, harness.genesis)
 
 
 @BUDGET

@@ -143,6 +143,7 @@ def test_every_installed_module_can_be_imported(installed: Project, wheel: Path)
     assert "medlock.ledger.codes" in modules
     installed.pip("install", f"{wheel}[postgresql]")
     installed.run("python", "-W", "error", "-c", IMPORT, *modules)
+    installed.run("python", "-W", "error", "-c", "from medlock import *")
 
 
 def test_the_tutorial_works_with_the_installed_wheel(

@@ -1,6 +1,7 @@
 """Complete nodes agree, recover and explain their state, without sockets or processes."""
 
 import asyncio
+import json
 import shutil
 from hashlib import sha256
 from itertools import combinations
@@ -11,6 +12,8 @@ import pytest
 from chain.block import Block
 from chain.errors import InvalidMessage, Rejected
 from chain.receipt import RECEIPT, verify_receipt
+from client.api import decode
+from client.models.node import NodeStatus, PeerList
 from consensus.effects import Persist
 from consensus.votes import VoteRecord
 from ledger.prepare import prepare
@@ -199,6 +202,12 @@ async def test_operator_override_restores_a_quorum_after_lost_vote_records(tmp_p
         assert await backend.committed(waiting, 20) is not None
         assert overridden.status()["vote_override"] == override.document()
         assert backend.status()["vote_override"] is None
+        for response, sent in (
+            (NodeStatus, overridden.status()),
+            (PeerList, {"peers": backend.peers()}),
+        ):
+            received = json.loads(json.dumps(sent))
+            assert decode(response, received) == received
         for _ in range(3):
             place = await backend.committed(await backend.submit(four.transaction(), ()), 20)
             assert place is not None

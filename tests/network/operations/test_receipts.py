@@ -11,7 +11,7 @@ import pytest
 from chain.genesis import Genesis
 from chain.receipt import RECEIPT
 from client.genesis_file import load_genesis
-from client.verifier import NotVerified, verify
+from client.verifier import NotVerified, verify_receipt
 from tests.network.harness import NODES, Testnet, medlock, run
 
 pytestmark = pytest.mark.network
@@ -56,7 +56,7 @@ def test_a_receipt_verifies_offline(receipt: SavedReceipt) -> None:
     arguments = ("receipt", "verify", receipt.path, "--genesis", receipt.genesis_path)
     output = run([sys.executable, "-P", "-c", WITHOUT_NETWORK, *map(str, arguments)])
     assert output.exit_code == 0, output.err
-    proven = verify(receipt.raw, receipt.genesis)
+    proven = verify_receipt(receipt.raw, receipt.genesis)
     assert proven.signatures in {3, 4}
     assert output.out.decode() == (
         f"VALID height {proven.height}, {proven.signatures} of 4 signatures, result ok\n"
@@ -71,7 +71,7 @@ def test_flipping_any_byte_invalidates_a_receipt(receipt: SavedReceipt) -> None:
     for offset in range(len(raw)):
         for flip in (0x01, 0x80, 0xFF):
             with pytest.raises(NotVerified):
-                verify(flipped(raw, offset, flip), genesis)
+                verify_receipt(flipped(raw, offset, flip), genesis)
 
 
 @pytest.mark.parametrize("share", [0.0, 0.3, 0.7, 1.0])
