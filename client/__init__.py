@@ -1,1 +1,2 @@
-"""A member's own software: wallets, sealing, transactions, the API client, verification."""
+"""The client library: wallets, encryption, transaction building, the API client and
+verification."""

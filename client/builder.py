@@ -1,7 +1,7 @@
-"""Builds and signs transactions: the actions for the ledger, and the sealed attachments.
+"""Builds and signs transactions, with their ledger actions and sealed attachments.
 
-Pure, except for randomness, which is an argument: no clock, no network, no file. A builder collects
-the actions of one transaction, which the ledger accepts or rejects as a whole.
+The module does no I/O and reads no clock; randomness is passed in. A builder collects the actions
+of one transaction, which the ledger accepts or rejects as a whole.
 """
 
 from dataclasses import dataclass, field
@@ -72,7 +72,7 @@ CATEGORY_BYTES: Final = 16
 
 @dataclass(frozen=True, slots=True)
 class Network:
-    """Identifies a ledger; both are bound into what is signed and sealed."""
+    """The identity of a ledger. Signatures and ciphertexts are bound to it."""
 
     chain_id: str
     genesis_hash: bytes
@@ -80,18 +80,15 @@ class Network:
 
 @dataclass(frozen=True, slots=True)
 class BuiltTransaction:
-    """A signed transaction. It may be submitted any number of times, because its id stays the
-    same."""
+    """A signed transaction. Submitting it again is safe, because its ID stays the same."""
 
     signed: SignedTransaction
     attachments: tuple[bytes, ...]
     left_out: tuple[bytes, ...] = ()
-    """The ids of those to whom something should have been sealed, and whose encryption key on the
-    ledger is unusable."""
+    """The IDs of intended recipients who were skipped because their encryption key is unusable."""
 
     @property
     def id(self) -> bytes:
-        """The transaction's id."""
         return self.signed.id
 
     @property
@@ -102,8 +99,8 @@ class BuiltTransaction:
 
 @dataclass(frozen=True, slots=True)
 class Provision:
-    """The provision of a consent, as FHIR's `Consent.provision`. An empty field means
-    everything."""
+    """The terms of a consent, like FHIR's `Consent.provision`. An empty field means no
+    restriction."""
 
     effect: Effect = "permit"
     purposes: tuple[Purpose, ...] = ()
@@ -115,7 +112,7 @@ class Provision:
 
 @dataclass(frozen=True, slots=True)
 class ProxyScope:
-    """What a proxy may do, in which categories (none named: all), and for how long."""
+    """A proxy's permissions, categories (empty for all) and period of validity."""
 
     powers: tuple[Permission, ...]
     categories: tuple[bytes, ...] = ()
@@ -124,7 +121,7 @@ class ProxyScope:
     guardian: bool = False
 
     def appointment(self, proxy: GenesisPrincipal, *, new: bool) -> ProxyAppoint:
-        """The action that appoints `proxy`; `new` if the ledger does not know them yet."""
+        """Returns the action that appoints `proxy`. Set `new` if they are not on the ledger yet."""
         return ProxyAppoint(
             proxy.id,
             ProxyKeys(proxy.signing_key, proxy.encryption_key) if new else None,
@@ -138,8 +135,8 @@ class ProxyScope:
 
 @dataclass(frozen=True, slots=True)
 class AccessClaim:
-    """Who is about to read what of whom, for what purpose, and on what basis: records, or a whole
-    category of an author."""
+    """An intended access: the reader, patient, purpose and legal basis, and either specific records
+    or a whole category of one author."""
 
     patient: bytes
     actor: bytes
@@ -153,7 +150,7 @@ class AccessClaim:
 
 @dataclass(slots=True)
 class TransactionBuilder:
-    """Collects actions of one sender; `sign` creates the transaction."""
+    """A builder for one sender's transaction. Add actions, then call `sign`."""
 
     network: Network
     sender: Wallet
@@ -177,11 +174,11 @@ class TransactionBuilder:
         return len(self._actions)
 
     def new_case(self, patient: bytes) -> bytes:
-        """A fresh id for a request, access, emergency, care plan, erasure or hold."""
+        """Returns a new ID for a request, access, emergency, care plan, erasure or legal hold."""
         return new_case_id(patient, self.random(RANDOM_BYTES))
 
     def open_proposal(self, subject: Subject) -> bytes:
-        """Opens a proposal on `subject`; returns its id. This does not vote yet."""
+        """Opens a proposal on `subject` and returns its ID. Does not cast a vote."""
         proposal = self.random(RANDOM_BYTES)
         self.add(ProposalOpen(proposal, subject))
         return proposal
@@ -189,19 +186,19 @@ class TransactionBuilder:
     def vote(
         self, proposal: bytes, side: Side, readiness: tuple[SignedReadiness, ...] = ()
     ) -> None:
-        """Votes for the sender's member. If the proposal changes the validators, the deciding vote
-        includes the `readiness` of those that have to be ready."""
+        """Votes on behalf of the sender's organization. The deciding vote on a change of validators
+        must include the required `readiness` statements."""
         self.add(ProposalVote(proposal, side, readiness))
 
     def note(self, words: str, patient: bytes, recipients: tuple[Recipient, ...]) -> bytes:
-        """Seals `words` to `recipients`; returns the hash for an action's `note`."""
+        """Seals a text to `recipients` and returns the hash to use as an action's `note`."""
         return self._attach_sealed(
             seal_note(words, self.network.chain_id, patient, recipients, self.random)
         )
 
     def register_product(self, action: ProductRegister, recipients: tuple[Recipient, ...]) -> bytes:
-        """Adds `action` with a new key for hidden serial numbers, sealed to `recipients`, who act
-        for the manufacturer; returns the key."""
+        """Adds `action` with a new key for hidden serial numbers, and returns the key. The key is
+        sealed to `recipients`, who act for the manufacturer."""
         secret = self.random(KEY_BYTES)
         sealed = seal_product_key(secret, action.gtin, self.network.chain_id, recipients)
         self._actions.append(replace(action, seals=self._attach_sealed(sealed)))
@@ -215,7 +212,7 @@ class TransactionBuilder:
     def register_patient(
         self, patient: GenesisPrincipal, patient_key: SigningKey, author: Recipient
     ) -> CategoryKey:
-        """Registers a patient and opens the general category; returns its key, to write under.
+        """Registers a patient, opens their general category, and returns its key.
 
         `patient_key` co-signs. The category key is sealed to the patient and to `author`, the
         sender's organization.
@@ -232,7 +229,7 @@ class TransactionBuilder:
         return key
 
     def register_without_keys(self, patient: bytes, author: Recipient) -> CategoryKey:
-        """As `register_patient`, for a patient whose device has made no keys yet."""
+        """Registers a patient who has no keys yet, and returns their general category's key."""
         key = new_category_key(self._new_category(patient), self.random)
         seals = self._seal(key, (author,))
         self._actions.append(PatientRegister(patient, None, None, key.name.category, seals))
@@ -241,8 +238,8 @@ class TransactionBuilder:
     def reseal_key(
         self, key: CategoryKey, patient: Recipient, changed_ms: int, predecessor: str | None = None
     ) -> None:
-        """Seals `key`, of the sender or its `predecessor` as author, to the key that its patient
-        has had since `changed_ms`."""
+        """Seals `key` to the encryption key that the patient has had since `changed_ms`. The key's
+        author must be the sender or its `predecessor`."""
         name, sealed = key.name, self._seal(key, (patient,))
         self._give(
             KeyReseal(patient.id, changed_ms, name.category, name.epoch, sealed), predecessor
@@ -251,10 +248,10 @@ class TransactionBuilder:
     def open_category(
         self, owner: bytes, recipients: tuple[Recipient, ...], category: bytes | None = None
     ) -> CategoryKey:
-        """Opens epoch 0 with the sender's organization as author; returns its key, to write under.
+        """Opens epoch 0 of a category with the sender as author, and returns its key.
 
-        Creates a new category if `category` is None, else uses one that `owner` has with other
-        authors.
+        Creates a new category if `category` is None; otherwise joins one that `owner` already has
+        with other authors.
         """
         name = self._new_category(owner, category)
         key = new_category_key(name, self.random)
@@ -262,16 +259,15 @@ class TransactionBuilder:
         return key
 
     def rotate_category(self, key: CategoryKey, recipients: tuple[Recipient, ...]) -> CategoryKey:
-        """Opens the epoch after that of `key`, which is the current one; returns the new key.
+        """Opens the epoch after the current `key`, and returns the new key.
 
-        `recipients` are those who may still read: the owner, the author, and those with a standing
-        right.
+        `recipients` are those who may still read: the owner, the author, and readers with a
+        standing consent.
         """
         return self.open_next_epoch(key.name, recipients)
 
     def open_next_epoch(self, name: CategoryName, recipients: tuple[Recipient, ...]) -> CategoryKey:
-        """As `rotate_category`, without the current key, which an author's colleague may not
-        have."""
+        """Opens the epoch after `name` without needing its key, and returns the new key."""
         following = CategoryName(name.owner, name.category, name.author, name.epoch + 1)
         fresh = new_category_key(following, self.random)
         seals = self._seal(fresh, recipients)
@@ -281,8 +277,8 @@ class TransactionBuilder:
     def release_key(
         self, access: bytes, key: CategoryKey, reader: Recipient, predecessor: str | None = None
     ) -> None:
-        """Seals `key`, of the sender or its `predecessor` as author, to the reader of the committed
-        `access`."""
+        """Grants `key` to the reader of the committed `access`. The key's author must be the sender
+        or its `predecessor`."""
         sealed = self._seal(key, (reader,))
         self._give(KeyRelease(access, key.name.category, key.name.epoch, sealed), predecessor)
 
@@ -290,18 +286,18 @@ class TransactionBuilder:
         self._actions.append(action if predecessor is None else KeyInherited(predecessor, action))
 
     def hand_over(self, proposal: bytes, present: EncryptionKey, successor: EncryptionKey) -> None:
-        """Seals all keys that the sender has of its organization, among them the `present` one, to
-        the successor that `proposal` names."""
+        """Seals all of the organization's keys in the sender's wallet, including the current one,
+        to the successor named in `proposal`."""
         keys, member = self.sender.organization_keys, self.sender.organization
-        assert member is not None, "only the wallet of a member has its keys"
+        assert member is not None, "only a member's wallet has organization keys"
         sealed = self._attach(seal_handover(keys, self.network.chain_id, member, successor))
         self._actions.append(HandoverOffer(proposal, present, sealed))
 
     def appoint_proxy(
         self, proxy: GenesisPrincipal, proxy_key: SigningKey, scope: ProxyScope, *, new: bool
     ) -> None:
-        """Appoints `proxy`, who co-signs with `proxy_key`; `new` if the ledger does not know the
-        proxy yet."""
+        """Appoints `proxy`, who co-signs with `proxy_key`. Set `new` if they are not on the
+        ledger."""
         self._actions.append(scope.appointment(proxy, new=new))
         self.approve_by(proxy.id, proxy_key)
 
@@ -313,14 +309,13 @@ class TransactionBuilder:
         standing: tuple[CategoryKey, ...] = (),
         reader: Recipient | None = None,
     ) -> bytes:
-        """Grants (or, depending on its effect, denies) `provision` to `grantee`; returns the
-        consent's id.
+        """Adds a consent that permits or denies `provision` to `grantee`, and returns its ID.
 
-        `grantee` is a clinician's id or an organization's owner id. The keys in `standing` are
+        `grantee` is a clinician's ID or an organization's owner ID. The keys in `standing` are
         sealed to `reader`, the grantee's organization, in the same transaction.
         """
         consent = new_consent_id(patient, grantee, self.random(RANDOM_BYTES))
-        assert reader is not None or not standing, "a standing key is sealed to somebody"
+        assert reader is not None or not standing, "standing keys need a reader"
         keys = tuple(
             StandingKey(
                 key.name.category, key.name.author, key.name.epoch, self._seal(key, (reader,))
@@ -343,8 +338,8 @@ class TransactionBuilder:
         return consent
 
     def log_access(self, claim: AccessClaim, deferred: Deferred | None = None) -> bytes:
-        """Logs an access before it happens. Once a block of time t has committed it, its id is
-        `ledger.ids.access_id` of the returned value and t."""
+        """Logs an access before it happens. The access's final ID is `ledger.ids.access_id` of the
+        returned value and the timestamp of its block."""
         access = self.new_case(claim.patient)
         self._actions.append(
             AccessLog(
@@ -369,7 +364,8 @@ class TransactionBuilder:
         valid_until_ms: int | None = None,
         note: bytes | None = None,
     ) -> bytes:
-        """Asks `patient` for a consent to the sender's organization; returns the request's id."""
+        """Requests the patient's consent for the sender's organization. Returns the request's
+        ID."""
         request = self.new_case(patient)
         named = tuple(sorted(set(categories)))
         wanted = tuple(sorted(set(purposes)))
@@ -379,14 +375,13 @@ class TransactionBuilder:
     def open_emergency(
         self, patient: bytes, note: bytes, categories: tuple[bytes, ...] = ()
     ) -> bytes:
-        """Opens an emergency access, for the sealed reason `note`; returns the emergency's id."""
+        """Opens a break-glass access with the sealed reason `note`, and returns its ID."""
         emergency = self.new_case(patient)
         self._actions.append(EmergencyOpen(emergency, tuple(sorted(set(categories))), note))
         return emergency
 
     def propose_plan(self, patient: bytes, document: bytes) -> bytes:
-        """Proposes the care plan whose record has the reference `document`; returns the plan's
-        id."""
+        """Proposes the care plan whose record has the reference `document`, and returns its ID."""
         plan = self.new_case(patient)
         self._actions.append(CarePlanPropose(plan, document))
         return plan
@@ -394,8 +389,8 @@ class TransactionBuilder:
     def request_erasure(
         self, patient: bytes, category: bytes | None = None, record: bytes | None = None
     ) -> bytes:
-        """Requests the erasure of a record, a category, or, with neither, of all records of
-        `patient`; returns its id."""
+        """Requests the erasure of a record, a category or, if neither is given, all of the
+        patient's records. Returns the erasure's ID."""
         erasure = self.new_case(patient)
         self._actions.append(ErasureRequest(erasure, category, record))
         return erasure
@@ -403,15 +398,16 @@ class TransactionBuilder:
     def place_hold(
         self, patient: bytes, category: bytes | None = None, note: bytes | None = None
     ) -> bytes:
-        """Forbids the erasure of a category, or of anything of `patient`; returns the hold's id."""
+        """Places a legal hold on a category or on all of a patient's records, and returns its
+        ID."""
         hold = self.new_case(patient)
         self._actions.append(HoldPlace(hold, category, note))
         return hold
 
     def put(self, content: bytes, key: CategoryKey, record: bytes | None = None) -> bytes:
-        """Seals `content` as a new record of the key's owner; returns the record's id.
+        """Encrypts `content` as a new record of the key's owner, and returns the record's ID.
 
-        `record` is that id if it had to be known before (`ledger.ids.new_record_id`).
+        Pass `record` if the ID had to be chosen in advance (`ledger.ids.new_record_id`).
         """
         if record is None:
             record = new_record_id(key.name.owner, self.random(16))
@@ -425,8 +421,8 @@ class TransactionBuilder:
         return record
 
     def seal_event(self, event: bytes, document: bytes, key: CategoryKey) -> EventContent:
-        """Seals the `document` of the event with the key `event`, as content of the category key's
-        author; returns what the event's `supply.capture` says about it."""
+        """Encrypts the `document` of an EPCIS event as content of the key's author, and returns the
+        content description for its `supply.capture` action."""
         name = key.name
         record = event_record(name.author, event)
         content_id = content_id_of(key, self.network.chain_id, record, 1)
@@ -435,8 +431,8 @@ class TransactionBuilder:
         return EventContent(name.category, name.epoch, sealed.hash, sealed.key_commitment)
 
     def put_uploaded(self, data_key: DataKey, key: CategoryKey, digest: bytes, size: int) -> None:
-        """Adds a new record whose content was sealed separately, under `data_key` and `key`, into
-        an attachment that the node has, with the hash `digest` and `size` bytes."""
+        """Adds a record whose content was already encrypted under `data_key` and `key`, and
+        uploaded as the attachment with this `digest` and `size`."""
         name, record = key.name, data_key.content_id.record
         self._uploaded[digest] = size
         self._references[record, 1] = data_key.reference
@@ -445,13 +441,13 @@ class TransactionBuilder:
         )
 
     def reference(self, record: bytes, version: int = 1) -> bytes:
-        """The reference to a version that was put here, for a care plan or a goal report. Use it in
-        another transaction than the one that puts the record; otherwise the chain reveals what kind
-        of record it is."""
+        """Returns the reference to a record version in this transaction, for a care plan or goal
+        report. Use it in a separate transaction, or the chain reveals what kind of record it is."""
         return self._references[record, version]
 
     def amend(self, record: bytes, version: int, content: bytes, key: CategoryKey) -> None:
-        """Seals `content` as version `version` of `record`: its current one plus one."""
+        """Encrypts `content` as a new version of `record`. `version` is the current one plus
+        one."""
         content_id = content_id_of(key, self.network.chain_id, record, version)
         sealed = seal_content(content, content_id, key, self.random, label_of(content))
         self._attach(sealed.attachment)
@@ -464,17 +460,19 @@ class TransactionBuilder:
         )
 
     def retract(self, record: bytes, version: int) -> None:
-        """Marks `record` as entered in error; this is version `version`, its last."""
+        """Marks `record` as entered in error, with `version` as its final version."""
         self._actions.append(RecordRetract(record, version))
 
     def enroll(self, principal: GenesisPrincipal) -> None:
-        """Enrols a person, device or service of the sender's own organization.
+        """Enrolls a person, device or service of the sender's organization.
 
         Raises `InvalidMessage` for a patient or a proxy.
         """
         if principal.kind in {"patient", "proxy"}:
             raise InvalidMessage(
-                "principal.kind", "kind", "patients are registered, proxies appointed"
+                "principal.kind",
+                "kind",
+                "patients must be registered and proxies appointed, not enrolled",
             )
         kind, keys = principal.kind, (principal.signing_key, principal.encryption_key)
         self._actions.append(PrincipalEnroll(principal.id, kind, *keys))
@@ -486,24 +484,24 @@ class TransactionBuilder:
         encryption_key: EncryptionKey | None,
         overlap_ms: int,
     ) -> None:
-        """Replaces keys of `principal`; a new signing key co-signs, which proves its possession."""
+        """Replaces keys of `principal`. A new signing key co-signs to prove its possession."""
         public = None if signing_key is None else signing_key.public
         self._actions.append(KeyRotate(principal, public, encryption_key, overlap_ms))
         if signing_key is not None:
             self.approve_by(principal, signing_key)
 
     def approve_by(self, principal: bytes, key: SigningKey) -> None:
-        """Has `principal` co-sign the whole transaction with `key`."""
+        """Adds `principal` as a co-signer of the whole transaction, using `key`."""
         self._approvers[principal] = key
 
     def add_approval(self, approval: Approval, nonce: bytes) -> None:
-        """Adds a co-signature that was made elsewhere, for the present actions and `nonce`."""
+        """Adds a co-signature that another device made for the current actions and `nonce`."""
         self._approvals.append(approval)
         self._nonce = nonce
 
     def sign(self, valid_until_ms: int, nonce: bytes | None = None) -> BuiltTransaction:
-        """The signed transaction; `valid_until_ms` is UTC, at most an hour ahead of the chain."""
-        assert self._actions, "a transaction asks for something"
+        """Signs the transaction. `valid_until_ms` (UTC) may be at most an hour after chain time."""
+        assert self._actions, "a transaction needs at least one action"
         actions = tuple(ACTION.encode(action) for action in self._actions)
         nonce = nonce or self._nonce or self.random(NONCE_BYTES)
         covered = approval_payload(self.network.genesis_hash, self.sender.principal, nonce, actions)

@@ -1,7 +1,7 @@
-"""Finds events that an organization has captured already, and compares them with a new capture.
+"""Finds events that an organization has already captured, and compares them with a new capture.
 
-Everything that captures events decides here whether one is "captured already": it must be equal in
-all that has an effect on the ledger, and not only in its text.
+All code that captures events uses this module to detect duplicates. A duplicate must match in
+everything that affects the ledger, not just in its text.
 """
 
 from collections.abc import Iterable
@@ -25,8 +25,8 @@ _GONE: Final = frozenset({404, 410})
 
 @dataclass(frozen=True, slots=True)
 class Recapture:
-    """An event that is to be captured, perhaps again. `tags` are those of its patient under each of
-    the organization's keys (`client.dispensing`); None if no patient is given."""
+    """An event to capture, possibly for the second time. `tags` are its patient's tags under each
+    of the organization's keys (`client.dispensing`), or None if it has no patient."""
 
     identity: EventIdentity
     binding: bool
@@ -36,8 +36,8 @@ class Recapture:
 async def find_event(
     api: Client, event: Event, keys: Iterable[CategoryKey], author: bytes, *, binding: bool
 ) -> EventEntry | None:
-    """The entry on the chain that has the id of `event`, captured by the organization with the
-    owner id `author`, and visible to all members or under one of `keys`."""
+    """Returns the entry of an earlier event with the same ID, captured by the organization `author`
+    and visible either to all members or under one of `keys`."""
     for name in event_names(event, keys):
         for each in comparable(binding=binding):
             number = await api.value(EVENT_NUMBER.key(name, author, each), EVENT_NUMBER)
@@ -49,8 +49,8 @@ async def find_event(
 async def find_corrected(
     api: Client, event: Event, keys: Iterable[CategoryKey], author: bytes, *, binding: bool
 ) -> bytes | None:
-    """If `event` is an error declaration, the ledger's key of the wrong event among those that
-    were captured under one of `keys`."""
+    """If `event` is an error declaration, returns the ledger key of the event that it corrects,
+    among those captured under one of `keys`."""
     if event.error_declaration is None:
         return None
     event_id, _ = standalone(event)
@@ -61,16 +61,15 @@ async def find_corrected(
 
 
 def comparable(*, binding: bool) -> tuple[bool, ...]:
-    """With which earlier events a new one is compared: binding ones (True) or statements (False),
-    the first that there is. A statement never stands in the way of a binding event."""
+    """Returns the kinds of earlier events to compare with, in order: binding (True) or statement
+    (False). An earlier statement never blocks a binding event."""
     return (True,) if binding else (False, True)
 
 
 async def difference(
     reader: RecordReader, api: Client, chain_id: str, recapture: Recapture, entry: EventEntry
 ) -> str:
-    """How `entry`, found by the id of the event, differs from the new capture; "" if it does
-    not."""
+    """Describes how `entry` differs from the new capture, or returns "" if it is the same."""
     try:
         key = await reader.category_key(document_name(entry))
         attachment = await api.attachment(entry.content.ciphertext)
@@ -85,8 +84,8 @@ async def difference(
 
 
 def compared(recapture: Recapture, entry: EventEntry, identity: EventIdentity) -> str:
-    """How an event on the chain, whose document has this `identity`, differs from the new capture;
-    "" if it does not."""
+    """Describes how a committed event with this `identity` differs from the new capture, or returns
+    "" if it is the same."""
     if identity != recapture.identity:
         return "the document on the chain differs"
     if entry.binding != recapture.binding:

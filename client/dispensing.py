@@ -1,9 +1,9 @@
-"""To whom something was dispensed: a keyed tag on the chain, which only the site can resolve.
+"""Keyed tags that link a dispensing to a patient, and that only the dispensing site can resolve.
 
-The tag is a MAC over the event's id and the site's own name for the patient. Nothing is stored:
-after a recall, the site computes the tags of its patients and finds those on the recalled packs
+A tag is a MAC over the event's ID and the site's own name for the patient. No mapping is stored:
+after a recall, the site computes its patients' tags and looks for them on the recalled packs
 (invariant 14 of docs/ledger.md). Without the site's key, a tag reveals nothing, not even whether
-two tags are for the same patient.
+two tags belong to the same patient.
 """
 
 from collections.abc import Iterable, Sequence
@@ -18,27 +18,26 @@ _PURPOSE: Final = b"medlock dispense tags"
 
 
 def tag_keys(wallet: Wallet) -> tuple[bytes, ...]:
-    """The organization's keys for tags, the newest first; none if the wallet does not have the
-    organization's keys."""
+    """Returns the organization's tag keys, newest first, or none if the wallet lacks its keys."""
     return tuple(keyed(key.secret, _PURPOSE, "sha256").digest() for key in wallet.organization_keys)
 
 
 def tag_of(key: bytes, patient: str, event_id: str) -> bytes:
-    """The tag for `patient`, in the spelling that the site always uses, on an event."""
+    """Returns the tag for `patient` on an event. The site must always spell the name the same
+    way."""
     named = len(patient.encode()).to_bytes(4, "big") + patient.encode() + event_id.encode()
     return keyed(key, named, "sha256").digest()[:TAG_BYTES]
 
 
 def tags_of(wallet: Wallet, patient: str, event_id: str) -> tuple[bytes, ...]:
-    """The tags for `patient` on an event under each of the organization's keys, the newest
-    first."""
+    """Returns the tags for `patient` on an event under each organization key, newest first."""
     return tuple(tag_of(key, patient, event_id) for key in tag_keys(wallet))
 
 
 def patient_of(
     keys: Sequence[bytes], tag: bytes, event_id: str, patients: Iterable[str]
 ) -> str | None:
-    """The one of `patients` for whom the tag on an event is; None if there is none."""
+    """Returns the one of `patients` whom an event's `tag` belongs to, or None."""
     for patient in patients:
         for key in keys:
             if compare_digest(tag_of(key, patient, event_id), tag):

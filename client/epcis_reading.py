@@ -1,8 +1,8 @@
-"""Opens the documents of events, and compares them with the chain.
+"""Decrypts the documents of EPCIS events and compares them with the chain.
 
-The node is not trusted: a document must have the hash on the chain and be sealed as the content of
-this event. Its facts are computed again, and differences from the chain are reported: the ledger's
-rules only saw the facts on the chain.
+The node is not trusted: a document must match the hash on the chain and be sealed as this event's
+content. Its facts are then recomputed and any differences reported, because the ledger's rules
+checked only the facts on the chain.
 """
 
 from collections.abc import Mapping
@@ -33,16 +33,15 @@ _TOLD: Final = (
     "binding",
     "tag",
 )
-"""The facts that the chain has in plain; of the others it has a hash."""
+"""The facts that the chain stores in plaintext. It has only a hash of the others."""
 REST: Final = "items, quantities, lot or readings"
 
 
 @dataclass(frozen=True, slots=True)
 class OpenedEvent:
-    """`document` is what its organization sealed, byte for byte; `differs` names the facts that
-    differ from the chain, and is empty if there are none. `unverifiable` are the products whose
-    serial numbers are hidden from this reader, who can check neither them nor what the same hash
-    covers (`REST`)."""
+    """A decrypted event. `document` has the exact bytes that were sealed, and `differs` names the
+    facts that differ from the chain. `unverifiable` lists products whose serial numbers are hidden
+    from this reader, who therefore cannot check anything under the same hash (`REST`)."""
 
     event: Event
     document: bytes
@@ -51,17 +50,17 @@ class OpenedEvent:
 
 
 def document_name(entry: EventEntry) -> CategoryName:
-    """The name of the category key under which an event's document is sealed."""
+    """Returns the name of the category key that an event's document is sealed under."""
     owner = organization_owner(entry.organization)
     return CategoryName(owner, entry.content.category, owner, entry.content.epoch)
 
 
 def open_document(attachment: bytes, entry: EventEntry, key: CategoryKey, chain_id: str) -> bytes:
-    """The content of `attachment`, which must be the one that the chain names."""
+    """Decrypts an event's `attachment`. Raises `Tampered` if it does not match the chain."""
     if sha256(attachment).digest() != entry.content.ciphertext:
         raise Tampered(
             "attachment.other_bytes",
-            "the hash of the attachment is not the one on the chain",
+            "the attachment does not match the hash on the chain",
             "fetch it again from another node",
         )
     record = event_record(key.name.author, entry.event)
@@ -76,10 +75,10 @@ def compare(
     parties: Mapping[str, str],
     hidden: Mapping[str, bytes | None] = NO_KEYS,
 ) -> OpenedEvent:
-    """The event in `document`, and how it differs from the chain.
+    """Parses the event in `document` and reports how it differs from the chain.
 
-    `hidden` are the keys of the products with hidden serial numbers, by GTIN; None if the reader
-    does not have the key. Raises `InvalidMessage` if the document is not an event.
+    `hidden` maps the GTINs of products with hidden serial numbers to their keys, or to None if the
+    reader lacks the key. Raises `InvalidMessage` if the document is not an event.
     """
     (event,) = parse_document(document).events
     named = event_key(event.event_id, key)
@@ -101,7 +100,7 @@ def compare(
     )
     in_clear = facts(NO_KEYS)
     if hidden and facts_of(in_clear) == entry.facts:
-        # It was captured before its product was registered, so its serial numbers are not hidden.
+        # The event predates its product's registration, so its serial numbers are not hidden.
         return OpenedEvent(event, document, tuple(_differences(in_clear, entry)))
     if not unverifiable:
         return OpenedEvent(event, document, tuple(_differences(facts(keys), entry)))

@@ -1,7 +1,7 @@
-"""Turns EPCIS events into one transaction: sealed documents, and facts for the ledger's rules.
+"""Turns EPCIS events into a transaction with sealed documents and facts for the ledger's rules.
 
-Pure, except for the builder's randomness. The caller chooses and stores the key: with a member's
-wallet (`client.writing.event_target`), or a gateway's vault.
+The module does no I/O. The caller chooses and stores the key, in a member's wallet
+(`client.writing.event_target`) or a gateway's vault.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -26,23 +26,23 @@ from ledger.schema.goods import EventContent, SupplyCapture
 from ledger.schema.supply_fields import EventKey
 
 EVENTS_MAX: Final = 64
-"""Events of one transaction."""
+"""The maximum number of events in one transaction."""
 
 _NO_CONTENT: Final = EventContent(bytes(16), 0, bytes(32), bytes(32))
 
 Visibility = Literal["consortium", "parties"]
-"""Who can open an event's document: all members, or the parties of the event."""
+"""The readers of an event's document: all members, or only the event's parties."""
 
 Facts = Callable[[EventKey, EventContent], SupplyCapture]
-"""The facts for the ledger's rules, given the event's key and its sealed document."""
+"""A function that builds the capture action from the event's key and its sealed document."""
 
 
 @dataclass(frozen=True, slots=True)
 class EventToCapture:
-    """`document` contains the canonical bytes of the event whose eventID is `id`.
+    """An event ready for capture. `document` has its canonical bytes, and `id` its eventID.
 
-    For an error declaration, `corrects` is the ledger's key of the wrong event. That follows from
-    `id` only if no epoch has ended since.
+    For an error declaration, `corrects` is the ledger key of the erroneous event. That key can be
+    derived from `id` only if no epoch has ended since.
     """
 
     id: str
@@ -60,8 +60,7 @@ class CapturedEvent(Record, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class CaptureSubmission:
-    """`wallet` is the author's, to be saved once the transaction has been committed
-    successfully."""
+    """A prepared capture. Save the author's updated `wallet` once the transaction has succeeded."""
 
     transaction: BuiltTransaction
     events: tuple[CapturedEvent, ...]
@@ -69,9 +68,8 @@ class CaptureSubmission:
 
 
 def standalone(event: Event) -> tuple[str, bytes]:
-    """The id of an event, and its document: as it was sent, in canonical JSON, with the contexts in
-    force. An event without an eventID gets the hash of its content (CBV 2.0 §8.9) as its id, so
-    that sending it again captures the same event."""
+    """Returns an event's ID and its document, as canonical JSON with the applicable contexts. An
+    event without an eventID gets its content hash (CBV 2.0 §8.9), so resending it is idempotent."""
     event_id = event.event_id or event_hash_id(event)
     alone = {**event.raw, "@context": list(event.context), "eventID": event_id}
     return event_id, canonical(alone)
@@ -80,23 +78,23 @@ def standalone(event: Event) -> tuple[str, bytes]:
 def readers_of(
     event: Event, author: str, parties: Mapping[str, str], makers: Mapping[str, str]
 ) -> tuple[str, ...]:
-    """The members concerned by `event`, in order: its author, the `parties` (by Global Location
-    Number) that it names, and the `makers` (by GTIN) of its products."""
+    """Returns the members that `event` concerns, sorted: its author, the owners of the locations
+    that it names, and the manufacturers of its products."""
     named = {parties.get(each) for each in parties_named(event)}
     named |= {makers.get(each) for each in products_named(event)}
     return tuple(sorted({author, *(each for each in named if each is not None)}))
 
 
 def readers_category(visibility: Visibility, readers: Sequence[str]) -> bytes:
-    """The category for events that `readers`, ids of members, can open."""
+    """Returns the category for events that the members in `readers` can decrypt."""
     if visibility == "consortium":
         return event_category()
     return event_category(organization_owner(each) for each in readers)
 
 
 def event_key(event_id: str, key: CategoryKey) -> bytes:
-    """The event's key in the ledger: SHA-256 of its eventID, which anybody who knows the id can
-    verify, or, if only its parties may know it, a hash keyed with their category key."""
+    """Returns the event's ledger key: the SHA-256 of its eventID, which anyone with the ID can
+    verify, or a hash keyed with the category key if only the event's parties may know it."""
     raw = event_id.encode()
     if key.name.category == event_category():
         return sha256(raw).digest()
@@ -104,8 +102,7 @@ def event_key(event_id: str, key: CategoryKey) -> bytes:
 
 
 def event_names(event: Event, keys: Iterable[CategoryKey]) -> tuple[bytes, ...]:
-    """The keys that `event` may have in the ledger: as one that all members can open, or under one
-    of `keys`."""
+    """Returns the ledger keys that `event` could have, as a public event or under one of `keys`."""
     event_id = event.event_id or event_hash_id(event)
     keyed_names = [event_key(event_id, each) for each in keys]
     named = dict.fromkeys((sha256(event_id.encode()).digest(), *keyed_names))
@@ -115,10 +112,9 @@ def event_names(event: Event, keys: Iterable[CategoryKey]) -> tuple[bytes, ...]:
 def add_event(
     builder: TransactionBuilder, event: EventToCapture, key: CategoryKey
 ) -> CapturedEvent:
-    """Adds the capture of `event` to the transaction of `builder`, with its document sealed under
-    `key`.
+    """Adds the capture of `event` to `builder`, with its document sealed under `key`.
 
-    Raises what computing its facts raises.
+    Errors from computing the event's facts propagate.
     """
     facts = event.facts(event_key(event.id, key), _NO_CONTENT)
     named = own_key(facts)
@@ -128,6 +124,6 @@ def add_event(
 
 
 def own_key(facts: SupplyCapture) -> bytes:
-    """The ledger's key for what `facts` capture: the event's, or that of an error declaration,
-    which has the same eventID."""
+    """Returns the ledger key of a capture. An error declaration has its own key, although it shares
+    the eventID of the event that it corrects."""
     return facts.declaration or facts.event

@@ -1,4 +1,4 @@
-"""Files that are replaced atomically."""
+"""File helpers: atomic replacement, bounded reads and locks."""
 
 import fcntl
 import os
@@ -12,8 +12,7 @@ PRIVATE_MODE: Final = 0o600
 
 
 def write_atomically(path: Path, content: bytes, mode: int = PRIVATE_MODE) -> None:
-    """Writes `content` to `path`: after a crash there is either the old file or the new one,
-    synced."""
+    """Replaces `path` with `content` durably. A crash leaves either the old file or the new one."""
     try:
         descriptor, temporary = tempfile.mkstemp(dir=path.parent, prefix=f".{path.name}.")
     except OSError as error:
@@ -32,14 +31,15 @@ def write_atomically(path: Path, content: bytes, mode: int = PRIVATE_MODE) -> No
 
 
 def read_bounded(path: Path, bytes_max: int) -> bytes:
-    """The file's bytes, at most one more than `bytes_max`, so that a decoder notices the excess."""
+    """Reads at most one byte more than `bytes_max`, so that the caller can detect an oversize
+    file."""
     with path.open("rb") as file:
         return file.read(bytes_max + 1)
 
 
 @contextmanager
 def locked(path: Path) -> Iterator[None]:
-    """Locks `path` against other processes of this program, with a lock file beside it."""
+    """Locks `path` against other Medlock processes, using a lock file next to it."""
     descriptor = os.open(
         path.with_name(f".{path.name}.lock"), os.O_CREAT | os.O_RDWR | os.O_CLOEXEC, PRIVATE_MODE
     )

@@ -1,4 +1,4 @@
-"""Genesis files, member cards and lists of members: the JSON documents of a consortium."""
+"""Reads and writes a consortium's JSON files: genesis, member cards and member lists."""
 
 import json
 from pathlib import Path
@@ -22,7 +22,7 @@ T = TypeVar("T")
 
 
 class MemberList(Record, frozen=True):
-    """The members and their nodes at `height` or later, as some node has told them."""
+    """The members and their nodes at `height` or later, as reported by a node."""
 
     height: Height
     members: tuple[OrganizationEntry, ...]
@@ -34,9 +34,9 @@ def save_genesis(path: Path, genesis: Genesis) -> None:
 
 
 def load_genesis(path: Path) -> Genesis:
-    """The genesis in a file, checked for starting a network.
+    """Reads a genesis file and checks that a network can start from it.
 
-    Raises `InvalidMessage` with a pointer, `OSError` if the file cannot be read.
+    Raises `InvalidMessage` with the field at fault, or `OSError` if the file is unreadable.
     """
     genesis = _load(path, Genesis, GENESIS_BYTES_MAX * 2)
     check_genesis(genesis)
@@ -49,23 +49,22 @@ def save_card(path: Path, card: Card) -> None:
 
 
 def load_card(path: Path) -> Card:
-    """The member card in a file, not checked yet (`chain.card.check_card`); errors as
-    `load_genesis`."""
+    """Reads a member card without `chain.card.check_card`. Raises `InvalidMessage` or `OSError`."""
     return _load(path, Card, _CARD_BYTES_MAX)
 
 
 def load_members(path: Path) -> MemberList:
-    """The list of members in a file; errors as `load_genesis`."""
+    """Reads a member list. Raises `InvalidMessage` or `OSError`."""
     return _load(path, MemberList, GENESIS_BYTES_MAX * 2)
 
 
 def load_principal(path: Path) -> GenesisPrincipal:
-    """A principal's card (`wallet show --card`); errors as `load_genesis`."""
+    """Reads a principal's card (`wallet show --card`). Raises `InvalidMessage` or `OSError`."""
     return _load(path, GenesisPrincipal, _CARD_BYTES_MAX)
 
 
 def write_document(path: Path, document: Any) -> None:
-    """Writes a public JSON document, indented for people."""
+    """Writes indented JSON to a file that all users can read."""
     text = json.dumps(document, indent=2, ensure_ascii=False)
     write_atomically(path, f"{text}\n".encode(), _PUBLIC_MODE)
 
@@ -73,9 +72,9 @@ def write_document(path: Path, document: Any) -> None:
 def _load(path: Path, shape: type[T], bytes_max: int) -> T:
     raw = read_bounded(path, bytes_max)
     if len(raw) > bytes_max:
-        raise InvalidMessage("document.too_large", "", f"at most {bytes_max} bytes")
+        raise InvalidMessage("document.too_large", "", f"the file exceeds {bytes_max} bytes")
     try:
         document = msgspec.json.decode(raw)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-        raise InvalidMessage("document.malformed", "", "not JSON") from None
+        raise InvalidMessage("document.malformed", "", "not valid JSON") from None
     return from_document(shape, document)

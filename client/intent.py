@@ -1,9 +1,9 @@
-"""Transactions that a member is about to submit, stored until their outcome is known.
+"""A write-ahead log for transactions whose outcome is not known yet.
 
-A put that times out may still be committed. Its author then needs the keys that it created.
-So an intent is written to disk, encrypted with the wallet's passphrase, before anything is sent,
-and deleted once its transaction is decided and the wallet is updated. One file for each, beside the
-wallet; neither its name nor its bytes reveal the content.
+A submission that times out may still be committed, and its author then needs the keys that it
+created. An intent is therefore written to disk before anything is sent, encrypted with the wallet's
+passphrase, and deleted once the transaction is decided and the wallet is updated. Each intent is a
+file next to the wallet; neither its name nor its bytes reveal the content.
 """
 
 from collections.abc import Callable, Iterator
@@ -33,12 +33,13 @@ _KIND: Final = "medlock-intent"
 
 
 class Intent(Redacted, frozen=True):
-    """`attempts` are encoded `SignedTransaction`s that differ in their expiry only, the newest
-    last: at most one of them can take effect, because all of them put the same new records.
+    """A pending transaction with everything needed to finish it.
 
-    `digest` is that of the canonical resources of a bundle, which become `records`, or of a
-    document of events, which become `events`; `keys` are added to the author's wallet;
-    `patient` is a new patient's demo wallet and `place` the path at which to save it.
+    `attempts` are encoded `SignedTransaction`s that differ only in expiry, newest last. At most one
+    can take effect, because they all create the same records. `digest` identifies the input: a
+    bundle's canonical resources, which become `records`, or an EPCIS document, which becomes
+    `events`. `keys` go into the author's wallet. `patient` is a new patient's demo wallet, to be
+    saved at the path `place`.
     """
 
     digest: Hash
@@ -52,7 +53,7 @@ class Intent(Redacted, frozen=True):
 
     @property
     def transactions(self) -> tuple[SignedTransaction, ...]:
-        """The attempts, the newest first."""
+        """The decoded attempts, newest first."""
         return tuple(SIGNED.decode(raw) for raw in reversed(self.attempts))
 
     @property
@@ -61,15 +62,14 @@ class Intent(Redacted, frozen=True):
         return BODY.decode(self.transactions[0].body).valid_until_ms
 
     def renewed(self, key: SigningKey, genesis_hash: bytes, valid_until_ms: int) -> "Intent":
-        """This intent with one more attempt: the same actions, nonce and co-signatures, a later
-        expiry."""
+        """Returns a copy with one more attempt, identical except for its later expiry."""
         last = BODY.decode(self.transactions[0].body)
         body = msgspec.structs.replace(last, valid_until_ms=valid_until_ms)
         fresh = SIGNED.encode(sign_transaction(body, key, genesis_hash))
         return msgspec.structs.replace(self, attempts=(*self.attempts, fresh)[-ATTEMPTS_MAX:])
 
     def applied_to(self, wallet: Wallet) -> Wallet:
-        """`wallet` with the keys of this intent, once it is committed."""
+        """Returns `wallet` with this intent's keys added, for use after the commit."""
         for key in self.keys:
             wallet = wallet.with_category_key(key)
         return wallet
@@ -81,7 +81,7 @@ _INTENT: Final = Codec[Intent](Intent, name="intent", bytes_max=PLAIN_BYTES_MAX)
 def intent_of(
     submission: BundleSubmission, bundle: bytes, wallet: Wallet, place: Path | None
 ) -> Intent:
-    """The intent for `submission`, which was prepared from `wallet`."""
+    """Returns the intent for a bundle `submission` that was prepared from `wallet`."""
     updated = submission.wallet
     return Intent(
         bundle,
@@ -96,7 +96,7 @@ def intent_of(
 
 
 def capture_intent(submission: CaptureSubmission, document: bytes, wallet: Wallet) -> Intent:
-    """The intent for `submission`, which was prepared from `wallet`; `document` is its digest."""
+    """Returns the intent for a capture prepared from `wallet`. `document` is the input's digest."""
     return Intent(
         document,
         (submission.transaction.raw,),
@@ -110,7 +110,7 @@ def capture_intent(submission: CaptureSubmission, document: bytes, wallet: Walle
 
 
 class IntentFile:
-    """One intent on disk, beside its author's wallet."""
+    """The file of one intent, next to its author's wallet."""
 
     def __init__(self, path: Path, wallet: Path, passphrase: bytes) -> None:
         self.path = path
@@ -119,13 +119,13 @@ class IntentFile:
 
     @staticmethod
     def for_transaction(wallet: Path, passphrase: bytes, first: bytes) -> "IntentFile":
-        """The file for the intent whose first attempt has the id `first`."""
+        """Returns the file for the intent whose first attempt has the ID `first`."""
         path = wallet.with_name(f".{wallet.name}.intent-{first.hex()}")
         return IntentFile(path, wallet, passphrase)
 
     @staticmethod
     def all_of(wallet: Path, passphrase: bytes) -> Iterator["IntentFile"]:
-        """The intents that earlier puts with this wallet have left."""
+        """Yields the unfinished intents of this wallet."""
         start = f".{wallet.name}.intent-"
         for path in sorted(wallet.parent.iterdir()):
             if path.name.startswith(start):
@@ -133,11 +133,10 @@ class IntentFile:
 
     @property
     def exists(self) -> bool:
-        """True until `forget` is called."""
         return self.path.exists()
 
     def save(self, intent: Intent, random: Random) -> None:
-        """Durable at return; uses the same key derivation limits as the wallet."""
+        """Writes the intent durably, with the same key derivation limits as the wallet."""
         limits = limits_of(read_bounded(self._wallet, FILE_BYTES_MAX))
         write_atomically(
             self.path, lock(_KIND, _INTENT.encode(intent), self._passphrase, limits, random)
@@ -149,8 +148,7 @@ class IntentFile:
         is_in_time: Callable[[Intent], bool],
         change: Callable[[Intent], Intent],
     ) -> Intent:
-        """Saves `change(intent)` unless another process has done so; returns the intent to continue
-        with."""
+        """Saves `change(intent)` unless another process already has. Returns the current intent."""
         with locked(self._wallet):
             kept = self.load()
             if kept is None:
@@ -166,7 +164,7 @@ class IntentFile:
             return kept
 
     def load(self) -> Intent | None:
-        """None if another process has completed it; raises `WalletError` if it cannot be opened."""
+        """Returns the intent, or None if it was completed. Raises `WalletError` if unreadable."""
         try:
             raw = read_bounded(self.path, FILE_BYTES_MAX)
         except FileNotFoundError:
@@ -175,9 +173,12 @@ class IntentFile:
             return _INTENT.decode(unlock(_KIND, raw, self._passphrase))
         except InvalidMessage as error:
             raise WalletError(
-                "wallet.malformed", error.cause, "use the release that wrote it", str(self.path)
+                "wallet.malformed",
+                error.cause,
+                "use the Medlock version that wrote it",
+                str(self.path),
             ) from None
 
     def delete(self) -> None:
-        """Deletes the file, once the outcome is known and the wallets are saved."""
+        """Deletes the file. Call this once the outcome is known and the wallets are saved."""
         self.path.unlink(missing_ok=True)

@@ -1,7 +1,7 @@
-"""Opens records: from the entry on the chain and the category's seals to the plaintext.
+"""Decrypts records, starting from their ledger entry and the sealed category key.
 
-The node is trusted only for which entry is the current one: the ciphertext must have the entry's
-hash, be sealed as this record version, and match the author's key commitment.
+The node is trusted only to name the current entry. The ciphertext must match the entry's hash, be
+sealed as this record version, and match the author's key commitment.
 """
 
 from dataclasses import dataclass
@@ -19,12 +19,12 @@ from ledger.schema.record import RecordContent, RecordEntry
 
 
 class Retracted(ClientError):  # noqa: N818 - says what is the matter
-    """The record was entered in error; this version has no content."""
+    """The record was marked as entered in error, so this version has no content."""
 
 
 @dataclass(frozen=True, slots=True, repr=False)
 class OpenedRecord:
-    """`content` is what its author sealed, byte for byte."""
+    """A decrypted record. `content` has the exact bytes that its author sealed."""
 
     id: bytes
     entry: RecordEntry
@@ -33,12 +33,13 @@ class OpenedRecord:
 
 
 class RecordReader:
-    """Opens records with one wallet, and keeps the category keys that it had to unseal."""
+    """A reader that decrypts records with one wallet and caches the category keys that it
+    unseals."""
 
     def __init__(self, api: Client, wallet: Wallet, chain_id: str) -> None:
         self._api = api
         self.wallet = wallet
-        """Includes the category keys that were found; save it to avoid unsealing them again."""
+        """The wallet with the unsealed keys added. Save it to avoid unsealing them again."""
         self._chain_id = chain_id
 
     async def open(self, record: bytes, version: int | None = None) -> OpenedRecord:
@@ -50,7 +51,7 @@ class RecordReader:
         return await self.open_listed(await self.listed(record, version))
 
     async def listed(self, record: bytes, version: int | None = None) -> ListedRecord:
-        """The entry of a version of `record`; of the current one for None."""
+        """Returns the ledger entry of a version of `record`, by default the current one."""
         if version is None:
             return await self._api.get(endpoints.RECORD, record)
         for listed in [
@@ -60,15 +61,15 @@ class RecordReader:
             if listed.entry.version == version:
                 return listed
         raise NotARecipient(
-            "record.unknown_version", "the record has no such version", "see its history"
+            "record.unknown_version", "the record has no such version", "check the record's history"
         )
 
     async def open_listed(self, listed: ListedRecord) -> OpenedRecord:
-        """The content of a version that the node listed."""
+        """Downloads and decrypts the record version that `listed` describes."""
         content = listed.entry.content
         if content is None:
             raise Retracted(
-                "record.retracted", "it was entered in error", "open an earlier version"
+                "record.retracted", "the record was entered in error", "open an earlier version"
             )
         key = await self.category_key(category_name(listed.id, listed.entry, content))
         attachment = await self._api.attachment(content.ciphertext)
@@ -89,7 +90,7 @@ class RecordReader:
         try:
             key = await self._unsealed(epoch.entry.seals, name)
         except (NotARecipient, Tampered):
-            # A seal to a key that its owner has lost looks like one that was changed.
+            # A seal to a key that the reader has lost is indistinguishable from a tampered one.
             released = await self._released(name)
             if released is None:
                 raise
@@ -98,7 +99,8 @@ class RecordReader:
         return key
 
     async def _released(self, name: CategoryName) -> bytes | None:
-        """The attachment that seals K to this reader, for an access, a consent or new keys."""
+        """Returns the hash of the attachment that grants the key to this reader, if there is
+        one."""
         ours = {self.wallet.principal, self.wallet.author}
         async for each in self._api.items(endpoints.KEY_GRANTS, name.owner):
             if (each.category, each.author, each.epoch) == (
@@ -115,7 +117,7 @@ class RecordReader:
 
 
 def category_name(record: bytes, entry: RecordEntry, content: RecordContent) -> CategoryName:
-    """The name of the category key under which a version of a record is sealed."""
+    """Returns the name of the category key that a record version is sealed under."""
     owner = owner_of(record)
     organization = entry.organization
     author = owner if organization is None else organization_owner(organization)
@@ -125,14 +127,16 @@ def category_name(record: bytes, entry: RecordEntry, content: RecordContent) -> 
 def open_record(
     attachment: bytes, record: bytes, entry: RecordEntry, key: CategoryKey, chain_id: str
 ) -> OpenedRecord:
-    """The content in `attachment`, verified against `entry`."""
+    """Verifies `attachment` against `entry` and decrypts it."""
     content = entry.content
     if content is None:
-        raise Retracted("record.retracted", "it was entered in error", "open an earlier version")
+        raise Retracted(
+            "record.retracted", "the record was entered in error", "open an earlier version"
+        )
     if sha256(attachment).digest() != content.ciphertext:
         raise Tampered(
             "attachment.other_bytes",
-            "the hash of the attachment is not the one on the chain",
+            "the attachment does not match the hash on the chain",
             "fetch it again from another node",
         )
     content_id = content_id_of(key, chain_id, record, entry.version)

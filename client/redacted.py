@@ -1,5 +1,4 @@
-"""Records with secrets or identities: they are encoded like others, but their representation is
-empty."""
+"""A base class that keeps secrets and identities out of logs and tracebacks."""
 
 from typing import Any
 
@@ -7,7 +6,7 @@ from chain.codec import Record
 
 
 class Redacted(Record, frozen=True):
-    """Base of such records. Their representation is the name of the type and nothing else."""
+    """A record that is encoded normally, but whose `repr` shows only its type name."""
 
     def __repr__(self) -> str:
         return f"{type(self).__name__}(…)"

@@ -1,5 +1,5 @@
-"""Parses what a person or a scanner enters: a barcode's element string, an EPC URN, a Digital Link,
-or the ledger's own spelling."""
+"""Parses typed or scanned identifiers: GS1 element strings, EPC URNs, Digital Links, and the
+ledger's own paths."""
 
 import re
 from dataclasses import dataclass
@@ -12,16 +12,16 @@ from client.epcis.identifiers import Identifier, Kind, parse_identifier
 from client.epcis.keys import from_elements
 
 _HIDDEN: Final = re.compile(r"01/([0-9]{14})/21/(~[A-Za-z0-9_-]{22})\Z")
-"""A pack whose serial number is hidden (`client.epcis.facts.hidden_serial`)."""
+"""Matches a pack with a hidden serial number (`client.epcis.facts.hidden_serial`)."""
 
 _PATH: Final = re.compile(r"[0-9]{2,4}/")
-"""How a path begins. An element string begins like this only if a value begins with a slash."""
+"""Matches the start of a path. An element string matches only if its value starts with a slash."""
 
 
 @dataclass(frozen=True, slots=True)
 class Scanned:
-    """`lot` and `expires_ms` (the first moment at which it is expired, UTC milliseconds) as on the
-    label; None if they are not on it."""
+    """A parsed label. `lot` and `expires_ms` (the first expired instant, in UTC milliseconds) are
+    None if the label lacks them."""
 
     identifier: Identifier
     lot: str | None
@@ -29,21 +29,20 @@ class Scanned:
 
     @property
     def name(self) -> str:
-        """The ledger's name, unless the serial number is hidden."""
+        """The item's name on the ledger, unless its serial number is hidden there."""
         return self.identifier.text
 
     @property
     def shows_serial(self) -> bool:
-        """True for a trade item with a serial number in plaintext."""
+        """Whether this is a trade item with a plaintext serial number."""
         found = self.identifier
         return bool(found.gtin and found.serial) and not found.serial.startswith("~")
 
 
 def scan(text: str, this_year: int, where: str = "") -> Scanned:
-    """The item that `text` denotes, as read in `this_year`: a barcode has only two digits of the
-    year.
+    """Parses `text`, using `this_year` to interpret a barcode's two-digit year.
 
-    Raises `InvalidMessage` (`barcode.*`, `identifier.*`) at `where`.
+    Raises `InvalidMessage` (`barcode.*`, `identifier.*`) for the field `where`.
     """
     text = text.strip()
     hidden = _HIDDEN.match(text)

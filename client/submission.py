@@ -1,8 +1,8 @@
-"""Builds the transaction that puts a bundle.
+"""Builds the transaction that stores a FHIR bundle.
 
-The patient is new (register, open the general category, put) or known (put), or there is none (the
-organization's own records, sealed to all members). Pure; the caller finds out which, submits the
-transaction, and saves the wallets once it has succeeded.
+The bundle is about a new patient (who is registered first), a known patient, or no patient (the
+organization's own records, sealed to all members). The module does no I/O: the caller determines
+the case, submits the transaction, and saves the wallets once it has succeeded.
 """
 
 from collections.abc import Sequence
@@ -22,8 +22,7 @@ from ledger.ids import OWNER_BYTES, organization_owner
 
 
 class Organization(Protocol):
-    """What is needed of a member: a `chain.genesis.Member`, an entry of the state, or a
-    document."""
+    """Any description of a member that has its ID and encryption key."""
 
     @property
     def id(self) -> str: ...
@@ -33,7 +32,7 @@ class Organization(Protocol):
 
 
 class WriteTarget(Protocol):
-    """Whose records are put, and the key to seal them under (`client.writing`)."""
+    """The owner of new records and the source of the key to seal them with (`client.writing`)."""
 
     @property
     def owner(self) -> bytes: ...
@@ -42,7 +41,7 @@ class WriteTarget(Protocol):
 
 
 class PutRecord(Record, frozen=True):
-    """A record that the transaction puts. `patient` is None for the organization's own."""
+    """A record that a transaction creates. `patient` is None for an organization's own records."""
 
     id: RecordId
     patient: PrincipalId | None
@@ -51,9 +50,9 @@ class PutRecord(Record, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class BundleSubmission:
-    """`wallet` is the author's, to be saved once the transaction has been committed successfully.
+    """A prepared bundle. Save the author's updated `wallet` once the transaction has succeeded.
 
-    `patient_wallet` is the demo wallet of a new patient, if one was asked for.
+    `patient_wallet` is the demo wallet of a new patient, if one was requested.
     """
 
     transaction: BuiltTransaction
@@ -63,7 +62,7 @@ class BundleSubmission:
 
 
 def organization_recipient(member: Organization) -> Recipient:
-    """An organization as a recipient of sealed keys."""
+    """Returns an organization as a recipient of sealed keys."""
     return Recipient(organization_owner(member.id), member.encryption_key)
 
 
@@ -78,13 +77,11 @@ def prepare_bundle(  # noqa: PLR0913 - the last two are optional
     demo_wallet: bool = False,
     own: WriteTarget | None = None,
 ) -> BundleSubmission:
-    """The transaction that puts every resource of `bundle`, which has a new patient or none, signed
-    by `wallet`.
+    """Builds and signs the transaction for a `bundle` with a new patient or no patient.
 
-    `members` are the consortium's, with their encryption keys. A new patient has no keys, unless a
-    test network wants a `demo_wallet`. `own` is where the organization's own records go;
-    without it the wallet's key is used. Raises `InvalidMessage` if the bundle refers to a patient
-    whom it does not contain.
+    `members` supplies the encryption keys. A new patient has no keys, unless a test network
+    requests a `demo_wallet`. The organization's own records go to `own`, or else under the wallet's
+    key. Raises `InvalidMessage` if the bundle refers to a patient whom it does not contain.
     """
     author = _author(wallet, members)
     builder = TransactionBuilder(network, wallet, random)
@@ -99,7 +96,7 @@ def prepare_bundle(  # noqa: PLR0913 - the last two are optional
         raise InvalidMessage(
             "bundle.unknown_patient",
             bundle.resources[0].pointer,
-            "about a patient who is not known; put the Patient resource first",
+            "the resource is about an unknown patient; put the Patient resource first",
         )
     else:
         key = own.write_key(builder) if own else _organization_key(builder, wallet, members)
@@ -120,7 +117,7 @@ def prepare_for_target(
     valid_until_ms: int,
     random: Random,
 ) -> BundleSubmission:
-    """The transaction that puts every resource of `bundle` in `target`, signed by `wallet`."""
+    """Builds and signs the transaction that stores every resource of `bundle` in `target`."""
     builder = TransactionBuilder(network, wallet, random)
     key = target.write_key(builder)
     records = tuple(
@@ -136,7 +133,7 @@ def _author(wallet: Wallet, members: Sequence[Organization]) -> Recipient:
     member = next((each for each in members if each.id == wallet.organization), None)
     if member is None:
         raise InvalidMessage(
-            "wallet.no_organization", "wallet", "putting bundles takes an organization's wallet"
+            "wallet.no_organization", "wallet", "storing a bundle requires an organization's wallet"
         )
     return organization_recipient(member)
 
@@ -144,7 +141,7 @@ def _author(wallet: Wallet, members: Sequence[Organization]) -> Recipient:
 def _organization_key(
     builder: TransactionBuilder, wallet: Wallet, members: Sequence[Organization]
 ) -> CategoryKey:
-    """The key under which the organization keeps records of its own, readable by all members."""
+    """Returns the key for the organization's own records, which all members can read."""
     kept = wallet.current_key(wallet.author)
     if kept is not None:
         return kept

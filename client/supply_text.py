@@ -1,4 +1,4 @@
-"""Facts about goods in English, for the commands and for a node's verdict on a pack."""
+"""English phrases about goods, shared by the commands and a node's verdict on a pack."""
 
 import datetime as dt
 from typing import Final
@@ -12,15 +12,15 @@ HOLDS: Final = {
     "excursion": "it was outside its temperature range, and its manufacturer has not released it",
     "quarantined": "it is in quarantine",
 }
-"""Why goods are blocked."""
+"""The explanation of each kind of quality hold."""
 _SPANS: Final = ((DAY_MS, "day"), (3_600_000, "hour"), (60_000, "minute"))
-"""Units of time in milliseconds, the longest first."""
+"""Time units with their length in milliseconds, longest first."""
 _LAST_S: Final = 253_402_300_799
-"""The end of the year 9999. A manufacturer can put a later expiry on the ledger."""
+"""The end of the year 9999, Python's last date. Expiries on the ledger can be later."""
 
 
 def format_expiry(expires_ms: int | None) -> str:
-    """The expiry as on a label: a date, if it is the end of a day."""
+    """Formats an expiry as on a label, with only the date if it is the end of a day."""
     if expires_ms is None:
         return "no expiry date"
     if expires_ms % DAY_MS == 0:
@@ -29,7 +29,7 @@ def format_expiry(expires_ms: int | None) -> str:
 
 
 def format_time_ago(then_ms: int, now_ms: int) -> str:
-    """How long ago something was, or on which day if that is two days or more."""
+    """Formats a past time as "3 hours ago", or as a date if it is at least two days ago."""
     if now_ms - then_ms >= 2 * DAY_MS:
         return f"on {_time(then_ms).date()}"
     for span, unit in _SPANS:

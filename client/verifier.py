@@ -1,4 +1,4 @@
-"""Verifies receipts and state proofs offline, with the consortium's genesis only."""
+"""Verifies receipts and state proofs offline, using only the consortium's genesis file."""
 
 from collections.abc import Callable, Sequence
 from hashlib import sha256
@@ -21,13 +21,14 @@ T = TypeVar("T")
 
 
 class NotVerified(ClientError):  # noqa: N818 - says what is the matter
-    """The receipt or state proof is not valid: `code` says which check failed, `field` where."""
+    """An invalid receipt or state proof. `code` names the failed check, and `field` the
+    location."""
 
 
 def verify_receipt(
     raw: bytes, genesis: Genesis, trusted: tuple[int, bytes] | None = None
 ) -> Verified:
-    """What the receipt in `raw` proves; raises `NotVerified` if it is not valid.
+    """Verifies a receipt and returns the facts that it proves. Raises `NotVerified` if invalid.
 
     `trusted` is a (height, block hash) known from another source. Every byte of `raw` is checked:
     the encoding must be canonical, and every hash and signature is verified.
@@ -45,17 +46,19 @@ def verify_state(
     lineage: Sequence[LineageStep],
     genesis: Genesis,
 ) -> None:
-    """Raises `NotVerified` unless a quorum signed that `key` has `value` (None: is absent) in the
-    state after the block of `header`.
+    """Raises `NotVerified` unless a quorum signed that `key` has `value` (None if absent) after the
+    block of `header`.
 
-    This says nothing about later blocks: `header.height` tells how old the block is.
+    This proves nothing about later blocks; check `header.height` to see how recent it is.
     """
 
     def check() -> None:
         check_certified(header, certificate, lineage, genesis)
         shown = verify_state_proof(proof, key, header.state_root)
         if shown != (None if value is None else sha256(value).digest()):
-            raise InvalidMessage("state_proof.other_value", "value", "not the one proven")
+            raise InvalidMessage(
+                "state_proof.other_value", "value", "the proof is for another value"
+            )
 
     _checked("state proof", check)
 
@@ -73,7 +76,7 @@ def _checked(what: str, check: Callable[[], T]) -> T:
 
 
 def statement(verified: Verified) -> str:
-    """The line that `receipt verify` prints."""
+    """Returns the line that `medlock receipt verify` prints."""
     result = "ok" if verified.result.ok else f"rejected {verified.result.code}"
     return (
         f"VALID height {verified.height}, "
@@ -89,8 +92,8 @@ def contents(raw: bytes) -> tuple[Transaction, tuple[Action, ...]]:
 
 
 def parse_trusted(text: str) -> tuple[int, bytes]:
-    """`HEIGHT:HASH` from `--trusted`; raises `InvalidMessage` for anything else."""
+    """Parses the `HEIGHT:HASH` of `--trusted`. Raises `InvalidMessage` if it is malformed."""
     height, colon, block_hash = text.partition(":")
     if not colon or not (height.isascii() and height.isdigit()) or len(height) > 18:
-        raise InvalidMessage("trusted.malformed", "trusted", "HEIGHT:HASH expected")
+        raise InvalidMessage("trusted.malformed", "trusted", "expected HEIGHT:HASH")
     return int(height), from_hex(block_hash, 32, "trusted")

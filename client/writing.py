@@ -1,7 +1,7 @@
-"""The category key under which an author writes new records of an owner.
+"""Chooses the category key under which an author writes an owner's new records.
 
-A revocation ends an epoch, in its own block; the next writer opens the following one, sealed to
-those who may still read. These always include the owner and the author.
+A revocation ends an epoch in its own block. The next writer opens the following epoch, sealed to
+those who may still read, who always include the owner and the author.
 """
 
 import time
@@ -25,9 +25,9 @@ from ledger.schema.record import EPOCH, SCOPE
 
 @dataclass(frozen=True, slots=True)
 class CategoryTarget:
-    """A category to write in. `current` names its epoch on the chain, None if the author has not
-    opened the category (a new one, if `category` is None too). `key` is that epoch's key, None if
-    nothing may be written under it any more or if this wallet does not have it."""
+    """A category to write in. `current` names its epoch on the chain, or is None if the author has
+    not opened it (a new category, if `category` is also None). `key` is that epoch's key, or None
+    if the epoch has ended or this wallet lacks the key."""
 
     owner: bytes
     category: bytes | None
@@ -36,7 +36,7 @@ class CategoryTarget:
     recipients: tuple[Recipient, ...]
 
     def write_key(self, builder: TransactionBuilder) -> CategoryKey:
-        """The key to write under; opens the category or its next epoch if necessary."""
+        """Returns the key to write with, first opening the category or a new epoch if needed."""
         if self.current is None:
             return builder.open_category(self.owner, self.recipients, self.category)
         if self.key is None:
@@ -47,10 +47,10 @@ class CategoryTarget:
 async def category_target(
     api: Client, reader: RecordReader, owner: bytes, category: bytes | None
 ) -> CategoryTarget:
-    """The target for records about the patient `owner`, in `category`, written with the reader's
-    wallet.
+    """Returns the target for records about the patient `owner` in `category`, to be written with
+    the reader's wallet.
 
-    Raises `ApiError` (404 `principal.unknown`) if there is no such principal.
+    Raises `ApiError` (404 `principal.unknown`) if the patient does not exist.
     """
     wallet = reader.wallet
     patient = Recipient(owner, (await api.principal(owner)).encryption_key)
@@ -75,10 +75,9 @@ async def category_target(
 async def event_target(
     api: Client, reader: RecordReader, category: bytes, readers: Sequence[Organization]
 ) -> CategoryTarget:
-    """The target for events, or the organization's own records, that `readers` can open.
+    """Returns the target for events or the organization's own records, readable by `readers`.
 
-    Uses the next epoch if the current one has ended, or is not sealed to all of them because a
-    member has joined.
+    Uses the next epoch if the current one has ended or a member has joined since it was sealed.
     """
     wallet = reader.wallet
     wanted = [organization_recipient(each) for each in readers]
@@ -116,7 +115,7 @@ async def _current(api: Client, name: CategoryName) -> CategoryName | None:
 
 
 async def _is_past(api: Client, name: CategoryName) -> bool:
-    """True if something was revoked, or a member replaced its key, after the epoch was opened
+    """Returns whether a revocation or a member's key change has ended the epoch since it was opened
     (`ledger.records.scopes`)."""
     scope = await api.value(SCOPE.key(name.owner), SCOPE)
     fresh_after_ms = 0 if scope is None else revoked_ms(scope, name.category)
@@ -138,7 +137,7 @@ async def _held(reader: RecordReader, name: CategoryName) -> CategoryKey | None:
 
 
 async def _standing_readers(api: Client, name: CategoryName) -> list[bytes]:
-    """The organizations that have this key because of a consent that is still in force."""
+    """Returns the organizations that have this key because of a consent that is still active."""
     at_ms = await api.time_ms()
     in_force = {
         each.id

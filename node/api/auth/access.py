@@ -1,6 +1,6 @@
-"""Permissions: the scopes, and which of them a kind of principal can get at this node.
+"""Token scopes, and the scopes that each kind of principal can get at this node.
 
-This is the complete rule. Whatever it does not name is denied.
+These rules are complete: anything that they do not grant is denied.
 """
 
 from collections.abc import Collection
@@ -17,26 +17,26 @@ from node.api.auth.registered_keys import RegisteredKey
 
 
 class Scope(Enum):
-    """What a token allows (RFC 6749 §3.3)."""
+    """A permission granted to a token (RFC 6749 §3.3)."""
 
     LEDGER_READ = "ledger.read"
-    """Everything that every member's node holds, also who is treated by whom; content stays sealed.
+    """Read everything that nodes store, including who is treated by whom; content stays encrypted.
     For services and administrators."""
     LEDGER_COMMON = "ledger.common"
-    """What is about no patient: goods, proposals, where the node stands."""
+    """Read data that concerns no patient: goods, proposals and node status."""
     LEDGER_SUBMIT = "ledger.submit"
-    """Submit signed transactions and their attachments, and read the status of one's own."""
+    """Submit signed transactions and their attachments, and check the status of one's own."""
     LEDGER_AUDIT = "ledger.audit"
-    """What an organization's privacy officers have to judge, and what its staff has read."""
+    """Read the cases that an organization's privacy officers review, and its staff's accesses."""
     RECORDS_READ = "records.read"
-    """What the ledger has about the caller, and about patients of whom the caller may know
+    """Read the ledger's entries about the caller and about patients whom the caller may see
     (`node.api.auth.visibility`)."""
     EPCIS_CAPTURE = "system/epcis.capture"
-    """Capture EPCIS events with the gateway, for its organization."""
+    """Capture EPCIS events through the gateway, on behalf of its organization."""
     EPCIS_QUERY = "system/epcis.query"
     """Query the gateway for EPCIS events that its organization may read."""
     NODE_OPERATE = "node.operate"
-    """Inspect this node and its connections; for its own organization's staff only."""
+    """Inspect this node and its connections. Only for the staff of the node's own organization."""
 
 
 AnyScope: TypeAlias = Scope | FhirScope
@@ -44,21 +44,20 @@ AnyScope: TypeAlias = Scope | FhirScope
 
 @dataclass(frozen=True, slots=True)
 class Access:
-    """Who may use a route: anyone, a token with any one of `scopes`, or one whose FHIR scopes meet
-    `fhir`."""
+    """A route's access rule: public, any one of `scopes`, or FHIR scopes that satisfy `fhir`."""
 
     scopes: frozenset[Scope] = field(default_factory=frozenset)
     public: bool = False
     fhir: FhirNeed | None = None
 
     def admits(self, held: Collection[AnyScope], resource_type: str | None) -> bool:
-        """True where `held` is enough; `resource_type` is the one that the path names."""
+        """Returns whether these scopes are sufficient for the `resource_type` in the path."""
         if self.fhir is not None and self.fhir.met(held, resource_type):
             return True
         return any(scope in self.scopes for scope in held)
 
     def spellings(self, resource_type: str | None = None) -> list[str]:
-        """Scopes to ask for, any one of which is enough."""
+        """Returns the names of the scopes, any one of which is sufficient."""
         named = sorted(scope.value for scope in self.scopes)
         return named if self.fhir is None else [*named, *self.fhir.spellings(resource_type)]
 
@@ -67,14 +66,14 @@ PUBLIC: Final = Access(public=True)
 
 
 def scoped(*scopes: Scope) -> Access:
-    """Open to a token that has at least one of `scopes`."""
-    assert scopes, "a route names who may call it"
+    """Returns a rule that admits tokens with at least one of `scopes`."""
+    assert scopes, "an access rule needs at least one scope"
     return Access(frozenset(scopes))
 
 
 def fhir(permissions: str, resource_type: str | None = None) -> Access:
-    """Open to a token whose FHIR scopes have all of `permissions` (letters of "cruds") for the
-    type that the path names, or for `resource_type`; with none, to any FHIR scope."""
+    """Returns a rule that requires all FHIR `permissions` (letters of "cruds") for the type in the
+    path or `resource_type`. With no permissions, any FHIR scope is sufficient."""
     return Access(fhir=FhirNeed(permissions, resource_type))
 
 
@@ -95,7 +94,7 @@ SCOPES_OF_KIND: Final[dict[PrincipalKind, frozenset[Scope]]] = {
     "patient": frozenset({Scope.LEDGER_SUBMIT, Scope.RECORDS_READ}),
     "proxy": frozenset({Scope.LEDGER_SUBMIT, Scope.RECORDS_READ}),
 }
-"""For whom a proxy may act depends on appointments: see `node.api.auth.visibility`."""
+"""A proxy's appointments determine for whom they may act; see `node.api.auth.visibility`."""
 
 OPERATORS: Final = frozenset({"administrator", "service"})
 EPCIS_SCOPES_OF_KIND: Final[dict[PrincipalKind, frozenset[Scope]]] = {
@@ -105,17 +104,16 @@ EPCIS_SCOPES_OF_KIND: Final[dict[PrincipalKind, frozenset[Scope]]] = {
     "device": frozenset({Scope.EPCIS_CAPTURE}),
     "auditor": frozenset({Scope.EPCIS_QUERY}),
 }
-"""At the gateway of the principal's own organization."""
+"""The EPCIS scopes of each kind, granted only at the principal's own organization's gateway."""
 REGISTRABLE_KINDS: Final = frozenset(get_args(StaffKind))
-"""For whom an operator can register keys: its own organization's staff. Only patients' own keys are
-accepted for them."""
+"""The kinds of staff for whom an operator can register keys. Patients must use their own keys."""
 FHIR_KINDS: Final = frozenset(READER_KINDS)
-"""Who can read and write through the gateway of their own organization: the kinds for which the
-ledger can permit a read."""
+"""The kinds that can use their organization's FHIR API: those whom the ledger can permit to
+read."""
 
 
 def scopes_of(kind: PrincipalKind, member: str, node_member: str) -> frozenset[AnyScope]:
-    """All scopes that a principal of `member` can get at the node of `node_member`."""
+    """Returns all scopes that a principal of `member` can get at the node of `node_member`."""
     scopes: frozenset[AnyScope] = SCOPES_OF_KIND.get(kind, frozenset())
     if member != node_member:
         return scopes
@@ -130,8 +128,7 @@ def scopes_of(kind: PrincipalKind, member: str, node_member: str) -> frozenset[A
 
 
 def narrowed(allowed: frozenset[AnyScope], asked: Collection[str]) -> frozenset[AnyScope]:
-    """The scopes in `asked`, spelled as in a token request, that are `allowed`; drops the
-    others."""
+    """Returns the requested scopes that are `allowed`, and drops the others."""
     fixed = {scope for scope in allowed if scope.value in asked and isinstance(scope, Scope)}
     most = [scope for scope in allowed if isinstance(scope, FhirScope)]
     return frozenset(fixed | {part for text in asked for part in granted_part(text, most)})
@@ -139,8 +136,8 @@ def narrowed(allowed: frozenset[AnyScope], asked: Collection[str]) -> frozenset[
 
 @dataclass(frozen=True, slots=True)
 class KnownPrincipal:
-    """A principal in the state at the tip; `keys` are its signing keys valid now, and `registered`
-    those that this node's operator has registered."""
+    """A principal in the current state. `keys` are its valid signing keys, and `registered` the
+    keys that this node's operator has added."""
 
     principal: bytes
     kind: PrincipalKind
@@ -149,20 +146,19 @@ class KnownPrincipal:
     registered: tuple[RegisteredKey, ...] = ()
 
     def accepts(self, credential: bytes) -> bool:
-        """True while `credential` is valid: a signing key, or the fingerprint of a registered
-        one."""
+        """Returns whether `credential` is a valid signing key or a registered key's fingerprint."""
         return credential in self.keys or any(
             key.fingerprint == credential for key in self.registered
         )
 
 
 Party: TypeAlias = bytes | str
-"""Who has one share of what the callers of a node use together: a principal of the node's own
-member, or another member with all of its principals, however many it enrols."""
+"""The unit of fair sharing at a node: one principal of the node's own member, or another member as
+a whole, however many principals it enrolls."""
 
 
 def party_of(known: KnownPrincipal, node_member: str) -> Party:
-    """Whose share `known` uses at the node of `node_member`."""
+    """Returns the party whose share `known` uses at the node of `node_member`."""
     return known.principal if known.member == node_member else known.member
 
 
@@ -178,9 +174,9 @@ class Caller:
     token_digest: bytes
 
     def may(self, scope: Scope) -> bool:
-        """True if the caller has `scope`."""
+        """Returns whether the caller has `scope`."""
         return scope in self.scopes
 
     def has_fhir_scope(self, permissions: str, resource_type: str) -> bool:
-        """True if the caller's FHIR scopes have all of `permissions` for `resource_type`."""
+        """Returns whether the caller has all FHIR `permissions` for `resource_type`."""
         return FhirNeed(permissions, resource_type).met(self.scopes, None)

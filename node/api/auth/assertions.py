@@ -1,8 +1,8 @@
-"""JWT assertions as in SMART Backend Services (RFC 7523), by which a principal authenticates.
+"""JWT assertions with which principals authenticate (SMART Backend Services, RFC 7523).
 
-An assertion is signed with the principal's key on the ledger, or with one that the operator has
-registered. Its audience is this node's token endpoint, and it can be used once. The key determines
-the algorithm: EdDSA for a ledger key, the key's own algorithm for a registered one.
+An assertion is signed with the principal's ledger key or with a key that the operator has
+registered. Its audience is this node's token endpoint, and it can be used only once. The key
+determines the algorithm: EdDSA for a ledger key, or a registered key's own algorithm.
 """
 
 import binascii
@@ -37,10 +37,9 @@ _PRINCIPAL_BYTES: Final = 16
 
 @dataclass(frozen=True, slots=True)
 class Claims:
-    """The claims of an assertion: well-formed, in time and for this node, but with the signature
-    not verified yet.
+    """The claims of a well-formed, timely assertion for this node, before its signature is checked.
 
-    `kid` names the registered key that it claims to be signed with; None for a ledger key.
+    `kid` names the registered key that supposedly signed it, or is None for a ledger key.
     """
 
     principal: bytes
@@ -50,7 +49,7 @@ class Claims:
 
 
 def refused(code: str, detail: str, fix: str, error: str = "invalid_client") -> Problem:
-    """A refusal that OAuth clients understand too, by its `error` member (RFC 6749 §5.2)."""
+    """Creates a `Problem` that also has the `error` member of OAuth (RFC 6749 §5.2)."""
     return Problem(
         401 if error == "invalid_client" else 400,
         f"auth.{code}",
@@ -62,10 +61,11 @@ def refused(code: str, detail: str, fix: str, error: str = "invalid_client") -> 
 
 
 def read(assertion: str, audiences: Collection[str], now_s: float, started_s: float) -> Claims:
-    """The claims of `assertion`; `Problem` where they cannot be accepted whoever signed them.
+    """Returns the claims of `assertion`. Raises `Problem` if they are invalid regardless of the
+    signer.
 
-    What was used before `started_s`, when the node started, is forgotten, so everything that was
-    issued before then is refused.
+    The node forgets used assertions when it restarts, so it denies all that were issued before its
+    start time, `started_s`.
     """
     if len(assertion) > ASSERTION_TEXT_MAX:
         raise refused("assertion_too_large", "the assertion is too large", "send fewer claims")
@@ -75,13 +75,13 @@ def read(assertion: str, audiences: Collection[str], now_s: float, started_s: fl
     principal, jti = _principal(claims), _jti(claims)
     issued_s = _times(claims, now_s)
     if issued_s < started_s:
-        # 503 has clients come again by themselves; this happens within moments of a start.
+        # A 503 makes clients retry automatically. This happens only just after a restart.
         raise Problem(
             503,
             "auth.issued_before_start",
-            "the assertion was issued before this node started, and may have been used then",
+            "the assertion was issued before this node started, so it may already have been used",
             field="client_assertion",
-            fix="make a new one; check the clock where this goes on",
+            fix="create a new assertion; if this persists, check the clock",
             headers={"Retry-After": "1"},
             extra={"error": "temporarily_unavailable"},
         )
@@ -89,7 +89,7 @@ def read(assertion: str, audiences: Collection[str], now_s: float, started_s: fl
 
 
 def signer(assertion: str, keys: Sequence[bytes]) -> bytes | None:
-    """The key among `keys` (Ed25519, 32 bytes) that signed `assertion`."""
+    """Returns the key among `keys` (Ed25519, 32 bytes) that signed `assertion`, or None."""
     for key in keys:
         try:
             jwt.PyJWS().decode(
@@ -104,7 +104,7 @@ def signer(assertion: str, keys: Sequence[bytes]) -> bytes | None:
 def registered_signer(
     assertion: str, kid: str, keys: Sequence[RegisteredKey]
 ) -> RegisteredKey | None:
-    """The key among `keys` that `kid` names, if it signed `assertion` with its own algorithm."""
+    """Returns the key named `kid` if it signed `assertion` with its own algorithm, or None."""
     for key in keys:
         if key.kid != kid:
             continue
@@ -117,9 +117,9 @@ def registered_signer(
 
 
 class ReplayGuard:
-    """Remembers used assertions until they expire, to prevent replay.
+    """A record of used assertions, kept until they expire to prevent replay.
 
-    Only verified assertions are stored, so only principals use memory, with a fair share each.
+    Only verified assertions are stored, so only principals can use its memory, a fair share each.
     """
 
     def __init__(self) -> None:
@@ -127,17 +127,19 @@ class ReplayGuard:
         self.budget = FairBudget(JTI_MAX)
 
     def use(self, claims: Claims, party: Party, now_s: float) -> None:
-        """Marks the assertion as used; raises `Problem` if it already was, `Busy` if `party` has
-        no more room in the table."""
+        """Marks the assertion as used. Raises `Problem` if it already was, or `Busy` if `party` has
+        used up its share of the table."""
         self._forget_expired(now_s)
         digest = sha256(claims.principal + claims.jti.encode("utf-8", "surrogatepass")).digest()
         if digest in self._expires_s:
             raise refused(
-                "assertion_used", "this assertion was used before", "make one with a new jti"
+                "assertion_used",
+                "this assertion has already been used",
+                "create a new one with a different jti",
             )
         if self.budget.available((party,)) < 1:
-            raise Busy("auth.busy", "too many sign-ins; use a token until it expires", 60)
-        # All rows are kept for the longest lifetime, so that they expire in order.
+            raise Busy("auth.busy", "too many sign-ins; reuse each token until it expires", 60)
+        # Every row is kept for the maximum lifetime, so that rows expire in insertion order.
         keep_until_s = now_s + ASSERTION_LIFE_S_MAX + 2 * CLOCK_LEEWAY_S
         self._expires_s[digest] = (keep_until_s, party)
         self.budget.take((party,), 1)
@@ -156,12 +158,11 @@ def _malformed(detail: str) -> Problem:
 
 
 def _key_id(assertion: str) -> str | None:
-    """The registered key that the header names; None for the algorithm of ledger keys, which need
-    no name."""
+    """Returns the key ID in the header, or None for EdDSA, because ledger keys have no ID."""
     try:
         header = jwt.get_unverified_header(assertion)
     except (jwt.PyJWTError, ValueError, RecursionError):
-        raise _malformed("not a JWT with a valid header") from None
+        raise _malformed("the assertion is not a JWT with a valid header") from None
     algorithm, kid = header.get("alg"), header.get("kid")
     if algorithm == EDDSA:
         return None
@@ -175,7 +176,7 @@ def _key_id(assertion: str) -> str | None:
         raise refused(
             "kid",
             "the header does not name a key",
-            f"set kid in the header to that of the registered key, or sign with {EDDSA}",
+            f"set the header's kid to the registered key's ID, or sign with {EDDSA}",
         )
     return kid
 
@@ -185,7 +186,7 @@ def _unverified(assertion: str) -> dict[str, Any]:
         payload = jwt.PyJWS().decode(assertion, options={"verify_signature": False})
         claims = json.loads(payload)
     except (jwt.PyJWTError, ValueError, RecursionError, binascii.Error):
-        raise _malformed("not a JWT with valid claims") from None
+        raise _malformed("the assertion is not a JWT with valid claims") from None
     if not isinstance(claims, dict):
         raise _malformed("the claims are not a JSON object")
     return claims
@@ -197,39 +198,43 @@ def _check_audience(audience: Any, audiences: Collection[str]) -> None:
         raise refused(
             "audience",
             "the assertion is for another audience",
-            "set aud to this node's token_endpoint, see /.well-known/smart-configuration",
+            "set aud to the token_endpoint in this node's /.well-known/smart-configuration",
         )
 
 
 def _principal(claims: dict[str, Any]) -> bytes:
     issuer = claims.get("iss")
     if not isinstance(issuer, str) or issuer != claims.get("sub"):
-        raise refused("subject", "iss and sub differ", "set both to the principal's id in hex")
+        raise refused("subject", "iss and sub differ", "set both to the principal's ID in hex")
     try:
         principal = bytes.fromhex(issuer)
     except ValueError:
         principal = b""
     if len(principal) != _PRINCIPAL_BYTES or principal.hex() != issuer:
-        raise refused("subject", "iss is not a principal's id", "use 32 lower-case hex digits")
+        raise refused("subject", "iss is not a principal's ID", "use 32 lowercase hex digits")
     return principal
 
 
 def _jti(claims: dict[str, Any]) -> str:
     jti = claims.get("jti")
     if not isinstance(jti, str) or not 1 <= len(jti) <= JTI_TEXT_MAX:
-        raise refused("jti", "jti is missing or too long", f"1 to {JTI_TEXT_MAX} characters")
+        raise refused("jti", "jti is missing or too long", f"use 1 to {JTI_TEXT_MAX} characters")
     return jti
 
 
 def _times(claims: dict[str, Any], now_s: float) -> float:
-    """When the assertion was issued, where all of its times are in order."""
+    """Validates the time claims and returns the time of issue."""
     expires_s = _time(claims, "exp")
     if expires_s is None:
-        raise refused("times", "exp is missing", "set exp, at most five minutes ahead")
+        raise refused("times", "exp is missing", "set exp to at most five minutes from now")
     if expires_s <= now_s - CLOCK_LEEWAY_S:
-        raise refused("expired", "the assertion has expired", "make a new one; check the clock")
+        raise refused(
+            "expired", "the assertion has expired", "create a new one, and check the clock"
+        )
     if expires_s > now_s + ASSERTION_LIFE_S_MAX + CLOCK_LEEWAY_S:
-        raise refused("times", "exp is too far ahead", "set exp at most five minutes ahead")
+        raise refused(
+            "times", "exp is too far in the future", "set exp to at most five minutes from now"
+        )
     issued_s = _time(claims, "iat")
     if issued_s is None:
         raise refused("times", "iat is missing", "set iat to the time of signing")
@@ -244,5 +249,5 @@ def _time(claims: dict[str, Any], name: str) -> float | None:
     if value is None:
         return None
     if isinstance(value, bool) or not isinstance(value, int | float) or not abs(value) <= 2**53:
-        raise refused("times", f"{name} is not a NumericDate", "seconds since 1970-01-01 UTC")
+        raise refused("times", f"{name} is not a NumericDate", "use seconds since 1970-01-01 UTC")
     return float(value)

@@ -1,7 +1,7 @@
-"""Authentication: exchanges an assertion for a token, and a token for a verified caller.
+"""Exchanges assertions for tokens, and resolves tokens to callers.
 
-The principal is read from the state at the tip each time, so a key that the ledger no longer
-accepts is refused from that block on. So is the staff of a former member.
+The principal is read from the current state on every request. A revoked key, or the staff of a
+former member, therefore loses access from that block on.
 """
 
 import asyncio
@@ -39,7 +39,7 @@ _GRANT_TYPE: Final = "client_credentials"
 
 
 async def sign_in(call: Call) -> web.Response:
-    """`POST /auth/token`: exchanges an assertion for a token (RFC 7523 §2.2, RFC 6749 §4.4)."""
+    """Exchanges an assertion for a token (RFC 7523 §2.2, RFC 6749 §4.4)."""
     api = call.api
     form = await read_form(call.request)
     if form.get("grant_type") != _GRANT_TYPE:
@@ -47,23 +47,27 @@ async def sign_in(call: Call) -> web.Response:
             "grant_type", "this grant type is not supported", _GRANT_TYPE, "unsupported_grant_type"
         )
     if form.get("client_assertion_type") != ASSERTION_TYPE:
-        raise refused("assertion_type", "not a JWT assertion", ASSERTION_TYPE, "invalid_request")
+        raise refused(
+            "assertion_type", "the assertion type is not JWT", ASSERTION_TYPE, "invalid_request"
+        )
     assertion = form.get("client_assertion", "")
     claims = assertions.read(assertion, api.audiences, api.clock(), api.started_s)
     known = await _known_principal(api, claims.principal)
     credential = await api.backend.in_thread(lambda: _verifying_key(assertion, claims, known))
     if known is None or credential is None:
-        # The same response for unknown principals, expired keys and wrong signatures: it must not
-        # reveal who exists.
+        # Unknown principals, expired keys and bad signatures get the same response, so that it does
+        # not reveal who exists.
         raise refused(
             "not_verified",
-            "no key that is valid now verifies the assertion",
-            "sign with the principal's current key; check the principal's id, and the kid of a "
-            "registered key, and that their organization is still a member",
+            "the assertion is not signed with a currently valid key",
+            (
+                "sign with the principal's current key; check the principal's ID, the kid of a "
+                "registered key, and that the organization is still a member"
+            ),
         )
     scopes = _granted(form.get("scope"), known, api.backend.me)
-    # Never used before it is issued, by whatever clock: after a restart, `iat` alone tells whether
-    # an assertion may have been used.
+    # Wait until `iat` if the client's clock is ahead. After a restart, `iat` is the only way to
+    # tell whether an assertion may have been used, so no use may precede it.
     await asyncio.sleep(claims.issued_s - api.clock())
     party = party_of(known, api.backend.me)
     api.assertions.use(claims, party, api.clock())
@@ -75,12 +79,12 @@ async def sign_in(call: Call) -> web.Response:
 
 
 async def caller_of(api: ApiState, request: web.Request, access: Access) -> Caller | None:
-    """The caller; None on a public route. Raises `Problem` (401, 403) if there is no permission."""
+    """Returns the caller, or None on a public route. Raises `Problem` (401, 403) if denied."""
     if access.public:
         return None
     scheme, _, token = request.headers.get("Authorization", "").partition(" ")
     if scheme.lower() != "bearer" or not token:
-        raise _unauthenticated("auth.no_token", "this route needs a token", "")
+        raise _unauthenticated("auth.no_token", "this route requires an access token", "")
     grant = api.tokens.find(token.strip(), api.clock())
     if grant is None:
         raise _ended()
@@ -91,8 +95,8 @@ async def caller_of(api: ApiState, request: web.Request, access: Access) -> Call
         raise Problem(
             403,
             "auth.scope",
-            "the token does not permit this",
-            fix=f"ask for one of: {needed}",
+            "the token lacks the required scope",
+            fix=f"request one of these scopes: {needed}",
             headers={
                 "WWW-Authenticate": f'Bearer error="insufficient_scope", scope="{needed}"',
             },
@@ -101,8 +105,8 @@ async def caller_of(api: ApiState, request: web.Request, access: Access) -> Call
 
 
 async def renewed(api: ApiState, token_digest: bytes) -> Caller:
-    """The caller by the current state; raises `Problem` (401) if token, key or principal are no
-    longer valid."""
+    """Resolves a token against the current state. Raises a 401 `Problem` if the token, its key or
+    its principal is no longer valid."""
     grant = api.tokens.find_digest(token_digest, api.clock())
     known = None if grant is None else await _known_principal(api, grant.principal)
     if grant is None or known is None or not known.accepts(grant.credential):
@@ -122,7 +126,7 @@ def _read(api: ApiState, principal: bytes) -> KnownPrincipal | None:
         keys = queries.sender_keys(state, principal, api.next_block_ms(state.header))
         if entry is None or not keys:
             return None
-        # Patients and proxies act for themselves, whichever organization registered them.
+        # Patients and proxies stay valid even if the organization that registered them has left.
         is_staff = entry.kind not in PROXY_KINDS
         if is_staff and former_member(decoded(state), entry.organization) is not None:
             return None
@@ -134,7 +138,7 @@ def _read(api: ApiState, principal: bytes) -> KnownPrincipal | None:
 
 
 def _verifying_key(assertion: str, claims: Claims, known: KnownPrincipal | None) -> bytes | None:
-    """The signing key that verifies the assertion, or the fingerprint of the registered one."""
+    """Returns the ledger key or registered key's fingerprint that verifies the assertion."""
     if known is None:
         return None
     if claims.kid is None:
@@ -148,7 +152,10 @@ def _granted(asked: str | None, known: KnownPrincipal, node_member: str) -> froz
     granted = allowed if asked is None else narrowed(allowed, set(asked.split()[:SCOPES_MAX]))
     if not granted:
         raise refused(
-            "scope", "the principal can get none of these scopes", "ask for less", "invalid_scope"
+            "scope",
+            "the principal is not entitled to any of these scopes",
+            "request other scopes, or none",
+            "invalid_scope",
         )
     return granted
 

@@ -1,8 +1,8 @@
-"""SMART scopes for FHIR: what a backend service may do with which type of resource.
+"""SMART scopes for FHIR, which grant a backend service permissions on resource types.
 
-Both forms are read: v1 (`system/Observation.read`) and v2 (`system/Observation.rs`; the letters are
-create, read, update, delete, search, in this order); SMART App Launch 2.2, scopes. Must not know
-routes.
+Both forms of SMART App Launch 2.2 are accepted: v1 (`system/Observation.read`) and v2
+(`system/Observation.rs`, whose letters mean create, read, update, delete and search, in that
+order).
 """
 
 import re
@@ -18,22 +18,21 @@ _SPELLED: Final = re.compile(r"system/(\*|[A-Z][A-Za-z]{1,63})\.(read|write|\*|c
 
 @dataclass(frozen=True, slots=True)
 class FhirScope:
-    """Permission letters for one type of resource, or for all. `value` is the scope as
-    requested."""
+    """Permission letters for one resource type, or for all. `value` is the scope as requested."""
 
     value: str
     resource_type: str
     permissions: str
 
     def covers(self, permissions: str, resource_type: str | None) -> bool:
-        """True if this scope alone is sufficient; a `resource_type` of None asks about any type."""
+        """Returns whether this scope alone is sufficient. A `resource_type` of None matches any."""
         if self.resource_type not in {ANY_TYPE, resource_type} and resource_type is not None:
             return False
         return set(permissions) <= set(self.permissions)
 
 
 def parse(text: str) -> FhirScope | None:
-    """Parses a scope; None if `text` is not a FHIR scope."""
+    """Parses a scope, or returns None if `text` is not a FHIR scope."""
     found = _SPELLED.match(text)
     if found is None or not found[2]:
         return None
@@ -42,27 +41,26 @@ def parse(text: str) -> FhirScope | None:
 
 def _scope(text: str) -> FhirScope:
     scope = parse(text)
-    assert scope is not None, "our own spelling"
+    assert scope is not None, "built-in scopes are well-formed"
     return scope
 
 
 FHIR_ALL: Final = frozenset({_scope("system/*.read"), _scope("system/*.write")})
-"""Everything: the most that is granted, and the default if no scope is requested."""
+"""All FHIR permissions: the most that is granted, and the default if no scope is requested."""
 
 
 FHIR_AUDIT: Final = frozenset({_scope("system/AuditEvent.read")})
-"""For privacy officers."""
+"""The FHIR scope of privacy officers."""
 
 FHIR_SCOPES: Final = (
     *sorted(FHIR_ALL, key=lambda scope: scope.value),
     *(_scope(f"system/{ANY_TYPE}.{letters}") for letters in ("rs", "cud", LETTERS)),
 )
-"""The scopes that are announced; scopes for single types are granted too
-(`system/Observation.rs`)."""
+"""The advertised scopes. Scopes for single types (`system/Observation.rs`) are also granted."""
 
 
 def granted_part(text: str, most: Collection[FhirScope]) -> Iterator[FhirScope]:
-    """The scope in `text` if all of it is within `most`; otherwise nothing."""
+    """Yields the scope in `text` if `most` covers all of it, and otherwise nothing."""
     asked = parse(text)
     if asked is not None and all(
         any(scope.covers(letter, asked.resource_type) for scope in most)
@@ -73,14 +71,14 @@ def granted_part(text: str, most: Collection[FhirScope]) -> Iterator[FhirScope]:
 
 @dataclass(frozen=True, slots=True)
 class FhirNeed:
-    """What a route requires: `permissions` for `resource_type`, or for the type in the path.
-    Without permissions, any FHIR scope is sufficient, and the route checks further."""
+    """The FHIR `permissions` that a route requires for `resource_type` or the type in its path.
+    With no permissions, any FHIR scope is sufficient and the handler checks the rest."""
 
     permissions: str
     resource_type: str | None = None
 
     def met(self, held: Collection[Any], resource_type: str | None) -> bool:
-        """True if the FHIR scopes among `held` include every letter."""
+        """Returns whether the FHIR scopes among `held` include every required letter."""
         wanted = resource_type or self.resource_type
         scopes = [scope for scope in held if isinstance(scope, FhirScope)]
         if not self.permissions:
@@ -90,7 +88,8 @@ class FhirNeed:
         )
 
     def spellings(self, resource_type: str | None) -> list[str]:
-        """Scopes that would be sufficient, each on its own: for all types, and for this one."""
+        """Returns scopes that would each be sufficient: one for all types, and one for this
+        type."""
         kind = resource_type or self.resource_type
         word = next(each for each, letters in _V1.items() if set(self.permissions) <= set(letters))
         spelled = [f"system/{ANY_TYPE}.{LETTERS if word == '*' else word}"]

@@ -1,10 +1,9 @@
-"""Public keys that a node's operator registers for staff of its own organization, because many
-client programs cannot sign with Ed25519. There is one JWK Set (RFC 7517) per principal, in
-`DIR/clients/<principal>.jwks.json`.
+"""Public keys that an operator registers for staff whose software cannot sign with Ed25519.
 
-Such a key can sign assertions for this node's token endpoint and nothing else. The files are
-checked on every use, so a removed key stops working at once. Must not know the ledger:
-`node.api.auth.authentication` decides whether the principal may have such a key.
+Each principal has one JWK Set (RFC 7517) in `DIR/clients/<principal>.jwks.json`. These keys can
+only sign assertions for this node's token endpoint. The files are checked on every use, so a
+removed key stops working immediately. `node.api.auth.authentication` decides whether a principal
+may have such a key; this module does not read the ledger.
 """
 
 import logging
@@ -54,8 +53,8 @@ _LOG: Final = logging.getLogger("medlock.api")
 
 @dataclass(frozen=True, slots=True)
 class RegisteredKey:
-    """`kid` is its name in assertions; `algorithm`, the only one that it verifies, follows from the
-    key's type. `fingerprint` has 48 bytes, so it can never equal an Ed25519 key."""
+    """A registered public key. Assertions name it by `kid`, and its type fixes its `algorithm`.
+    `fingerprint` has 48 bytes, so it can never equal an Ed25519 key."""
 
     kid: str
     algorithm: str
@@ -64,31 +63,30 @@ class RegisteredKey:
 
 
 def read_key_set(raw: bytes) -> tuple[RegisteredKey, ...]:
-    """The keys of a JWK Set; raises `InvalidMessage` if any part of it is invalid.
+    """Parses a JWK Set. Raises `InvalidMessage` if any part of it is invalid.
 
-    Members that do not concern the key itself (`x5c`, `x5u`, …) are ignored, as RFC 7517 §4
-    requires.
+    Members that do not describe the key itself (`x5c`, `x5u`, …) are ignored (RFC 7517 §4).
     """
     if len(raw) > KEY_SET_BYTES_MAX:
-        raise InvalidMessage("jwks.too_large", "", f"at most {KEY_SET_BYTES_MAX} bytes")
+        raise InvalidMessage("jwks.too_large", "", f"the limit is {KEY_SET_BYTES_MAX} bytes")
     try:
         document = _object(msgspec.json.decode(raw), "")
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-        raise InvalidMessage("jwks.malformed", "", "not JSON in UTF-8") from None
+        raise InvalidMessage("jwks.malformed", "", "not valid UTF-8 JSON") from None
     listed = document.get("keys")
     if not isinstance(listed, list):
-        raise InvalidMessage("jwks.no_set", "keys", "an array of JSON Web Keys expected")
+        raise InvalidMessage("jwks.no_set", "keys", "expected an array of JSON Web Keys")
     if len(listed) > REGISTERED_KEYS_MAX:
-        raise InvalidMessage("jwks.too_many", "keys", f"at most {REGISTERED_KEYS_MAX} keys")
+        raise InvalidMessage("jwks.too_many", "keys", f"the limit is {REGISTERED_KEYS_MAX} keys")
     keys = tuple(_key(each, f"keys[{index}]") for index, each in enumerate(listed))
     for index, key in enumerate(keys):
         if any(key.kid == other.kid for other in keys[:index]):
-            raise InvalidMessage("jwks.kid", f"keys[{index}].kid", "two keys have the same name")
+            raise InvalidMessage("jwks.kid", f"keys[{index}].kid", "two keys have the same kid")
     return keys
 
 
 class RegisteredKeys:
-    """The files of one directory, which may be absent. Thread-safe."""
+    """The key files in one directory, which need not exist. Thread-safe."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -96,22 +94,22 @@ class RegisteredKeys:
         self._last: OrderedDict[bytes, _Seen] = OrderedDict()
 
     def check(self) -> None:
-        """Reads all files; raises E025 with the file and field of the first that is invalid."""
+        """Validates all files. Raises E025 with the file and field of the first invalid one."""
         for path in self._files():
             seen = _look(path, _NOTHING)
             if seen.problem:
                 raise InvalidRegisteredKeys(f"{path}: {seen.problem}")
 
     def of(self, principal: bytes) -> tuple[RegisteredKey, ...]:
-        """The keys registered for `principal` now. An invalid file registers nothing; the reason is
-        logged once for each version of the file."""
+        """Returns the keys currently registered for `principal`. An invalid file registers no keys;
+        the reason is logged once per version of the file."""
         path = self._folder / f"{principal.hex()}.jwks.json"
         before = self._last.get(principal, _NOTHING)
         now = _look(path, before)
         if now != before:
             self._remember(principal, now)
             if now.problem:
-                _LOG.warning("%s is refused, with all its keys: %s", path, now.problem)
+                _LOG.warning("ignoring all keys in %s: %s", path, now.problem)
             else:
                 _LOG.info("%s: %d keys are registered", path, len(now.keys))
         return now.keys
@@ -125,30 +123,31 @@ class RegisteredKeys:
                 self._last.popitem(last=False)
 
     def _files(self) -> list[Path]:
-        """Every file of the directory except hidden ones, which editors and copying create
-        temporarily."""
+        """Lists the directory, skipping hidden files such as editors' temporary copies."""
         try:
             if not self._folder.exists():
                 return []
             if self._folder.stat().st_mode & _WRITABLE_BY_OTHERS:
-                raise InvalidRegisteredKeys(f"{self._folder} can be written by others")
+                raise InvalidRegisteredKeys(f"{self._folder} is writable by other users")
             paths = sorted(each for each in self._folder.iterdir() if each.name[0] != ".")
         except OSError as error:
             raise InvalidRegisteredKeys(f"{self._folder}: {error.strerror}") from None
         if len(paths) > KEY_SETS_MAX:
-            raise InvalidRegisteredKeys(f"{self._folder} holds more than {KEY_SETS_MAX} files")
+            raise InvalidRegisteredKeys(f"{self._folder} contains more than {KEY_SETS_MAX} files")
         for path in paths:
             if _NAME.match(path.name) is None:
                 raise InvalidRegisteredKeys(
-                    f"{path} is named for no principal",
-                    fix="name it <principal>.jwks.json (32 lower-case hex digits), or move it away",
+                    f"{path} is not named after a principal",
+                    fix=(
+                        "rename it to <principal>.jwks.json (32 lowercase hex digits), or remove it"
+                    ),
                 )
         return paths
 
 
 @dataclass(frozen=True, slots=True)
 class _Seen:
-    """The file's state when it was last read; `problem` is empty if `keys` are valid."""
+    """The result of reading a key file. `problem` is empty if `keys` are valid."""
 
     digest: bytes
     keys: tuple[RegisteredKey, ...] = ()
@@ -159,8 +158,7 @@ _NOTHING: Final = _Seen(b"")
 
 
 def _look(path: Path, before: _Seen) -> _Seen:
-    """The current state of `path`: `before` itself if nothing changed, `_NOTHING` without a
-    file."""
+    """Reads `path`. Returns `before` if it is unchanged, or `_NOTHING` if it does not exist."""
     try:
         raw = _read(path)
         if raw is None:
@@ -179,7 +177,7 @@ def _look(path: Path, before: _Seen) -> _Seen:
 
 
 def _read(path: Path) -> bytes | None:
-    """The file, at most one byte over the limit. Never blocks, whatever kind of file it is."""
+    """Reads at most one byte over the size limit. Never blocks, even on a pipe or device."""
     try:
         descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
     except FileNotFoundError:
@@ -189,7 +187,7 @@ def _read(path: Path) -> bytes | None:
         if not stat.S_ISREG(mode):
             raise InvalidMessage("jwks.no_file", "", "not a regular file")
         if mode & _WRITABLE_BY_OTHERS:
-            raise InvalidMessage("jwks.writable", "", "others can write to it: chmod go-w")
+            raise InvalidMessage("jwks.writable", "", "writable by other users; run chmod go-w")
         with os.fdopen(descriptor, "rb", closefd=False) as file:
             return file.read(KEY_SET_BYTES_MAX + 1)
     finally:
@@ -197,16 +195,18 @@ def _read(path: Path) -> bytes | None:
 
 
 def _object(value: Any, field: str) -> dict[str, Any]:
-    """A JSON object that contains no secret."""
+    """Returns `value` if it is a JSON object without private key material."""
     if not isinstance(value, dict):
-        raise InvalidMessage("jwks.no_object", field, "a JSON object expected")
+        raise InvalidMessage("jwks.no_object", field, "expected a JSON object")
     for name in _PRIVATE:
         if name in value:
             raise InvalidMessage(
                 "jwks.private_key",
                 f"{field}.{name}".removeprefix("."),
-                "a private or secret key, where only public keys belong: make a new pair, "
-                "because whoever could read this file can sign with it",
+                (
+                    "found a private or secret key where only public keys belong; generate a new "
+                    "key pair, because anyone who could read this file can sign with it"
+                ),
             )
     return value
 
@@ -215,7 +215,9 @@ def _key(value: Any, field: str) -> RegisteredKey:
     jwk = _object(value, field)
     kid = jwk.get("kid")
     if not isinstance(kid, str) or not 1 <= len(kid) <= KEY_ID_TEXT_MAX:
-        raise InvalidMessage("jwks.kid", f"{field}.kid", f"1 to {KEY_ID_TEXT_MAX} characters")
+        raise InvalidMessage(
+            "jwks.kid", f"{field}.kid", f"expected 1 to {KEY_ID_TEXT_MAX} characters"
+        )
     public: EllipticCurvePublicKey | RSAPublicKey
     match jwk.get("kty"):
         case "EC":
@@ -224,7 +226,7 @@ def _key(value: Any, field: str) -> RegisteredKey:
             algorithm, public = RS384, _rsa(jwk, field)
         case _:
             raise InvalidMessage(
-                "jwks.kty", f"{field}.kty", "EC or RSA expected; Ed25519 keys are the ledger's"
+                "jwks.kty", f"{field}.kty", "expected EC or RSA; Ed25519 keys belong on the ledger"
             )
     _only(jwk, "alg", algorithm, field)
     _only(jwk, "use", "sig", field)
@@ -236,11 +238,11 @@ def _key(value: Any, field: str) -> RegisteredKey:
 def _only(jwk: dict[str, Any], name: str, value: object, field: str) -> None:
     """Checks an optional member that restricts the use of the key."""
     if jwk.get(name, value) != value:
-        raise InvalidMessage(f"jwks.{name}", f"{field}.{name}", f"{value} expected, or nothing")
+        raise InvalidMessage(f"jwks.{name}", f"{field}.{name}", f"expected {value}, or no value")
 
 
 def _p384(jwk: dict[str, Any], field: str) -> EllipticCurvePublicKey:
-    """RFC 7518 §6.2.1: both coordinates in full length, and a point on the curve."""
+    """Parses a P-384 key: two full-length coordinates of a point on the curve (RFC 7518 §6.2.1)."""
     if jwk.get("crv") != "P-384":
         raise InvalidMessage("jwks.crv", f"{field}.crv", "P-384 expected")
     x, y = _coordinate(jwk, "x", field), _coordinate(jwk, "y", field)
@@ -253,19 +255,23 @@ def _p384(jwk: dict[str, Any], field: str) -> EllipticCurvePublicKey:
 def _coordinate(jwk: dict[str, Any], name: str, field: str) -> int:
     raw = from_base64url(jwk.get(name), f"{field}.{name}")
     if len(raw) != _P384_BYTES:
-        raise InvalidMessage(f"jwks.{name}", f"{field}.{name}", f"{_P384_BYTES} bytes expected")
+        raise InvalidMessage(f"jwks.{name}", f"{field}.{name}", f"expected {_P384_BYTES} bytes")
     return int.from_bytes(raw)
 
 
 def _rsa(jwk: dict[str, Any], field: str) -> RSAPublicKey:
-    """RFC 7518 §6.3.1; the exponent as required by FIPS 186-5 §5.4, and small enough to verify
-    quickly."""
+    """Parses an RSA key (RFC 7518 §6.3.1). The exponent must satisfy FIPS 186-5 §5.4 and be small
+    enough to verify quickly."""
     n = int.from_bytes(from_base64url(jwk.get("n"), f"{field}.n"))
     e = int.from_bytes(from_base64url(jwk.get("e"), f"{field}.e"))
     if not RSA_BITS_MIN <= n.bit_length() <= RSA_BITS_MAX:
-        raise InvalidMessage("jwks.n", f"{field}.n", f"{RSA_BITS_MIN} to {RSA_BITS_MAX} bits")
+        raise InvalidMessage(
+            "jwks.n", f"{field}.n", f"expected {RSA_BITS_MIN} to {RSA_BITS_MAX} bits"
+        )
     if not RSA_EXPONENT_MIN <= e <= RSA_EXPONENT_MAX:
-        raise InvalidMessage("jwks.e", f"{field}.e", f"{RSA_EXPONENT_MIN} to {RSA_EXPONENT_MAX}")
+        raise InvalidMessage(
+            "jwks.e", f"{field}.e", f"expected {RSA_EXPONENT_MIN} to {RSA_EXPONENT_MAX}"
+        )
     try:
         return RSAPublicNumbers(e, n).public_key()
     except ValueError:

@@ -1,7 +1,6 @@
-"""Short-lived opaque tokens, which a caller presents after it has authenticated.
+"""Short-lived opaque access tokens.
 
-Only their digests are stored, so a copy of memory or a log of this table gives no access; limited
-in number and time. The clock is the caller's.
+Only their digests are stored, so a memory dump or a log of this table grants no access.
 """
 
 import hmac
@@ -19,8 +18,8 @@ _TOKEN_BYTES = 32
 
 @dataclass(frozen=True, slots=True)
 class Grant:
-    """What a token stands for. `credential` is the signing key that authenticated it, or a
-    registered key's fingerprint; when that key is no longer valid, neither is the token."""
+    """The permissions behind a token. `credential` is the signing key or registered key's
+    fingerprint that was used to sign in; the token is valid only as long as that key is."""
 
     digest: bytes
     party: Party
@@ -31,8 +30,8 @@ class Grant:
 
 
 class Tokens:
-    """The tokens that this node has issued. Where the table is full, whoever has the most loses the
-    oldest of theirs."""
+    """The tokens that this node has issued. When the table is full, the party with the most tokens
+    loses its oldest."""
 
     def __init__(self) -> None:
         self._grants: OrderedDict[bytes, Grant] = OrderedDict()
@@ -49,7 +48,7 @@ class Tokens:
         scopes: frozenset[AnyScope],
         now_s: float,
     ) -> str:
-        """A new token on the share of `party`, valid for `TOKEN_LIFE_S` seconds."""
+        """Issues a token that counts against `party` and is valid for `TOKEN_LIFE_S` seconds."""
         self._drop_expired(now_s)
         token = secrets.token_urlsafe(_TOKEN_BYTES)
         digest = _digest(token)
@@ -62,21 +61,21 @@ class Tokens:
         return token
 
     def find(self, token: str, now_s: float) -> Grant | None:
-        """What `token` stands for; None if it was never issued or has expired.
+        """Returns the grant of `token`, or None if it is unknown or has expired.
 
-        The table is searched by digest, so the time that this takes reveals nothing about a token.
+        The lookup is by digest, so its timing reveals nothing about any token.
         """
         return self.find_digest(_digest(token), now_s)
 
     def find_digest(self, digest: bytes, now_s: float) -> Grant | None:
-        """As `find`, for a token whose digest is known already."""
+        """Returns the grant of the token with this digest, or None if it is unknown or expired."""
         grant = self._grants.get(digest)
         if grant is None or not hmac.compare_digest(grant.digest, digest):
             return None
         return grant if now_s < grant.expires_s else None
 
     def _drop_expired(self, now_s: float) -> None:
-        """All tokens have the same lifetime, so the oldest expire first."""
+        """Drops expired tokens. All have the same lifetime, so the oldest expire first."""
         while self._grants:
             digest, grant = next(iter(self._grants.items()))
             if now_s < grant.expires_s:

@@ -1,10 +1,9 @@
-"""Whose entries a caller may see: patients their own, proxies those of the patients who appointed
-them, staff those of the patients of whom they may know (`ledger.access.care_relationships`), services and
-administrators all.
+"""Decides which patients' ledger entries a caller may see.
 
-An appointment that is limited to categories covers the entries in these categories; lists of
-everything need an appointment without such a limit. A caller without permission gets the same
-response as for entries that do not exist.
+Patients see their own, proxies those of the patients who appointed them, staff those of patients
+with whom they have a care relationship (`ledger.access.care_relationships`), and services and
+administrators all. An appointment limited to categories covers only entries in those categories,
+not unfiltered lists. Denied requests get the same response as entries that do not exist.
 """
 
 from typing import Final
@@ -31,18 +30,16 @@ _COMMON: Final = (
     PRINCIPAL.prefix,
     REKEYINGS.key(),
 )
-"""Entries of the state that all staff may read by key: what their own command line needs."""
+"""The state keys that all staff may read directly, because the command line needs them."""
 _BY_PATIENT: Final = (EPOCH.prefix, SCOPE.prefix)
-"""The same, for those who may see the patient whose id follows."""
+"""Key prefixes followed by a patient's ID, readable by callers who may see that patient."""
 
 
 async def may_see(
     call: Call, owner: bytes, power: Permission = "read", category: bytes | None = None
 ) -> bool:
-    """True if the caller may see the entries of `owner`, in `category` or (None) all of them.
-
-    A proxy needs `power`, or the power to read.
-    """
+    """Returns whether the caller may see `owner`'s entries in `category`, or in all categories if
+    it is None. A proxy needs the given permission or permission to read."""
     caller = call.authenticated.principal
     if call.may(Scope.LEDGER_READ) or owner == caller:
         return True
@@ -65,7 +62,8 @@ def acts_for(
     power: Permission,
     category: bytes | None = None,
 ) -> bool:
-    """True if `proxy` has `power`, or the power to read, over `category` or (None) all of them."""
+    """Returns whether `proxy` has the given permission, or permission to read, for `category` (None
+    for all categories)."""
     entry = APPOINTMENT.get(decoded(state), patient, proxy)
     categories = () if category is None else (category,)
     return (
@@ -76,7 +74,8 @@ def acts_for(
 
 
 async def is_or_acts_for(call: Call, patient: bytes) -> bool:
-    """True for the patient and any proxy in force, who needs the patient's key to seal a note."""
+    """Returns whether the caller is the patient or one of their active proxies, who need the
+    patient's key to seal notes."""
     caller = call.authenticated.principal
 
     def is_appointed(state: StateSnapshot) -> bool:
@@ -89,14 +88,14 @@ async def is_or_acts_for(call: Call, patient: bytes) -> bool:
 async def check_owner(
     call: Call, owner: bytes, power: Permission = "read", category: bytes | None = None
 ) -> None:
-    """Raises the error for entries that do not exist if the caller may not see those of `owner`."""
+    """Raises a 404 `Problem` if the caller may not see the entries of `owner`."""
     if not await may_see(call, owner, power, category):
         raise not_found("owner", "path.owner")
 
 
 async def check_key(call: Call, key: bytes) -> None:
-    """Raises `Problem` (403) if the entry of the state under `key` is about a patient whose entries
-    the caller may not see, whether there is one or not."""
+    """Raises a 403 `Problem` if the caller may not read this state key, whether or not it
+    exists."""
     if call.may(Scope.LEDGER_READ) or key.startswith(_COMMON):
         return
     prefix = next((each for each in _BY_PATIENT if key.startswith(each)), None)
@@ -104,7 +103,7 @@ async def check_key(call: Call, key: bytes) -> None:
         raise Problem(
             403,
             "auth.state_key",
-            "this part of the state is for services and administrators",
+            "only services and administrators may read this part of the state",
             field="path.key",
-            fix="use the routes about patients",
+            fix="use the routes under /v1/patients",
         )

@@ -1,8 +1,8 @@
-"""Alerts: actions of others that concern a patient's data, and events or rejected attempts that
-concern goods.
+"""Derives alerts from transactions: actions on a patient's data, and recalls, quality holds,
+suspect reports and rejected attempts involving goods.
 
-They are derived from committed transactions and permanent state, so nothing is stored per listener.
-An alert contains ids only; the details are read through the API, subject to the reader's
+Alerts are computed from committed transactions and permanent state, so nothing is stored per
+listener. They contain only IDs; readers fetch the details through the API, with their own
 permissions.
 """
 
@@ -65,10 +65,10 @@ from node.containment import in_short, is_local
 
 _LOG: Final = logging.getLogger("medlock.api")
 SURGE: Final = "emergency.surge"
-"""The organization has opened unusually many emergencies in a short time."""
+"""The kind of alert for an organization with unusually many recent break-glass accesses."""
 _ABOUT_KEYS: Final = (
     PatientActivate,
-    PatientMerge,  # new records are sealed to the keys of the other id
+    PatientMerge,  # New records are sealed to the keys of the other ID.
     RecoveryOpen,
     RecoveryCancel,
     RecoveryOverrule,
@@ -111,8 +111,8 @@ _Subject: TypeAlias = tuple[bytes | None, tuple[str, ...]]
 
 @dataclass(frozen=True, slots=True)
 class PatientAlert:
-    """`kind` is the action's, or `SURGE`; `subject` is the id of what it is about, and begins with
-    `patient`."""
+    """An alert for a patient. `kind` is the action's kind or `SURGE`, and `subject` is the ID of
+    the affected entry, which starts with `patient`."""
 
     kind: str
     patient: bytes
@@ -121,10 +121,12 @@ class PatientAlert:
 
 @dataclass(frozen=True, slots=True)
 class GoodsAlert:
-    """`kind` is the action's, "excursion", or "rejected." followed by the kind of the rejected
-    action, whose result is `code`. `subject` is the id of a recall, report or verification, where
-    there is one; `things` are the items, lots or products concerned. `sender` signed, for
-    `organization`."""
+    """An alert about goods, caused by a transaction that `sender` signed for `organization`.
+
+    `kind` is the action's kind, "excursion", or "rejected." plus the kind of an action rejected
+    with `code`. `subject` is the ID of any recall, suspect report or verification. `things` are the
+    affected items, lots or products.
+    """
 
     kind: str
     code: str
@@ -148,11 +150,11 @@ class _Details(NamedTuple):
 def alerts_of(
     transaction: bytes, result: Result, timestamp_ms: int, state: StateReader
 ) -> Iterator[Alert]:
-    """The alerts in an encoded `SignedTransaction` of a block of time `timestamp_ms`.
+    """Yields the alerts for an encoded `SignedTransaction` in a block with this timestamp.
 
-    `state` may be that of any later tip. A rejected transaction causes an alert only if it counts
-    as evidence. An action that causes an unexpected error causes no alert, and takes none from the
-    others: the same block is read for every listener, and again whenever one comes back.
+    `state` may be from any later height. A rejected transaction causes an alert only if it counts
+    as evidence. An action that raises an unexpected error is skipped: every listener reads the same
+    block, so it would otherwise break all streams permanently.
     """
     body = BODY.decode(SIGNED.decode(transaction).body)
     found = {index: kind_of(raw) for index, raw in enumerate(body.actions)}
@@ -161,7 +163,7 @@ def alerts_of(
             if kind in ALERTING:
                 yield from _contained(partial(_patient_alerts, body, index, timestamp_ms, state))
     goods = [index for index, kind in found.items() if kind in GOODS]
-    # Of a rejected transaction, the result names one action among all.
+    # The result of a rejected transaction refers to one action, so examine them together.
     for part in [[index] for index in goods] if result.ok else [goods]:
         if part:
             yield from _contained(partial(_goods_alerts, body, part, result, state))
@@ -173,7 +175,7 @@ def _contained(alerts: Callable[[], Iterable[Alert]]) -> list[Alert]:
     except Exception as error:
         if is_local(error):
             raise
-        _LOG.error("an action causes no alert: %s", in_short(error), exc_info=error)
+        _LOG.error("skipping the alerts of an action: %s", in_short(error), exc_info=error)
         return []
 
 
@@ -186,7 +188,7 @@ def _patient_alerts(
     yield PatientAlert(str(action.__struct_config__.tag), patient, subject)
     if isinstance(action, EmergencyOpen):
         opened = emergency(state, subject)
-        assert opened is not None, "a committed emergency stands in the state"
+        assert opened is not None, "a committed emergency is in the state"
         if in_surge(state, opened):
             yield PatientAlert(SURGE, patient, subject)
 
@@ -209,7 +211,8 @@ def _attempted(actions: Mapping[int, Action], result: Result) -> Iterator[_Detai
 
 
 def subject_of(action: Action, timestamp_ms: int) -> bytes:  # noqa: PLR0911 - one visible match
-    """The id of what an action of `ALERTING` is about; it begins with the patient's."""
+    """Returns the ID of the entry that an `ALERTING` action affects. It starts with the
+    patient's."""
     if isinstance(action, _ABOUT_KEYS):
         return action.patient
     match action:

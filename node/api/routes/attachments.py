@@ -1,7 +1,7 @@
-"""Attachments by hash, streamed in both directions in bounded memory.
+"""Routes that upload and download attachments by hash, streaming in bounded memory.
 
-Attachments are encrypted, and a caller must know the hash, which cannot be guessed. So a patient's
-wallet gets the attachments of its own records here, and learns of no others.
+Attachments are encrypted, and callers must know the unguessable hash. A patient can therefore
+download the attachments of their own records without learning of any others.
 """
 
 import asyncio
@@ -75,7 +75,7 @@ async def put_attachment(call: Call) -> web.Response:
             "attachment.mismatch",
             "the content does not match the hash or Content-Length",
             field="body",
-            fix="send the whole attachment to the path with the SHA-256 of its bytes",
+            fix="send the whole attachment, with its SHA-256 in the path",
         ) from None
     except QuotaExceeded:
         raise Busy("attachment.quota", QUOTA_EXCEEDED, QUOTA_RETRY_S) from None
@@ -108,8 +108,8 @@ async def get_attachment(call: Call) -> web.StreamResponse:
             async with asyncio.timeout(CHUNK_S_MAX):
                 await response.write(piece)
     except (AttachmentMissing, AttachmentErased, AttachmentDamaged, TimeoutError):
-        # Shorter than its Content-Length, so the client notices that it is incomplete.
-        raise ConnectionResetError("broken off") from None
+        # The body is shorter than its Content-Length, so the client notices the failure.
+        raise ConnectionResetError("response aborted") from None
     await response.write_eof()
     return response
 
@@ -129,7 +129,7 @@ async def _announced_size(call: Call) -> int:
         raise Problem(
             413,
             "http.body_too_large",
-            f"at most {parameters.attachment_bytes_max} bytes",
+            f"the attachment exceeds {parameters.attachment_bytes_max} bytes",
             field="body",
             fix="split the content",
         )

@@ -1,10 +1,9 @@
-"""`POST /v1/transactions/batch`: many submissions in one request stream, one line of response for
-each.
+"""The route that accepts many submissions in one streamed request, with one response line each.
 
 The body is a sequence of frames, each a length (4 bytes, big-endian) and a canonical `Submission`.
-What has arrived is submitted as one group, so that signatures are verified together while only one
-group is held in memory. Reading pauses while the node works, and TCP flow control slows the sender
-down.
+The frames received so far are submitted as a group, so that signatures are verified together and
+only one group is in memory. Reading pauses while the node works, so TCP flow control slows down the
+sender.
 """
 
 import asyncio
@@ -41,32 +40,31 @@ _ACCEPTED: Final = b'{"id":"%s","status":"accepted"}\n'
 
 
 class Frames:
-    """Splits a stream into frames. Holds at most one incomplete frame and one piece of the
-    stream."""
+    """Splits a stream into frames, buffering at most one incomplete frame and one chunk."""
 
     def __init__(self) -> None:
         self._buffer = bytearray()
         self._start = 0
 
     def feed(self, piece: bytes) -> None:
-        """Adds the next bytes of the stream."""
+        """Appends the next chunk of the stream."""
         del self._buffer[: self._start]
         self._start = 0
         self._buffer += piece
 
     def __iter__(self) -> Iterator[bytes]:
-        """The complete frames. Raises `InvalidMessage` if a frame announces too many bytes."""
+        """Yields the complete frames. Raises `InvalidMessage` if a frame's length is too large."""
         while (frame := self._next()) is not None:
             yield frame
 
     @property
     def size(self) -> int:
-        """How many bytes are held."""
+        """The number of buffered bytes."""
         return len(self._buffer)
 
     @property
     def unfinished(self) -> bool:
-        """True while part of a frame has arrived."""
+        """Whether an incomplete frame is buffered."""
         return len(self._buffer) > self._start
 
     def _next(self) -> bytes | None:
@@ -75,7 +73,9 @@ class Frames:
             return None
         size = int.from_bytes(self._buffer[self._start : body], "big")
         if size > SUBMISSION_BODY_BYTES_MAX:
-            raise InvalidMessage("batch.frame_too_large", "frame", "announces too many bytes")
+            raise InvalidMessage(
+                "batch.frame_too_large", "frame", "the frame's length exceeds the limit"
+            )
         if len(self._buffer) < body + size:
             return None
         self._start = body + size
@@ -83,8 +83,7 @@ class Frames:
 
 
 class _Answer:
-    """The NDJSON response, started with its first line, so that an error before it is a plain
-    4xx."""
+    """The NDJSON response. It starts with its first line, so an earlier error is a plain 4xx."""
 
     def __init__(self, request: web.Request) -> None:
         self._request = request
@@ -95,14 +94,14 @@ class _Answer:
         return self._response.prepared
 
     async def write(self, lines: bytes) -> None:
-        """Sends lines; disconnects a client that does not read them in time."""
+        """Sends lines, and disconnects a client that does not read them in time."""
         try:
             async with asyncio.timeout(CHUNK_S_MAX):
                 if not self.begun:
                     await self._response.prepare(self._request)
                 await self._response.write(lines)
         except TimeoutError:
-            raise ConnectionResetError("the client does not read the response") from None
+            raise ConnectionResetError("the client is not reading the response") from None
 
     async def end(self) -> web.StreamResponse:
         if not self.begun:
@@ -130,7 +129,7 @@ async def submit_batch(call: Call) -> web.StreamResponse:
     except (InvalidMessage, Problem) as refusal:
         if not answer.begun:
             raise
-        # The lines sent so far stay valid; the last line says why reading stopped.
+        # The lines already sent stay valid; the last line explains why reading stopped.
         await answer.write(_refusal_line(None, refusal))
     return await answer.end()
 
@@ -152,7 +151,7 @@ async def _pump(call: Call, answer: _Answer) -> None:
             await call.recheck_access()
             recheck_at_s = loop.time() + BATCH_RECHECK_S
         frames.feed(piece)
-        call.request[HELD].hold(2 * frames.size)  # once more while they are decoded
+        call.request[HELD].hold(2 * frames.size)  # Decoding needs a second copy.
         await _submit_arrived(call, frames, answer)
     if frames.unfinished:
         raise InvalidMessage("batch.cut_off", "frame", "the stream ends inside a frame")
@@ -205,7 +204,7 @@ def _decode(frame: bytes) -> Submission | InvalidMessage:
 
 
 def _id_of(raw: bytes) -> str | None:
-    """The id that the sender expects in the response; None if the bytes contain none."""
+    """Returns the transaction ID that the sender expects, or None if the bytes are malformed."""
     try:
         return sha256(SIGNED.decode(raw).body).hexdigest()
     except InvalidMessage:

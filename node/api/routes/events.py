@@ -1,12 +1,12 @@
-"""`GET /v1/events`: committed transactions, blocks and alerts as server-sent events.
+"""The route that streams committed transactions, blocks and alerts as server-sent events.
 
-Each height gives one event a transaction (id "height.index"), before it the alerts in it (without
-an id of their own), and then one for its block (id "height"). A client that comes back with
-Last-Event-ID goes on right after it, without a gap: the events are read from the chain, nothing is
-kept for anybody. Whoever was cut off between an alert and its transaction hears the alert again.
+For each height, every transaction has an event (ID "height.index"), preceded by its alerts (no ID),
+and then the block has one (ID "height"). A client that reconnects with Last-Event-ID resumes
+without a gap, because events are read from the chain and not stored per client. A client that
+disconnects between an alert and its transaction receives the alert again.
 
-Patients and proxies get alerts about those whose entries they may see, and heights; alerts about
-goods are for organizations, and those about patients for their software and administrators.
+Patients and proxies receive only heights and the alerts about patients whom they may see. Staff
+receive alerts about goods; services and administrators also receive those about all patients.
 """
 
 import asyncio
@@ -42,29 +42,29 @@ _TRANSACTIONS_PER_WRITE: Final = 256
 
 @dataclass(frozen=True, slots=True)
 class Position:
-    """The last event that a client has: a block's, or one of a transaction inside a block."""
+    """The last event that a client has received: a block, or a transaction within a block."""
 
     height: int
     index: int | None
 
     @property
     def before(self) -> int:
-        """The last height of which everything is known."""
+        """The last height that the client has received in full."""
         return self.height if self.index is None else self.height - 1
 
     def first_index(self, height: int) -> int:
-        """The first transaction of `height` that is not known yet."""
+        """Returns the index of the first transaction at `height` that the client lacks."""
         return self.index + 1 if self.index is not None and height == self.height else 0
 
 
 def position_of(event_id: str) -> Position:
-    """Reads a Last-Event-ID."""
+    """Parses a Last-Event-ID header."""
     match = _EVENT_ID.match(event_id)
     if match is None:
-        raise _wrong("no event of this node has such an id")
+        raise _wrong("the event ID is malformed")
     height, index = match.groups()
     if index is not None and height == "0":
-        raise _wrong("genesis has no transactions")
+        raise _wrong("the genesis block has no transactions")
     return Position(int(height), None if index is None else int(index))
 
 
@@ -82,7 +82,7 @@ async def stream_events(call: Call) -> web.StreamResponse:
     GoodsAlertEvent. The stream ends when the node stops or the token expires. Browsers must use
     `fetch`, because `EventSource` cannot send the Authorization header.
     """
-    # Patients are many, and their open pages must leave streams for the hospital's software.
+    # Patients share one quota, so that their browser tabs cannot use up the staff's streams.
     group = PROXY_KINDS if call.authenticated.kind in PROXY_KINDS else None
     with call.api.streams.taken(call.authenticated.party, EVENT_STREAMS_CALLER_MAX, group):
         position = await _start(call)
@@ -101,7 +101,7 @@ async def stream_events(call: Call) -> web.StreamResponse:
             if pump.done():
                 pump.result()
         except Problem:
-            # The caller may no longer listen; the end of the stream says it, a new one says why.
+            # Access has ended. Close the stream; the client learns the reason when it reconnects.
             pass
         finally:
             for task in (pump, closing):
@@ -112,8 +112,8 @@ async def stream_events(call: Call) -> web.StreamResponse:
 
 @dataclass(frozen=True, slots=True)
 class _Heard:
-    """What a listener hears: alerts about themselves and those whom they act for, about all
-    `patients`, about `goods`. `now_ms` gives the time at which an appointment must be in force."""
+    """The alerts that a listener receives: those about themselves and their proxy patients, and
+    optionally all `patients` and `goods`. `now_ms` returns the time for checking appointments."""
 
     principal: bytes
     patients: bool
@@ -133,7 +133,7 @@ class _Heard:
 
 
 class _Stream:
-    """The open answer. One writer at a time; a client that does not read is dropped."""
+    """An open event stream with one writer at a time. A client that stops reading is dropped."""
 
     def __init__(self, call: Call) -> None:
         self._request = call.request
@@ -149,7 +149,7 @@ class _Stream:
             async with asyncio.timeout(CHUNK_S_MAX), self._turn:
                 await self.response.write(raw)
         except TimeoutError:
-            raise ConnectionResetError("the client does not read") from None
+            raise ConnectionResetError("the client is not reading the stream") from None
 
 
 async def _start(call: Call) -> Position:
@@ -167,7 +167,7 @@ async def _start(call: Call) -> Position:
             "events.ahead",
             "this node has not reached that height",
             field="header.last-event-id",
-            fix="ask again when it has caught up, or ask another node",
+            fix="retry when it has caught up, or use another node",
         )
     return position
 
@@ -189,8 +189,7 @@ async def _pump(call: Call, stream: _Stream, position: Position) -> None:
 
 
 def _events_of(store: Store, height: int, first: int, heard: _Heard) -> list[bytes]:
-    """What happened at `height` from transaction number `first` on, as far as it is for the
-    listener."""
+    """Returns the listener's events at `height`, starting with transaction number `first`."""
     block, results = store.block(height), store.results(height)
     assert block is not None, "a committed height has a block"
     header, lines = block.header, []
@@ -250,5 +249,5 @@ def _wrong(expected: str) -> Problem:
         "events.wrong_id",
         expected,
         field="header.last-event-id",
-        fix="send the id of the last event received, or none",
+        fix="send the ID of the last event received, or omit the header",
     )

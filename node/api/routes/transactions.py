@@ -1,4 +1,4 @@
-"""Submitting transactions, and reading their status."""
+"""Routes that submit transactions and return their status and receipts."""
 
 from typing import Any, Final
 
@@ -75,7 +75,7 @@ async def submit_transaction(call: Call) -> web.Response:
         raise Problem(
             504,
             "transaction.timeout",
-            "accepted, but not committed in time; it may still be committed",
+            "the transaction was accepted but not committed in time; it may still be committed",
             fix=f"GET /v1/transactions/{transaction_id.hex()}, or submit the same bytes again",
             extra={"id": transaction_id.hex()},
         )
@@ -94,9 +94,9 @@ async def submit_transaction(call: Call) -> web.Response:
 
 
 async def _exemptions(call: Call, raw: bytes) -> tuple[ExplainedExemption, ...]:
-    """What the denials in a committed transaction do not stop."""
+    """Returns the exemptions from the denying consents in a committed transaction."""
     if _GRANT not in raw:
-        return ()  # as nearly every time; nothing else is decoded again
+        return ()  # The common case: avoid decoding the transaction again.
 
     def read(state: StateReader) -> tuple[ExplainedExemption, ...]:
         found: dict[ExplainedExemption, None] = {}
@@ -104,7 +104,7 @@ async def _exemptions(call: Call, raw: bytes) -> tuple[ExplainedExemption, ...]:
             action = decode_action(encoded, f"actions[{index}]")
             if isinstance(action, ConsentGrant):
                 entry = CONSENT.get(decoded(state), action.consent)
-                assert entry is not None, "a committed consent stands in the state"
+                assert entry is not None, "a committed consent is in the state"
                 found |= dict.fromkeys(exemptions_of(state, action.consent, entry))
         return tuple(found)
 
@@ -112,7 +112,8 @@ async def _exemptions(call: Call, raw: bytes) -> tuple[ExplainedExemption, ...]:
 
 
 async def _explained(call: Call, refusal: Rejected) -> Problem:
-    """The refusal; if it is for an overdue review, with the emergency that is to be reviewed."""
+    """Converts a rejection to a `Problem`, naming the break-glass access if its review is
+    overdue."""
     problem = problems.of(refusal)
     if refusal.code == "emergency.review_overdue":
         owner = organization_owner(call.authenticated.member)
@@ -173,8 +174,8 @@ def _may_see_receipt(call: Call, raw: bytes) -> bool:
 
 
 def _may_see(call: Call, raw: bytes) -> bool:
-    """A caller who may only submit sees its own transactions, and does not learn whether others
-    exist."""
+    """Returns whether the caller may see a transaction. Callers who can only submit see their own,
+    and cannot tell whether others exist."""
     if call.may(Scope.LEDGER_READ):
         return True
     return BODY.decode(SIGNED.decode(raw).body).sender == call.authenticated.principal

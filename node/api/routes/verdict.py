@@ -1,6 +1,6 @@
-"""The verdict on a pack: whether it may be dispensed, why not, and what to do next.
+"""Decides whether a pack may be dispensed, and advises what to do next.
 
-The command line and the pages show this one verdict. Pure: state and time come in.
+The command line and the web app both show this verdict. The module does no I/O.
 """
 
 import datetime as dt
@@ -39,7 +39,7 @@ STEPS: Final[Mapping[StepCode, str]] = {
     "compare_label": "compare lot and expiry date with the label before you dispense it",
     "dispense": "dispense it, and record that you did",
 }
-"""The most urgent first: of the steps that the findings call for, the first is the next."""
+"""The advice for each step, most urgent first. The first step that applies is recommended."""
 _STEP_AFTER: Final[Mapping[FindingCode, StepCode]] = {
     "recalled": "follow_recall",
     "expired": "dispose",
@@ -56,15 +56,15 @@ _STEP_AFTER: Final[Mapping[FindingCode, StepCode]] = {
     "not_custodian": "ask_supplier",
     "packed": "unpack",
 }
-"""The steps that do not depend on who asks."""
+"""The step for each finding whose advice is the same for every organization."""
 _SCANNER: Final = "check the scanner's settings"
 _NO_SEPARATOR: Final = f"a separator is missing after the {{}}: {_SCANNER}"
 
 
 @dataclass(frozen=True, slots=True)
 class Examined:
-    """What speaks against a label. The rest is according to the ledger, and None if it does not
-    know the goods: their name, the lot as labels spell it, the expiry, and the holds."""
+    """The findings for a label, with the ledger's name, lot (as printed on labels), expiry and
+    quality holds for the goods. These are None or empty if the ledger does not know the goods."""
 
     findings: tuple[Finding, ...]
     name: str | None = None
@@ -74,22 +74,22 @@ class Examined:
 
 
 def year_of(at_ms: int) -> int:
-    """The year in which a barcode is read: it has only two digits of the year."""
+    """Returns the UTC year, which is needed to interpret a barcode's two-digit year."""
     return dt.datetime.fromtimestamp(at_ms // 1_000, dt.UTC).year
 
 
 def not_compared(label: Scanned) -> tuple[str, ...]:
-    """What the ledger knows about a pack and the scan did not contain."""
+    """Returns the fields that could not be compared because the scan lacked them."""
     found = {"lot": label.lot, "expiry": label.expires_ms}
     if label.identifier.is_class:
-        del found["lot"]  # it is what was asked about
+        del found["lot"]  # The lot is the subject of the query.
     return tuple(name for name, value in found.items() if value is None)
 
 
 @dataclass(frozen=True, slots=True)
 class Examiner:
-    """Examines labels for `organization`. `serial_key` gives the key for the hidden serial numbers
-    of a GTIN, or None if it is not available."""
+    """Checks labels for `organization`. `serial_key` returns the key to a GTIN's hidden serial
+    numbers, or None if it is unavailable."""
 
     state: StateReader
     organization: str
@@ -111,9 +111,9 @@ class Examiner:
         return Examined(findings, name, _lot_of(found) or None, _expiry_of(found), found.reasons)
 
     def next_step(self, label: Scanned, examined: Examined) -> StepCode:
-        """What to do with the goods."""
+        """Returns the most urgent step that the findings call for."""
         steps = {self._step_after(each) for each in examined.findings}
-        # An event with the disposition "stolen" holds a pack like any quarantine.
+        # An event with the disposition "stolen" appears as an ordinary quarantine.
         if any(each.reason == "stolen" for each in examined.reasons):
             steps.add("report")
         steps.add("compare_label" if not_compared(label) else "dispense")
@@ -129,7 +129,7 @@ class Examiner:
         return _STEP_AFTER.get(finding.code, "check_records" if is_ours else "report")
 
     def _ledger_name(self, label: Scanned) -> str | None:
-        """None if the serial number is hidden under a key that is not available."""
+        """Returns the ledger's name for the pack, or None if its serial number's key is missing."""
         gtin = label.identifier.gtin
         product = items.product(self.state, gtin) if label.shows_serial else None
         if product is None or product.seals is None:
@@ -144,7 +144,7 @@ class Examiner:
             if is_lot(name) or items.product(base, label.identifier.gtin) is None:
                 says = "the ledger does not know this lot: nobody has commissioned any of it"
                 return Examined((Finding("unknown", says),))
-            says = "it does not say of which lot it is: scan the full barcode"
+            says = "the code does not include a lot: scan the full barcode"
             return Examined((Finding("no_lot", says),), name)
         reasons = tuple(class_reasons(base, name, lot, self.now_ms))
         findings = (
@@ -171,8 +171,8 @@ class Examiner:
             yield Finding("not_custodian", "you have none of it")
 
     def _unknown(self, label: Scanned) -> Finding:
-        """The ledger may know the pack whose serial number the scanner joined with the elements
-        after it."""
+        """Reports an unknown pack, checking whether the scanner dropped the separator after its
+        serial number."""
         says, year = "the ledger does not know this pack", year_of(self.now_ms)
         for each in possible_splits(label.identifier.serial, year) if label.shows_serial else ():
             meant = scan(f"01{label.identifier.gtin}21{each.value}", year)
@@ -191,7 +191,7 @@ class Examiner:
         if label.lot is not None and label.lot != _lot_of(found):
             yield self._wrong_lot(label.lot, _lot_of(found))
         yield from _expiry_findings(label, _expiry_of(found))
-        # What was made without a GTIN, such as a bag that a pharmacy mixed, has a lot as well.
+        # Goods without a GTIN, such as an infusion bag mixed by a pharmacy, also have a lot.
         if found.product is None and not custody.entry.lot:
             yield Finding("no_pack", "it is a container or an asset, not a pack")
         if custody.status != "active":
@@ -218,10 +218,10 @@ class Examiner:
         return Finding("lot_differs", says)
 
     def _ended(self, status: FindingCode, found: ItemSummary) -> Finding:
-        """What became of a pack, when, and by whom."""
+        """Reports how, when and by whom a pack was used up."""
         in_force = [event for _, event in found.events if event.error is None]
         if found.custody.containers or not in_force:
-            # It came to its end with a container, whose events are not its own.
+            # It was used up together with its container, whose events are not listed here.
             return Finding(status, f"it was {status}", found.custody.custodian)
         last = in_force[0]
         who = "your own site" if last.organization == self.organization else last.organization
@@ -236,17 +236,17 @@ def _expiry_findings(label: Scanned, expires_ms: int | None) -> Iterator[Finding
 
 
 def _held(hold: Hold, reasons: Sequence[Reason]) -> Finding:
-    """A hold; with what the goods were made from, if that is recalled, and who gave what reason."""
+    """Reports a quality hold, with any recalled source and the reasons that were given."""
     says = HOLDS[hold]
     own = [each for each in reasons if each.hold == hold]
     if sources := dict.fromkeys(each.source for each in own if each.source):
         says += f": it was made from {', '.join(sources)}"
-    given = [f"{each.reason}, says {each.organization}" for each in own if each.reason]
+    given = [f"{each.reason}, according to {each.organization}" for each in own if each.reason]
     return Finding(hold, f"{says}: {'; '.join(given)}" if given else says)
 
 
 def _lot_of(found: ItemSummary) -> str:
-    """The lot of a pack, as on its label."""
+    """Returns the lot of a pack as printed on its label."""
     return unquote(found.custody.entry.lot.partition("/10/")[2])
 
 

@@ -1,7 +1,8 @@
-"""Whom a request comes from: the address of the connection, or what a trusted proxy says of it.
+"""Identifies the source of a request, from its connection or from a trusted reverse proxy.
 
-An address stands here for what one party controls: a whole /64 of IPv6 (RFC 6177), one address of
-IPv4.
+A source is the address range that one party controls: one IPv4 address, or an IPv6 /64 (RFC 6177).
+Proxies name it in HTTP headers or, before the TLS handshake, with version 1 or 2 of the PROXY
+protocol (https://www.haproxy.org/download/3.0/doc/proxy-protocol.txt).
 """
 
 import re
@@ -30,7 +31,7 @@ _ADDRESS_BYTES: Final = {b"\x21\x11": 4, b"\x21\x21": 16}
 
 
 def party_of(text: str) -> str:
-    """The party behind the address `text`; `text` itself where it is none."""
+    """Returns the address range of `text`, or `text` itself if it is not an IP address."""
     address = _address(text)
     if isinstance(address, IPv6Address):
         return str(ip_network((address, _PARTY_BITS), strict=False))
@@ -38,10 +39,10 @@ def party_of(text: str) -> str:
 
 
 def party(request: web.Request, trusted: Sequence[Network]) -> str:
-    """The party that `request` comes from.
+    """Returns the address range that `request` comes from.
 
-    Proxies append the address that they see, so the list is read from its end, up to the first
-    address that is no trusted proxy's: what stands before it is the caller's own invention.
+    Each proxy appends the address that it sees, so the list is read backward up to the first
+    address that is not a trusted proxy. The caller could have forged anything before that.
     """
     nearest = request.remote or ""
     if not is_trusted(nearest, trusted):
@@ -50,9 +51,9 @@ def party(request: web.Request, trusted: Sequence[Network]) -> str:
 
 
 def forwarded_party(received: bytes, proxy: str, trusted: Sequence[Network]) -> str:
-    """The same as `party`, from the first bytes that a trusted `proxy` has sent on a connection."""
+    """Returns the source of a connection from the first bytes that a trusted `proxy` has sent."""
     head, end, _ = received.partition(b"\r\n\r\n")
-    if not end:  # The proxy's own header may be still to come, after one that the caller forged.
+    if not end:  # The proxy's own header may still follow one that the caller forged.
         return party_of(proxy)
     lists: dict[str, list[str]] = {}
     for name, value in _FORWARDING.findall(head.decode("latin-1").lower()):
@@ -65,13 +66,13 @@ def forwarded_party(received: bytes, proxy: str, trusted: Sequence[Network]) -> 
 
 def _behind(nearest: str, lists: Iterable[Sequence[str]], trusted: Sequence[Network]) -> str:
     told = {party_of(_caller(hops, nearest, trusted)) for hops in lists}
-    # A proxy writes one of the two headers and may pass on the other as the caller wrote it. Where
-    # they differ, nobody knows which is which, and the request counts for the proxy.
+    # A proxy sets one of the two headers and may pass on a forged copy of the other. If they
+    # disagree, there is no way to tell which is real, so the request counts against the proxy.
     return told.pop() if len(told) == 1 else party_of(nearest)
 
 
 def is_trusted(text: str, trusted: Sequence[Network]) -> bool:
-    """Whether the address `text` is that of a trusted proxy."""
+    """Returns whether the address `text` belongs to a trusted proxy."""
     address = _address(text) if trusted else None
     return address is not None and any(address in network for network in trusted)
 
@@ -79,7 +80,7 @@ def is_trusted(text: str, trusted: Sequence[Network]) -> bool:
 def _caller(hops: Sequence[str], nearest: str, trusted: Sequence[Network]) -> str:
     for hop in reversed(hops):
         if _address(hop) is None:
-            break  # "unknown", or an invented name: the last proxy is all that is known
+            break  # "unknown" or an obfuscated name: only the last proxy is known
         nearest = hop
         if not is_trusted(hop, trusted):
             break
@@ -87,7 +88,7 @@ def _caller(hops: Sequence[str], nearest: str, trusted: Sequence[Network]) -> st
 
 
 def _lists(request: web.Request) -> Iterator[Sequence[str]]:
-    """The addresses of `Forwarded` (RFC 7239) and of `X-Forwarded-For`, where they are there."""
+    """Yields the address lists of `Forwarded` (RFC 7239) and `X-Forwarded-For`, if present."""
     if "Forwarded" in request.headers:
         yield [_bare(each.get("for", "")) for each in request.forwarded]
     if told := request.headers.getall("X-Forwarded-For", []):
@@ -95,7 +96,7 @@ def _lists(request: web.Request) -> Iterator[Sequence[str]]:
 
 
 def _bare(node: str) -> str:
-    """An address without the port that may stand behind it."""
+    """Strips the port from an address."""
     if node.startswith("["):
         return node[1:].partition("]")[0]
     return node.partition(":")[0] if node.count(":") == 1 else node

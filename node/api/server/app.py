@@ -1,4 +1,9 @@
-"""The web application of a node, made from the table of routes."""
+"""Builds a node's web application from its routes.
+
+Cross-origin requests (CORS) from the configured origins can reach only FHIR, discovery and the
+token endpoint. Credentials are never allowed: other apps must present a token, and must not use the
+cookies of the node's own web app.
+"""
 
 from collections.abc import Awaitable, Callable, Sequence
 from functools import cache, partial

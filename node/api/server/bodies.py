@@ -1,4 +1,4 @@
-"""Request bodies: limited in size and time, one media type each, no compression."""
+"""Reads request bodies, with limits on size and time. Compressed bodies are not accepted."""
 
 import asyncio
 from typing import Final
@@ -25,11 +25,11 @@ from node.api.server.problems import Problem
 
 FORM: Final = "application/x-www-form-urlencoded"
 FIELDS_MAX: Final = 64
-"""Fields in one form."""
+"""The maximum number of fields in a form."""
 
 
 async def read_submission(request: web.Request) -> Submission:
-    """A signed transaction with its attachments, in either of its two encodings."""
+    """Reads a signed transaction with its attachments, as MessagePack or JSON."""
     media_type = _media_type(request, (MSGPACK, JSON))
     raw = await _read(request, SUBMISSION_BODY_BYTES_MAX, is_json=media_type == JSON)
     if media_type == MSGPACK:
@@ -38,19 +38,19 @@ async def read_submission(request: web.Request) -> Submission:
 
 
 async def read_document(request: web.Request) -> object:
-    """A small JSON document."""
+    """Reads a small JSON body."""
     _media_type(request, (JSON,))
     return parse_json(await _read(request, DOCUMENT_BODY_BYTES_MAX, is_json=True))
 
 
 async def read_bounded(request: web.Request, media_types: tuple[str, ...], bytes_max: int) -> bytes:
-    """A body of at most `bytes_max` bytes, of one of `media_types`."""
+    """Reads a body of at most `bytes_max` bytes in one of `media_types`."""
     media_type = _media_type(request, media_types)
     return await _read(request, bytes_max, is_json=media_type.endswith("json"))
 
 
 async def read_pairs(request: web.Request, bytes_max: int) -> list[tuple[str, str]]:
-    """The fields of a form, in order."""
+    """Reads the fields of a form, in order."""
     _media_type(request, (FORM,))
     raw = await _read(request, bytes_max)
     try:
@@ -59,12 +59,16 @@ async def read_pairs(request: web.Request, bytes_max: int) -> list[tuple[str, st
         )
     except ValueError:
         raise Problem(
-            400, "http.malformed_form", "not a form in UTF-8", field="body", extra=_OAUTH_ERROR
+            400,
+            "http.malformed_form",
+            "the body is not a valid UTF-8 form",
+            field="body",
+            extra=_OAUTH_ERROR,
         ) from None
 
 
 async def read_form(request: web.Request) -> dict[str, str]:
-    """The fields of a form; a repeated field is refused (RFC 6749 §3.2)."""
+    """Reads the fields of a form. Repeated fields are an error (RFC 6749 §3.2)."""
     pairs = await read_pairs(request, FORM_BODY_BYTES_MAX)
     fields = dict(pairs)
     if len(fields) != len(pairs):
@@ -78,7 +82,7 @@ _OAUTH_ERROR: Final = {"error": "invalid_request"}
 
 
 def parse_json(raw: bytes) -> object:
-    """JSON in UTF-8 of limited depth and number of values; raises `InvalidMessage` otherwise."""
+    """Parses UTF-8 JSON. Raises `InvalidMessage` if it is malformed, too deep or too large."""
     try:
         check_values(raw)
     except InvalidMessage as refusal:
@@ -86,11 +90,11 @@ def parse_json(raw: bytes) -> object:
     try:
         return msgspec.json.decode(raw)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-        raise InvalidMessage("document.malformed", "body", "not JSON in UTF-8") from None
+        raise InvalidMessage("document.malformed", "body", "not valid UTF-8 JSON") from None
 
 
 def check_stream(request: web.Request, media_types: tuple[str, ...]) -> None:
-    """For a body that is read piece by piece: its declared type, no compression, some memory."""
+    """Checks the media type and encoding of a streamed body, and reserves memory for it."""
     _media_type(request, media_types)
     request[HELD].hold(STREAM_BYTES)
 
@@ -109,7 +113,7 @@ def _media_type(request: web.Request, accepted: tuple[str, ...]) -> str:
         raise Problem(
             415,
             "http.media_type",
-            "this media type is not supported here",
+            "this route does not support the media type",
             field="header.content-type",
             fix=f"send {' or '.join(accepted)}",
         )
@@ -117,8 +121,7 @@ def _media_type(request: web.Request, accepted: tuple[str, ...]) -> str:
 
 
 async def _read(request: web.Request, bytes_max: int, *, is_json: bool = False) -> bytes:
-    """The body. Its memory, and that of the values that JSON becomes, is the request's until its
-    end."""
+    """Reads the body, and reserves memory for it and its parsed JSON until the request ends."""
     if (request.content_length or 0) > bytes_max:
         raise _too_large(bytes_max)
     body, held = bytearray(), request[HELD]
@@ -138,7 +141,7 @@ async def _read(request: web.Request, bytes_max: int, *, is_json: bool = False) 
 
 
 def too_slow() -> Problem:
-    """The refusal of a body that does not arrive in time."""
+    """Returns the error for a body that does not arrive in time."""
     return Problem(
         408,
         "http.body_too_slow",
@@ -152,7 +155,7 @@ def _too_large(bytes_max: int) -> Problem:
     return Problem(
         413,
         "http.body_too_large",
-        f"at most {bytes_max} bytes",
+        f"the body exceeds {bytes_max} bytes",
         field="body",
         fix="upload large attachments first, with PUT /v1/attachments/{hash}",
     )

@@ -1,4 +1,4 @@
-"""One limit over the memory that the bodies of all requests in work take together."""
+"""A shared limit on the memory used by the bodies of all requests in progress."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -14,14 +14,14 @@ RETRY_S: Final = 1
 
 
 class BodyMemory:
-    """Who holds how many bytes: a fair share each."""
+    """The memory budget for request bodies, with a fair share for each party."""
 
     def __init__(self, bytes_max: int) -> None:
         self.budget = FairBudget(bytes_max)
 
     @contextmanager
     def request_of(self, client: Party) -> Iterator["HeldMemory"]:
-        """What one request of `client` holds, until the block ends."""
+        """Tracks the memory of one request by `client`, and frees it on exit."""
         held = HeldMemory(self, client)
         try:
             yield held
@@ -29,15 +29,17 @@ class BodyMemory:
             held.hold(0)
 
     def change(self, client: Party, more: int) -> None:
-        """Gives `client` more bytes, or takes some back; `Busy` where these are too many."""
+        """Reserves `more` bytes, or frees them if negative. Raises `Busy` if unavailable."""
         path = (client,)
         if more > 0 and more > self.budget.available(path):
-            raise Busy("http.body_memory", "the memory for request bodies is in use", RETRY_S)
+            raise Busy(
+                "http.body_memory", "the node has no memory left for request bodies", RETRY_S
+            )
         self.budget.take(path, more)
 
 
 class HeldMemory:
-    """The bytes of one request."""
+    """The memory reserved for one request."""
 
     def __init__(self, memory: BodyMemory, client: Party) -> None:
         self._memory = memory
@@ -45,10 +47,10 @@ class HeldMemory:
         self._bytes = 0
 
     def hold(self, size: int) -> None:
-        """From now on the request takes `size` bytes in all. Raises `Busy`."""
+        """Sets the request's total reservation to `size` bytes. Raises `Busy` if unavailable."""
         self._memory.change(self._client, size - self._bytes)
         self._bytes = size
 
 
 HELD: Final = web.RequestKey("held_memory", HeldMemory)
-"""Where a request has its own."""
+"""The key under which a request stores its reservation."""

@@ -1,7 +1,4 @@
-"""One request in a route: the caller, the arguments, and how to respond.
-
-Must not know any route.
-"""
+"""The context that handlers receive: the request, its caller, and the state that routes share."""
 
 import asyncio
 from collections import OrderedDict
@@ -45,25 +42,25 @@ from storage.protocols import StateSnapshot
 MSGPACK: Final = CONTENT_TYPE
 JSON: Final = "application/json"
 CHAIN_BYTES: Final = 16
-"""Of the hash of genesis, in the path of a token endpoint."""
+"""The number of bytes of the genesis hash in a token endpoint's path."""
 
 
 class Slots:
-    """Limits concurrent requests, for each client and in total, with a fair share for each."""
+    """A limit on concurrent requests, per client and in total, with a fair share for each."""
 
     def __init__(self, all_max: int) -> None:
         self.budget = FairBudget(all_max)
 
     @contextmanager
     def taken(self, client: Party, client_max: int, group: Hashable = None) -> Iterator[None]:
-        """Reserves a slot for `client`; raises `Problem` (429) if it has `client_max` already, or
-        its share of all. The clients of a `group` divide one share."""
+        """Reserves a slot. Raises a 429 `Problem` if `client` already has `client_max` slots or its
+        fair share. The clients in a `group` split one share."""
         path = (client,) if group is None else (group, client)
         if self.budget.used_by(path) >= client_max or self.budget.available(path) < 1:
             raise Problem(
                 429,
                 "http.too_many_requests",
-                "too many concurrent requests of this client",
+                "this client has too many concurrent requests",
                 fix="wait for responses before sending more requests",
                 headers={"Retry-After": "1"},
             )
@@ -140,7 +137,7 @@ class ApiMetrics:
 
 @dataclass(slots=True)
 class ApiState:
-    """What the routes of a node share. `clock` is the wall clock, in seconds since 1970."""
+    """The state shared by all routes of a node. `clock` returns Unix time in seconds."""
 
     backend: Backend
     development: bool
@@ -153,9 +150,9 @@ class ApiState:
     body_memory: BodyMemory = field(default_factory=lambda: BodyMemory(BODY_MEMORY_BYTES_MAX))
     streams: Slots = field(default_factory=lambda: Slots(EVENT_STREAMS_MAX))
     origins: set[str] = field(default_factory=set)
-    """Scheme, host and port of each name by which the port is reached directly."""
+    """The scheme, host and port of each name under which the port is reached directly."""
     public_url: str | None = None
-    """Where callers reach the node whatever it listens on, as the operator says."""
+    """The configured URL at which callers reach the node, regardless of its listen address."""
     trusted_proxies: Sequence[Network] = ()
     cors_origins: frozenset[str] = frozenset()
     started_s: float = field(init=False)
@@ -163,19 +160,19 @@ class ApiState:
     openapi: Callable[[], bytes] = field(init=False)
     docs: Callable[[], bytes] = field(init=False)
     reindex: Callable[[], Awaitable[Mapping[str, int]]] | None = None
-    """Makes the indexes of the node's gateway anew, where it has one."""
+    """Rebuilds the gateway's indexes. None if the node has no gateway."""
     serial_key: Callable[[str], bytes | None] = lambda _: None
-    """The key for the hidden serial numbers of a GTIN, if the node's gateway has it. Blocks."""
+    """Returns the gateway's key to the hidden serial numbers of a GTIN, if it has one. Blocks."""
     check_writable: Callable[[], None] = lambda: None
-    """Raises `Busy` while there is no room for what clients upload."""
+    """Raises `Busy` while the node has no disk space for uploads."""
     registered: RegisteredKeys | None = None
-    """The staff's keys that the operator has registered, in addition to those on the ledger."""
+    """The staff keys that the operator has registered in addition to those on the ledger."""
 
     def __post_init__(self) -> None:
         self.started_s = self.clock()
 
     def usage(self) -> Iterator[Usage]:
-        """How full the tables are that callers can fill."""
+        """Yields the usage of each table that callers can fill."""
         callers = Producer.CALLERS
         requests = self.requests.budget.usage("HTTP requests", callers)
         yield requests._replace(share=CALLER_REQUESTS_MAX)
@@ -187,57 +184,56 @@ class ApiState:
         yield Usage("tokens", Producer.CALLERS, len(self.tokens), TOKENS_MAX, TOKENS_MAX)
 
     def base_url(self, request: web.Request) -> str:
-        """The start of every absolute URL that the node gives out: `public_url`, else the node's
-        name that this caller has used, else its first one. Never a name that is not the node's."""
+        """Returns the base of the absolute URLs in responses: `public_url`, else the name that the
+        caller used, else the node's first name. A forged Host header is never echoed."""
         if self.public_url is not None:
             return self.public_url
         asked = f"{request.scheme}://{request.host}"
         return asked if asked in self.origins else min(self.origins, default=asked)
 
     def token_endpoint(self, request: web.Request) -> str:
-        """Where this caller signs in, which is also the audience of their assertion."""
+        """Returns the URL at which this caller signs in, which is also the assertion's audience."""
         return self.base_url(request) + self._token_path
 
     @property
     def audiences(self) -> set[str]:
-        """The token endpoint under each of the node's names."""
+        """The URLs of the token endpoint under each of the node's names."""
         bases = self.origins if self.public_url is None else {self.public_url}
         return {base + self._token_path for base in bases}
 
     @property
     def _token_path(self) -> str:
-        """Many nodes are `http://127.0.0.1:7070` to their callers, so without a public URL the path
-        names chain and member: an assertion for one node is then worth nothing at another."""
+        """The token endpoint's path. Many nodes are `http://127.0.0.1:7070` to their callers, so
+        without a public URL it names the chain and member to stop replay at another node."""
         if self.public_url is not None:
             return TOKEN_PATH
         return f"{TOKEN_PATH}/{self.backend.genesis.hash[:CHAIN_BYTES].hex()}/{self.backend.me}"
 
     def next_block_ms(self, tip: Header) -> int:
-        """The earliest time that the next block can have, for which it would be decided. It is
-        above that of `tip`, whatever the clock says."""
+        """Returns the earliest possible timestamp of the next block, which is always after that of
+        `tip`, even if the clock is behind."""
         return next_block_ms(int(self.clock() * 1_000), tip)
 
 
 @dataclass(frozen=True, slots=True)
 class Call:
-    """A request whose caller is authorised and whose arguments are parsed."""
+    """A request whose caller is authorized and whose arguments are parsed."""
 
     api: ApiState
     request: web.Request
     caller: Caller | None
     arguments: Mapping[str, Any]
     recheck_access: Callable[[], Awaitable[None]]
-    """Raises `Problem` if the caller's token or permission has ended meanwhile."""
+    """Raises `Problem` if the caller's token or permission has ended since the request began."""
 
     @property
     def backend(self) -> Backend:
-        """The node."""
         return self.api.backend
 
     @property
     def authenticated(self) -> Caller:
         """The caller of a route that is not public."""
-        assert self.caller is not None, "the route is not public"
+        assert self.caller is not None, "only routes that require a token have a caller"
         return self.caller
 
     def next_block_ms(self, state: StateSnapshot) -> int:
@@ -245,12 +241,12 @@ class Call:
         return self.api.next_block_ms(state.header)
 
     def may(self, scope: Scope) -> bool:
-        """True if the caller has `scope`."""
+        """Returns whether the caller has `scope`."""
         return self.caller is not None and self.caller.may(scope)
 
     @property
     def wants_msgpack(self) -> bool:
-        """True if the client accepts MessagePack explicitly."""
+        """Whether the request's Accept header explicitly lists MessagePack."""
         accepted = self.request.headers.getall("Accept", [])
         return any(
             each.partition(";")[0].strip().lower() == MSGPACK
@@ -259,7 +255,7 @@ class Call:
         )
 
     def reply(self, document: object, status: int = 200) -> web.Response:
-        """`document` as JSON, or the same document in MessagePack."""
+        """Serializes a response as JSON, or as MessagePack if the caller accepts it."""
         plain = to_document(document) if isinstance(document, Record) else document
         if self.wants_msgpack:
             return web.Response(

@@ -1,10 +1,10 @@
-"""Accepts connections for the HTTP port, and limits their number.
+"""Accepts connections on the HTTP port and limits their number, below the HTTP layer.
 
-Clients without a token may open any number of connections, and do with them whatever they like.
-They share half of the slots; the other half is for callers who have shown a valid token. Where
-their half is full, a new connection takes the slot of one whose party has connected more often
-lately. So those who crowd the port displace each other, and a client that connects now and then, to
-sign in or to check the node's health, gets through. Must not know HTTP.
+Anonymous clients can open any number of connections and misuse them. They therefore share half of
+the slots, and the other half is reserved for callers who have presented a valid token. When the
+anonymous half is full, a new connection evicts one whose source has connected more often recently.
+Clients that flood the port thus evict each other, while one that connects occasionally, to sign in
+or check health, gets through.
 """
 
 import asyncio
@@ -42,22 +42,23 @@ from p2p.listener import readable
 _LOG: Final = logging.getLogger("medlock.api")
 _OUT_OF_DESCRIPTORS_PAUSE_S: Final = 0.2
 _COMPARED: Final = 8
-"""How many of the oldest connections without a token are compared to choose which makes room.
-A few are enough to spare those that connect once, at the same cost however many there are."""
+"""The number of oldest anonymous connections considered for eviction. A few are enough to protect
+one-time clients, and the cost stays constant."""
 _ACCEPTED_AT_ONCE: Final = 4_096
-"""Before other work has its turn. Most of a crowd is turned away, which takes microseconds; were
-the port slower than the crowd, an honest caller would wait behind it in the system's queue."""
+"""The number of accepts before yielding to other tasks. Most of a flood is dropped within
+microseconds; if accepting were slower than the flood, honest callers would wait in the kernel's
+queue."""
 _ADMITTED_AT_ONCE: Final = 8
 _HANDSHAKES_AT_ONCE: Final = 2
-"""Before other work has its turn. A TLS handshake takes milliseconds, and a request that is under
-way waits for all of a turn's handshakes at each of its steps."""
+"""The number of TLS handshakes before yielding to other tasks. Each takes milliseconds, and a
+request in progress waits for a whole batch at each of its steps."""
 _PEEKED_BYTES: Final = 8_192
-"""Enough for the headers of an ordinary request."""
+"""Enough bytes for the headers of an ordinary request."""
 _party_of: Final = lru_cache(4_096)(party_of)
 
 
 class Recent:
-    """How often each party has connected of late: in one to two times `window_s`."""
+    """Counts each party's recent connections, over one to two times `window_s`."""
 
     def __init__(self, window_s: float, parties_max: int) -> None:
         self._window_s = window_s
@@ -67,51 +68,51 @@ class Recent:
         self._before: dict[str, int] = {}
 
     def add(self, party: str, now_s: float) -> None:
-        """Counts once more."""
+        """Records one connection by `party`."""
         if now_s - self._since_s >= self._window_s or len(self._now) >= self._parties_max:
             self._since_s = now_s
             self._before, self._now = self._now, {}
         self._now[party] = self._now.get(party, 0) + 1
 
     def of(self, party: str) -> int:
-        """How often."""
+        """Returns the number of recent connections by `party`."""
         return self._now.get(party, 0) + self._before.get(party, 0)
 
 
 class Slot:
-    """The slot of one connection. It is anonymous until `take` names a caller."""
+    """A connection's slot, which is anonymous until `take` assigns it to a caller."""
 
     def __init__(self, limiter: "ConnectionLimiter", party: str) -> None:
         self.party = party
         self.paced_s = 0.0
-        """Up to when the answers that were given are paid for; see `hold_back`."""
+        """The time up to which earlier responses have used the connection's rate allowance."""
         self.caller: Party | None = None
         self.task: asyncio.Task[None] | None = None
         self._limiter = limiter
 
     def take(self, caller: Party) -> None:
-        """Somebody of `caller` has shown a valid token."""
+        """Assigns the slot to `caller`, who has presented a valid token."""
         if self.caller != caller:
             self._limiter.identify(self, caller)
 
     async def hold_back(self, party: str) -> None:
-        """Waits before a request of `party` is answered, unless the connection is a caller's."""
+        """Delays the response to `party` if the connection is anonymous."""
         if self.caller is None:
             await self._limiter.hold_back(self, party)
 
 
 class LimitedConnection(Protocol):
-    """One connection's protocol, as the limiter sees it."""
+    """The part of a connection's protocol that the limiter uses."""
 
     slot: Slot
 
     async def gone(self) -> None:
-        """Returns once the connection is closed."""
+        """Waits until the connection is closed."""
         ...
 
 
 class ConnectionLimiter:
-    """Owns the listening socket, and every connection until it is closed."""
+    """The owner of the listening socket and of all open connections."""
 
     def __init__(
         self,
@@ -121,15 +122,15 @@ class ConnectionLimiter:
         connections_max: int,
         trusted_proxies: Sequence[Network] = (),
     ) -> None:
-        """`make_protocol` returns the protocol of a new connection. With `context`, the port
-        uses TLS; another one applies to connections from then on."""
+        """`make_protocol` creates the protocol of each new connection. `context` enables TLS;
+        replacing it affects only later connections."""
         self.context = context
         self.evicted_count = 0
         self._socket = socket
         self._make_protocol = make_protocol
         self._trusted_proxies = trusted_proxies
         if trusted_proxies and hasattr(sockets, "TCP_DEFER_ACCEPT"):
-            # So that a proxy's request has arrived when `_count` looks for its caller.
+            # Ensures that a proxy's request has arrived by the time `_count` looks for its source.
             socket.setsockopt(sockets.IPPROTO_TCP, sockets.TCP_DEFER_ACCEPT, int(HANDSHAKE_S_MAX))
         self._anonymous_max = max(1, connections_max // 2)
         self._anonymous: OrderedDict[Slot, None] = OrderedDict()
@@ -137,9 +138,9 @@ class ConnectionLimiter:
         self._recent = Recent(ANONYMOUS_WINDOW_S, ANONYMOUS_PARTIES_MAX)
         self._history = Recent(ANONYMOUS_HISTORY_S, ANONYMOUS_PARTIES_MAX)
         self._handshakes: dict[asyncio.Future[None], tuple[int, int]] = {}
-        """Those that wait for their turn, with the rank of their party."""
+        """The pending TLS handshakes, each with the rank of its party."""
         self._waiting: OrderedDict[Slot, asyncio.Future[None]] = OrderedDict()
-        """For their turn to be answered."""
+        """The connections whose responses are being delayed, in order."""
         self._has_timer = False
         self._queued: list[tuple[str, sockets.socket]] = []
         """Accepted connections that wait for a slot, with their parties."""
@@ -147,8 +148,7 @@ class ConnectionLimiter:
         self._accepting: asyncio.Task[None] | None = None
 
     def usage(self) -> Iterator[Usage]:
-        """How many slots are taken. Where there is no other slot left, whoever has the most loses
-        one."""
+        """Yields the slot usage. When all slots are taken, the party with the most loses one."""
         most, callers_max = self._anonymous_max, self._callers.entries_max
         yield Usage(
             "connections without a token", Producer.CALLERS, len(self._anonymous), most, most
@@ -162,8 +162,8 @@ class ConnectionLimiter:
         )
 
     async def run(self) -> None:
-        """Runs until `close` was called and the last connection is closed; cancelling it closes all
-        connections. Call it once."""
+        """Serves until `close` is called and the last connection ends. Canceling it closes all
+        connections. Call it only once."""
         async with asyncio.TaskGroup() as tasks:
             self._accepting = tasks.create_task(self._accept(tasks))
 
@@ -174,21 +174,21 @@ class ConnectionLimiter:
         self._socket.close()
 
     def identify(self, slot: Slot, caller: Party) -> None:
-        """Moves a connection to the callers' half, where the one with the most has to make room."""
+        """Moves a connection to the authenticated half, evicting from the largest user if full."""
         if slot.caller is not None:
             self._callers.pop(slot.caller, slot)
         elif slot in self._anonymous:
             del self._anonymous[slot]
         else:
-            return  # it has been told to end
+            return  # The connection has already been evicted.
         slot.caller = caller
         displaced = self._callers.put(caller, slot, slot)
         if displaced is not None:
             self._evict(displaced)
 
     async def hold_back(self, slot: Slot, party: str) -> None:
-        """Waits before a request without a token is answered. Who asks seldom does not wait; the
-        others are answered one after the other, whatever they ask for."""
+        """Delays the response to an anonymous request. Infrequent clients do not wait; the rest are
+        served one at a time, whatever they request."""
         now_s = self._now_s()
         self._attribute(slot, party)
         each_s = len(self._anonymous) / ANONYMOUS_REQUESTS_S
@@ -202,8 +202,8 @@ class ConnectionLimiter:
             slot.paced_s = self._now_s()
 
     def _later(self) -> None:
-        """By a timer for each, and not for all: a loop that is late would answer many at once, and
-        be later still."""
+        """Schedules one response. With a timer for each instead of a batch, a lagging event loop
+        does not release many at the same time and lag even more."""
         self._has_timer = True
         asyncio.get_running_loop().call_later(1 / ANONYMOUS_REQUESTS_S, self._next_turn)
 
@@ -227,15 +227,14 @@ class ConnectionLimiter:
                     await asyncio.sleep(_OUT_OF_DESCRIPTORS_PAUSE_S)
                 ending = self._admit(tasks)
                 self._shorten_queue()
-                # Their files are free before others are opened.
+                # Wait until evicted connections free their descriptors before accepting more.
                 await (asyncio.wait(ending) if ending else asyncio.sleep(0))
         finally:
             while self._queued:
                 self._queued.pop()[1].close()
 
     def _admit(self, tasks: asyncio.TaskGroup) -> list[asyncio.Task[None]]:
-        """Gives slots to a few of the queue, who come seldom first; the connections that end to
-        make room."""
+        """Admits a few queued connections, infrequent clients first. Returns the evicted tasks."""
         self._queued.sort(key=lambda each: self._rank(each[0]))
         count = min(_ADMITTED_AT_ONCE, max(1, self._anonymous_max // 16))
         first, self._queued = self._queued[:count], self._queued[count:]
@@ -256,7 +255,7 @@ class ConnectionLimiter:
         return ending
 
     def _shorten_queue(self) -> None:
-        """Turns away those for whom no slot is free, except a few who come seldom."""
+        """Drops queued connections that have no free slot, except for a few infrequent clients."""
         free = self._anonymous_max - len(self._anonymous)
         beyond = self._queued[free:]
         del self._queued[free:]
@@ -268,7 +267,7 @@ class ConnectionLimiter:
                 accepted.close()
 
     def _arrived(self) -> list[tuple[str, sockets.socket]]:
-        """Who waits to be connected and may find a slot, by party."""
+        """Accepts waiting connections and returns those that may get a slot, with their party."""
         now_s = self._now_s()
         busiest = self._busiest() if len(self._anonymous) >= self._anonymous_max else None
         arrived: list[tuple[str, sockets.socket]] = []
@@ -276,10 +275,10 @@ class ConnectionLimiter:
             try:
                 accepted, address = self._socket.accept()
             except (BlockingIOError, ConnectionAbortedError):
-                break  # nobody waits, or somebody no longer does
+                break  # The backlog is empty, or a client gave up.
             except OSError:
                 if arrived:
-                    break  # these come first; the next attempt fails in the same way
+                    break  # Serve these first; the next accept will raise the same error.
                 raise
             party = self._count(accepted, address[0], now_s)
             if busiest is not None and self._is_busier(party, busiest):
@@ -291,8 +290,8 @@ class ConnectionLimiter:
         return arrived
 
     def _count(self, accepted: sockets.socket, address: str, now_s: float) -> str:
-        """Counts a new connection for its party, which is returned. A proxy's connections have to
-        be told apart before any is turned away, or a crowd behind it would shut out all others."""
+        """Counts a new connection and returns its party. A proxy's clients must be identified
+        before any is dropped, or one flood behind the proxy would lock out everyone else."""
         party = _party_of(address)
         if is_trusted(address, self._trusted_proxies):
             received = _peek(accepted)
@@ -301,7 +300,8 @@ class ConnectionLimiter:
             elif (source := read_proxy_header(received).source) is not None:
                 party = _party_of(source)
             else:
-                return party  # The caller's address is encrypted; `hold_back` learns it later.
+                # The caller's address is encrypted, so it is counted on its first request.
+                return party
         self._connected(party, now_s)
         return party
 
@@ -310,21 +310,23 @@ class ConnectionLimiter:
         self._history.add(party, now_s)
 
     def _rank(self, party: str) -> tuple[int, int]:
-        """The lowest goes first."""
+        """Returns the priority of `party`; the lowest is served first."""
         return max(self._recent.of(party), ANONYMOUS_CONNECTIONS_FEW), self._history.of(party)
 
     def _busiest(self) -> Slot:
-        """One of the oldest connections without a token: its party has connected most often."""
+        """Returns the slot whose party has connected most often, among the oldest anonymous
+        ones."""
         oldest = islice(self._anonymous, _COMPARED)
         return max(oldest, key=lambda slot: self._recent.of(slot.party))
 
     def _is_busier(self, party: str, slot: Slot) -> bool:
-        """A few connections are not busy, or a crowd that connects once and stays would keep out
-        whoever connects twice."""
+        """Returns whether `party` connects more often than the party of `slot`. A few connections
+        never count, or clients that connect once and stay would lock out those that connect twice.
+        """
         return self._recent.of(party) > max(ANONYMOUS_CONNECTIONS_FEW, self._recent.of(slot.party))
 
     def _evict(self, slot: Slot) -> asyncio.Task[None]:
-        assert slot.task is not None, "it was accepted"
+        assert slot.task is not None, "an admitted connection has a task"
         self._anonymous.pop(slot, None)
         slot.task.cancel()
         self.evicted_count += 1
@@ -335,9 +337,10 @@ class ConnectionLimiter:
         if slot.caller is not None:
             self._callers.pop(slot.caller, slot)
         if (turn := self._waiting.pop(slot, None)) is not None:
-            _end(turn)  # nobody is there to be answered, and the request can end
+            _end(turn)  # The client is gone, so let the request finish.
         accepted = self._unstarted.pop(task, None)
-        if accepted is not None:  # cancelled before it ran: nothing else closes it
+        # The task was canceled before it ran, so nothing else closes this.
+        if accepted is not None:
             accepted.close()
 
     def _now_s(self) -> float:
@@ -345,7 +348,7 @@ class ConnectionLimiter:
 
     async def _serve(self, accepted: sockets.socket, slot: Slot) -> None:
         loop = asyncio.get_running_loop()
-        assert slot.task is not None, "it was accepted"
+        assert slot.task is not None, "an admitted connection has a task"
         del self._unstarted[slot.task]
         protocol, connection = self._make_protocol()
         connection.slot = slot
@@ -357,8 +360,8 @@ class ConnectionLimiter:
                 transport, _ = await loop.connect_accepted_socket(
                     lambda: protocol, accepted, ssl=self.context
                 )
-        except OSError as error:  # includes time-outs
-            _LOG.debug("no handshake: %s", type(error).__name__)
+        except OSError as error:  # Includes timeouts.
+            _LOG.debug("handshake failed: %s", type(error).__name__)
             accepted.close()
             return
         except asyncio.CancelledError:
@@ -367,12 +370,12 @@ class ConnectionLimiter:
         try:
             await connection.gone()
         finally:
-            # uvloop's transports are no subclasses of asyncio's
+            # uvloop's transports do not subclass those of asyncio.
             cast("asyncio.WriteTransport", transport).abort()
 
     async def _await_handshake(self, accepted: sockets.socket, slot: Slot) -> None:
-        """Until the client has begun, and it is its turn: those who were admitted one by one may
-        all begin at once."""
+        """Waits for the client's first bytes and for a handshake turn, because connections that
+        were admitted one by one may all start their handshakes simultaneously."""
         if not _peek(accepted):
             await readable(accepted)
         loop = asyncio.get_running_loop()
@@ -385,7 +388,7 @@ class ConnectionLimiter:
     def _next_handshakes(self) -> None:
         for turn in nsmallest(_HANDSHAKES_AT_ONCE, self._handshakes, self._handshakes.__getitem__):
             _end(turn)
-        # Also drops those whose connections have ended meanwhile.
+        # Also drops the handshakes whose connections have closed in the meantime.
         self._handshakes = {key: rank for key, rank in self._handshakes.items() if not key.done()}
         if self._handshakes:
             asyncio.get_running_loop().call_soon(self._next_handshakes)
@@ -397,18 +400,19 @@ class ConnectionLimiter:
             await readable(accepted)
         size, source = read_proxy_header(_peek(accepted))
         accepted.recv(size)
-        if source is not None:  # A crowded system hands over connections before their first bytes.
+        # Under load, the kernel passes on connections before their first bytes.
+        if source is not None:
             self._attribute(slot, _party_of(source))
 
     def _attribute(self, slot: Slot, party: str) -> None:
-        """Counts a proxy's connection for the party that turns out to use it."""
+        """Attributes a proxy's connection to the party that turns out to be using it."""
         if party != slot.party:
             slot.party = party
             self._connected(party, self._now_s())
 
 
 def _peek(accepted: sockets.socket) -> bytes:
-    """What has arrived so far, which stays to be read."""
+    """Returns the bytes received so far without consuming them."""
     try:
         return accepted.recv(_PEEKED_BYTES, sockets.MSG_PEEK | sockets.MSG_DONTWAIT)
     except OSError:
@@ -416,6 +420,6 @@ def _peek(accepted: sockets.socket) -> bytes:
 
 
 def _end(turn: asyncio.Future[None]) -> None:
-    """Whoever waited may have been cancelled, as all are when the node stops."""
+    """Wakes a waiter unless it was canceled, as all are when the node stops."""
     if not turn.done():
         turn.set_result(None)

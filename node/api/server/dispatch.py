@@ -1,5 +1,4 @@
-"""What is done for every request before its route handler (authentication, limits, arguments) and
-for every response."""
+"""The steps around every handler: authentication, limits, argument parsing and response headers."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -31,9 +30,9 @@ SECURITY_HEADERS: Final = {
 
 
 def endpoint(route: Route) -> Callable[[web.Request], Awaitable[web.StreamResponse]]:
-    """The aiohttp handler of `route`."""
+    """Returns the aiohttp handler for `route`."""
     access = route.access
-    assert access is not None, "the table was checked"
+    assert access is not None, "check_table ensures that every route has an access rule"
 
     async def respond(request: web.Request) -> web.StreamResponse:
         api = request.app[API]
@@ -60,7 +59,7 @@ def endpoint(route: Route) -> Callable[[web.Request], Awaitable[web.StreamRespon
                     return
                 now = await authentication.renewed(api, caller.token_digest)
                 if not access.admits(now.scopes, request.match_info.get("type")):
-                    raise Problem(403, "auth.scope", "the token is no longer valid for this")
+                    raise Problem(403, "auth.scope", "the token no longer has the required scope")
 
             return await route.respond(Call(api, request, caller, arguments, recheck_access))
 
@@ -94,8 +93,8 @@ def counted(
 async def delay_anonymous(
     request: web.Request, handler: Callable[[web.Request], Awaitable[web.StreamResponse]]
 ) -> web.StreamResponse:
-    """Whoever asks a lot without a token waits for the answer, refusals included: the event loop is
-    needed by others."""
+    """Delays responses, including errors, to clients that send many requests without a token, so
+    that they cannot monopolize the event loop."""
     response = await handler(request)
     if not response.prepared:
         await _slot(request).hold_back(party(request, request.app[API].trusted_proxies))
@@ -107,7 +106,7 @@ def _slot(request: web.Request) -> Slot:
 
 
 async def add_security_headers(request: web.Request, response: web.StreamResponse) -> None:
-    """Added to every response, refusals included; headers set by a route take precedence."""
+    """Adds security headers to every response, including errors. A route's own headers win."""
     response.headers.popall("Server", None)
     for name, value in SECURITY_HEADERS.items():
         response.headers.setdefault(name, value)
@@ -126,12 +125,14 @@ def _refuse_long(request: web.Request) -> None:
         raise Problem(
             414,
             "http.url_too_long",
-            f"path and query have at most {URL_BYTES_MAX} bytes",
+            f"the path and query exceed {URL_BYTES_MAX} bytes",
             field="query",
-            fix="ask for less at once",
+            fix="split the query into several requests",
         )
 
 
 def _refuse_body(request: web.Request) -> None:
     if request.can_read_body:
-        raise Problem(400, "http.unexpected_body", "this route takes no body", field="body")
+        raise Problem(
+            400, "http.unexpected_body", "this route does not accept a body", field="body"
+        )

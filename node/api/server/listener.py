@@ -1,4 +1,4 @@
-"""The HTTP port: TLS, or loopback only. Limits connections, header sizes and idle time."""
+"""The HTTP listener, which requires TLS except on loopback and limits headers and idle time."""
 
 import asyncio
 import datetime as dt
@@ -35,12 +35,12 @@ _LOG: Final = logging.getLogger("medlock.api")
 _RENEW_BEFORE: Final = dt.timedelta(days=14)
 _HTTPS_PORT: Final = 443
 _BACKLOG: Final = 4_096
-"""Where it is full, the system drops who connects, and they try again a whole second later."""
+"""When the backlog is full, the kernel drops new connections, and clients retry a second later."""
 
 
 @dataclass(frozen=True, slots=True)
 class TlsFiles:
-    """PEM files of the port's own certificate chain and its key."""
+    """The PEM files of the API's certificate chain and its private key."""
 
     certificate: Path
     key: Path
@@ -48,14 +48,14 @@ class TlsFiles:
 
 @dataclass(frozen=True, slots=True)
 class Certificate:
-    """A certificate with its key, ready for use; `names` are the hosts that it speaks for."""
+    """A loaded certificate with its key. `names` are the hosts for which it is valid."""
 
     context: ssl.SSLContext
     names: Sequence[str]
 
 
 class Runner:
-    """The open port. `url` is its first name, with the actual port number."""
+    """An open HTTP port. `url` has its first host name and the actual port number."""
 
     def __init__(self, web_runner: web.AppRunner, limiter: ConnectionLimiter, url: str) -> None:
         self._web_runner = web_runner
@@ -63,21 +63,19 @@ class Runner:
         self.url = url
 
     def renew(self, certificate: Certificate) -> None:
-        """Shows `certificate` to whoever connects from now on; open connections stay."""
-        assert self._limiter.context is not None, "TLS is switched on and off by a restart"
+        """Uses `certificate` for new connections. Existing connections stay open."""
+        assert self._limiter.context is not None, "enabling or disabling TLS requires a restart"
         self._limiter.context = certificate.context
         port = int(self.url.rpartition(":")[2])
         self._web_runner.app[API].origins = _origins("https", certificate.names, port)
 
     async def run(self) -> None:
-        """Serves until cancelled; then closes every connection."""
+        """Serves until canceled, then closes every connection."""
         await self._limiter.run()
 
     async def cleanup(self) -> None:
-        """Accepts no new connection, gives requests some time to finish, ends streams, and closes.
-
-        A second call has no effect.
-        """
+        """Stops accepting connections, gives requests time to finish, ends streams and closes the
+        port. A second call has no effect."""
         self._limiter.close()
         await self._web_runner.cleanup()
 
@@ -88,14 +86,14 @@ async def serve(
     tls: TlsFiles | None,
     connections_max: int = CONNECTIONS_MAX,
 ) -> Runner:
-    """Opens `listen` ("host:port"; port 0 selects a free one); `Runner.run` serves.
+    """Opens `listen` ("host:port"; port 0 picks a free one). Call `Runner.run` to start serving.
 
-    Raises `OperatorError`: E011 if the address is not available, E012 if it can be reached from the
-    network without TLS, E004 if the certificate cannot be used.
+    Raises `OperatorError`: E011 if the address is unavailable, E012 if it is reachable from the
+    network without TLS, or E004 if the certificate is unusable.
     """
     host, port = _split(listen)
     if tls is None and not _is_loopback(host):
-        raise TlsRequired(f"api.listen is {listen}, without TLS")
+        raise TlsRequired(f"api.listen is {listen}, but TLS is not configured")
     certificate = None if tls is None else load_certificate(tls)
     web_runner = web.AppRunner(app, access_log=None, shutdown_timeout=SHUTDOWN_S_MAX)
     await web_runner.setup()
@@ -135,7 +133,7 @@ def _make_connection(web_server: web.Server) -> tuple["_Connection", "_Connectio
     connection = _Connection(
         web_server,
         loop=asyncio.get_running_loop(),
-        access_log=None,  # how aiohttp switches it off
+        access_log=None,  # None disables the access log.
         keepalive_timeout=IDLE_S_MAX,
         max_line_size=REQUEST_LINE_BYTES_MAX,
         max_field_size=HEADER_LINE_BYTES_MAX,
@@ -148,7 +146,7 @@ def _make_connection(web_server: web.Server) -> tuple["_Connection", "_Connectio
 
 
 class _Connection(web.RequestHandler):
-    """One connection. Responses to malformed requests do not repeat them."""
+    """An HTTP connection whose responses to malformed requests never echo them."""
 
     __slots__ = ("_ended", "slot")
     slot: Slot
@@ -158,11 +156,9 @@ class _Connection(web.RequestHandler):
         self._ended = asyncio.Event()
 
     async def gone(self) -> None:
-        """See `LimitedConnection`."""
         await self._ended.wait()
 
     def connection_lost(self, exc: BaseException | None) -> None:
-        """Called at the end, whichever side closed it."""
         super().connection_lost(exc)
         self._ended.set()
 
@@ -173,29 +169,29 @@ class _Connection(web.RequestHandler):
         exc: BaseException | None = None,
         message: str | None = None,
     ) -> web.StreamResponse:
-        """Responds to bytes that are not an HTTP request, which no route sees."""
+        """Responds to data that is not a valid HTTP request and so never reaches a route."""
         del exc, message
         if request.writer.output_size > 0:
-            raise ConnectionError("a response has been started already")
+            raise ConnectionError("the response has already started")
         problem = Problem(
             status if 400 <= status < 500 else 400,
             "http.malformed",
-            "not an HTTP/1.1 request within this server's limits",
-            fix=f"header lines have at most {HEADER_LINE_BYTES_MAX} bytes",
+            "the request is not valid HTTP/1.1 or exceeds this server's limits",
+            fix=f"keep header lines within {HEADER_LINE_BYTES_MAX} bytes",
         )
         response = problem.response()
         response.force_close()
         return response
 
     def log_exception(self, *args: Any, **kw: Any) -> None:
-        """Does nothing: aiohttp would log the request."""
+        """Suppresses aiohttp's logging, which would include the request."""
 
 
 def _split(listen: str) -> tuple[str, int]:
     host, separator, port = listen.rpartition(":")
     host = host.removeprefix("[").removesuffix("]")
     if not (separator and host and port.isascii() and port.isdigit() and int(port) < 1 << 16):
-        raise InvalidSetting(f"api.listen is {listen!r}: host:port expected")
+        raise InvalidSetting(f"invalid api.listen {listen!r}: expected host:port")
     return host, int(port)
 
 
@@ -208,38 +204,37 @@ def _is_loopback(host: str) -> bool:
 
 
 def load_certificate(tls: TlsFiles) -> Certificate:
-    """Reads the files; E004 where they cannot be used."""
+    """Loads a certificate and its key. Raises E004 if they are unusable."""
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     context.set_alpn_protocols(["http/1.1"])
     try:
         context.load_cert_chain(tls.certificate, tls.key)
         leaf = x509.load_pem_x509_certificate(tls.certificate.read_bytes())
-    except (OSError, ValueError):  # a fault of TLS is the former, one of the encoding the latter
+    except (OSError, ValueError):  # TLS errors are OSError; encoding errors are ValueError.
         raise InvalidSetting(
-            f"{tls.certificate} and {tls.key} are not a certificate and its key",
-            fix="give PEM files; the key must belong to the certificate",
+            f"{tls.certificate} and {tls.key} are not a matching certificate and key",
+            fix="use PEM files, and the key that belongs to the certificate",
         ) from None
     _check_dates(leaf)
     return Certificate(context, _names(leaf))
 
 
 def _check_dates(certificate: x509.Certificate) -> None:
-    """An ended certificate keeps clients away, not peers: the node votes on, and says so."""
+    """Logs certificate date problems. They affect clients but not peers, so the node keeps
+    running."""
     now = dt.datetime.now(dt.UTC)
     begins, ends = certificate.not_valid_before_utc, certificate.not_valid_after_utc
     if now < begins:
-        _LOG.error(
-            "the certificate of the API is not valid yet", extra={"from": begins.isoformat()}
-        )
+        _LOG.error("the API certificate is not valid yet", extra={"from": begins.isoformat()})
     elif now >= ends:
-        _LOG.error("the certificate of the API has expired", extra={"on": ends.isoformat()})
+        _LOG.error("the API certificate has expired", extra={"on": ends.isoformat()})
     elif now >= ends - _RENEW_BEFORE:
-        _LOG.warning("the certificate of the API expires soon", extra={"on": ends.isoformat()})
+        _LOG.warning("the API certificate expires soon", extra={"on": ends.isoformat()})
 
 
 def _names(certificate: x509.Certificate) -> list[str]:
-    """The hosts that the certificate speaks for: only these are this node's to claim."""
+    """Returns the certificate's host names, which are the only ones that this node may claim."""
     try:
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except x509.ExtensionNotFound:

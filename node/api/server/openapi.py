@@ -1,4 +1,4 @@
-"""OpenAPI 3.1, generated from the table of routes and their types."""
+"""Generates the OpenAPI 3.1 document, and a self-contained HTML reference, from the routes."""
 
 import base64
 from collections.abc import Iterator, Sequence
@@ -28,18 +28,18 @@ OPERATION_OUTCOME: Final[dict[str, Any]] = {
 }
 _SECURITY: Final = "smart"
 _DESCRIPTIONS: Final = {
-    Scope.LEDGER_READ: "read what every member's node stores; content stays encrypted",
-    Scope.LEDGER_AUDIT: "read what privacy officers have to judge, and what their staff has read",
-    Scope.LEDGER_SUBMIT: "submit signed transactions and their attachments",
-    Scope.RECORDS_READ: "records about the caller, and about patients of whom they may know",
-    Scope.LEDGER_COMMON: "goods, proposals and the node's status; nothing about patients",
-    Scope.EPCIS_CAPTURE: "capture EPCIS events as the node's own organization",
-    Scope.EPCIS_QUERY: "query the EPCIS events that the node's own organization may read",
-    Scope.NODE_OPERATE: "read the node's status and metrics; for staff of its own organization",
+    Scope.LEDGER_READ: "Read everything that nodes store; content stays encrypted",
+    Scope.LEDGER_AUDIT: "Read the cases that privacy officers review, and their staff's accesses",
+    Scope.LEDGER_SUBMIT: "Submit signed transactions and their attachments",
+    Scope.RECORDS_READ: "Read entries about the caller and about patients whom they may see",
+    Scope.LEDGER_COMMON: "Read goods, proposals and node status, but nothing about patients",
+    Scope.EPCIS_CAPTURE: "Capture EPCIS events on behalf of the node's organization",
+    Scope.EPCIS_QUERY: "Query the EPCIS events that the node's organization may read",
+    Scope.NODE_OPERATE: "Read node status and metrics; only for the node's own staff",
 }
 _FHIR_DESCRIPTION: Final = (
-    "FHIR through the gateway, for clinicians and services of the node's own organization; also "
-    "for one type of resource (system/Observation.rs)"
+    "Use the gateway's FHIR API; only for the node's own clinicians and services. Also available "
+    "for a single resource type (system/Observation.rs)"
 )
 _STYLE: Final = (
     "body{font:16px/1.5 system-ui,sans-serif;max-width:60rem;margin:2rem auto;padding:0 1rem}"
@@ -57,7 +57,7 @@ PAGE_POLICY: Final = (
 
 
 def describe(routes: Sequence[Route], version: str) -> dict[str, Any]:
-    """The OpenAPI document of `routes`."""
+    """Returns the OpenAPI document for `routes`."""
     paths: dict[str, dict[str, Any]] = {}
     schemas = {"Problem": SCHEMA, "OperationOutcome": OPERATION_OUTCOME}
     for event in (PatientAlertEvent, GoodsAlertEvent):
@@ -70,8 +70,10 @@ def describe(routes: Sequence[Route], version: str) -> dict[str, Any]:
         "info": {
             "title": "Medlock node API",
             "version": version,
-            "description": "One member's node of a Medlock ledger. Identifiers and hashes are "
-            "lower-case hex, other bytes base64url without padding.",
+            "description": (
+                "The HTTP API of one member's Medlock node. IDs and hashes are lowercase "
+                "hex; other bytes are base64url without padding."
+            ),
         },
         "paths": paths,
         "components": {
@@ -79,7 +81,7 @@ def describe(routes: Sequence[Route], version: str) -> dict[str, Any]:
             "securitySchemes": {
                 _SECURITY: {
                     "type": "oauth2",
-                    "description": "SMART Backend Services: a JWT assertion for a token",
+                    "description": "SMART Backend Services: exchange a JWT assertion for a token",
                     "flows": {
                         "clientCredentials": {
                             "tokenUrl": TOKEN_PATH,
@@ -94,7 +96,7 @@ def describe(routes: Sequence[Route], version: str) -> dict[str, Any]:
 
 
 def _operation(route: Route, schemas: dict[str, Any]) -> dict[str, Any]:
-    assert route.access is not None, "the table of routes was checked"
+    assert route.access is not None, "check_table ensures that every route has an access rule"
     operation: dict[str, Any] = {
         "operationId": route.name,
         "summary": route.summary,

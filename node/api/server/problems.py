@@ -1,7 +1,7 @@
-"""Refusals as RFC 9457 problem documents: a stable code, a pointer to the field, and a fix.
+"""Error responses as RFC 9457 problem details, with a stable code, the field at fault, and a fix.
 
-Nothing from the request is repeated. Invalid input never causes a 5xx. An unexpected failure is a
-500 with an incident number, whose log entry names the place in the code and nothing of the request.
+Responses never echo the request, and invalid input never causes a 5xx. An unexpected failure is a
+500 with an incident ID. Its log entry has the code location but nothing from the request.
 """
 
 import logging
@@ -32,8 +32,7 @@ _STATUS: Final = {
 
 
 class Problem(Exception):  # noqa: N818 - RFC 9457's word
-    """A refusal as an HTTP response. `detail` and `fix` are fixed sentences, never the sender's
-    text."""
+    """An HTTP error response. `detail` and `fix` must never contain text from the request."""
 
     def __init__(
         self,
@@ -56,7 +55,7 @@ class Problem(Exception):  # noqa: N818 - RFC 9457's word
         self.extra = dict(extra or {})
 
     def document(self) -> dict[str, Any]:
-        """The problem document (RFC 9457 §3.1); `code`, `field` and `fix` are our extensions."""
+        """Returns the problem details (RFC 9457 §3.1), extended with `code`, `field` and `fix`."""
         return {
             "type": f"urn:medlock:problem:{self.code}",
             "title": HTTPStatus(self.status).phrase,
@@ -69,7 +68,6 @@ class Problem(Exception):  # noqa: N818 - RFC 9457's word
         }
 
     def response(self) -> web.Response:
-        """The response to send."""
         return web.Response(
             status=self.status,
             body=msgspec.json.encode(self.document()),
@@ -89,11 +87,11 @@ SCHEMA: Final[dict[str, Any]] = {
         "detail": {"type": "string"},
         "field": {"type": "string"},
         "fix": {"type": "string"},
-        "error": {"type": "string", "description": "RFC 6749 §5.2, from /auth/token only"},
+        "error": {"type": "string", "description": "RFC 6749 §5.2; only from /auth/token"},
         "retry_after_s": {"type": "integer"},
         "reasons": {
             "type": "array",
-            "description": "from /readyz only: all reasons for which the node is not ready",
+            "description": "the reasons why the node is not ready; only from /readyz",
             "items": {
                 "type": "object",
                 "properties": {
@@ -105,25 +103,28 @@ SCHEMA: Final[dict[str, Any]] = {
             },
         },
         "incident": {"type": "string"},
-        "emergency": {"type": "string", "description": "the one whose review is overdue"},
+        "emergency": {
+            "type": "string",
+            "description": "the break-glass access with an overdue review",
+        },
     },
     "required": ["type", "title", "status", "code", "detail", "field", "fix"],
 }
 
 
 def not_found(what: str, field: str) -> Problem:
-    """`what` is a kind of thing ("record"), never the id that was requested."""
+    """Returns a 404 error. `what` is a kind of resource ("record"), never the requested ID."""
     return Problem(
         404,
         f"{what}.unknown",
-        f"this node knows no such {what}",
+        f"no such {what} on this node",
         field=field,
-        fix="check the identifier, or ask again when the node has caught up",
+        fix="check the identifier, or retry when the node has caught up",
     )
 
 
 def of(error: Exception) -> Problem:
-    """The problem document for `error`."""
+    """Converts any exception to a `Problem`."""
     match error:
         case Problem():
             return error
@@ -150,8 +151,8 @@ Respond = Callable[[Exception], web.StreamResponse]
 
 
 def answer_problems(special: Mapping[str, Respond]) -> Middleware:
-    """The outermost middleware: every failure becomes a problem document or, below a path of
-    `special`, the error format of that API."""
+    """Returns middleware that turns every exception into problem details or, below a path in
+    `special`, into that API's own error format."""
 
     @web.middleware
     async def answer(
@@ -168,8 +169,8 @@ def answer_problems(special: Mapping[str, Respond]) -> Middleware:
                     respond = its_own
             refusal = respond(error)
             if request.writer.output_size:
-                # The response has been started already, so the only correct way out is to abort it.
-                raise ConnectionResetError("broken off") from None
+                # The response has already started, so the only correct way out is to abort it.
+                raise ConnectionResetError("response aborted") from None
             return refusal
 
     return answer
@@ -204,7 +205,9 @@ def _of_rejected(error: Rejected) -> Problem:
 
 def _of_http(error: web.HTTPException | web.RequestPayloadError) -> Problem:
     if isinstance(error, web.RequestPayloadError):
-        return Problem(400, "http.malformed_body", "the body's framing is broken", field="body")
+        return Problem(
+            400, "http.malformed_body", "the body's transfer encoding is invalid", field="body"
+        )
     if isinstance(error, web.HTTPMethodNotAllowed):
         allowed = ", ".join(sorted(error.allowed_methods))
         return Problem(
@@ -219,14 +222,17 @@ def _of_http(error: web.HTTPException | web.RequestPayloadError) -> Problem:
     if error.status == 413:
         return Problem(413, "http.body_too_large", "the body is too large", field="body")
     status = error.status if 400 <= error.status < 500 else 400
-    return Problem(status, "http.bad_request", "the request cannot be understood")
+    return Problem(status, "http.bad_request", "the request is malformed")
 
 
 def _incident(error: Exception) -> Problem:
     incident = secrets.token_hex(8)
     frames = traceback.extract_tb(error.__traceback__)
     LOG.error(
-        "unexpected error in a request; it is a fault in Medlock, please report it with this entry",
+        (
+            "unexpected error while handling a request; this is a bug in Medlock, please report "
+            "it with this log entry"
+        ),
         extra={
             "incident": incident,
             "exception": type(error).__name__,
@@ -236,7 +242,10 @@ def _incident(error: Exception) -> Problem:
     return Problem(
         500,
         "node.unexpected",
-        "an unexpected error occurred in the node; any change that it made is on the ledger",
-        fix="give the incident number to the operator of the node",
+        (
+            "an unexpected error occurred in the node; the ledger shows whether the request took "
+            "effect"
+        ),
+        fix="give the incident ID to the node's operator",
         extra={"incident": incident},
     )

@@ -123,7 +123,7 @@ async def test_a_node_with_an_expired_api_certificate_keeps_voting(
             return caught.value.code == "api.tls"
 
         await async_until(rejected)
-        assert "certificate of the API has expired" in (directory.log_path / "node.log").read_text()
+        assert "the API certificate has expired" in (directory.log_path / "node.log").read_text()
         faulty_network.testnet("kill", "hospital-b")
         await faulty_network.commit("hospital-a")
     finally:

@@ -31,8 +31,8 @@ def test_every_exported_name_is_the_one_that_type_checkers_see() -> None:
     assert not hasattr(medlock, "Transport")
 
 
-def test_importing_the_package_loads_no_client_modules() -> None:
-    program = "import sys, medlock; assert not [m for m in sys.modules if m.startswith('client.')]"
+def test_importing_the_package_loads_no_dependencies() -> None:
+    program = "import sys, medlock; assert not {'aiohttp', 'msgspec'} & set(sys.modules)"
     subprocess.run([sys.executable, "-c", program], check=True, cwd=ROOT)
 
 

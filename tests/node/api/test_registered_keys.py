@@ -332,7 +332,7 @@ def test_a_private_key_is_refused_wherever_it_is_put(name: str) -> None:
         with pytest.raises(InvalidMessage) as refusal:
             read_key_set(json.dumps(document).encode())
         assert (refusal.value.code, refusal.value.field) == ("jwks.private_key", field)
-        assert "make a new pair" in refusal.value.cause
+        assert "generate a new key pair" in refusal.value.cause
         assert "c2VjcmV0" not in str(refusal.value)
 
 
@@ -395,7 +395,7 @@ def test_a_folder_or_file_that_others_could_change_is_an_error(tmp_path: Path) -
     path.chmod(0o644)
     RegisteredKeys(folder).check()
     folder.chmod(0o777)
-    assert "written by others" in refused_at_start(folder).cause
+    assert "writable by other users" in refused_at_start(folder).cause
 
 
 def test_what_is_no_file_does_not_keep_the_node_waiting(tmp_path: Path) -> None:
