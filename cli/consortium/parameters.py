@@ -72,7 +72,7 @@ async def propose_command(session: Session, change: ParametersChange) -> None:
         check_parameters(changed(current, change))
     except InvalidMessage as error:
         raise InvalidArgument(
-            f"{error.field.removeprefix('parameters.')} must be {error.cause}",
+            f"{error.field.removeprefix('parameters.')} {error.cause}",
             why="other values could halt the chain, and no vote could undo that",
             fix="medlock consortium parameters show lists the values and their limits",
         ) from None

@@ -114,7 +114,7 @@ class CommandNode(Solo):
     ) -> list[bytes | Exception]:
         outcomes = await super().submit_many(submissions)
         if self.grants_keys:
-            for built in self._owed():
+            for built in self._pending_grants():
                 await super().submit_many([(built.raw, built.attachments)])
         return outcomes
 

@@ -2,11 +2,17 @@
 
 from pathlib import Path
 
+import pytest
+
 from client.wallets.wallet import decrypt_wallet
+from tests.cli.member_commands import FAST
 from tests.cli.terminal import Terminal, descriptor
 
 
-def test_wallet_can_be_created_shown_and_exported(medlock: Terminal, tmp_path: Path) -> None:
+def test_wallet_can_be_created_shown_and_exported(
+    medlock: Terminal, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("cli.keys.wallet.MODERATE", FAST)
     path = tmp_path / "marisol.wallet"
     made = medlock.run("wallet", "new", path, "--passphrase-fd", descriptor(b"one\n"), "--json")
     assert made.code == 0, made.err

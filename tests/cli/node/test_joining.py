@@ -60,7 +60,7 @@ class TestFingerprints:
         card.write_text(json.dumps(json.loads(card.read_bytes()) | {"role": "regulator"}), "utf-8")
         failure = medlock.run("consortium", "organization", "card", card)
         assert (failure.code, failure.out) == (3, "")
-        assert "modified after signing" in failure.err
+        assert "changed after it was signed" in failure.err
 
     def test_genesis_show_prints_all_fingerprints(self, medlock: Terminal) -> None:
         shown = medlock.run("genesis", "show", GENESIS, "--json").document
