@@ -99,7 +99,7 @@ def test_parses_times_and_numbers() -> None:
     )
     assert query.event_times == Times(1778051289123, 1778051289123)
     assert query.record_times == Times(1778051289000, None)
-    assert not query.event_times.hold(1778051289123)
+    assert not query.event_times.contains(1778051289123)
     assert criterion_for("GE_value_CEL", "-20.5") == Compared(
         "value_CEL", "GE", (Decimal("-20.5"),), timed=False
     )

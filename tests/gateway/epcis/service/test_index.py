@@ -103,7 +103,7 @@ def test_filtered_candidates_equal_a_full_scan(
             (sign * {"eventTime": at_ms, "recordTime": recorded_ms}.get(query.order_by or "", 0), n)
             for n, at_ms, recorded_ms, *_ in listings
             if n in matching and n <= bound
-            if query.event_times.hold(at_ms) and query.record_times.hold(recorded_ms)
+            if query.event_times.contains(at_ms) and query.record_times.contains(recorded_ms)
         )
         candidates = index.find(query, None, bound, 13)
         if candidates:
