@@ -43,12 +43,12 @@ def test_every_step_of_the_demo_passes(shell: Shell) -> None:
         "key.not_sealed_to_us",
         "hospital-b asks: Seen in our outpatient clinic",
         "5 resources: ",
-        "hospital-b read all of general on the basis of a consent",
+        "hospital-b read all of general based on a consent",
         "no: it is sealed to the patient and to hospital A",
         "emergency.not_reviewer",
         "erasure.on_hold",
         "4 of 4 have attested",
-        "no, none does",
+        "no, none of them do",
     ):
         assert wanted in outcomes
 
