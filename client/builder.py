@@ -190,10 +190,10 @@ class TransactionBuilder:
         must include the required `readiness` statements."""
         self.add(ProposalVote(proposal, side, readiness))
 
-    def note(self, words: str, patient: bytes, recipients: tuple[Recipient, ...]) -> bytes:
+    def note(self, text: str, patient: bytes, recipients: tuple[Recipient, ...]) -> bytes:
         """Seals a text to `recipients` and returns the hash to use as an action's `note`."""
         return self._attach_sealed(
-            seal_note(words, self.network.chain_id, patient, recipients, self.random)
+            seal_note(text, self.network.chain_id, patient, recipients, self.random)
         )
 
     def register_product(self, action: ProductRegister, recipients: tuple[Recipient, ...]) -> bytes:
@@ -241,7 +241,7 @@ class TransactionBuilder:
         """Seals `key` to the encryption key that the patient has had since `changed_ms`. The key's
         author must be the sender or its `predecessor`."""
         name, sealed = key.name, self._seal(key, (patient,))
-        self._give(
+        self._add_key_action(
             KeyReseal(patient.id, changed_ms, name.category, name.epoch, sealed), predecessor
         )
 
@@ -280,18 +280,20 @@ class TransactionBuilder:
         """Grants `key` to the reader of the committed `access`. The key's author must be the sender
         or its `predecessor`."""
         sealed = self._seal(key, (reader,))
-        self._give(KeyRelease(access, key.name.category, key.name.epoch, sealed), predecessor)
+        self._add_key_action(
+            KeyRelease(access, key.name.category, key.name.epoch, sealed), predecessor
+        )
 
-    def _give(self, action: KeyRelease | KeyReseal, predecessor: str | None) -> None:
+    def _add_key_action(self, action: KeyRelease | KeyReseal, predecessor: str | None) -> None:
         self._actions.append(action if predecessor is None else KeyInherited(predecessor, action))
 
-    def hand_over(self, proposal: bytes, present: EncryptionKey, successor: EncryptionKey) -> None:
+    def hand_over(self, proposal: bytes, current: EncryptionKey, successor: EncryptionKey) -> None:
         """Seals all of the organization's keys in the sender's wallet, including the current one,
         to the successor named in `proposal`."""
         keys, member = self.sender.organization_keys, self.sender.organization
         assert member is not None, "only a member's wallet has organization keys"
         sealed = self._attach(seal_handover(keys, self.network.chain_id, member, successor))
-        self._actions.append(HandoverOffer(proposal, present, sealed))
+        self._actions.append(HandoverOffer(proposal, current, sealed))
 
     def appoint_proxy(
         self, proxy: GenesisPrincipal, proxy_key: SigningKey, scope: ProxyScope, *, new: bool

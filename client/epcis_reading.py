@@ -21,7 +21,7 @@ from ledger.ids import event_record, organization_owner
 from ledger.schema.goods import EventEntry, SupplyCapture
 from ledger.supply.events.facts import facts_of
 
-_TOLD: Final = (
+_PLAINTEXT_FACTS: Final = (
     "kind",
     "action",
     "step",
@@ -111,7 +111,7 @@ def compare(
 
 
 def _differences(facts: SupplyCapture, entry: EventEntry) -> list[str]:
-    found = [name for name in _TOLD if getattr(facts, name) != getattr(entry, name)]
+    found = [name for name in _PLAINTEXT_FACTS if getattr(facts, name) != getattr(entry, name)]
     lows = [each.min_mc for each in facts.readings]
     highs = [each.max_mc for each in facts.readings]
     if (min(lows, default=None), max(highs, default=None)) != (entry.min_mc, entry.max_mc):

@@ -1,13 +1,12 @@
-"""Errors on the member's side: a stable code, the cause, and what to do.
+"""The client's errors, each with a stable code, a cause and a fix.
 
-`InvalidMessage` (chain.errors) is for malformed documents. These are for valid ones that cannot be
-used: a wallet with another passphrase, content that is sealed to others or does not match the
-chain, a refusal by a node. No message repeats a secret or clinical content.
+Malformed input raises `chain.errors.InvalidMessage`. These errors are for well-formed input that
+cannot be used, and for errors from a node. No message contains a secret or clinical content.
 """
 
 
 class ClientError(Exception):
-    """`code` is stable, `cause` and `fix` are sentences, `field` points at the part at fault."""
+    """The base of all client errors. `code` is stable, and `field` names the input at fault."""
 
     def __init__(self, code: str, cause: str, fix: str = "", field: str = "") -> None:
         super().__init__(f"{code}: {cause}")
@@ -18,21 +17,21 @@ class ClientError(Exception):
 
 
 class WalletError(ClientError):
-    """A wallet file or a passphrase that cannot be used."""
+    """The wallet file is unreadable or the passphrase is wrong."""
 
 
 class NotARecipient(ClientError):  # noqa: N818 - says what is the matter
-    """Sealed to others: this wallet has no key that opens it."""
+    """The content is not sealed to any key in this wallet."""
 
 
 class Tampered(ClientError):  # noqa: N818 - says what is the matter
-    """Bytes that differ from what their author sealed."""
+    """The content differs from what its author sealed."""
 
 
 class ApiError(ClientError):
-    """A node refused, or could not be reached. `status` is the HTTP status; 0 without a response.
+    """The node returned an error or was unreachable.
 
-    `attempts` is the number of requests that were made.
+    `status` is the HTTP status, or 0 without a response. `attempts` counts the requests made.
     """
 
     def __init__(

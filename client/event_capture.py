@@ -76,12 +76,12 @@ def standalone(event: Event) -> tuple[str, bytes]:
 
 
 def readers_of(
-    event: Event, author: str, parties: Mapping[str, str], makers: Mapping[str, str]
+    event: Event, author: str, parties: Mapping[str, str], manufacturers: Mapping[str, str]
 ) -> tuple[str, ...]:
     """Returns the members that `event` concerns, sorted: its author, the owners of the locations
     that it names, and the manufacturers of its products."""
     named = {parties.get(each) for each in parties_named(event)}
-    named |= {makers.get(each) for each in products_named(event)}
+    named |= {manufacturers.get(each) for each in products_named(event)}
     return tuple(sorted({author, *(each for each in named if each is not None)}))
 
 

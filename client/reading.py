@@ -43,10 +43,10 @@ class RecordReader:
         self._chain_id = chain_id
 
     async def open(self, record: bytes, version: int | None = None) -> OpenedRecord:
-        """Version `version` of `record`, the current one for None.
+        """Downloads and decrypts a version of `record`, by default the current one.
 
-        Raises `Retracted`, `NotARecipient` if the wallet has no key, `Tampered` if the content does not
-        match the chain, `ApiError` (404 `record.unknown`).
+        Raises `Retracted`, `NotARecipient` if the wallet has no key, `Tampered` if the content does
+        not match the chain, or `ApiError` (404 `record.unknown`).
         """
         return await self.open_listed(await self.listed(record, version))
 
@@ -76,14 +76,13 @@ class RecordReader:
         return open_record(attachment, listed.id, listed.entry, key, self._chain_id)
 
     async def category_key(self, name: CategoryName) -> CategoryKey:
-        """K of that name: from the wallet, else from the seals of its epoch, else released to this
-        reader.
+        """Returns a category key from the wallet, from its epoch's seals, or from a key grant.
 
-        Raises `NotARecipient` if it was sealed to others only.
+        Raises `NotARecipient` if the key was sealed only to others.
         """
-        kept = self.wallet.category_key(name)
-        if kept is not None:
-            return kept
+        cached = self.wallet.category_key(name)
+        if cached is not None:
+            return cached
         epoch = await self._api.get(
             endpoints.CATEGORY, name.owner, name.category, name.author, epoch=name.epoch
         )
@@ -91,14 +90,14 @@ class RecordReader:
             key = await self._unsealed(epoch.entry.seals, name)
         except (NotARecipient, Tampered):
             # A seal to a key that the reader has lost is indistinguishable from a tampered one.
-            released = await self._released(name)
-            if released is None:
+            grant = await self._find_grant(name)
+            if grant is None:
                 raise
-            key = await self._unsealed(released, name)
+            key = await self._unsealed(grant, name)
         self.wallet = self.wallet.with_category_key(key)
         return key
 
-    async def _released(self, name: CategoryName) -> bytes | None:
+    async def _find_grant(self, name: CategoryName) -> bytes | None:
         """Returns the hash of the attachment that grants the key to this reader, if there is
         one."""
         ours = {self.wallet.principal, self.wallet.author}

@@ -1,12 +1,11 @@
-"""HTTP to one node: tokens, retries within a deadline, problem documents. Knows only the token
-route.
+"""The HTTP connection to one node: sign-in, retries within a deadline, and error responses.
 
-Everything sent here may be sent twice: reads, uploads under their hash, transactions under their
-id. So after a lost connection, or if the node is busy, the request is retried with jittered
-back-off.
+Every request sent here is idempotent: reads, uploads by hash, and transactions by ID. After a lost
+connection or a busy response, a request is therefore retried with jittered backoff.
 """
 
 import asyncio
+import json
 import random
 import re
 import secrets
@@ -26,24 +25,29 @@ import msgspec
 from yarl import URL
 
 from chain.keys import SigningKey
-from client.assertion import make_assertion
 from client.errors import ApiError
-from client.wire import ASSERTION_TYPE, DISCOVERY_PATH, TOKEN_PATH
+from client.wire import ASSERTION_TYPE, DISCOVERY_PATH, TOKEN_PATH, to_base64url
 
 T = TypeVar("T")
 RESPONSE_BYTES_MAX: Final = 16 << 20
 PROBLEM_BYTES_MAX: Final = 1 << 16
 PROBLEM_TEXT_MAX: Final = 512
 RETRY_AFTER_S_MAX: Final = 10.0
+ASSERTION_LIFE_S: Final = 120
+"""The lifetime of an assertion. SMART allows five minutes; the margin tolerates clock skew."""
 TOKEN_MARGIN_S: Final = 10.0
-"""A token is renewed this long before it expires."""
+"""How long before its expiry a token is renewed."""
 
 _SECONDS: Final = re.compile(r"[0-9]{1,6}\Z")
 _TOKEN: Final = re.compile(r"[A-Za-z0-9._~+/-]+=*\Z")
-"""RFC 6750 §2.1: what can stand in a header and in a shell's quotes."""
+"""The token syntax of RFC 6750 §2.1, which is safe in a header and in shell quotes."""
 _TIMEOUT: Final = "api.timeout"
-_LOST: Final = (aiohttp.ClientConnectionError, aiohttp.ClientPayloadError, TimeoutError)
-_TRY_AGAIN: Final = frozenset(
+_CONNECTION_ERRORS: Final = (
+    aiohttp.ClientConnectionError,
+    aiohttp.ClientPayloadError,
+    TimeoutError,
+)
+_RETRY_STATUSES: Final = frozenset(
     {
         HTTPStatus.TOO_MANY_REQUESTS,
         HTTPStatus.BAD_GATEWAY,
@@ -55,7 +59,7 @@ _TRY_AGAIN: Final = frozenset(
 
 @dataclass(frozen=True, slots=True)
 class RetryPolicy:
-    """Limits in seconds: for all attempts of a call, for one attempt, and between attempts."""
+    """Time limits in seconds: for a whole call, for one attempt, and between attempts."""
 
     deadline_s: float = 30.0
     attempt_s: float = 15.0
@@ -73,21 +77,21 @@ class Response:
     retry_after_s: float = 0.0
 
     def document(self) -> Any:
-        """The body as JSON; raises `ApiError` if it is not JSON."""
+        """Parses the body as JSON. Raises `ApiError` if it is malformed."""
         try:
             return msgspec.json.decode(self.body)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-            raise unusable("the answer is not JSON") from None
+            raise unusable("the response is not valid JSON") from None
 
 
 Body: TypeAlias = bytes | Callable[[], AsyncIterator[bytes]]
-"""What to send; a stream is created again for every attempt."""
+"""A request body: bytes, or a function that creates a new stream for each attempt."""
 
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """A request. `path` is below the node's base URL, percent-encoded. `expected` are statuses
-    beside 2xx that answer the question, and so are neither retried nor raised."""
+    """A request to a node. `path` is percent-encoded and relative to the base URL. Statuses in
+    `expected` are returned like 2xx, without retrying or raising."""
 
     method: str
     path: str
@@ -100,15 +104,15 @@ class Request:
 class _Retry(Exception):  # noqa: N818 - a signal inside this module
     """The attempt failed for a reason that may be temporary."""
 
-    def __init__(self, refusal: ApiError, wait_s: float = 0.0) -> None:
-        super().__init__(refusal.code)
-        self.refusal = refusal
+    def __init__(self, failure: ApiError, wait_s: float = 0.0) -> None:
+        super().__init__(failure.code)
+        self.failure = failure
         self.wait_s = wait_s
 
 
 @dataclass(frozen=True, slots=True)
 class Token:
-    """A bearer token, the scopes that it has, and when it expires, in seconds since 1970."""
+    """A bearer token with its scopes and its expiry in Unix seconds."""
 
     text: str = field(repr=False)
     scopes: tuple[str, ...]
@@ -116,7 +120,7 @@ class Token:
 
 
 class Transport:
-    """The node at `base`, used by one principal, or without authentication."""
+    """The connection to the node at `base`, either as one principal or anonymously."""
 
     def __init__(  # noqa: PLR0913 - what differs from a caller's defaults is named
         self,
@@ -130,11 +134,10 @@ class Transport:
         now_s: Callable[[], float] = time.time,
         jitter: Callable[[], float] = random.random,
     ) -> None:
-        """`identity`: principal id and signing key, for a token. `jitter` returns 0 ≤ x < 1.
-        `public_url`: the address for which the node accepts sign-ins, where `base` is another way
-        to reach it.
+        """Raises `ApiError` (`api.url`) unless `base` uses HTTPS, or HTTP to this machine.
 
-        Raises `ApiError` (`api.url`) for anything except https, or http to this machine.
+        `identity` is the principal ID and signing key to sign in with. `public_url` is the node's
+        sign-in address if it differs from `base`. `jitter` returns 0 ≤ x < 1.
         """
         self._base = _checked_base(base)
         self._session = session
@@ -149,84 +152,82 @@ class Transport:
         self._signing_in = asyncio.Lock()
 
     async def call(self, call: Request) -> Response:
-        """The node's response if it is 2xx; otherwise raises `ApiError` with the node's message.
+        """Sends a request and returns a 2xx response. Otherwise raises the node's `ApiError`.
 
-        Retries within the deadline if the connection is lost or the node is busy.
+        Retries until the deadline if the connection is lost or the node is busy.
         """
-        answer, attempts = await self._repeated(partial(self._attempt, call))
-        return replace(answer, attempts=attempts)
+        response, attempts = await self._with_retries(partial(self._attempt, call))
+        return replace(response, attempts=attempts)
 
     async def token(self, scope: str | None = None) -> Token:
-        """A new token, for requests that others make. `scope`: scopes with spaces between them, or
-        None for all that the principal can get. Retries like `call`."""
-        assert self._identity is not None, "only a principal gets a token"
+        """Returns a new token for use by another program, retrying like `call`. `scope` lists
+        scopes separated by spaces; None requests all that the principal can get."""
+        assert self._identity is not None, "signing in requires an identity"
         sign_in = partial(self._sign_in, *self._identity, scope=scope)
-        return (await self._repeated(sign_in))[0]
+        return (await self._with_retries(sign_in))[0]
 
-    async def _repeated(self, attempt: Callable[[float], Awaitable[T]]) -> tuple[T, int]:
-        """The outcome of `attempt`, which is given the deadline, and how many it took.
+    async def _with_retries(self, attempt: Callable[[float], Awaitable[T]]) -> tuple[T, int]:
+        """Calls `attempt(deadline)` until it succeeds. Returns its result and the attempt count.
 
-        If the deadline cuts off the last attempt, the error of the attempt before it is raised,
-        which says more.
+        If the deadline cuts off the last attempt, raises the previous, more informative error.
         """
         deadline_s = time.monotonic() + self.retry_policy.deadline_s
         attempts = 0
-        told: ApiError | None = None
+        last_error: ApiError | None = None
         while True:
             attempts += 1
             try:
                 return await attempt(deadline_s), attempts
             except _Retry as retry:
-                refusal, wait_s = retry.refusal, max(retry.wait_s, self._backoff_s(attempts))
+                failure, wait_s = retry.failure, max(retry.wait_s, self._backoff_s(attempts))
             except ApiError as error:
                 error.attempts = attempts
                 raise
-            if refusal.code != _TIMEOUT:
-                told = refusal
-            elif told is not None:
-                refusal = told
-            refusal.attempts = attempts
+            if failure.code != _TIMEOUT:
+                last_error = failure
+            elif last_error is not None:
+                failure = last_error
+            failure.attempts = attempts
             if time.monotonic() + wait_s >= deadline_s:
-                raise refusal
+                raise failure
             await asyncio.sleep(wait_s)
 
     @asynccontextmanager
     async def stream(self, path: str) -> AsyncIterator[AsyncIterator[bytes]]:
-        """The body at `path` in pieces, without retries; the caller has to check that it is
-        complete."""
+        """Streams the body at `path` without retries. The caller must check that it is complete."""
         deadline_s = time.monotonic() + self.retry_policy.deadline_s
         try:
             headers = await self._authorization(deadline_s)
         except _Retry as retry:
-            raise retry.refusal from None
+            raise retry.failure from None
         try:
             async with self._session.get(
                 self._url(path), headers=headers, allow_redirects=False, ssl=self._tls
             ) as response:
                 if response.status != HTTPStatus.OK:
-                    raise _problem(await _answer(response, PROBLEM_BYTES_MAX))
+                    raise _problem(await _read_response(response, PROBLEM_BYTES_MAX))
                 yield response.content.iter_any()
-        except _LOST as error:
-            raise _lost(error) from None
+        except _CONNECTION_ERRORS as error:
+            raise _connection_error(error) from None
 
     async def _attempt(self, call: Request, deadline_s: float) -> Response:
-        """One request; a second one at once if the token had expired."""
-        answer = await self._authorized(call, deadline_s)
-        if answer.status == HTTPStatus.UNAUTHORIZED and self._token is not None:
+        """Sends one request, and repeats it immediately if the token has expired."""
+        response = await self._authorized(call, deadline_s)
+        if response.status == HTTPStatus.UNAUTHORIZED and self._token is not None:
             self._token = None
-            answer = await self._authorized(call, deadline_s)
-        is_success = HTTPStatus.OK <= answer.status < HTTPStatus.MULTIPLE_CHOICES
-        if is_success or answer.status in call.expected:
-            return answer
-        if answer.status in _TRY_AGAIN:
-            raise _Retry(_problem(answer), answer.retry_after_s)
-        raise _problem(answer)
+            response = await self._authorized(call, deadline_s)
+        is_success = HTTPStatus.OK <= response.status < HTTPStatus.MULTIPLE_CHOICES
+        if is_success or response.status in call.expected:
+            return response
+        if response.status in _RETRY_STATUSES:
+            raise _Retry(_problem(response), response.retry_after_s)
+        raise _problem(response)
 
     async def _authorized(self, call: Request, deadline_s: float) -> Response:
         headers = await self._authorization(deadline_s)
-        return await self._once(replace(call, headers={**call.headers, **headers}), deadline_s)
+        return await self._send(replace(call, headers={**call.headers, **headers}), deadline_s)
 
-    async def _once(self, call: Request, deadline_s: float) -> Response:
+    async def _send(self, call: Request, deadline_s: float) -> Response:
         left_s = min(self.retry_policy.attempt_s, deadline_s - time.monotonic())
         body = call.body() if callable(call.body) else call.body
         try:
@@ -241,15 +242,15 @@ class Transport:
                     ssl=self._tls,
                 ) as response,
             ):
-                return await _answer(response, RESPONSE_BYTES_MAX)
+                return await _read_response(response, RESPONSE_BYTES_MAX)
         except aiohttp.ClientSSLError:
             raise ApiError(
                 "api.tls",
                 "the node's certificate is not trusted, or the node does not use TLS",
                 "check the address and the certificate",
             ) from None
-        except _LOST as error:
-            raise _Retry(_lost(error)) from None
+        except _CONNECTION_ERRORS as error:
+            raise _Retry(_connection_error(error)) from None
 
     async def _authorization(self, deadline_s: float) -> dict[str, str]:
         if self._identity is None:
@@ -263,7 +264,7 @@ class Transport:
     async def _sign_in(
         self, principal: bytes, key: SigningKey, deadline_s: float, scope: str | None = None
     ) -> Token:
-        """A token for an assertion (SMART Backend Services; RFC 7523)."""
+        """Exchanges a new assertion for a token (SMART Backend Services; RFC 7523)."""
         if not self._audience:
             self._audience = await self._token_endpoint(deadline_s)
         now_s = self._now_s()
@@ -273,7 +274,7 @@ class Transport:
             "client_assertion_type": ASSERTION_TYPE,
             "client_assertion": assertion,
         } | ({} if scope is None else {"scope": scope})
-        answer = await self._once(
+        response = await self._send(
             Request(
                 "POST",
                 TOKEN_PATH,
@@ -282,11 +283,11 @@ class Transport:
             ),
             deadline_s,
         )
-        if answer.status in _TRY_AGAIN:
-            raise _Retry(_problem(answer), answer.retry_after_s)
-        if answer.status != HTTPStatus.OK:
-            raise _problem(answer)
-        document = answer.document()
+        if response.status in _RETRY_STATUSES:
+            raise _Retry(_problem(response), response.retry_after_s)
+        if response.status != HTTPStatus.OK:
+            raise _problem(response)
+        document = response.document()
         match document:
             case {
                 "access_token": str(text),
@@ -294,29 +295,32 @@ class Transport:
                 "scope": str(scopes),
             } if _TOKEN.match(text):
                 return Token(text, tuple(scopes.split()), now_s + life_s)
-        raise unusable("the answer holds no token")
+        raise unusable("the response contains no token")
 
     async def _token_endpoint(self, deadline_s: float) -> str:
-        """What the node says that an assertion for it has to name.
+        """Discovers the node's token endpoint, which is the audience of assertions.
 
-        Only an address below the one that the user has given: a node that named another one could
-        sign in there with the assertion.
+        It must be below the address that the user gave. Otherwise a malicious node could name
+        another node's endpoint and replay the assertion there.
         """
-        answer = await self._once(Request("GET", DISCOVERY_PATH), deadline_s)
-        if answer.status in _TRY_AGAIN:
-            raise _Retry(_problem(answer), answer.retry_after_s)
-        if answer.status != HTTPStatus.OK:
-            raise _problem(answer)
-        match answer.document():
+        response = await self._send(Request("GET", DISCOVERY_PATH), deadline_s)
+        if response.status in _RETRY_STATUSES:
+            raise _Retry(_problem(response), response.retry_after_s)
+        if response.status != HTTPStatus.OK:
+            raise _problem(response)
+        match response.document():
             case {"token_endpoint": str(endpoint)}:
                 pass
             case _:
-                raise unusable("the answer names no token endpoint")
+                raise unusable("the response contains no token endpoint")
         if not _is_below(endpoint, self._sign_in_base + TOKEN_PATH):
             raise ApiError(
                 "api.other_address",
-                "the node signs callers in under another address than this one",
-                "use the node's public address; behind a proxy, its operator sets api.public_url",
+                "the node accepts sign-ins only at a different address",
+                (
+                    "use the node's public address; behind a proxy, its operator must set "
+                    "api.public_url"
+                ),
             )
         return endpoint
 
@@ -324,7 +328,7 @@ class Transport:
         return URL(self._base + path, encoded=True).with_query(query or None)
 
     def _backoff_s(self, attempts: int) -> float:
-        """Doubles from the base up to the maximum; half of it is fixed, the other half random."""
+        """Returns an exponential backoff, half of it fixed and half random."""
         retry_policy = self.retry_policy
         full_s = min(
             retry_policy.backoff_base_s * 2.0 ** min(attempts, 32), retry_policy.backoff_s_max
@@ -332,17 +336,35 @@ class Transport:
         return full_s * (0.5 + self._jitter() / 2)
 
 
+def make_assertion(principal: bytes, key: SigningKey, audience: str, now_s: float, jti: str) -> str:
+    """Creates a JWT for the token endpoint `audience` (RFC 7523, 8037). A `jti` works only once."""
+    claims = {
+        "iss": principal.hex(),
+        "sub": principal.hex(),
+        "aud": audience,
+        "iat": now_s,  # Fractional, because a node denies assertions issued before its start.
+        "exp": int(now_s) + ASSERTION_LIFE_S,
+        "jti": jti,
+    }
+    signing_input = f"{_jwt_segment({'alg': 'EdDSA', 'typ': 'JWT'})}.{_jwt_segment(claims)}"
+    return f"{signing_input}.{to_base64url(key.sign_raw(signing_input.encode('ascii')))}"
+
+
+def _jwt_segment(document: Mapping[str, object]) -> str:
+    return to_base64url(json.dumps(document, separators=(",", ":")).encode())
+
+
 def unusable(cause: str) -> ApiError:
-    """The node's response cannot be used by this client."""
-    return ApiError("api.unusable", cause, "check that the address is that of a Medlock node")
+    """Returns the error for a response that this client cannot interpret."""
+    return ApiError("api.unusable", cause, "check that the address belongs to a Medlock node")
 
 
-async def _answer(response: aiohttp.ClientResponse, bytes_max: int) -> Response:
+async def _read_response(response: aiohttp.ClientResponse, bytes_max: int) -> Response:
     body = bytearray()
     async for piece in response.content.iter_any():
         body += piece
         if len(body) > bytes_max:
-            raise unusable(f"an answer of more than {bytes_max} bytes")
+            raise unusable(f"the response exceeds {bytes_max} bytes")
     retry_after = response.headers.get("Retry-After", "")
     retry_after_s = float(retry_after) if _SECONDS.match(retry_after) else 0.0
     return Response(
@@ -350,38 +372,38 @@ async def _answer(response: aiohttp.ClientResponse, bytes_max: int) -> Response:
     )
 
 
-def _problem(answer: Response) -> ApiError:
-    """The node's error message (RFC 9457), shortened and printable."""
+def _problem(response: Response) -> ApiError:
+    """Converts problem details (RFC 9457) to an error with shortened, printable text."""
     try:
-        document = msgspec.json.decode(answer.body[:PROBLEM_BYTES_MAX])
+        document = msgspec.json.decode(response.body[:PROBLEM_BYTES_MAX])
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
         document = None
-    words = document if isinstance(document, dict) else {}
+    details = document if isinstance(document, dict) else {}
     return ApiError(
-        _words(words, "code") or f"http.{answer.status}",
-        _words(words, "detail") or f"the node answered {answer.status}",
-        _words(words, "fix"),
-        _words(words, "field"),
-        status=answer.status,
+        _printable(details, "code") or f"http.{response.status}",
+        _printable(details, "detail") or f"the node responded with status {response.status}",
+        _printable(details, "fix"),
+        _printable(details, "field"),
+        status=response.status,
     )
 
 
-def _words(document: dict[str, Any], name: str) -> str:
+def _printable(document: dict[str, Any], name: str) -> str:
     text = document.get(name)
     if not isinstance(text, str):
         return ""
     return "".join(each for each in text[:PROBLEM_TEXT_MAX] if each.isprintable())
 
 
-def _lost(error: BaseException) -> ApiError:
+def _connection_error(error: BaseException) -> ApiError:
     if isinstance(error, aiohttp.ClientConnectorError):
         return ApiError(
             "api.unreachable",
             "the connection was refused, or the address is unknown",
-            "check the address, start the node",
+            "check the address and that the node is running",
         )
     if isinstance(error, TimeoutError):
-        return ApiError(_TIMEOUT, "the node did not answer in time", "try again")
+        return ApiError(_TIMEOUT, "the node did not respond in time", "try again")
     return ApiError("api.connection_lost", "the connection was lost", "try again")
 
 
@@ -392,19 +414,19 @@ def _checked_base(base: str) -> str:
     except ValueError:
         url, host = URL(), ""
     if not host or url.query_string or url.fragment or url.user or url.password:
-        raise _wrong_url("the address is not that of a node")
+        raise _wrong_url("the address is not a valid node URL")
     if url.scheme != "https" and not (url.scheme == "http" and _is_this_machine(host)):
-        raise _wrong_url("only connections to this machine may be made without TLS")
+        raise _wrong_url("connections without TLS are allowed only to this machine")
     return base.rstrip("/")
 
 
 def _is_below(url: str, start: str) -> bool:
-    """Whether `url` is `start`, or a path below it, however host and port are spelled."""
+    """Returns whether `url` equals `start` or is a path below it, after normalizing both."""
     try:
-        there, here = str(URL(url)), str(URL(start))
+        actual, base = str(URL(url)), str(URL(start))
     except ValueError:
         return False
-    return there == here or there.startswith(f"{here}/")
+    return actual == base or actual.startswith(f"{base}/")
 
 
 def _wrong_url(cause: str) -> ApiError:

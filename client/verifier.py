@@ -85,7 +85,7 @@ def statement(verified: Verified) -> str:
 
 
 def contents(raw: bytes) -> tuple[Transaction, tuple[Action, ...]]:
-    """The transaction in a receipt and its actions, for display; call `verify_receipt` first."""
+    """Decodes a receipt's transaction and actions for display, without verifying them."""
     signed = SIGNED.decode(RECEIPT.decode(raw).transaction)
     transaction = BODY.decode(signed.body)
     return transaction, tuple(ACTION.decode(each) for each in transaction.actions)

@@ -1,4 +1,4 @@
-"""Formats between this client and a node, in addition to those of the chain."""
+"""Request formats and paths shared by the client and a node's HTTP API."""
 
 import base64
 import binascii
@@ -13,17 +13,17 @@ from chain.transaction import ATTACHMENTS_MAX, TRANSACTION_BYTES_MAX
 SUBMISSION_BYTES_MAX: Final = 4 << 20
 CONTENT_TYPE: Final = "application/msgpack"
 ASSERTION_TYPE: Final = "urn:ietf:params:oauth:client-assertion-type:jwt-bearer"
-"""RFC 7523 §2.2."""
+"""The client assertion type of RFC 7523 §2.2."""
 TOKEN_PATH: Final = "/auth/token"  # noqa: S105 - a path
 DISCOVERY_PATH: Final = "/.well-known/smart-configuration"
-"""Where a node says which URL its token endpoint has."""
+"""The path at which a node advertises its token endpoint."""
 
 
 class Submission(Record, frozen=True):
     """The body of `POST /v1/transactions`.
 
-    `transaction` is an encoded `SignedTransaction`; `attachments` are those of its attachments that
-    were not uploaded before, in any order.
+    `transaction` is an encoded `SignedTransaction`. `attachments` contains its attachments that
+    were not uploaded in advance, in any order.
     """
 
     transaction: Annotated[bytes, Meta(max_length=TRANSACTION_BYTES_MAX + 128)]
@@ -34,31 +34,31 @@ SUBMISSION: Final = Codec[Submission](Submission, name="submission", bytes_max=S
 
 
 def to_base64url(raw: bytes) -> str:
-    """Base64url without padding, which JSON documents use for bytes that are not identifiers."""
+    """Encodes bytes as base64url without padding, which JSON uses for all bytes except IDs."""
     return base64.urlsafe_b64encode(raw).rstrip(b"=").decode()
 
 
 def from_base64url(text: object, field: str) -> bytes:
-    """The bytes in `text`; raises `InvalidMessage` for another encoding or type."""
+    """Decodes canonical base64url. Raises `InvalidMessage` for any other value."""
     if not isinstance(text, str):
-        raise InvalidMessage("document.wrong_type", field, "a string expected")
+        raise InvalidMessage("document.wrong_type", field, "expected a string")
     try:
         raw = base64.b64decode(text + "=" * (-len(text) % 4), altchars=b"-_", validate=True)
     except (ValueError, binascii.Error):
-        raise InvalidMessage("document.wrong_value", field, "base64url expected") from None
+        raise InvalidMessage("document.wrong_value", field, "expected base64url") from None
     if to_base64url(raw) != text:
         raise InvalidMessage("document.wrong_value", field, "not the canonical encoding")
     return raw
 
 
 def from_hex(text: object, size: int, field: str) -> bytes:
-    """The `size` bytes in `text`, in lower-case hex; raises `InvalidMessage` otherwise."""
+    """Decodes exactly `size` bytes of lowercase hex. Raises `InvalidMessage` otherwise."""
     if not isinstance(text, str):
-        raise InvalidMessage("document.wrong_type", field, "a string expected")
+        raise InvalidMessage("document.wrong_type", field, "expected a string")
     try:
         raw = bytes.fromhex(text)
     except ValueError:
-        raise InvalidMessage("document.wrong_value", field, "hex expected") from None
+        raise InvalidMessage("document.wrong_value", field, "expected hex digits") from None
     if raw.hex() != text or len(raw) != size:
-        raise InvalidMessage("document.wrong_value", field, f"{2 * size} hex digits expected")
+        raise InvalidMessage("document.wrong_value", field, f"expected {2 * size} hex digits")
     return raw

@@ -61,15 +61,15 @@ async def category_target(
     if wallet.author in members:
         readers.append(organization_recipient(members[wallet.author]))
     if category is None:
-        return CategoryTarget(owner, None, None, None, _each_once(readers))
+        return CategoryTarget(owner, None, None, None, _unique(readers))
     current = await _current(api, CategoryName(owner, category, wallet.author, 0))
     if current is None:
-        return CategoryTarget(owner, category, None, None, _each_once(readers))
-    key = None if await _is_past(api, current) else await _held(reader, current)
+        return CategoryTarget(owner, category, None, None, _unique(readers))
+    key = None if await _has_ended(api, current) else await _known_key(reader, current)
     if key is None:
         standing = await _standing_readers(api, current)
         readers += [organization_recipient(members[each]) for each in standing if each in members]
-    return CategoryTarget(owner, category, current, key, _each_once(readers))
+    return CategoryTarget(owner, category, current, key, _unique(readers))
 
 
 async def event_target(
@@ -83,14 +83,14 @@ async def event_target(
     wanted = [organization_recipient(each) for each in readers]
     if not wallet.organization_keys:
         wanted.append(recipient(wallet))
-    recipients = _each_once(wanted)
+    recipients = _unique(wanted)
     owner = wallet.author
     current = await _current(api, CategoryName(owner, category, owner, 0))
     if current is None:
         return CategoryTarget(owner, category, None, None, recipients)
-    key = await _held(reader, current)
+    key = await _known_key(reader, current)
     if key is not None and (
-        await _is_past(api, current) or not await _is_sealed_to(api, current, recipients)
+        await _has_ended(api, current) or not await _is_sealed_to(api, current, recipients)
     ):
         key = None
     return CategoryTarget(owner, category, current, key, recipients)
@@ -114,7 +114,7 @@ async def _current(api: Client, name: CategoryName) -> CategoryName | None:
     return CategoryName(name.owner, name.category, name.author, found.entry.epoch)
 
 
-async def _is_past(api: Client, name: CategoryName) -> bool:
+async def _has_ended(api: Client, name: CategoryName) -> bool:
     """Returns whether a revocation or a member's key change has ended the epoch since it was opened
     (`ledger.records.scopes`)."""
     scope = await api.value(SCOPE.key(name.owner), SCOPE)
@@ -129,7 +129,7 @@ async def _is_past(api: Client, name: CategoryName) -> bool:
     return (0 if opened is None else opened.opened_ms) <= fresh_after_ms
 
 
-async def _held(reader: RecordReader, name: CategoryName) -> CategoryKey | None:
+async def _known_key(reader: RecordReader, name: CategoryName) -> CategoryKey | None:
     try:
         return await reader.category_key(name)
     except NotARecipient:
@@ -139,7 +139,7 @@ async def _held(reader: RecordReader, name: CategoryName) -> CategoryKey | None:
 async def _standing_readers(api: Client, name: CategoryName) -> list[bytes]:
     """Returns the organizations that have this key because of a consent that is still active."""
     at_ms = await api.time_ms()
-    in_force = {
+    active = {
         each.id
         async for each in api.items(endpoints.CONSENTS, name.owner)
         if each.entry.effect == "permit" and each.entry.is_active(at_ms)
@@ -148,9 +148,9 @@ async def _standing_readers(api: Client, name: CategoryName) -> list[bytes]:
         each.reader
         async for each in api.items(endpoints.KEY_GRANTS, name.owner)
         if (each.category, each.author) == (name.category, name.author)
-        and each.entry.consent in in_force
+        and each.entry.consent in active
     ]
 
 
-def _each_once(recipients: list[Recipient]) -> tuple[Recipient, ...]:
+def _unique(recipients: list[Recipient]) -> tuple[Recipient, ...]:
     return tuple({each.id: each for each in recipients}.values())

@@ -25,9 +25,9 @@ async def verify(session: Session, item: Scanned) -> int:
     )
     result = revealed(to_document(verdict), name, item.name)
     lines = [f"{result['item']} {'may' if result['dispensable'] else 'must NOT'} be dispensed"]
-    lines += [f"  {each['says']} ({each['code']})" for each in result["findings"]]
+    lines += [f"  {each['message']} ({each['code']})" for each in result["findings"]]
     if not result["dispensable"]:
-        lines.append(f"  next: {result['next_step']['says']}")
+        lines.append(f"  next: {result['next_step']['message']}")
     elif result["not_compared"]:
         missing = " and ".join(result["not_compared"])
         lines.append(f"  not compared with the label: {missing}; scan the full barcode to compare")

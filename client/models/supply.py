@@ -134,7 +134,7 @@ class Finding(Record, frozen=True):
     """
 
     code: FindingCode
-    says: str
+    message: str
     organization: MemberId | None = None
     at_ms: Milliseconds | None = None
     scanner: ScannerFault | None = None
@@ -144,7 +144,7 @@ class NextStep(Record, frozen=True):
     """The recommended action, as a stable `code` and in English."""
 
     code: StepCode
-    says: str
+    message: str
 
 
 class Verdict(Record, frozen=True):

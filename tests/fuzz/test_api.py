@@ -29,9 +29,9 @@ from schemathesis.specs.openapi.checks import (
 )
 
 from chain.keys import Suite
-from client.assertion import make_assertion
 from client.builder import Provision, TransactionBuilder
 from client.crypto.category import Recipient
+from client.transport import make_assertion
 from client.wallets.wallet import Wallet, card, new_wallet
 from client.wire import ASSERTION_TYPE, DISCOVERY_PATH, SUBMISSION, TOKEN_PATH, Submission
 from ledger.ids import organization_owner

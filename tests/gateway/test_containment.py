@@ -16,7 +16,7 @@ from ledger import queries
 from ledger.actions import Action
 from ledger.schema.consent import ConsentRevoke
 from node import containment
-from node.api.routes.events import _events_of, _Heard
+from node.api.routes.events import _events_of, _Subscription
 from storage.errors import StoreProblem
 from tests.gateway.following import epochs, log, running, settled
 from tests.gateway.harness import Harness
@@ -110,7 +110,7 @@ async def test_no_decodable_action_stops_or_stalls_a_gateway(harness: Harness) -
 async def test_no_decodable_action_ends_an_event_stream(harness: Harness) -> None:
     (record,) = await harness.register(TEXT)
     consent = await harness.grant()
-    everything = _Heard(b"", patients=True, goods=True, now_ms=lambda tip: tip.timestamp_ms)
+    everything = _Subscription(b"", patients=True, goods=True, now_ms=lambda tip: tip.timestamp_ms)
     for kind in get_args(Action):
         with injected(harness, *arbitrary_values(kind, 6)):
             access = await log(harness, harness.b, consent, records=[record])

@@ -18,7 +18,6 @@ from chain.codec import Codec
 from chain.errors import InvalidMessage
 from chain.transaction import BODY, SIGNED
 from client import endpoints
-from client.assertion import make_assertion
 from client.builder import Provision, TransactionBuilder
 from client.crypto.category import CategoryKey, CategoryName, open_category_key
 from client.errors import ApiError, NotARecipient, Tampered
@@ -26,6 +25,7 @@ from client.genesis_file import load_genesis
 from client.models.patients import KeyGrant, ListedAccess
 from client.reading import category_name, open_record
 from client.submission import organization_recipient
+from client.transport import make_assertion
 from client.wallets.wallet import Wallet, card, new_wallet, save_wallet
 from client.wire import ASSERTION_TYPE, DISCOVERY_PATH
 from gateway.fhir.http.context import BASE

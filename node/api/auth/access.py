@@ -56,10 +56,10 @@ class Access:
             return True
         return any(scope in self.scopes for scope in held)
 
-    def spellings(self, resource_type: str | None = None) -> list[str]:
+    def scope_names(self, resource_type: str | None = None) -> list[str]:
         """Returns the names of the scopes, any one of which is sufficient."""
         named = sorted(scope.value for scope in self.scopes)
-        return named if self.fhir is None else [*named, *self.fhir.spellings(resource_type)]
+        return named if self.fhir is None else [*named, *self.fhir.scope_names(resource_type)]
 
 
 PUBLIC: Final = Access(public=True)
@@ -127,11 +127,13 @@ def scopes_of(kind: PrincipalKind, member: str, node_member: str) -> frozenset[A
     return scopes
 
 
-def narrowed(allowed: frozenset[AnyScope], asked: Collection[str]) -> frozenset[AnyScope]:
+def narrowed(allowed: frozenset[AnyScope], requested: Collection[str]) -> frozenset[AnyScope]:
     """Returns the requested scopes that are `allowed`, and drops the others."""
-    fixed = {scope for scope in allowed if scope.value in asked and isinstance(scope, Scope)}
-    most = [scope for scope in allowed if isinstance(scope, FhirScope)]
-    return frozenset(fixed | {part for text in asked for part in granted_part(text, most)})
+    fixed = {scope for scope in allowed if scope.value in requested and isinstance(scope, Scope)}
+    allowed_scopes = [scope for scope in allowed if isinstance(scope, FhirScope)]
+    return frozenset(
+        fixed | {part for text in requested for part in granted_part(text, allowed_scopes)}
+    )
 
 
 @dataclass(frozen=True, slots=True)

@@ -48,7 +48,7 @@ class Claims:
     kid: str | None = None
 
 
-def refused(code: str, detail: str, fix: str, error: str = "invalid_client") -> Problem:
+def oauth_error(code: str, detail: str, fix: str, error: str = "invalid_client") -> Problem:
     """Creates a `Problem` that also has the `error` member of OAuth (RFC 6749 §5.2)."""
     return Problem(
         401 if error == "invalid_client" else 400,
@@ -68,7 +68,7 @@ def read(assertion: str, audiences: Collection[str], now_s: float, started_s: fl
     start time, `started_s`.
     """
     if len(assertion) > ASSERTION_TEXT_MAX:
-        raise refused("assertion_too_large", "the assertion is too large", "send fewer claims")
+        raise oauth_error("assertion_too_large", "the assertion is too large", "send fewer claims")
     kid = _key_id(assertion)
     claims = _unverified(assertion)
     _check_audience(claims.get("aud"), audiences)
@@ -132,7 +132,7 @@ class ReplayGuard:
         self._forget_expired(now_s)
         digest = sha256(claims.principal + claims.jti.encode("utf-8", "surrogatepass")).digest()
         if digest in self._expires_s:
-            raise refused(
+            raise oauth_error(
                 "assertion_used",
                 "this assertion has already been used",
                 "create a new one with a different jti",
@@ -154,7 +154,7 @@ class ReplayGuard:
 
 
 def _malformed(detail: str) -> Problem:
-    return refused("assertion_malformed", detail, "send a signed JWT (RFC 7519)")
+    return oauth_error("assertion_malformed", detail, "send a signed JWT (RFC 7519)")
 
 
 def _key_id(assertion: str) -> str | None:
@@ -167,13 +167,13 @@ def _key_id(assertion: str) -> str | None:
     if algorithm == EDDSA:
         return None
     if algorithm not in ALGORITHMS:
-        raise refused(
+        raise oauth_error(
             "algorithm",
             "this signature algorithm is not accepted",
             f"use {EDDSA}, or {ES384} or {RS384} with a registered key",
         )
     if not isinstance(kid, str) or not 1 <= len(kid) <= KEY_ID_TEXT_MAX:
-        raise refused(
+        raise oauth_error(
             "kid",
             "the header does not name a key",
             f"set the header's kid to the registered key's ID, or sign with {EDDSA}",
@@ -195,7 +195,7 @@ def _unverified(assertion: str) -> dict[str, Any]:
 def _check_audience(audience: Any, audiences: Collection[str]) -> None:
     named = audience if isinstance(audience, list) else [audience]
     if not any(isinstance(each, str) and each in audiences for each in named):
-        raise refused(
+        raise oauth_error(
             "audience",
             "the assertion is for another audience",
             "set aud to the token_endpoint in this node's /.well-known/smart-configuration",
@@ -205,20 +205,22 @@ def _check_audience(audience: Any, audiences: Collection[str]) -> None:
 def _principal(claims: dict[str, Any]) -> bytes:
     issuer = claims.get("iss")
     if not isinstance(issuer, str) or issuer != claims.get("sub"):
-        raise refused("subject", "iss and sub differ", "set both to the principal's ID in hex")
+        raise oauth_error("subject", "iss and sub differ", "set both to the principal's ID in hex")
     try:
         principal = bytes.fromhex(issuer)
     except ValueError:
         principal = b""
     if len(principal) != _PRINCIPAL_BYTES or principal.hex() != issuer:
-        raise refused("subject", "iss is not a principal's ID", "use 32 lowercase hex digits")
+        raise oauth_error("subject", "iss is not a principal's ID", "use 32 lowercase hex digits")
     return principal
 
 
 def _jti(claims: dict[str, Any]) -> str:
     jti = claims.get("jti")
     if not isinstance(jti, str) or not 1 <= len(jti) <= JTI_TEXT_MAX:
-        raise refused("jti", "jti is missing or too long", f"use 1 to {JTI_TEXT_MAX} characters")
+        raise oauth_error(
+            "jti", "jti is missing or too long", f"use 1 to {JTI_TEXT_MAX} characters"
+        )
     return jti
 
 
@@ -226,21 +228,21 @@ def _times(claims: dict[str, Any], now_s: float) -> float:
     """Validates the time claims and returns the time of issue."""
     expires_s = _time(claims, "exp")
     if expires_s is None:
-        raise refused("times", "exp is missing", "set exp to at most five minutes from now")
+        raise oauth_error("times", "exp is missing", "set exp to at most five minutes from now")
     if expires_s <= now_s - CLOCK_LEEWAY_S:
-        raise refused(
+        raise oauth_error(
             "expired", "the assertion has expired", "create a new one, and check the clock"
         )
     if expires_s > now_s + ASSERTION_LIFE_S_MAX + CLOCK_LEEWAY_S:
-        raise refused(
+        raise oauth_error(
             "times", "exp is too far in the future", "set exp to at most five minutes from now"
         )
     issued_s = _time(claims, "iat")
     if issued_s is None:
-        raise refused("times", "iat is missing", "set iat to the time of signing")
-    for name, moment_s in (("iat", issued_s), ("nbf", _time(claims, "nbf"))):
-        if moment_s is not None and moment_s > now_s + CLOCK_LEEWAY_S:
-            raise refused("times", f"{name} is in the future", "check the clock")
+        raise oauth_error("times", "iat is missing", "set iat to the time of signing")
+    for name, time_s in (("iat", issued_s), ("nbf", _time(claims, "nbf"))):
+        if time_s is not None and time_s > now_s + CLOCK_LEEWAY_S:
+            raise oauth_error("times", f"{name} is in the future", "check the clock")
     return issued_s
 
 
@@ -249,5 +251,7 @@ def _time(claims: dict[str, Any], name: str) -> float | None:
     if value is None:
         return None
     if isinstance(value, bool) or not isinstance(value, int | float) or not abs(value) <= 2**53:
-        raise refused("times", f"{name} is not a NumericDate", "use seconds since 1970-01-01 UTC")
+        raise oauth_error(
+            "times", f"{name} is not a NumericDate", "use seconds since 1970-01-01 UTC"
+        )
     return float(value)

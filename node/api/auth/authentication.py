@@ -28,7 +28,7 @@ from node.api.auth.access import (
     party_of,
     scopes_of,
 )
-from node.api.auth.assertions import Claims, refused
+from node.api.auth.assertions import Claims, oauth_error
 from node.api.auth.registered_keys import RegisteredKey
 from node.api.server.bodies import read_form
 from node.api.server.calls import JSON, ApiState, Call
@@ -43,11 +43,11 @@ async def sign_in(call: Call) -> web.Response:
     api = call.api
     form = await read_form(call.request)
     if form.get("grant_type") != _GRANT_TYPE:
-        raise refused(
+        raise oauth_error(
             "grant_type", "this grant type is not supported", _GRANT_TYPE, "unsupported_grant_type"
         )
     if form.get("client_assertion_type") != ASSERTION_TYPE:
-        raise refused(
+        raise oauth_error(
             "assertion_type", "the assertion type is not JWT", ASSERTION_TYPE, "invalid_request"
         )
     assertion = form.get("client_assertion", "")
@@ -57,7 +57,7 @@ async def sign_in(call: Call) -> web.Response:
     if known is None or credential is None:
         # Unknown principals, expired keys and bad signatures get the same response, so that it does
         # not reveal who exists.
-        raise refused(
+        raise oauth_error(
             "not_verified",
             "the assertion is not signed with a currently valid key",
             (
@@ -72,10 +72,10 @@ async def sign_in(call: Call) -> web.Response:
     party = party_of(known, api.backend.me)
     api.assertions.use(claims, party, api.clock())
     token = api.tokens.issue(party, claims.principal, credential, scopes, api.clock())
-    answer = TokenResponse(
+    response = TokenResponse(
         token, "bearer", TOKEN_LIFE_S, " ".join(sorted(scope.value for scope in scopes))
     )
-    return web.Response(body=msgspec.json.encode(to_document(answer)), content_type=JSON)
+    return web.Response(body=msgspec.json.encode(to_document(response)), content_type=JSON)
 
 
 async def caller_of(api: ApiState, request: web.Request, access: Access) -> Caller | None:
@@ -87,11 +87,11 @@ async def caller_of(api: ApiState, request: web.Request, access: Access) -> Call
         raise _unauthenticated("auth.no_token", "this route requires an access token", "")
     grant = api.tokens.find(token.strip(), api.clock())
     if grant is None:
-        raise _ended()
+        raise _invalid_token()
     caller = await renewed(api, grant.digest)
     resource_type = request.match_info.get("type")
     if not access.admits(caller.scopes, resource_type):
-        needed = " ".join(access.spellings(resource_type))
+        needed = " ".join(access.scope_names(resource_type))
         raise Problem(
             403,
             "auth.scope",
@@ -110,7 +110,7 @@ async def renewed(api: ApiState, token_digest: bytes) -> Caller:
     grant = api.tokens.find_digest(token_digest, api.clock())
     known = None if grant is None else await _known_principal(api, grant.principal)
     if grant is None or known is None or not known.accepts(grant.credential):
-        raise _ended()
+        raise _invalid_token()
     allowed = scopes_of(known.kind, known.member, api.backend.me)
     scopes = narrowed(allowed, {scope.value for scope in grant.scopes})
     return Caller(grant.principal, grant.party, known.kind, known.member, scopes, token_digest)
@@ -147,11 +147,13 @@ def _verifying_key(assertion: str, claims: Claims, known: KnownPrincipal | None)
     return None if key is None else key.fingerprint
 
 
-def _granted(asked: str | None, known: KnownPrincipal, node_member: str) -> frozenset[AnyScope]:
+def _granted(requested: str | None, known: KnownPrincipal, node_member: str) -> frozenset[AnyScope]:
     allowed = scopes_of(known.kind, known.member, node_member)
-    granted = allowed if asked is None else narrowed(allowed, set(asked.split()[:SCOPES_MAX]))
+    granted = (
+        allowed if requested is None else narrowed(allowed, set(requested.split()[:SCOPES_MAX]))
+    )
     if not granted:
-        raise refused(
+        raise oauth_error(
             "scope",
             "the principal is not entitled to any of these scopes",
             "request other scopes, or none",
@@ -160,7 +162,7 @@ def _granted(asked: str | None, known: KnownPrincipal, node_member: str) -> froz
     return granted
 
 
-def _ended() -> Problem:
+def _invalid_token() -> Problem:
     return _unauthenticated(
         "auth.token", "the token is unknown or has expired", ', error="invalid_token"'
     )

@@ -13,7 +13,7 @@ from typing import Any, Final
 LETTERS: Final = "cruds"
 ANY_TYPE: Final = "*"
 _V1: Final = {"read": "rs", "write": "cud", "*": LETTERS}
-_SPELLED: Final = re.compile(r"system/(\*|[A-Z][A-Za-z]{1,63})\.(read|write|\*|c?r?u?d?s?)\Z")
+_SCOPE: Final = re.compile(r"system/(\*|[A-Z][A-Za-z]{1,63})\.(read|write|\*|c?r?u?d?s?)\Z")
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,7 +33,7 @@ class FhirScope:
 
 def parse(text: str) -> FhirScope | None:
     """Parses a scope, or returns None if `text` is not a FHIR scope."""
-    found = _SPELLED.match(text)
+    found = _SCOPE.match(text)
     if found is None or not found[2]:
         return None
     return FhirScope(text, found[1], _V1.get(found[2], found[2]))
@@ -59,14 +59,14 @@ FHIR_SCOPES: Final = (
 """The advertised scopes. Scopes for single types (`system/Observation.rs`) are also granted."""
 
 
-def granted_part(text: str, most: Collection[FhirScope]) -> Iterator[FhirScope]:
-    """Yields the scope in `text` if `most` covers all of it, and otherwise nothing."""
-    asked = parse(text)
-    if asked is not None and all(
-        any(scope.covers(letter, asked.resource_type) for scope in most)
-        for letter in asked.permissions
+def granted_part(text: str, allowed_scopes: Collection[FhirScope]) -> Iterator[FhirScope]:
+    """Yields the scope in `text` if `allowed_scopes` covers all of it, and otherwise nothing."""
+    requested = parse(text)
+    if requested is not None and all(
+        any(scope.covers(letter, requested.resource_type) for scope in allowed_scopes)
+        for letter in requested.permissions
     ):
-        yield asked
+        yield requested
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,10 +87,10 @@ class FhirNeed:
             any(each.covers(letter, wanted) for each in scopes) for letter in self.permissions
         )
 
-    def spellings(self, resource_type: str | None) -> list[str]:
+    def scope_names(self, resource_type: str | None) -> list[str]:
         """Returns scopes that would each be sufficient: one for all types, and one for this
         type."""
         kind = resource_type or self.resource_type
         word = next(each for each, letters in _V1.items() if set(self.permissions) <= set(letters))
-        spelled = [f"system/{ANY_TYPE}.{LETTERS if word == '*' else word}"]
-        return spelled if kind is None else [*spelled, f"system/{kind}.{self.permissions}"]
+        names = [f"system/{ANY_TYPE}.{LETTERS if word == '*' else word}"]
+        return names if kind is None else [*names, f"system/{kind}.{self.permissions}"]

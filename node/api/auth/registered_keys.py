@@ -91,12 +91,12 @@ class RegisteredKeys:
     def __init__(self, folder: Path) -> None:
         self._folder = folder
         self._lock = Lock()
-        self._last: OrderedDict[bytes, _Seen] = OrderedDict()
+        self._last: OrderedDict[bytes, _KeyFile] = OrderedDict()
 
     def check(self) -> None:
         """Validates all files. Raises E025 with the file and field of the first invalid one."""
         for path in self._files():
-            seen = _look(path, _NOTHING)
+            seen = _load(path, _NOTHING)
             if seen.problem:
                 raise InvalidRegisteredKeys(f"{path}: {seen.problem}")
 
@@ -105,7 +105,7 @@ class RegisteredKeys:
         the reason is logged once per version of the file."""
         path = self._folder / f"{principal.hex()}.jwks.json"
         before = self._last.get(principal, _NOTHING)
-        now = _look(path, before)
+        now = _load(path, before)
         if now != before:
             self._remember(principal, now)
             if now.problem:
@@ -114,7 +114,7 @@ class RegisteredKeys:
                 _LOG.info("%s: %d keys are registered", path, len(now.keys))
         return now.keys
 
-    def _remember(self, principal: bytes, seen: "_Seen") -> None:
+    def _remember(self, principal: bytes, seen: "_KeyFile") -> None:
         with self._lock:
             self._last.pop(principal, None)
             if seen != _NOTHING:
@@ -146,7 +146,7 @@ class RegisteredKeys:
 
 
 @dataclass(frozen=True, slots=True)
-class _Seen:
+class _KeyFile:
     """The result of reading a key file. `problem` is empty if `keys` are valid."""
 
     digest: bytes
@@ -154,10 +154,10 @@ class _Seen:
     problem: str = ""
 
 
-_NOTHING: Final = _Seen(b"")
+_NOTHING: Final = _KeyFile(b"")
 
 
-def _look(path: Path, before: _Seen) -> _Seen:
+def _load(path: Path, before: _KeyFile) -> _KeyFile:
     """Reads `path`. Returns `before` if it is unchanged, or `_NOTHING` if it does not exist."""
     try:
         raw = _read(path)
@@ -167,13 +167,13 @@ def _look(path: Path, before: _Seen) -> _Seen:
         if digest == before.digest:
             return before
         try:
-            return _Seen(digest, read_key_set(raw))
-        except InvalidMessage as refusal:
-            return _Seen(digest, problem=describe_invalid(refusal))
-    except InvalidMessage as refusal:
-        return _Seen(b"", problem=describe_invalid(refusal))
+            return _KeyFile(digest, read_key_set(raw))
+        except InvalidMessage as error:
+            return _KeyFile(digest, problem=describe_invalid(error))
+    except InvalidMessage as error:
+        return _KeyFile(b"", problem=describe_invalid(error))
     except OSError as error:
-        return _Seen(b"", problem=error.strerror or type(error).__name__)
+        return _KeyFile(b"", problem=error.strerror or type(error).__name__)
 
 
 def _read(path: Path) -> bytes | None:
@@ -228,14 +228,14 @@ def _key(value: Any, field: str) -> RegisteredKey:
             raise InvalidMessage(
                 "jwks.kty", f"{field}.kty", "expected EC or RSA; Ed25519 keys belong on the ledger"
             )
-    _only(jwk, "alg", algorithm, field)
-    _only(jwk, "use", "sig", field)
-    _only(jwk, "key_ops", ["verify"], field)
+    _check_member(jwk, "alg", algorithm, field)
+    _check_member(jwk, "use", "sig", field)
+    _check_member(jwk, "key_ops", ["verify"], field)
     encoded = public.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
     return RegisteredKey(kid, algorithm, public, sha384(encoded).digest())
 
 
-def _only(jwk: dict[str, Any], name: str, value: object, field: str) -> None:
+def _check_member(jwk: dict[str, Any], name: str, value: object, field: str) -> None:
     """Checks an optional member that restricts the use of the key."""
     if jwk.get(name, value) != value:
         raise InvalidMessage(f"jwks.{name}", f"{field}.{name}", f"expected {value}, or no value")

@@ -101,10 +101,10 @@ GOODS: Final[tuple[type[Record], ...]] = (
     VerificationRequest,
     VerificationRespond,
 )
-"""The kinds of actions that can cause an alert."""
+"""The kinds of actions that can cause an alert about goods."""
 
 RECALLED_NAMED_MAX: Final = 256
-"""Lots and products that the alert about a recall names: those in its scope first."""
+"""The maximum number of lots and products in a recall's alert. Those in its scope come first."""
 
 _Subject: TypeAlias = tuple[bytes | None, tuple[str, ...]]
 
@@ -140,7 +140,7 @@ Alert: TypeAlias = PatientAlert | GoodsAlert
 
 
 class _Details(NamedTuple):
-    """What an alert contains besides its transaction: see `node.api.routes.alerts.GoodsAlert`."""
+    """The fields of a `GoodsAlert` that do not come from its transaction."""
 
     kind: str
     subject: bytes | None
@@ -243,7 +243,7 @@ def subject_of(action: Action, timestamp_ms: int) -> bytes:  # noqa: PLR0911 - o
 def _effects_of(
     actions: Mapping[int, Action], organization: str, state: StateReader
 ) -> Iterator[_Details]:
-    """The alerts caused by actions of `organization` that took effect."""
+    """Yields the alerts caused by the successful actions of `organization`."""
     for action in actions.values():
         details = _subject_and_goods(action, state)
         if details is not None:

@@ -91,8 +91,8 @@ async def get_attachment(call: Call) -> web.StreamResponse:
     digest: bytes = call.arguments["hash"]
     store = call.backend.attachments
     try:
-        size, pieces = await call.backend.in_thread(lambda: _open(store, digest))
-        first = await _next(call, pieces)
+        size, chunks = await call.backend.in_thread(lambda: _open(store, digest))
+        first = await _next(call, chunks)
     except (AttachmentMissing, AttachmentErased):
         raise not_found("attachment", "path.hash") from None
     except AttachmentDamaged:
@@ -104,9 +104,9 @@ async def get_attachment(call: Call) -> web.StreamResponse:
     response = web.StreamResponse(headers={"Content-Type": OCTETS, "Content-Length": str(size)})
     await response.prepare(call.request)
     try:
-        async for piece in _pieces(call, first, pieces):
+        async for chunk in _chunks(call, first, chunks):
             async with asyncio.timeout(CHUNK_S_MAX):
-                await response.write(piece)
+                await response.write(chunk)
     except (AttachmentMissing, AttachmentErased, AttachmentDamaged, TimeoutError):
         # The body is shorter than its Content-Length, so the client notices the failure.
         raise ConnectionResetError("response aborted") from None
@@ -138,34 +138,34 @@ async def _announced_size(call: Call) -> int:
 
 async def _receive(call: Call, writer: AttachmentWriter) -> None:
     content = call.request.content
-    gathered = bytearray()
+    buffered = bytearray()
     while not content.at_eof():
         try:
             async with asyncio.timeout(CHUNK_S_MAX):
-                gathered += await content.readany()
+                buffered += await content.readany()
         except TimeoutError:
             raise too_slow() from None
-        if len(gathered) >= ATTACHMENT_CHUNK_BYTES:
-            await _write(call, writer, bytes(gathered))
-            gathered.clear()
-    await _write(call, writer, bytes(gathered))
+        if len(buffered) >= ATTACHMENT_CHUNK_BYTES:
+            await _write(call, writer, bytes(buffered))
+            buffered.clear()
+    await _write(call, writer, bytes(buffered))
     await call.backend.in_thread(writer.finish)
 
 
-async def _write(call: Call, writer: AttachmentWriter, piece: bytes) -> None:
-    await call.backend.in_thread(lambda: writer.write(piece))
+async def _write(call: Call, writer: AttachmentWriter, chunk: bytes) -> None:
+    await call.backend.in_thread(lambda: writer.write(chunk))
 
 
 def _open(store: AttachmentStore, digest: bytes) -> tuple[int, Iterator[bytes]]:
     return store.size(digest), store.stream(digest, ATTACHMENT_CHUNK_BYTES)
 
 
-async def _next(call: Call, pieces: Iterator[bytes]) -> bytes | None:
-    return await call.backend.in_thread(lambda: next(pieces, None))
+async def _next(call: Call, chunks: Iterator[bytes]) -> bytes | None:
+    return await call.backend.in_thread(lambda: next(chunks, None))
 
 
-async def _pieces(call: Call, first: bytes | None, pieces: Iterator[bytes]) -> AsyncIterator[bytes]:
-    piece = first
-    while piece is not None:
-        yield piece
-        piece = await _next(call, pieces)
+async def _chunks(call: Call, first: bytes | None, chunks: Iterator[bytes]) -> AsyncIterator[bytes]:
+    chunk = first
+    while chunk is not None:
+        yield chunk
+        chunk = await _next(call, chunks)

@@ -46,11 +46,11 @@ class Frames:
         self._buffer = bytearray()
         self._start = 0
 
-    def feed(self, piece: bytes) -> None:
+    def feed(self, chunk: bytes) -> None:
         """Appends the next chunk of the stream."""
         del self._buffer[: self._start]
         self._start = 0
-        self._buffer += piece
+        self._buffer += chunk
 
     def __iter__(self) -> Iterator[bytes]:
         """Yields the complete frames. Raises `InvalidMessage` if a frame's length is too large."""
@@ -82,7 +82,7 @@ class Frames:
         return bytes(memoryview(self._buffer)[body : body + size])
 
 
-class _Answer:
+class _ResponseLines:
     """The NDJSON response. It starts with its first line, so an earlier error is a plain 4xx."""
 
     def __init__(self, request: web.Request) -> None:
@@ -90,21 +90,21 @@ class _Answer:
         self._response = web.StreamResponse(headers={"Content-Type": NDJSON})
 
     @property
-    def begun(self) -> bool:
+    def started(self) -> bool:
         return self._response.prepared
 
     async def write(self, lines: bytes) -> None:
         """Sends lines, and disconnects a client that does not read them in time."""
         try:
             async with asyncio.timeout(CHUNK_S_MAX):
-                if not self.begun:
+                if not self.started:
                     await self._response.prepare(self._request)
                 await self._response.write(lines)
         except TimeoutError:
             raise ConnectionResetError("the client is not reading the response") from None
 
     async def end(self) -> web.StreamResponse:
-        if not self.begun:
+        if not self.started:
             await self._response.prepare(self._request)
         await self._response.write_eof()
         return self._response
@@ -123,18 +123,18 @@ async def submit_batch(call: Call) -> web.StreamResponse:
     Each line of the response has either a status, or the code and field of an error.
     """
     check_stream(call.request, (MSGPACK,))
-    answer = _Answer(call.request)
+    output = _ResponseLines(call.request)
     try:
-        await _pump(call, answer)
-    except (InvalidMessage, Problem) as refusal:
-        if not answer.begun:
+        await _pump(call, output)
+    except (InvalidMessage, Problem) as error:
+        if not output.started:
             raise
         # The lines already sent stay valid; the last line explains why reading stopped.
-        await answer.write(_refusal_line(None, refusal))
-    return await answer.end()
+        await output.write(_error_line(None, error))
+    return await output.end()
 
 
-async def _pump(call: Call, answer: _Answer) -> None:
+async def _pump(call: Call, output: _ResponseLines) -> None:
     content = call.request.content
     loop = asyncio.get_running_loop()
     recheck_at_s = loop.time() + BATCH_RECHECK_S
@@ -142,22 +142,22 @@ async def _pump(call: Call, answer: _Answer) -> None:
     while True:
         try:
             async with asyncio.timeout(CHUNK_S_MAX):
-                piece = await content.readany()
+                chunk = await content.readany()
         except TimeoutError:
             raise too_slow() from None
-        if not piece and content.at_eof():
+        if not chunk and content.at_eof():
             break
         if loop.time() >= recheck_at_s:
             await call.recheck_access()
             recheck_at_s = loop.time() + BATCH_RECHECK_S
-        frames.feed(piece)
+        frames.feed(chunk)
         call.request[HELD].hold(2 * frames.size)  # Decoding needs a second copy.
-        await _submit_arrived(call, frames, answer)
+        await _submit_arrived(call, frames, output)
     if frames.unfinished:
         raise InvalidMessage("batch.cut_off", "frame", "the stream ends inside a frame")
 
 
-async def _submit_arrived(call: Call, frames: Frames, answer: _Answer) -> None:
+async def _submit_arrived(call: Call, frames: Frames, output: _ResponseLines) -> None:
     """Submits the complete frames, including those before a frame that cannot be read."""
     group: list[bytes] = []
     group_bytes = 0
@@ -168,11 +168,11 @@ async def _submit_arrived(call: Call, frames: Frames, answer: _Answer) -> None:
             group_bytes += len(frame)
             if len(group) >= BATCH_GROUP_MAX or group_bytes >= BATCH_GROUP_BYTES_MAX:
                 full, group, group_bytes = group, [], 0
-                await answer.write(await _submit_group(call, full))
-    except InvalidMessage as refusal:
-        unreadable = refusal
+                await output.write(await _submit_group(call, full))
+    except InvalidMessage as error:
+        unreadable = error
     if group:
-        await answer.write(await _submit_group(call, group))
+        await output.write(await _submit_group(call, group))
     if unreadable is not None:
         raise unreadable
 
@@ -186,21 +186,21 @@ async def _submit_group(call: Call, group: Sequence[bytes]) -> bytes:
     lines = []
     for each in decoded:
         if isinstance(each, InvalidMessage):
-            lines.append(_refusal_line(None, each))
+            lines.append(_error_line(None, each))
             continue
         outcome = next(outcomes)
         if isinstance(outcome, bytes):
             lines.append(_ACCEPTED % outcome.hex().encode())
         else:
-            lines.append(_refusal_line(_id_of(each.transaction), outcome))
+            lines.append(_error_line(_id_of(each.transaction), outcome))
     return b"".join(lines)
 
 
 def _decode(frame: bytes) -> Submission | InvalidMessage:
     try:
         return SUBMISSION.decode(frame)
-    except InvalidMessage as refusal:
-        return refusal
+    except InvalidMessage as error:
+        return error
 
 
 def _id_of(raw: bytes) -> str | None:
@@ -211,14 +211,14 @@ def _id_of(raw: bytes) -> str | None:
         return None
 
 
-def _refusal_line(transaction_id: str | None, refusal: Exception) -> bytes:
-    problem = problems.of(refusal)
+def _error_line(transaction_id: str | None, error: Exception) -> bytes:
+    problem = problems.of(error)
     line: dict[str, object] = {
         "id": transaction_id,
         "code": problem.code,
         "field": problem.field,
         "detail": problem.detail,
     }
-    if isinstance(refusal, Busy):
-        line["retry_after_s"] = refusal.retry_after_s
+    if isinstance(error, Busy):
+        line["retry_after_s"] = error.retry_after_s
     return msgspec.json.encode(line) + b"\n"

@@ -1,7 +1,7 @@
-"""The routes for co-signing at a distance (`client.wallets.cosigning`).
+"""Routes that relay a co-signature from another device (`client.wallets.cosigning`).
 
-The device that co-signs has no keys on the ledger yet, so it cannot sign in: the random code is its
-permission. Each step can be taken once, and repeated with the same content.
+The co-signing device has no keys on the ledger yet and cannot sign in, so the random code is its
+credential. Each step can be taken once, and repeated only with the same content.
 """
 
 import secrets
@@ -66,20 +66,20 @@ async def open_cosigning(call: Call) -> web.Response:
 
     Applies the ledger's rules up front, so that the other person does not create keys in vain.
     """
-    asked = from_document(Invitation, await read_document(call.request))
+    invitation = from_document(Invitation, await read_document(call.request))
     caller = call.authenticated
 
     def check(state: StateReader) -> str:
         view, sender = decoded(state), queries.principal(state, caller.principal)
-        assert sender is not None, "a caller is enrolled"
-        if asked.purpose == "proxy.appoint":
-            if sender.kind != "patient" or asked.patient != caller.principal:
+        assert sender is not None, "an authenticated caller is enrolled"
+        if invitation.purpose == "proxy.appoint":
+            if sender.kind != "patient" or invitation.patient != caller.principal:
                 raise Rejected("proxy.not_patient", "patient")
         elif sender.kind not in REGISTRAR_KINDS:
-            raise Rejected("recovery.not_hospital", "patient")  # whether there is one or not
+            raise Rejected("recovery.not_hospital", "patient")  # Hides whether the patient exists.
         else:
-            first = asked.purpose == "patient.activate"
-            recoveries.check_may_give_keys(view, sender, asked.patient, first=first)
+            first = invitation.purpose == "patient.activate"
+            recoveries.check_may_give_keys(view, sender, invitation.patient, first=first)
         return organization_of(view, sender.organization).name
 
     organization = await read_state(call, check)
@@ -88,8 +88,8 @@ async def open_cosigning(call: Call) -> web.Response:
         code=code,
         link=call.api.base_url(call.request) + LINK_PATH + code.hex(),
         genesis_hash=call.backend.genesis.hash,
-        purpose=asked.purpose,
-        patient=asked.patient,
+        purpose=invitation.purpose,
+        patient=invitation.patient,
         sender=caller.principal,
         organization=organization,
         opened_ms=await read_state(call, lambda state: state.header.timestamp_ms),
@@ -145,9 +145,9 @@ async def post_cosigning_draft(call: Call) -> web.Response:
         raise Problem(
             422,
             "cosigning.other_action",
-            "the action is not for the purpose, the patient and the card of this co-signing",
+            "the action does not match this session's purpose, patient and card",
             field="body.action",
-            fix="wait for the card, and name its keys",
+            fix="wait for the card, and use its keys in the action",
         )
     return _take(call, "draft", draft)
 
@@ -167,7 +167,7 @@ async def post_cosigning_signature(call: Call) -> web.Response:
         raise Problem(
             422,
             "cosigning.wrong_signature",
-            "this is not the card's signature of the draft",
+            "the signature does not match the card and the draft",
             field="body.signature",
             fix="wait for the draft, and sign it with the card's signing key",
         )
@@ -191,7 +191,7 @@ def _take(call: Call, step: str, value: object, **more: bool) -> web.Response:
         raise Problem(
             409,
             "cosigning.taken",
-            f"this co-signing has another {step} already",
+            f"this co-signing session already has a different {step}",
             fix="tell the other person, and start again with a new code",
         )
     return call.reply(found)
@@ -199,7 +199,7 @@ def _take(call: Call, step: str, value: object, **more: bool) -> web.Response:
 
 def _effective_ms(state: StateReader, cosigning: Cosigning) -> int | None:
     view, card, patient = decoded(state), cosigning.card, cosigning.patient
-    assert card is not None, "a signature is of a card"
+    assert card is not None, "a signature is accepted only after a card"
     if cosigning.purpose == "proxy.appoint":
         entry = APPOINTMENT.get(view, patient, card.id)
         return entry.valid_from_ms if entry and entry.appointed_ms > cosigning.opened_ms else None
@@ -225,7 +225,7 @@ def _unknown() -> Problem:
     return Problem(
         404,
         "cosigning.unknown",
-        "the code has expired, or one of the two people has cancelled",
+        "the code has expired, or one of you has canceled",
         field="path.code",
         fix="start again with a new code",
     )

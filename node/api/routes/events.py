@@ -61,10 +61,10 @@ def position_of(event_id: str) -> Position:
     """Parses a Last-Event-ID header."""
     match = _EVENT_ID.match(event_id)
     if match is None:
-        raise _wrong("the event ID is malformed")
+        raise _invalid_event_id("the event ID is malformed")
     height, index = match.groups()
     if index is not None and height == "0":
-        raise _wrong("the genesis block has no transactions")
+        raise _invalid_event_id("the genesis block has no transactions")
     return Position(int(height), None if index is None else int(index))
 
 
@@ -111,7 +111,7 @@ async def stream_events(call: Call) -> web.StreamResponse:
 
 
 @dataclass(frozen=True, slots=True)
-class _Heard:
+class _Subscription:
     """The alerts that a listener receives: those about themselves and their proxy patients, and
     optionally all `patients` and `goods`. `now_ms` returns the time for checking appointments."""
 
@@ -174,7 +174,7 @@ async def _start(call: Call) -> Position:
 
 async def _pump(call: Call, stream: _Stream, position: Position) -> None:
     store = call.backend.store
-    heard = _Heard(
+    subscription = _Subscription(
         call.authenticated.principal,
         call.may(Scope.LEDGER_READ),
         call.may(Scope.LEDGER_COMMON),
@@ -183,12 +183,14 @@ async def _pump(call: Call, stream: _Stream, position: Position) -> None:
     async for height in call.backend.heights(position.before):
         await call.recheck_access()
         first = position.first_index(height)
-        lines = await call.backend.in_thread(partial(_events_of, store, height, first, heard))
+        lines = await call.backend.in_thread(
+            partial(_events_of, store, height, first, subscription)
+        )
         for start in range(0, len(lines), _TRANSACTIONS_PER_WRITE):
             await stream.write(b"".join(lines[start : start + _TRANSACTIONS_PER_WRITE]))
 
 
-def _events_of(store: Store, height: int, first: int, heard: _Heard) -> list[bytes]:
+def _events_of(store: Store, height: int, first: int, subscription: _Subscription) -> list[bytes]:
     """Returns the listener's events at `height`, starting with transaction number `first`."""
     block, results = store.block(height), store.results(height)
     assert block is not None, "a committed height has a block"
@@ -198,20 +200,20 @@ def _events_of(store: Store, height: int, first: int, heard: _Heard) -> list[byt
         for index, (raw, result) in enumerate(zip(block.transactions, results or (), strict=True)):
             if index < first:
                 continue
-            place = TransactionPosition(ids[index], height, index)
+            location = TransactionPosition(ids[index], height, index)
             lines += [
-                _event("alert", None, to_document(_alert(each, place)))
+                _event("alert", None, to_document(_alert(each, location)))
                 for each in alerts_of(raw, result, header.timestamp_ms, state)
-                if heard.is_for(each, state)
+                if subscription.is_for(each, state)
             ]
-            if heard.goods:
-                told = {
-                    **to_document(place),
+            if subscription.goods:
+                data = {
+                    **to_document(location),
                     "result": {"code": result.code, "field": result.field},
                 }
-                lines.append(_event("transaction", f"{height}.{index}", told))
+                lines.append(_event("transaction", f"{height}.{index}", data))
     document: dict[str, Any] = {"height": height}
-    if heard.goods:
+    if subscription.goods:
         document |= {
             "hash": header.hash.hex(),
             "timestamp_ms": header.timestamp_ms,
@@ -222,10 +224,10 @@ def _events_of(store: Store, height: int, first: int, heard: _Heard) -> list[byt
     return [*lines, _event("block", str(height), document)]
 
 
-def _alert(alert: Alert, place: TransactionPosition) -> PatientAlertEvent | GoodsAlertEvent:
+def _alert(alert: Alert, location: TransactionPosition) -> PatientAlertEvent | GoodsAlertEvent:
     match alert:
         case PatientAlert():
-            return PatientAlertEvent(alert.kind, alert.patient, alert.subject, place)
+            return PatientAlertEvent(alert.kind, alert.patient, alert.subject, location)
         case GoodsAlert():
             return GoodsAlertEvent(
                 alert.kind,
@@ -234,7 +236,7 @@ def _alert(alert: Alert, place: TransactionPosition) -> PatientAlertEvent | Good
                 alert.things,
                 alert.organization,
                 alert.sender,
-                place,
+                location,
             )
 
 
@@ -243,7 +245,7 @@ def _event(kind: str, event_id: str | None, document: dict[str, Any]) -> bytes:
     return head + b"event: %s\ndata: %s\n\n" % (kind.encode(), msgspec.json.encode(document))
 
 
-def _wrong(expected: str) -> Problem:
+def _invalid_event_id(expected: str) -> Problem:
     return Problem(
         400,
         "events.wrong_id",

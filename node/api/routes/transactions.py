@@ -64,8 +64,8 @@ async def submit_transaction(call: Call) -> web.Response:
     submission = await read_submission(call.request)
     try:
         transaction_id = await call.backend.submit(submission.transaction, submission.attachments)
-    except Rejected as refusal:
-        raise await _explained(call, refusal) from None
+    except Rejected as error:
+        raise await _explained(call, error) from None
     if call.arguments["wait"] != "committed":
         return call.reply(AcceptedTransaction(transaction_id, "accepted"), status=202)
     timeout_ms: int = call.arguments["timeout_ms"]
@@ -111,11 +111,11 @@ async def _exemptions(call: Call, raw: bytes) -> tuple[ExplainedExemption, ...]:
     return await read_state(call, read)
 
 
-async def _explained(call: Call, refusal: Rejected) -> Problem:
+async def _explained(call: Call, error: Rejected) -> Problem:
     """Converts a rejection to a `Problem`, naming the break-glass access if its review is
     overdue."""
-    problem = problems.of(refusal)
-    if refusal.code == "emergency.review_overdue":
+    problem = problems.of(error)
+    if error.code == "emergency.review_overdue":
         owner = organization_owner(call.authenticated.member)
         overdue = await read_state(
             call,

@@ -102,8 +102,8 @@ class Examiner:
             return self._examine_lot(label)
         name = self._ledger_name(label)
         if name is None:
-            says = "its serial number is hidden on the ledger, and this node has no key for you"
-            return Examined((Finding("serial_hidden", says),))
+            message = "its serial number is hidden on the ledger, and this node has no key for you"
+            return Examined((Finding("serial_hidden", message),))
         found = item_summary(self.state, name, self.now_ms)
         if found is None:
             return Examined((self._unknown(label),))
@@ -142,14 +142,14 @@ class Examiner:
         lot = items.lot(base, name)
         if lot is None:
             if is_lot(name) or items.product(base, label.identifier.gtin) is None:
-                says = "the ledger does not know this lot: nobody has commissioned any of it"
-                return Examined((Finding("unknown", says),))
-            says = "the code does not include a lot: scan the full barcode"
-            return Examined((Finding("no_lot", says),), name)
+                message = "the ledger does not know this lot: nobody has commissioned any of it"
+                return Examined((Finding("unknown", message),))
+            message = "the code does not include a lot: scan the full barcode"
+            return Examined((Finding("no_lot", message),), name)
         reasons = tuple(class_reasons(base, name, lot, self.now_ms))
         findings = (
             *_expiry_findings(label, lot.expires_ms),
-            *(_held(hold, reasons) for hold in holds_of_class(base, name, self.now_ms)),
+            *(_hold_finding(hold, reasons) for hold in holds_of_class(base, name, self.now_ms)),
             *self._stock_findings(name),
         )
         return Examined(findings, name, label.identifier.lot or None, lot.expires_ms, reasons)
@@ -163,17 +163,17 @@ class Examiner:
         if any(each.amount not in (None, each.held) for each in ours):
             return
         if any(each.amount is not None for each in ours):
-            yield _held("quarantined", ())
+            yield _hold_finding("quarantined", ())
         elif any(each.pieces for each in ours):
-            says = "packs of this lot have serial numbers: scan the full barcode"
-            yield Finding("no_serial", says)
+            message = "packs of this lot have serial numbers: scan the full barcode"
+            yield Finding("no_serial", message)
         else:
             yield Finding("not_custodian", "you have none of it")
 
     def _unknown(self, label: Scanned) -> Finding:
         """Reports an unknown pack, checking whether the scanner dropped the separator after its
         serial number."""
-        says, year = "the ledger does not know this pack", year_of(self.now_ms)
+        message, year = "the ledger does not know this pack", year_of(self.now_ms)
         for each in possible_splits(label.identifier.serial, year) if label.shows_serial else ():
             meant = scan(f"01{label.identifier.gtin}21{each.value}", year)
             name = self._ledger_name(meant)
@@ -182,9 +182,9 @@ class Examiner:
                 continue
             expires_ms = None if each.expiry is None else day_after_ms(each.expiry)
             if each.lot in {"", _lot_of(found)} and expires_ms in {None, _expiry_of(found)}:
-                says += f", but {meant.name}: {_NO_SEPARATOR.format('serial number')}"
-                return Finding("unknown", says, scanner="separator")
-        return Finding("unknown", f"{says}: its manufacturer has not commissioned it")
+                message += f", but {meant.name}: {_NO_SEPARATOR.format('serial number')}"
+                return Finding("unknown", message, scanner="separator")
+        return Finding("unknown", f"{message}: its manufacturer has not commissioned it")
 
     def _findings(self, label: Scanned, found: ItemSummary) -> Iterator[Finding]:
         custody = found.custody
@@ -197,52 +197,52 @@ class Examiner:
         if custody.status != "active":
             yield self._ended(custody.status, found)
         for hold in found.holds:
-            yield _held(hold, found.reasons)
+            yield _hold_finding(hold, found.reasons)
         if found.shipment is not None:
-            says = "it is in transit and has not been received"
-            yield Finding("in_transit", says, found.shipment[1].receiver)
+            message = "it is in transit and has not been received"
+            yield Finding("in_transit", message, found.shipment[1].receiver)
         elif custody.custodian != self.organization:
-            says = f"it is in the custody of {custody.custodian}, not in yours"
-            yield Finding("not_custodian", says, custody.custodian)
+            message = f"it is in the custody of {custody.custodian}, not in yours"
+            yield Finding("not_custodian", message, custody.custodian)
         if custody.containers:
             yield Finding("packed", f"it is still packed in {custody.containers[0]}")
 
     def _wrong_lot(self, on_label: str, lot: str) -> Finding:
-        says = f"the lot on its label is wrong; according to the ledger it is {lot or '-'}"
+        message = f"the lot on its label is wrong; according to the ledger it is {lot or '-'}"
         if on_label.casefold() == lot.casefold():
-            says += f": only upper and lower case differ, {_SCANNER}"
-            return Finding("lot_differs", says, scanner="letter_case")
+            message += f": only upper and lower case differ, {_SCANNER}"
+            return Finding("lot_differs", message, scanner="letter_case")
         if any(each.value == lot for each in possible_splits(on_label, year_of(self.now_ms))):
-            says += f": {_NO_SEPARATOR.format('lot')}"
-            return Finding("lot_differs", says, scanner="separator")
-        return Finding("lot_differs", says)
+            message += f": {_NO_SEPARATOR.format('lot')}"
+            return Finding("lot_differs", message, scanner="separator")
+        return Finding("lot_differs", message)
 
     def _ended(self, status: FindingCode, found: ItemSummary) -> Finding:
         """Reports how, when and by whom a pack was used up."""
-        in_force = [event for _, event in found.events if event.error is None]
-        if found.custody.containers or not in_force:
+        valid = [event for _, event in found.events if event.error is None]
+        if found.custody.containers or not valid:
             # It was used up together with its container, whose events are not listed here.
             return Finding(status, f"it was {status}", found.custody.custodian)
-        last = in_force[0]
+        last = valid[0]
         who = "your own site" if last.organization == self.organization else last.organization
-        says = f"it was {status} {format_time_ago(last.recorded_ms, self.now_ms)} by {who}"
-        return Finding(status, says, last.organization, last.recorded_ms)
+        message = f"it was {status} {format_time_ago(last.recorded_ms, self.now_ms)} by {who}"
+        return Finding(status, message, last.organization, last.recorded_ms)
 
 
 def _expiry_findings(label: Scanned, expires_ms: int | None) -> Iterator[Finding]:
     if label.expires_ms not in {None, expires_ms}:
-        says = "the expiry date on its label is wrong; according to the ledger: "
-        yield Finding("expiry_differs", says + format_expiry(expires_ms))
+        message = "the expiry date on its label is wrong; according to the ledger: "
+        yield Finding("expiry_differs", message + format_expiry(expires_ms))
 
 
-def _held(hold: Hold, reasons: Sequence[Reason]) -> Finding:
+def _hold_finding(hold: Hold, reasons: Sequence[Reason]) -> Finding:
     """Reports a quality hold, with any recalled source and the reasons that were given."""
-    says = HOLDS[hold]
+    message = HOLDS[hold]
     own = [each for each in reasons if each.hold == hold]
     if sources := dict.fromkeys(each.source for each in own if each.source):
-        says += f": it was made from {', '.join(sources)}"
+        message += f": it was made from {', '.join(sources)}"
     given = [f"{each.reason}, according to {each.organization}" for each in own if each.reason]
-    return Finding(hold, f"{says}: {'; '.join(given)}" if given else says)
+    return Finding(hold, f"{message}: {'; '.join(given)}" if given else message)
 
 
 def _lot_of(found: ItemSummary) -> str:

@@ -1,4 +1,4 @@
-"""The routes that serve the pages of the package `web`, and tell them which network this is."""
+"""Routes that serve the web app (package `web`) and tell it which network it is on."""
 
 from dataclasses import replace
 from typing import Final
@@ -56,8 +56,8 @@ async def get_web_app_file(call: Call) -> web.Response:
         raise Problem(
             404,
             "app.not_installed",
-            "the libraries that the pages need are not installed",
-            fix="install them as docs/web-app.md says, then restart the node",
+            "the web app's libraries are not installed",
+            fix="install them as described in docs/web-app.md, then restart the node",
         )
     found = served.get(call.arguments["file"] or "index.html")
     if found is None:

@@ -27,7 +27,7 @@ _FOR: Final = re.compile(r'(?:^|;)\s*for="?([^";]*)')
 _PROXY_V1: Final = re.compile(rb"PROXY (?:TCP[46] ([0-9A-Fa-f.:]{2,45}) |UNKNOWN)[ -~]{0,92}\r\n")
 _PROXY_V2: Final = re.compile(rb"\r\n\r\n\x00\r\nQUIT\n([\x20\x21].)(..)", re.DOTALL)
 _ADDRESS_BYTES: Final = {b"\x21\x11": 4, b"\x21\x21": 16}
-"""By command and transport: a forwarded TCP connection over IPv4, or over IPv6."""
+"""The address length by command and transport: proxied TCP over IPv4 or over IPv6."""
 
 
 def party_of(text: str) -> str:
@@ -47,7 +47,7 @@ def party(request: web.Request, trusted: Sequence[Network]) -> str:
     nearest = request.remote or ""
     if not is_trusted(nearest, trusted):
         return party_of(nearest)
-    return _behind(nearest, _lists(request), trusted)
+    return _source_behind(nearest, _lists(request), trusted)
 
 
 def forwarded_party(received: bytes, proxy: str, trusted: Sequence[Network]) -> str:
@@ -60,15 +60,15 @@ def forwarded_party(received: bytes, proxy: str, trusted: Sequence[Network]) -> 
         hops = value.split(",")
         if name == "forwarded":
             hops = [found[1] if (found := _FOR.search(each)) else "" for each in hops]
-        lists.setdefault(name, []).extend(_bare(each.strip()) for each in hops)
-    return _behind(proxy, lists.values(), trusted)
+        lists.setdefault(name, []).extend(_strip_port(each.strip()) for each in hops)
+    return _source_behind(proxy, lists.values(), trusted)
 
 
-def _behind(nearest: str, lists: Iterable[Sequence[str]], trusted: Sequence[Network]) -> str:
-    told = {party_of(_caller(hops, nearest, trusted)) for hops in lists}
+def _source_behind(nearest: str, lists: Iterable[Sequence[str]], trusted: Sequence[Network]) -> str:
+    sources = {party_of(_caller(hops, nearest, trusted)) for hops in lists}
     # A proxy sets one of the two headers and may pass on a forged copy of the other. If they
     # disagree, there is no way to tell which is real, so the request counts against the proxy.
-    return told.pop() if len(told) == 1 else party_of(nearest)
+    return sources.pop() if len(sources) == 1 else party_of(nearest)
 
 
 def is_trusted(text: str, trusted: Sequence[Network]) -> bool:
@@ -90,12 +90,12 @@ def _caller(hops: Sequence[str], nearest: str, trusted: Sequence[Network]) -> st
 def _lists(request: web.Request) -> Iterator[Sequence[str]]:
     """Yields the address lists of `Forwarded` (RFC 7239) and `X-Forwarded-For`, if present."""
     if "Forwarded" in request.headers:
-        yield [_bare(each.get("for", "")) for each in request.forwarded]
-    if told := request.headers.getall("X-Forwarded-For", []):
-        yield [_bare(each.strip()) for each in ",".join(told).split(",")]
+        yield [_strip_port(each.get("for", "")) for each in request.forwarded]
+    if sources := request.headers.getall("X-Forwarded-For", []):
+        yield [_strip_port(each.strip()) for each in ",".join(sources).split(",")]
 
 
-def _bare(node: str) -> str:
+def _strip_port(node: str) -> str:
     """Strips the port from an address."""
     if node.startswith("["):
         return node[1:].partition("]")[0]
@@ -111,15 +111,15 @@ def _address(text: str) -> Address | None:
 
 
 class ProxyHeader(NamedTuple):
-    """`source` is None where the proxy names nobody, as in its own health checks."""
+    """A PROXY protocol header. `source` is None if it names no client, as in health checks."""
 
     size: int
     source: str | None
 
 
 def read_proxy_header(received: bytes) -> ProxyHeader:
-    """The header at the start of `received`; of size 0 unless there is a whole one. The protocol
-    demands that it is sent in one piece."""
+    """Parses the PROXY header at the start of `received`; its size is 0 if there is no complete
+    one. The protocol requires the header to be sent in one piece."""
     if text := _PROXY_V1.match(received):
         return ProxyHeader(text.end(), text[1].decode() if text[1] else None)
     if binary := _PROXY_V2.match(received):

@@ -34,7 +34,7 @@ from node.api.routes import (
 from node.api.server import openapi
 from node.api.server.calls import ApiMetrics, ApiState
 from node.api.server.dispatch import API, add_security_headers, counted, delay_anonymous, endpoint
-from node.api.server.problems import answer_problems
+from node.api.server.problems import problem_middleware
 from node.api.server.routing import Extension, Route, check_table
 from node.backend import Backend
 
@@ -65,12 +65,12 @@ def make_app(  # noqa: PLR0913 - composed once, by the daemon
     trusted_proxies: Sequence[str] = (),
     cors_origins: Sequence[str] = (),
 ) -> web.Application:
-    """The application over `backend`. `clock` is the wall's, in seconds since 1970-01-01 UTC.
+    """Creates the application. Raises `InvalidRouteError` if a route has no access rule.
 
-    Fault injection exists only where `development`. `extension` is what a gateway adds. Callers
-    reach the node at `public_url`, where there is one; `trusted_proxies`, addresses or networks,
-    are believed whom they forward. Pages of `cors_origins` may use FHIR. Raises `InvalidRouteError`
-    where a route does not say who may call it.
+    `clock` returns Unix time in seconds. `development` enables fault injection, and `extension`
+    adds the gateway's routes. `public_url` is the URL at which callers reach the node. Forwarding
+    headers are accepted only from `trusted_proxies` (addresses or networks). Web apps at
+    `cors_origins` may use FHIR.
     """
     served = [route for route in routes if development or not route.development]
     if extension is not None:
@@ -94,7 +94,7 @@ def make_app(  # noqa: PLR0913 - composed once, by the daemon
     api.docs = cache(lambda: openapi.reference_page(describe()))
     error_handlers = extension.error_handlers if extension is not None else {}
     app = web.Application(
-        middlewares=[delay_anonymous, _handle_preflight, answer_problems(error_handlers)]
+        middlewares=[delay_anonymous, _handle_preflight, problem_middleware(error_handlers)]
     )
     app[API] = api
     if extension is not None:
@@ -118,7 +118,7 @@ async def _end_streams(app: web.Application) -> None:
 async def _handle_preflight(
     request: web.Request, handler: Callable[[web.Request], Awaitable[web.StreamResponse]]
 ) -> web.StreamResponse:
-    """Answers a browser's preflight request, which carries no token."""
+    """Responds to a browser's preflight request, which carries no token."""
     is_preflight = (
         request.method == "OPTIONS" and "Access-Control-Request-Method" in request.headers
     )
@@ -128,7 +128,7 @@ async def _handle_preflight(
 
 
 async def _add_cors_headers(request: web.Request, response: web.StreamResponse) -> None:
-    """Lets a page of an allowed origin read the response, refusals included."""
+    """Lets a web app from an allowed origin read the response, even if it is an error."""
     if _allows_origin(request):
         response.headers["Access-Control-Allow-Origin"] = request.headers["Origin"]
         response.headers["Access-Control-Expose-Headers"] = _EXPOSED

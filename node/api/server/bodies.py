@@ -85,8 +85,8 @@ def parse_json(raw: bytes) -> object:
     """Parses UTF-8 JSON. Raises `InvalidMessage` if it is malformed, too deep or too large."""
     try:
         check_values(raw)
-    except InvalidMessage as refusal:
-        raise InvalidMessage("document.malformed", "body", refusal.cause) from None
+    except InvalidMessage as error:
+        raise InvalidMessage("document.malformed", "body", error.cause) from None
     try:
         return msgspec.json.decode(raw)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
@@ -127,8 +127,8 @@ async def _read(request: web.Request, bytes_max: int, *, is_json: bool = False) 
     body, held = bytearray(), request[HELD]
     try:
         async with asyncio.timeout(BODY_S_MAX):
-            async for piece in request.content.iter_any():
-                body += piece
+            async for chunk in request.content.iter_any():
+                body += chunk
                 if len(body) > bytes_max:
                     raise _too_large(bytes_max)
                 held.hold(len(body))

@@ -72,14 +72,15 @@ class Slots:
 
 
 class Cosignings:
-    """Where the table is full, whoever has opened the most loses the oldest of theirs."""
+    """The open co-signing sessions, kept in memory for a few minutes. When the table is full, the
+    party with the most sessions loses its oldest."""
 
     def __init__(self) -> None:
         self._parties: OrderedDict[bytes, Party] = OrderedDict()
         self._shares: FairTable[Party, bytes, Cosigning] = FairTable(COSIGNINGS_MAX)
 
     def add(self, party: Party, cosigning: Cosigning, now_ms: int) -> None:
-        """Keeps a new one, on the share of `party`."""
+        """Adds a session that counts against the share of `party`."""
         self._drop_expired(now_ms)
         self._parties[cosigning.code] = party
         displaced = self._shares.put(party, cosigning.code, cosigning)
@@ -87,50 +88,49 @@ class Cosignings:
             del self._parties[displaced.code]
 
     def find(self, code: bytes, now_ms: int) -> Cosigning | None:
-        """None if there never was one, or it has ended."""
+        """Returns the session with this code, or None if it is unknown or has ended."""
         party = self._parties.get(code)
         found = None if party is None else self._shares.get(party, code)
         return found if found is not None and now_ms < found.expires_ms else None
 
     def update(self, cosigning: Cosigning) -> None:
-        """Replaces one that was just found."""
+        """Replaces an existing session."""
         self._shares.put(self._parties[cosigning.code], cosigning.code, cosigning)
 
     def remove(self, code: bytes) -> None:
-        """Ends one that was just found."""
+        """Ends an existing session."""
         self._shares.pop(self._parties.pop(code), code)
 
     def usage(self) -> Usage:
-        """How full the table is."""
         held = len(self._shares)
         return Usage("co-signings", Producer.CALLERS, held, COSIGNINGS_MAX, COSIGNINGS_MAX)
 
     def _drop_expired(self, now_ms: int) -> None:
-        """All have the same lifetime, so the oldest expire first."""
+        """Drops expired sessions. All have the same lifetime, so the oldest expire first."""
         while self._parties and self.find(oldest := next(iter(self._parties)), now_ms) is None:
             self.remove(oldest)
 
 
 class ApiMetrics:
-    """Labels are the routes of the table, never paths as they were sent."""
+    """Request counts and durations, labeled by declared route and never by the requested path."""
 
     def __init__(self, registry: CollectorRegistry) -> None:
         self._requests = Counter(
             "medlock_http_requests",
-            "Requests answered",
+            "HTTP requests completed",
             ("method", "route", "status"),
             registry=registry,
         )
         self._seconds = Histogram(
             "medlock_http_request_seconds",
-            "From the headers of a request to the end of its answer",
+            "Time from a request's headers to the end of its response",
             ("method", "route"),
             registry=registry,
             buckets=(0.001, 0.005, 0.02, 0.05, 0.2, 1.0, 5.0, 30.0),
         )
 
-    def answered(self, method: str, route: str, status: int, seconds: float) -> None:
-        """Counts one answer."""
+    def record(self, method: str, route: str, status: int, seconds: float) -> None:
+        """Records one response."""
         self._requests.labels(method, route, str(status)).inc()
         self._seconds.labels(method, route).observe(seconds)
 
@@ -188,8 +188,8 @@ class ApiState:
         caller used, else the node's first name. A forged Host header is never echoed."""
         if self.public_url is not None:
             return self.public_url
-        asked = f"{request.scheme}://{request.host}"
-        return asked if asked in self.origins else min(self.origins, default=asked)
+        requested = f"{request.scheme}://{request.host}"
+        return requested if requested in self.origins else min(self.origins, default=requested)
 
     def token_endpoint(self, request: web.Request) -> str:
         """Returns the URL at which this caller signs in, which is also the assertion's audience."""
@@ -232,7 +232,7 @@ class Call:
 
     @property
     def authenticated(self) -> Caller:
-        """The caller of a route that is not public."""
+        """The caller, on a route that requires a token."""
         assert self.caller is not None, "only routes that require a token have a caller"
         return self.caller
 

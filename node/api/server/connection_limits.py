@@ -57,7 +57,7 @@ _PEEKED_BYTES: Final = 8_192
 _party_of: Final = lru_cache(4_096)(party_of)
 
 
-class Recent:
+class RecentConnections:
     """Counts each party's recent connections, over one to two times `window_s`."""
 
     def __init__(self, window_s: float, parties_max: int) -> None:
@@ -95,10 +95,10 @@ class Slot:
         if self.caller != caller:
             self._limiter.identify(self, caller)
 
-    async def hold_back(self, party: str) -> None:
+    async def throttle(self, party: str) -> None:
         """Delays the response to `party` if the connection is anonymous."""
         if self.caller is None:
-            await self._limiter.hold_back(self, party)
+            await self._limiter.throttle(self, party)
 
 
 class LimitedConnection(Protocol):
@@ -135,8 +135,8 @@ class ConnectionLimiter:
         self._anonymous_max = max(1, connections_max // 2)
         self._anonymous: OrderedDict[Slot, None] = OrderedDict()
         self._callers = FairTable[Party, Slot, Slot](max(1, connections_max - self._anonymous_max))
-        self._recent = Recent(ANONYMOUS_WINDOW_S, ANONYMOUS_PARTIES_MAX)
-        self._history = Recent(ANONYMOUS_HISTORY_S, ANONYMOUS_PARTIES_MAX)
+        self._recent = RecentConnections(ANONYMOUS_WINDOW_S, ANONYMOUS_PARTIES_MAX)
+        self._history = RecentConnections(ANONYMOUS_HISTORY_S, ANONYMOUS_PARTIES_MAX)
         self._handshakes: dict[asyncio.Future[None], tuple[int, int]] = {}
         """The pending TLS handshakes, each with the rank of its party."""
         self._waiting: OrderedDict[Slot, asyncio.Future[None]] = OrderedDict()
@@ -186,7 +186,7 @@ class ConnectionLimiter:
         if displaced is not None:
             self._evict(displaced)
 
-    async def hold_back(self, slot: Slot, party: str) -> None:
+    async def throttle(self, slot: Slot, party: str) -> None:
         """Delays the response to an anonymous request. Infrequent clients do not wait; the rest are
         served one at a time, whatever they request."""
         now_s = self._now_s()
@@ -197,11 +197,11 @@ class ConnectionLimiter:
         if slot.paced_s > now_s and slot in self._anonymous:
             turn = self._waiting[slot] = asyncio.get_running_loop().create_future()
             if not self._has_timer:
-                self._later()
+                self._schedule_turn()
             await turn
             slot.paced_s = self._now_s()
 
-    def _later(self) -> None:
+    def _schedule_turn(self) -> None:
         """Schedules one response. With a timer for each instead of a batch, a lagging event loop
         does not release many at the same time and lag even more."""
         self._has_timer = True
@@ -210,10 +210,10 @@ class ConnectionLimiter:
     def _next_turn(self) -> None:
         if self._waiting:
             _, turn = self._waiting.popitem(last=False)
-            _end(turn)
+            _wake(turn)
         self._has_timer = False
         if self._waiting:
-            self._later()
+            self._schedule_turn()
 
     async def _accept(self, tasks: asyncio.TaskGroup) -> None:
         try:
@@ -259,9 +259,9 @@ class ConnectionLimiter:
         free = self._anonymous_max - len(self._anonymous)
         beyond = self._queued[free:]
         del self._queued[free:]
-        for place, (party, accepted) in enumerate(beyond):
-            is_seldom = self._recent.of(party) <= ANONYMOUS_CONNECTIONS_FEW
-            if is_seldom and place < self._anonymous_max // 16:
+        for position, (party, accepted) in enumerate(beyond):
+            is_infrequent = self._recent.of(party) <= ANONYMOUS_CONNECTIONS_FEW
+            if is_infrequent and position < self._anonymous_max // 16:
                 self._queued.append((party, accepted))
             else:
                 accepted.close()
@@ -337,7 +337,7 @@ class ConnectionLimiter:
         if slot.caller is not None:
             self._callers.pop(slot.caller, slot)
         if (turn := self._waiting.pop(slot, None)) is not None:
-            _end(turn)  # The client is gone, so let the request finish.
+            _wake(turn)  # The client is gone, so let the request finish.
         accepted = self._unstarted.pop(task, None)
         # The task was canceled before it ran, so nothing else closes this.
         if accepted is not None:
@@ -387,7 +387,7 @@ class ConnectionLimiter:
 
     def _next_handshakes(self) -> None:
         for turn in nsmallest(_HANDSHAKES_AT_ONCE, self._handshakes, self._handshakes.__getitem__):
-            _end(turn)
+            _wake(turn)
         # Also drops the handshakes whose connections have closed in the meantime.
         self._handshakes = {key: rank for key, rank in self._handshakes.items() if not key.done()}
         if self._handshakes:
@@ -419,7 +419,7 @@ def _peek(accepted: sockets.socket) -> bytes:
         return b""
 
 
-def _end(turn: asyncio.Future[None]) -> None:
+def _wake(turn: asyncio.Future[None]) -> None:
     """Wakes a waiter unless it was canceled, as all are when the node stops."""
     if not turn.done():
         turn.set_result(None)

@@ -36,7 +36,7 @@ def endpoint(route: Route) -> Callable[[web.Request], Awaitable[web.StreamRespon
 
     async def respond(request: web.Request) -> web.StreamResponse:
         api = request.app[API]
-        _refuse_long(request)
+        _check_url_length(request)
         caller = await authentication.caller_of(api, request, access)
         if caller is not None:
             _slot(request).take(caller.party)
@@ -52,7 +52,7 @@ def endpoint(route: Route) -> Callable[[web.Request], Awaitable[web.StreamRespon
                 whole_query=route.interface is None and not route.any_query,
             )
             if route.method in BODILESS and not route.body:
-                _refuse_body(request)
+                _check_no_body(request)
 
             async def recheck_access() -> None:
                 if caller is None:
@@ -83,7 +83,7 @@ def counted(
             status = problem.status
             raise
         finally:
-            metrics.answered(route.method, route.path, status, loop.time() - started_s)
+            metrics.record(route.method, route.path, status, loop.time() - started_s)
         return response
 
     return count
@@ -97,7 +97,7 @@ async def delay_anonymous(
     that they cannot monopolize the event loop."""
     response = await handler(request)
     if not response.prepared:
-        await _slot(request).hold_back(party(request, request.app[API].trusted_proxies))
+        await _slot(request).throttle(party(request, request.app[API].trusted_proxies))
     return response
 
 
@@ -120,7 +120,7 @@ def _client(request: web.Request, caller: Caller | None) -> tuple[Party, int]:
     return caller.party, CALLER_REQUESTS_MAX
 
 
-def _refuse_long(request: web.Request) -> None:
+def _check_url_length(request: web.Request) -> None:
     if len(request.raw_path) > URL_BYTES_MAX:
         raise Problem(
             414,
@@ -131,7 +131,7 @@ def _refuse_long(request: web.Request) -> None:
         )
 
 
-def _refuse_body(request: web.Request) -> None:
+def _check_no_body(request: web.Request) -> None:
     if request.can_read_body:
         raise Problem(
             400, "http.unexpected_body", "this route does not accept a body", field="body"

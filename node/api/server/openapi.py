@@ -100,7 +100,7 @@ def _operation(route: Route, schemas: dict[str, Any]) -> dict[str, Any]:
     operation: dict[str, Any] = {
         "operationId": route.name,
         "summary": route.summary,
-        "security": [{_SECURITY: [scope]} for scope in sorted(route.access.spellings())],
+        "security": [{_SECURITY: [scope]} for scope in sorted(route.access.scope_names())],
         "responses": {str(each.status): _response(each, schemas) for each in route.responses}
         | {
             str(status): _problem(status, fhir=route.interface == "fhir")
@@ -157,7 +157,7 @@ def _parameter(parameter: Parameter) -> dict[str, Any]:
 
 
 def reference_page(document: dict[str, Any]) -> bytes:
-    """The reference page of an OpenAPI document."""
+    """Renders an OpenAPI document as one HTML page, without scripts or external resources."""
     title = escape(document["info"]["title"])
     rows = "".join(_operations_html(document))
     html = (
@@ -176,7 +176,7 @@ def _operations_html(document: dict[str, Any]) -> Iterator[str]:
             allowed = " or ".join(scopes) if scopes else "anyone"
             yield f'<h2><span class="m">{method.upper()}</span> <span class="p">'
             yield f"{escape(path)}</span></h2><p>{escape(operation['summary'])}</p>"
-            yield f"<p>Who may call: {escape(allowed)}</p>"
+            yield f"<p>Allowed callers: {escape(allowed)}</p>"
             yield from _parameters_html(operation.get("parameters", []))
             yield from _responses_html(operation["responses"])
 

@@ -150,12 +150,12 @@ def of(error: Exception) -> Problem:
 Respond = Callable[[Exception], web.StreamResponse]
 
 
-def answer_problems(special: Mapping[str, Respond]) -> Middleware:
+def problem_middleware(handlers: Mapping[str, Respond]) -> Middleware:
     """Returns middleware that turns every exception into problem details or, below a path in
-    `special`, into that API's own error format."""
+    `handlers`, into that API's own error format."""
 
     @web.middleware
-    async def answer(
+    async def middleware(
         request: web.Request, handler: Callable[[web.Request], Awaitable[web.StreamResponse]]
     ) -> web.StreamResponse:
         try:
@@ -164,16 +164,16 @@ def answer_problems(special: Mapping[str, Respond]) -> Middleware:
             raise
         except Exception as error:  # noqa: BLE001 - last resort for every request
             respond: Respond = _respond
-            for path, its_own in special.items():
+            for path, formatter in handlers.items():
                 if request.path == path or request.path.startswith(f"{path}/"):
-                    respond = its_own
-            refusal = respond(error)
+                    respond = formatter
+            response = respond(error)
             if request.writer.output_size:
                 # The response has already started, so the only correct way out is to abort it.
                 raise ConnectionResetError("response aborted") from None
-            return refusal
+            return response
 
-    return answer
+    return middleware
 
 
 def _respond(error: Exception) -> web.StreamResponse:

@@ -14,8 +14,8 @@ import aiohttp
 import pytest
 from prometheus_client import CollectorRegistry
 
-from client.assertion import make_assertion
 from client.builder import Provision, TransactionBuilder
+from client.transport import make_assertion
 from client.wallets.wallet import Wallet, load_wallet
 from client.wire import ASSERTION_TYPE, DISCOVERY_PATH
 from gateway.epcis.service.supply import DEFAULTS, EpcisSettings

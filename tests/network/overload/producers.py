@@ -12,8 +12,8 @@ from urllib.parse import urlencode
 import aiohttp
 
 from chain.transaction import APPROVALS_MAX
-from client.assertion import make_assertion
 from client.builder import CATEGORY_BYTES
+from client.transport import make_assertion
 from client.wire import ASSERTION_TYPE, CONTENT_TYPE, DISCOVERY_PATH, SUBMISSION, Submission
 from gateway.epcis.service.captures import JOB_BYTES_MIN
 from gateway.records.access_log import WAITING_MAX

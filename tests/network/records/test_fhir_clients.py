@@ -14,7 +14,7 @@ from fhirclient.models.patient import Patient
 from fhirpy import SyncFHIRClient
 from fhirpy.base.exceptions import ResourceNotFound
 
-from client.assertion import make_assertion
+from client.transport import make_assertion
 from client.wire import ASSERTION_TYPE, DISCOVERY_PATH
 from gateway.fhir.http.context import BASE
 from tests.network.harness import Testnet

@@ -15,7 +15,7 @@ import uvloop
 from aiohttp import web
 
 from chain.keys import SigningKey
-from client.assertion import make_assertion
+from client.transport import make_assertion
 from client.wallets.wallet import Wallet
 from client.wire import ASSERTION_TYPE, SUBMISSION, TOKEN_PATH, Submission
 from node.api.auth.registered_keys import RegisteredKeys

@@ -86,7 +86,7 @@ async def test_security_says_what_the_table_says(node: Node) -> None:
         operation = document["paths"][route.path][route.method.lower()]
         listed = {scope for each in operation["security"] for scope in each["smart"]}
         assert route.access is not None
-        assert listed == set(route.access.spellings())
+        assert listed == set(route.access.scope_names())
         assert listed <= scopes
 
 
