@@ -147,7 +147,7 @@ async def test_a_member_creates_and_announces_a_node_that_then_follows_the_chain
     assert "the consortium knows no node of pharmacy with this key yet" in newcomer.log()
     announce = ("node", "announce", "--dir", newcomer.path, "--json")
     alone = medlock(*announce, exit_code=2)
-    assert "give --api URL" in alone.err
+    assert "pass --api with the URL" in alone.err
     made = medlock(*announce, "--api", network.base(A)).document
     assert (made["announced"], made["validator"]) == (True, False)
     await async_until(lambda: newcomer.has_reached(made["height"], "observing"))

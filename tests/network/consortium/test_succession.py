@@ -53,10 +53,10 @@ async def test_records_of_a_former_member_stay_readable_through_its_successor(
     opened = await command(
         administrator, "consortium", "organization", "remove", A, "--successor", B, "--json"
     )
-    assert f"{B} gets the encryption keys of {A}" in opened.err
+    assert f"{B} takes over the patients of {A} and receives its encryption keys" in opened.err
     proposal = opened.document["proposal"]
     handing = ("consortium", "organization", "hand-over", proposal, "--to")
-    assert "no proposal to release" in (await command(A, *handing, "wholesaler", exit_code=2)).err
+    assert "not a proposal to remove" in (await command(A, *handing, "wholesaler", exit_code=2)).err
     await command(A, *handing, B)
 
     async def is_accepted() -> bool:
