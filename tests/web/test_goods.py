@@ -287,7 +287,7 @@ def find_and_tell_the_patients(page: Page) -> None:
         ("4", "more patients than you found"),
         ("3", "Your answer is recorded"),
     ):
-        page.get_by_label("Patients told").fill(told)
+        page.get_by_label("Patients notified").fill(told)
         click(page, "Send our answer")
         expect(page.get_by_text(sentence)).to_be_visible()
 
@@ -312,7 +312,7 @@ def test_the_recall_of_the_tutorial_by_clicking(
     expect(maker.get_by_label("In stock (kg)")).to_have_value("4")
     maker.get_by_label("In stock (kg)").fill("3.50")
     click(maker, "Send our answer")
-    expect(maker.locator(".answer")).to_have_text("Everybody concerned has answered.")
+    expect(maker.locator(".answer")).to_have_text("All affected members have answered.")
     expect(maker.get_by_role("row", name="Answered")).to_contain_text(
         ["In stock: 99 pieces. Dispensed: 2 pieces. Patients told: 3 of 3.", "In stock: 3.5 kg."]
     )

@@ -101,11 +101,11 @@ def test_a_node_that_hangs_is_not_shown_as_working(now: Page, consortium: Consor
 
 def propose(page: Page, subject: str) -> None:
     page.get_by_label("What do you propose?").select_option(label=subject)
-    page.get_by_role("button", name="Put it to the vote").click()
+    page.get_by_role("button", name="Submit the proposal").click()
     expect(page.get_by_role("heading", name=subject)).to_be_visible()
 
 
-def vote(page: Page | Locator, side: str = "In favour") -> None:
+def vote(page: Page | Locator, side: str = "In favor") -> None:
     page.get_by_role("radio", name=side).check()
     page.get_by_role("button", name="Cast the vote").click()
 
@@ -152,11 +152,11 @@ def test_a_validator_is_removed_and_admitted_with_proofs_of_readiness(
         vote(page)
         expect(page.get_by_role("alert")).to_contain_text("Yours is the deciding vote")
         expect(page.get_by_text("3 in favour so far; 4 of 5 needed.")).to_be_visible()
-        page.get_by_label("Proofs of readiness").set_input_files(ROOT / "web" / "package.json")
+        page.get_by_label("Readiness statements").set_input_files(ROOT / "web" / "package.json")
         vote(page)
         expect(page.get_by_role("alert")).to_contain_text("not a proof of readiness")
         check(page)
-        page.get_by_label("Proofs of readiness").set_input_files([*map(proof_of, ready)])
+        page.get_by_label("Readiness statements").set_input_files([*map(proof_of, ready)])
         vote(page)
         expect(page.get_by_role("listitem").filter(has_text=subject)).to_contain_text("Accepted")
         page.get_by_role("link", name="Members").click()

@@ -59,7 +59,7 @@ def new_phone(devices: Devices, screen: Page) -> Page:
     """A device that has opened the link on `screen`, and made its key."""
     phone = devices.new()
     phone.goto(link_on(screen))
-    press(phone, "Make my key")
+    press(phone, "Create my key")
     return phone
 
 
@@ -125,7 +125,7 @@ def test_a_new_patient_makes_their_key_on_their_own_phone(
     shows(phone, "Hospital A invites you")
     check(desk)
     check(phone)
-    press(phone, "Make my key")
+    press(phone, "Create my key")
     shows(desk, "same characters")
     check(desk)
     check(phone)
@@ -167,7 +167,7 @@ def test_a_lost_phone_is_replaced_at_the_hospital_after_the_waiting_time(
     go(phone, "Scan their code")
     shows(phone, "How do I get my key?")
     photograph(desk, phone)
-    press(phone, "Make my key")
+    press(phone, "Create my key")
     compare(desk, phone)
     keep(phone)
     read_sheet(devices, phone)
@@ -232,7 +232,7 @@ def test_a_recovery_leaves_the_valid_key_on_its_phone_and_the_privacy_officer_se
     desk.goto(devices.url(None, f"clinician/desk?patient={patient.id}"))
     show_code(desk)
     phone.goto(link_on(desk))
-    press(phone, "Make my key")
+    press(phone, "Create my key")
     compare(desk, phone)
     keep(phone)
     shows(desk, "unless somebody objects")
@@ -365,7 +365,7 @@ def test_a_used_code_a_changed_draft_and_a_cancelled_code_sign_nothing(
     compare(own, phone)
     shows(phone, "nothing was signed")
     phone.unroute_all(behavior="wait")
-    press(late, "Make my key")
+    press(late, "Create my key")
     shows(late, "already been used")
     press(own, "Cancel")
     shows(late, "was cancelled")

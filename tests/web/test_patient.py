@@ -91,7 +91,7 @@ def test_who_looked_is_named_then_stopped_and_disputed(
     check(page)
 
     go(page, "Permissions")
-    press(page, "Block somebody")
+    press(page, "Block someone")
     page.get_by_label("Who should be").select_option(consortium.wallet(doctor).principal.hex())
     press(page, "Block")
     shows(page, "Dr Bo Lind at Hospital B is blocked")
@@ -127,13 +127,13 @@ def test_an_emergency_appears_with_its_reason_and_then_its_review(
 def test_a_block_ends_the_permissions_that_would_win_over_it(patient: Patient) -> None:
     page = patient.open("permissions")
     for member in ("hospital-a", "hospital-b"):
-        press(page, "Give a permission")
+        press(page, "Give permission")
         page.get_by_label("Who may read?").select_option(member)
         page.get_by_label("For research").check()
         page.get_by_label("Until I stop it").check()
         press(page, "Allow")
     shows(page, "Hospital B may read your whole record for research and your treatment, until you")
-    press(page, "Block somebody")
+    press(page, "Block someone")
     page.get_by_label("Who should be blocked?").select_option("hospital-b")
     press(page, "Block")
     shows(page, "Hospital A has your permission", "Hospital B is blocked", "they can still open")
@@ -211,7 +211,7 @@ def test_a_proxy_reads_and_decides_until_the_patient_ends_it(
     shows(theirs, "Blood clotting test (INR): 2.4")
     check(theirs)
     go(theirs, "Erase")
-    shows(theirs, "What stays for ever")
+    shows(theirs, "What is kept")
     expect(theirs.get_by_role("button", name="Ask for erasure")).to_have_count(0)
     own = patient.open("accesses")
     shows(own, "A trusted person", "2 times", "because you appointed")

@@ -123,7 +123,7 @@ def test_a_hold_defers_an_erasure_which_takes_several_steps(
     press(request, "Place a legal hold")
     shows(page, "A lawsuit is pending.", "is on hold")
     expect(request).to_have_count(0)
-    press(case(page, "Legal hold", patient), "Release the hold")
+    press(case(page, "Legal hold", patient), "Lift the hold")
     approve_erasure(page, patient)
     assert consortium.do(f"patient-{patient}", "erasure", "status", erasure)["status"] == "erased"
 

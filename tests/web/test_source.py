@@ -26,7 +26,7 @@ def flat(group: dict[str, Any], prefix: str = "") -> dict[str, str]:
 
 
 WORDS: dict[str, dict[str, str]] = {}
-for part in STATIC.glob("words/*.json"):
+for part in STATIC.glob("locales/*.json"):
     WORDS.setdefault(part.name.partition(".")[0], {}).update(flat(json.loads(part.read_bytes())))
 
 

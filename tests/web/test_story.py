@@ -158,7 +158,7 @@ def held_and_then_erased(people: People) -> None:
     press(hold, "Place a legal hold")
     go(patient, "Erase")
     shows(patient, "Not at the moment", "A claim is open.")
-    press(case(officer, "Legal hold", people.pseudonym), "Release the hold")
+    press(case(officer, "Legal hold", people.pseudonym), "Lift the hold")
     patient.get_by_label("My whole record").check()
     patient.get_by_label("cannot be undone").check()
     press(patient, "Ask for erasure")

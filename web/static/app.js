@@ -1,4 +1,4 @@
-/** Starts the pages: who is signed in, which page is shown, and the frame around it. */
+/** The web app's entry point: the session, the router and the page frame. */
 
 import { render } from "preact";
 import { useEffect, useErrorBoundary, useLayoutEffect, useState } from "preact/hooks";
@@ -6,7 +6,7 @@ import { demoSession, takeDemoKey } from "./lib/demo.js";
 import { knownNetwork, nodeCondition } from "./lib/node.js";
 import { Problem } from "./lib/problems.js";
 import { Button, Failure, Loaded, Page, href, html, useLoad } from "./lib/ui.js";
-import { LANGUAGES, language, loadWords, t } from "./lib/words.js";
+import { LANGUAGES, language, loadTexts, t } from "./lib/i18n.js";
 import { pagesFor } from "./sections.js";
 /** @import {Network} from "./lib/node.js" */
 /** @import {Session} from "./lib/session.js" */
@@ -65,7 +65,7 @@ function App({ network, first = null, failure }) {
             html`<${Button}
               kind="link"
               lang=${tag}
-              action=${() => loadWords(tag).then(() => setLanguage(tag))}
+              action=${() => loadTexts(tag).then(() => setLanguage(tag))}
               >${name}<//
             >`,
         )}
@@ -112,7 +112,7 @@ function Header({ menu, page }) {
   </header>`;
 }
 
-/** Says so while the node is gone or behind. */
+/** Shows a banner while the node is unreachable or behind. */
 function Condition() {
   const { data: code } = useLoad(nodeCondition, [], CONDITION_EVERY_MS);
   return html`<div class="condition no-print" aria-live="polite">
@@ -120,7 +120,7 @@ function Condition() {
   </div>`;
 }
 
-/** Loads a page's module, and contains its failures. @param {PageProps & {path: string}} props */
+/** Loads a page's module and catches its errors. @param {PageProps & {path: string}} props */
 function Module({ path, ...props }) {
   const [defect] = useErrorBoundary((error) => reportError(error));
   const load = useLoad(() =>
@@ -129,34 +129,34 @@ function Module({ path, ...props }) {
     }),
   );
   const error = defect ?? load.error;
-  // Browsers remember that an import has failed, until the document is loaded again.
+  // Browsers cache a failed import until the document is reloaded.
   if (error) return html`<${Failure} error=${error} retry=${() => location.reload()} />`;
   return html`<${Loaded} load=${load}>${() => html`<${load.data.default} ...${props} />`}<//>`;
 }
 
-/** What runs for as long as somebody is signed in. @param {Session} session */
+/** Starts the background tasks of a session. @param {Session} session */
 function begin(session) {
   let activeMs = Date.now();
-  // By the clock, not by a timer: timers stand still while a device sleeps.
+  // Compare clock times, because timers pause while a device sleeps.
   const endIfIdle = () => Date.now() - activeMs > IDLE_MS && session.end();
   setInterval(endIfIdle, 1000);
   for (const type of ["pointerdown", "keydown", "wheel"]) {
     addEventListener(type, () => endIfIdle() || (activeMs = Date.now()), { passive: true });
   }
-  if (session.store && !session.wallet.organization) setTimeout(keepPages, 3000);
+  if (session.store && !session.wallet.organization) setTimeout(cacheApp, 3000);
 }
 
-/** Has the service worker keep the pages, so that they open without a network. */
-async function keepPages() {
+/** Asks the service worker to cache the web app for offline use. */
+async function cacheApp() {
   const workers = navigator.serviceWorker;
-  if (!workers) return; // as in some private windows
+  if (!workers) return; // fails in some private windows
   if (!workers.controller) await workers.register("worker.js").catch(console.warn);
   (await workers.ready).active?.postMessage("keep");
 }
 
 async function start() {
   takeDemoKey();
-  // Loads while the key is being unlocked. A failure shows when the page is opened.
+  // Preload the home page while the key is unlocked. Any error appears when the page opens.
   if (["", "#/", "#/patient/home"].includes(location.hash))
     import("./patient/home.js").catch(() => {});
   /** @type {Network | undefined} */
@@ -173,5 +173,5 @@ async function start() {
   }
 }
 
-const [started] = await Promise.all([start(), loadWords()]);
+const [started] = await Promise.all([start(), loadTexts()]);
 render(html`<${App} ...${started} />`, /** @type {HTMLElement} */ (document.getElementById("app")));

@@ -1,6 +1,6 @@
 /**
- * All pages, and who sees them. The page `a/b` is the module `a/b.js`, and is called `a.b.nav` in
- * the menu. This is for people's convenience: what they may do, the node and the ledger decide.
+ * All pages and their audiences. The page `a/b` is the module `a/b.js`, with the menu text
+ * `a.b.nav`. This only affects navigation: the node and the ledger enforce access.
  */
 
 /** @import {Session} from "./lib/session.js" */
@@ -16,7 +16,7 @@
 const STAFF = ["administrator", "service", "clinician", "auditor"];
 
 /**
- * People begin on the first page that they see.
+ * The sections in menu order. A user starts on the first page that they can see.
  * @type {Record<string, Audience & {pages: Record<string, Audience>}>}
  */
 export const SECTIONS = {
@@ -80,7 +80,7 @@ export const SECTIONS = {
   },
 };
 
-/** The pages that somebody can open. @param {Session | null} session */
+/** Returns the pages that the user can open. @param {Session | null} session */
 export function pagesFor(session) {
   const all = Object.entries(SECTIONS).flatMap(([section, { pages, ...common }]) =>
     Object.entries(pages).map(([name, own]) => ({

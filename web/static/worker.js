@@ -1,13 +1,13 @@
 /**
- * The service worker: keeps the files of the pages, and serves them while the node cannot be
- * reached. The node is asked first, so that a new release takes effect at once. Answers of the API
- * are kept by `Session`, which can encrypt them.
+ * The service worker, which caches the web app and serves it while the node is unreachable. It
+ * tries the node first, so that updates apply immediately. API responses are cached by `Session`,
+ * which can encrypt them.
  */
 
 const worker = /** @type {any} */ (self);
 const CACHE = "pages";
-const PATIENCE_MS = 4000;
-/** After a failure the node is not asked for so long: each import would wait for it in turn. */
+const TIMEOUT_MS = 4000;
+/** After a failure, the node is skipped for this long, or each import would wait for a timeout. */
 const PAUSE_MS = 30_000;
 let failedMs = 0;
 
@@ -19,7 +19,7 @@ worker.onfetch = (/** @type {any} */ event) => {
     event.respondWith(answer(event.request));
 };
 
-/** Stores all files of the present release, or none. The scanner is of no use without a node. */
+/** Caches all files of the current version, or none. The scanner is useless offline. */
 async function keep() {
   const cache = await caches.open(CACHE);
   const digests = await (await fetch("files.json")).text();
@@ -33,7 +33,7 @@ async function answer(request) {
   const kept = await caches.match(request, { ignoreVary: true });
   if (!kept) return fetch(request);
   if (Date.now() - failedMs < PAUSE_MS) return kept;
-  const late = new Promise((resolve) => setTimeout(resolve, PATIENCE_MS));
+  const late = new Promise((resolve) => setTimeout(resolve, TIMEOUT_MS));
   const fresh = await Promise.race([fetch(request).catch(() => null), late]);
   if (fresh?.ok) return fresh;
   failedMs = Date.now();

@@ -1,9 +1,9 @@
-/** The wallet on this device: a passkey for it, a copy of it, and its removal. */
+/** Manages the wallet on this device: adds a passkey, saves a backup or removes it. */
 
 import { useState } from "preact/hooks";
 import { KeptWallet, forget } from "../lib/device.js";
 import { Button, Choice, Details, Form, Page, download, html } from "../lib/ui.js";
-import { t } from "../lib/words.js";
+import { t } from "../lib/i18n.js";
 /** @import {PageProps} from "../lib/ui.js" */
 
 /** @param {PageProps} props */

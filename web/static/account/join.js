@@ -1,4 +1,4 @@
-/** The page behind a code that a hospital or a patient shows: this device makes keys, and co-signs. */
+/** The page that an invitation code opens, where this device creates keys and co-signs. */
 
 import { useState } from "preact/hooks";
 import { encodeAction } from "../lib/actions.js";
@@ -10,7 +10,7 @@ import { Scanner } from "../lib/scanner.js";
 import { approve } from "../lib/transactions.js";
 import { Button, Choice, Failure, Form, Page, href, html } from "../lib/ui.js";
 import { newWallet } from "../lib/wallet.js";
-import { date, dateTime, listed, t } from "../lib/words.js";
+import { date, dateTime, listed, t } from "../lib/i18n.js";
 import { KeepForm } from "./keep-form.js";
 import { Sheet } from "./sheet.js";
 import SignIn from "./sign-in.js";
@@ -100,7 +100,7 @@ function Start({ opened, offered, ...props }) {
 
 /** @param {PageProps & {offer: Offer, first: Draft, signed: (signed: {kept?: KeptWallet}) => void}} props */
 function Agree({ session, network, offer: { opened, wallet, card }, first, signed }) {
-  // What is shown is what is signed, whatever the node says later.
+  // Freeze the action that is shown, so that the node cannot swap it before it is signed.
   const [{ nonce, action }] = useState(first);
   if (!fits(opened, card, action))
     return html`<${Stopped} error=${new Problem("cosigning.other_action")} />`;

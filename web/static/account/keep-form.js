@@ -1,10 +1,10 @@
-/** Keeps a new wallet on this device, under a passphrase that the person chooses. */
+/** Saves a new wallet on this device, under a passphrase that the user chooses. */
 
 import { KeptWallet, keptWallets } from "../lib/device.js";
 import { Problem } from "../lib/problems.js";
 import { Choice, Field, Form, Loaded, html, useLoad } from "../lib/ui.js";
 import { PASSPHRASE_LENGTH_MIN } from "../lib/wallet-file.js";
-import { t } from "../lib/words.js";
+import { t } from "../lib/i18n.js";
 /** @import {Wallet} from "../lib/wallet.js" */
 
 /** @param {{wallet: Wallet, submit: string, then: (kept: KeptWallet) => unknown, cancel?: () => void, pending?: boolean}} props */

@@ -1,10 +1,10 @@
-/** Makes a wallet for staff, a device or a service that has lost its own; an administrator sends the link. */
+/** Creates a replacement wallet for staff, a device or a service, from an administrator's link. */
 
 import { useState } from "preact/hooks";
 import { cardOf } from "../lib/key-replacement.js";
 import { Button, Page, download, html } from "../lib/ui.js";
 import { newWallet } from "../lib/wallet.js";
-import { t } from "../lib/words.js";
+import { t } from "../lib/i18n.js";
 import { NewFile } from "./own-keys.js";
 /** @import {PageProps} from "../lib/ui.js" */
 /** @import {Saved} from "./own-keys.js" */

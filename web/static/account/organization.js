@@ -1,12 +1,13 @@
-/** An administrator replaces the organization's encryption key, and sees how far that is. */
+/** Lets an administrator replace the organization's encryption key and follow the progress. */
 
 import { Choice, Form, Page, href, html, useLoad } from "../lib/ui.js";
-import { dateTime, t } from "../lib/words.js";
+import { dateTime, t } from "../lib/i18n.js";
 import { fromGateway } from "./principals.js";
 /** @import {PageProps} from "../lib/ui.js" */
 
 const OVERLAP_MS = 3_600_000;
-const COMMAND = "medlock consortium organization rotate-key --service-wallet FILE --as ADMINISTRATOR";
+const COMMAND =
+  "medlock consortium organization rotate-key --service-wallet FILE --as ADMINISTRATOR";
 
 /** @param {PageProps} props */
 export default function Organization({ session }) {

@@ -1,4 +1,4 @@
-/** Forms with which somebody makes new keys for themselves. */
+/** Forms with which users replace their own keys. */
 
 import { useState } from "preact/hooks";
 import { equal } from "../lib/bytes.js";
@@ -6,14 +6,17 @@ import { replaceKeptKeys, switchTo, withNewKeys } from "../lib/key-replacement.j
 import { Problem } from "../lib/problems.js";
 import { Field, Form, download, html } from "../lib/ui.js";
 import { PASSPHRASE_LENGTH_MIN, lock, newFileKey } from "../lib/wallet-file.js";
-import { t } from "../lib/words.js";
+import { t } from "../lib/i18n.js";
 /** @import {Bytes} from "../lib/bytes.js" */
 /** @import {Session} from "../lib/session.js" */
 /** @import {Wallet} from "../lib/wallet.js" */
 
 /** @typedef {{wallet: Wallet, bytes: Bytes}} Saved */
 
-/** Replaces the session's keys, wherever its wallet is. @param {{session: Session, done: () => void}} props */
+/**
+ * Replaces the session's keys, whether its wallet is on this device or in a file.
+ * @param {{session: Session, done: () => void}} props
+ */
 export function OwnKeys({ session, done }) {
   const [saved, setSaved] = useState(/** @type {Saved | null} */ (null));
   const submit = t("account.own-keys.replace");
@@ -23,7 +26,8 @@ export function OwnKeys({ session, done }) {
   if (!saved)
     return html`<${NewFile} make=${() => withNewKeys(session.wallet)} done=${setSaved} />`;
 
-  // A page cannot see whether a download has arrived, and without the file the new key is lost.
+  // The browser cannot confirm a download, so ask for the file back. Without it, the new key is
+  // lost.
   const replace = async (/** @type {{file: File}} */ { file }) => {
     if (!equal(new Uint8Array(await file.arrayBuffer()), saved.bytes))
       throw new Problem("wallet.another_file");

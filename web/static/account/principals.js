@@ -7,14 +7,14 @@ import { publicKey } from "../lib/crypto.js";
 import { rotation } from "../lib/key-replacement.js";
 import { Problem } from "../lib/problems.js";
 import { Choice, Details, Field, Form, Page, href, html, useLoad } from "../lib/ui.js";
-import { t } from "../lib/words.js";
+import { t } from "../lib/i18n.js";
 /** @import {Session} from "../lib/session.js" */
 
 /** @typedef {{id: string, kind: string, name: string, leased: boolean, isGateway: boolean}} Principal */
 /** @typedef {{session: Session, principal: Principal}} Props */
 
 /**
- * A document of the organization's gateway; null at a node that does not run it.
+ * Fetches a resource from the organization's gateway. Returns null on other nodes.
  * @param {Session} session @param {string} name
  */
 export async function fromGateway(session, name) {
@@ -25,7 +25,10 @@ export async function fromGateway(session, name) {
   });
 }
 
-/** `page` names the words. @param {{session: Session, page: string, kinds: string[]}} props */
+/**
+ * The key management page. `page` is the prefix of its translation keys.
+ * @param {{session: Session, page: string, kinds: string[]}} props
+ */
 export function Principals({ session, page, kinds }) {
   const [chosen, choose] = useState("");
   return html`<${Page}
@@ -79,17 +82,17 @@ function Steps(props) {
 }
 
 /**
- * A form that gives way to a sentence when it is done; `name` names its words.
+ * A form that is replaced by a confirmation. `name` is the prefix of its translation keys.
  * @param {{name: string, action: (values: any) => Promise<unknown>, kind?: string, children: any}} props
  */
 function Step({ name, action, ...form }) {
   const [isDone, setDone] = useState(false);
-  const words = (/** @type {string} */ part) => t(`account.principals.${name}.${part}`);
+  const label = (/** @type {string} */ part) => t(`account.principals.${name}.${part}`);
   const run = (/** @type {unknown} */ values) => action(values).then(() => setDone(true));
   return html`<section class="card">
-    <h2>${words("title")}</h2>
-    <p aria-live="polite" class=${isDone ? "notice good" : ""}>${words(isDone ? "done" : "why")}</p>
-    ${!isDone && html`<${Form} submit=${words("submit")} action=${run} ...${form} />`}
+    <h2>${label("title")}</h2>
+    <p aria-live="polite" class=${isDone ? "notice good" : ""}>${label(isDone ? "done" : "why")}</p>
+    ${!isDone && html`<${Form} submit=${label("submit")} action=${run} ...${form} />`}
   </section>`;
 }
 
@@ -127,7 +130,10 @@ function NewCard({ session, principal: { id, kind } }) {
   <//>`;
 }
 
-/** A card by itself, or in the output of `medlock wallet new --json`. @param {File} file */
+/**
+ * Reads a card file, or the card in the output of `medlock wallet new --json`.
+ * @param {File} file
+ */
 async function readCard(file) {
   try {
     const document = JSON.parse(await file.text());

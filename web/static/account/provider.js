@@ -2,7 +2,7 @@
 
 import { begin, finish, hasProvider } from "../lib/oidc.js";
 import { Button, Failure, html, useLoad } from "../lib/ui.js";
-import { t } from "../lib/words.js";
+import { t } from "../lib/i18n.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {PageProps} from "../lib/ui.js" */
 
@@ -11,7 +11,7 @@ export function FromProvider({ network, signIn }) {
   /** @param {Session} session */
   async function start(session) {
     signIn(await session.start());
-    // `finish` has put back the address of the page that was asked for.
+    // `finish` has restored the URL that the user originally requested.
     dispatchEvent(new Event("hashchange"));
   }
 

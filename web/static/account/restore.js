@@ -1,11 +1,11 @@
-/** The way back from a lost phone: by the recovery sheet, or through the hospital. */
+/** Restores access after a lost phone, with the recovery sheet or through the hospital. */
 
 import { useState } from "preact/hooks";
 import { Scanner } from "../lib/scanner.js";
 import { Session } from "../lib/session.js";
 import { walletOfSheet } from "../lib/sheet.js";
 import { Page, href, html } from "../lib/ui.js";
-import { t } from "../lib/words.js";
+import { t } from "../lib/i18n.js";
 import { KeepForm } from "./keep-form.js";
 /** @import {KeptWallet} from "../lib/device.js" */
 /** @import {PageProps} from "../lib/ui.js" */
@@ -15,7 +15,10 @@ import { KeepForm } from "./keep-form.js";
 export default function Restore({ network, signIn }) {
   const [wallet, setWallet] = useState(/** @type {Wallet | null} */ (null));
 
-  /** An outdated sheet must not replace the wallet that this device keeps. @param {string} code */
+  /**
+   * Checks the sheet first, because an outdated one must not replace this device's wallet.
+   * @param {string} code
+   */
   async function check(code) {
     setWallet((await new Session(network, await walletOfSheet(code)).start()).wallet);
   }

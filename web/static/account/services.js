@@ -1,4 +1,4 @@
-/** An administrator replaces the keys of services, the gateway among them. */
+/** Lets an administrator replace the keys of services, including the gateway. */
 
 import { html } from "../lib/ui.js";
 import { Principals } from "./principals.js";

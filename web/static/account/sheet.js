@@ -1,15 +1,15 @@
-/** The recovery sheet, which is made on the device and sent nowhere. */
+/** The recovery sheet, which is generated on the device and never uploaded. */
 
 import { useState } from "preact/hooks";
 import { grouped } from "../lib/base32.js";
 import { QrCode } from "../lib/qr.js";
 import { sheetCode } from "../lib/sheet.js";
 import { Button, Loaded, Page, href, html, useLoad } from "../lib/ui.js";
-import { date, t } from "../lib/words.js";
+import { date, t } from "../lib/i18n.js";
 /** @import {PageProps} from "../lib/ui.js" */
 /** @import {Wallet} from "../lib/wallet.js" */
 
-/** Earlier keys open earlier notes. Nobody wants to type them, but a camera does not mind. */
+/** Earlier keys open earlier notes. They are too long to type, so only the QR code has them. */
 const SCANNED_KEYS_MAX = 8;
 
 /** @param {PageProps} props */
@@ -19,7 +19,10 @@ export default function SheetPage({ session }) {
   <//>`;
 }
 
-/** Hidden until asked for: people often stand at a desk. @param {{wallet: Wallet}} props */
+/**
+ * Shows the sheet only on request, because users are often at a public desk.
+ * @param {{wallet: Wallet}} props
+ */
 export function Sheet({ wallet }) {
   const [isShown, show] = useState(false);
   const codes = useLoad(

@@ -1,10 +1,10 @@
-/** Signing in: with a wallet that this device keeps, or with a wallet file. */
+/** Signs in with a wallet saved on this device or with a wallet file. */
 
 import { KeptWallet, isPending, keptWallets } from "../lib/device.js";
 import { Session } from "../lib/session.js";
 import { Button, Choice, Field, Form, Page, href, html, useLoad } from "../lib/ui.js";
 import { unlock } from "../lib/wallet-file.js";
-import { dateTime, t } from "../lib/words.js";
+import { dateTime, t } from "../lib/i18n.js";
 import { FromProvider } from "./provider.js";
 /** @import {Entry} from "../lib/device.js" */
 /** @import {PageProps} from "../lib/ui.js" */
@@ -64,7 +64,7 @@ function FromFile({ network, signIn }) {
   /** @param {{file: File, passphrase: string, keep?: string}} values */
   async function open({ file, passphrase, keep }) {
     const { wallet } = await unlock(new Uint8Array(await file.arrayBuffer()), passphrase);
-    // First: an outdated file must not replace the wallet that this device keeps.
+    // Sign in before saving, so that an outdated file cannot replace this device's wallet.
     const session = await new Session(network, wallet).start();
     signIn(
       keep

@@ -2,7 +2,7 @@
 
 import { useState } from "preact/hooks";
 import { Page, href, html } from "../lib/ui.js";
-import { t } from "../lib/words.js";
+import { t } from "../lib/i18n.js";
 import { OwnKeys } from "./own-keys.js";
 import { Sheet } from "./sheet.js";
 /** @import {PageProps} from "../lib/ui.js" */

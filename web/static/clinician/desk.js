@@ -4,7 +4,7 @@ import { useEffect, useState } from "preact/hooks";
 import { patientOf } from "../lib/cases.js";
 import { Invitation } from "../lib/invitation.js";
 import { Button, Choice, Details, Field, Form, Page, href, html, useLoad } from "../lib/ui.js";
-import { dateTime, t } from "../lib/words.js";
+import { dateTime, t } from "../lib/i18n.js";
 import { PatientSearch, aboutPatient, identify } from "./patients.js";
 /** @import {Card} from "../lib/cosigning.js" */
 /** @import {PageProps} from "../lib/ui.js" */
@@ -57,7 +57,7 @@ export default function Desk(props) {
 /** @param {PatientProps} props */
 function Connect({ session, patient }) {
   const [code, setCode] = useState("");
-  // Once: each look at the name is an entry in the patient's access log.
+  // Fetch the name only once, because each read appears in the patient's access log.
   const [named] = useState(() => identify(session, patient));
   const load = useLoad(async () => {
     const [person, { principal }, { recovery }] = await Promise.all([

@@ -1,16 +1,16 @@
-/** Is this an emergency? A reason and one button; then when it ends, and who reviews it. */
+/** Opens emergency access, then shows when it ends and who reviews it. */
 
 import { randomId } from "../lib/bytes.js";
 import {
   NoteField,
-  ifRefused,
+  ifUnavailable,
   regulators,
   shortId,
   submitWithNote,
   useSuccess,
 } from "../lib/cases.js";
 import { Button, Form, Page, href, html, useLoad } from "../lib/ui.js";
-import { date, relative, t, time } from "../lib/words.js";
+import { date, relative, t, time } from "../lib/i18n.js";
 import { aboutPatient } from "./patients.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {PatientProps} from "./patients.js" */
@@ -25,15 +25,15 @@ function Emergency({ session, patient }) {
   const { notice, succeed } = useSuccess(load.reload);
   const reading = href("clinician/read", { patient, purpose: "ETREAT" });
 
-  /** @param {string} words @param {string} home */
-  async function begin(words, home) {
+  /** @param {string} noteText @param {string} home */
+  async function begin(noteText, home) {
     const action = { type: "emergency.open", emergency: patient + randomId(), categories: [] };
     await submitWithNote(session, action, {
-      words,
+      noteText,
       patient,
       others: [home, ...regulators(session)],
     }).catch((error) => {
-      // A colleague was faster, and their emergency serves the whole hospital.
+      // A colleague has already opened an emergency, which covers the whole hospital.
       if (error.code !== "emergency.open_already") throw error;
     });
     location.assign(reading);
@@ -73,7 +73,7 @@ function Emergency({ session, patient }) {
           : html`<${Form}
               kind="danger"
               submit=${t("clinician.emergency.open")}
-              action=${(/** @type {any} */ { words }) => begin(words, home)}
+              action=${(/** @type {any} */ { noteText }) => begin(noteText, home)}
             >
               <${NoteField}
                 required
@@ -86,11 +86,14 @@ function Emergency({ session, patient }) {
   <//>`;
 }
 
-/** The patient's hospital, and our open emergency. @param {Session} session @param {string} patient */
+/**
+ * Returns the patient's hospital and this organization's open emergency, if any.
+ * @param {Session} session @param {string} patient
+ */
 async function loadEmergency(session, patient) {
   const [{ principal }, all] = await Promise.all([
     session.get(`/v1/principals/${patient}`),
-    session.list(`/v1/patients/${patient}/emergencies`).catch(ifRefused([])),
+    session.list(`/v1/patients/${patient}/emergencies`).catch(ifUnavailable([])),
   ]);
   const open = all.find(
     ({ emergency: { organization, closed_by, ends_ms } }) =>

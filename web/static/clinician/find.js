@@ -1,11 +1,11 @@
-/** Which patient is it? */
+/** Finds a patient by card or by search. */
 
 import { readCardCode } from "../lib/card.js";
-import { ifRefused } from "../lib/cases.js";
+import { ifUnavailable } from "../lib/cases.js";
 import { Problem } from "../lib/problems.js";
 import { Scanner } from "../lib/scanner.js";
 import { Page, href, html } from "../lib/ui.js";
-import { t } from "../lib/words.js";
+import { t } from "../lib/i18n.js";
 import { PatientSearch } from "./patients.js";
 /** @import {PageProps} from "../lib/ui.js" */
 
@@ -15,9 +15,9 @@ export default function Find({ session }) {
   async function open(text) {
     const card = readCardCode(text);
     if (!card) throw new Problem("card.malformed");
-    const known = await session.get(`/v1/principals/${card.patient}`).catch(ifRefused(null));
+    const known = await session.get(`/v1/principals/${card.patient}`).catch(ifUnavailable(null));
     if (known?.principal.kind !== "patient") throw new Problem("patient.unknown");
-    // An old card must still work: it may be all that an unconscious person has with them.
+    // An outdated card must still work, because it may be all that an unconscious patient has.
     const warning = known.card_code !== card.code && { card: "old" };
     location.assign(href("clinician/read", { patient: card.patient, ...warning }));
   }

@@ -4,16 +4,19 @@ import { useState } from "preact/hooks";
 import { patientOf, shortId } from "../lib/cases.js";
 import { Problem } from "../lib/problems.js";
 import { Field, Form, Page, href, html } from "../lib/ui.js";
-import { date, t } from "../lib/words.js";
+import { date, t } from "../lib/i18n.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {PageProps} from "../lib/ui.js" */
 
 /** @typedef {PageProps & {patient: string}} PatientProps */
 
-/** Few, because everybody who is found gets an entry in their access log. */
+/** The limit is low because every match appears in that patient's access log. */
 const FOUND_MAX = 10;
 
-/** A page that needs the `patient` of its address. @param {(props: PatientProps) => unknown} Content */
+/**
+ * Wraps a page that requires `patient` in its URL.
+ * @param {(props: PatientProps) => unknown} Content
+ */
 export const aboutPatient = (Content) => (/** @type {PageProps} */ props) =>
   /^[0-9a-f]{32}$/.test(props.query.patient)
     ? html`<${Content} ...${props} patient=${props.query.patient} />`
@@ -33,7 +36,10 @@ export const BackToRecord = ({ patient }) =>
 const resourcesOf = ({ entry = [] }) =>
   entry.filter(({ search }) => search.mode === "match").map(({ resource }) => resource);
 
-/** All that the clinician may read of a patient. @param {Session} session @param {string} patient */
+/**
+ * Returns all of a patient's resources that the clinician may read.
+ * @param {Session} session @param {string} patient
+ */
 export async function everything(session, patient, purpose = "TREAT") {
   const headers = { "Purpose-Of-Use": purpose };
   const bundle = await session.get(`/fhir/R4/Patient/${patient}/$everything`, { headers });
@@ -42,7 +48,7 @@ export async function everything(session, patient, purpose = "TREAT") {
 }
 
 /**
- * Sent as a form, so that names stay out of addresses and of the logs of proxies.
+ * Searches with POST, so that names stay out of URLs and proxy logs.
  * @param {Session} session @param {string} type @param {string[][]} criteria
  */
 export async function search(session, type, criteria) {
@@ -53,14 +59,17 @@ export async function search(session, type, criteria) {
   return { total: Number(bundle.total), resources: resourcesOf(bundle) };
 }
 
-/** Who a patient is; their card number if their details do not open. @param {Session} session @param {string} patient */
+/**
+ * Returns a patient's display details, or their card number if the details are unreadable.
+ * @param {Session} session @param {string} patient
+ */
 export async function identify(session, patient) {
   const found = await search(session, "Patient", [["_id", patient]]).catch(() => null);
   return personOf(patient, found?.resources ?? []);
 }
 
 /**
- * Name, birth date and number from the Patient among `resources`, which others may have written.
+ * Extracts the name, birth date and identifier from the Patient in the untrusted `resources`.
  * @param {string} patient @param {any[]} resources
  */
 export function personOf(patient, resources) {
@@ -88,7 +97,7 @@ export function personOf(patient, resources) {
 }
 
 /**
- * A search by name or number. Its child, a function, shows one of the patients found.
+ * A search by name or identifier. The child is a function that renders one match.
  * @param {{session: Session, children: (patient: string, person: string) => unknown}} props
  */
 export function PatientSearch({ session, children }) {

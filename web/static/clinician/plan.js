@@ -1,11 +1,11 @@
-/** Which care have we agreed on? Proposes and revises plans, and shows the patient's answers. */
+/** Proposes and revises care plans, and shows the patient's responses. */
 
 import { useRef } from "preact/hooks";
 import { base64url, fromHex, randomId } from "../lib/bytes.js";
 import { StaffNote, useSuccess } from "../lib/cases.js";
 import { Resource } from "../lib/fhir.js";
 import { Details, Field, Form, Page, html, useLoad } from "../lib/ui.js";
-import { date, t } from "../lib/words.js";
+import { date, t } from "../lib/i18n.js";
 import { BackToRecord, aboutPatient, identify, search } from "./patients.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {PatientProps} from "./patients.js" */
@@ -37,7 +37,10 @@ function CarePlans({ session, patient }) {
   <//>`;
 }
 
-/** The own hospital's plans, newest first. @param {Session} session @param {string} patient */
+/**
+ * Returns this hospital's care plans for the patient, newest first.
+ * @param {Session} session @param {string} patient
+ */
 async function loadPlans(session, patient) {
   const [person, listed, { resources }] = await Promise.all([
     identify(session, patient),
@@ -58,7 +61,10 @@ async function loadPlans(session, patient) {
   return { person, plans };
 }
 
-/** The gateway adds a plan's id and version to its CarePlan. @param {Plan} listed @param {any} resource */
+/**
+ * Matches a CarePlan by the plan ID and version that the gateway adds to it.
+ * @param {Plan} listed @param {any} resource
+ */
 function isContentOf({ id, plan }, resource) {
   const parts = /** @type {any[]} */ (
     Array.isArray(resource.extension) ? resource.extension : []
@@ -85,9 +91,12 @@ function Proposed(props) {
   </article>`;
 }
 
-/** A new plan, or the next version of `current`. @param {Context & {current?: Plan}} props */
+/**
+ * A form for a new plan, or for the next version of `current`.
+ * @param {Context & {current?: Plan}} props
+ */
 function PlanForm({ session, patient, succeed, current }) {
-  // If the record was written and the proposal failed, another try must not write it again.
+  // If the record was written but the proposal failed, a retry must not write it again.
   const written = useRef({ text: "", record: "" });
 
   /** @param {{title: string, description: string}} values */
@@ -133,7 +142,7 @@ function PlanForm({ session, patient, succeed, current }) {
 }
 
 /**
- * A plan has a category of its own, so that the patient can share it apart from the rest.
+ * Builds a CarePlan in its own category, so that the patient can share it separately.
  * @param {string} patient @param {object} values @param {any} [earlier] The version before.
  */
 function carePlan(patient, values, earlier) {

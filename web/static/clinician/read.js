@@ -1,11 +1,11 @@
-/** What must I know about this patient? Allergies and medicines come first. */
+/** Shows a patient's record to a clinician, with allergies and medications first. */
 
 import { randomId } from "../lib/bytes.js";
 import { NoteField, submitWithNote, useSuccess } from "../lib/cases.js";
 import { Resources, groupOf } from "../lib/fhir.js";
 import { Problem } from "../lib/problems.js";
 import { Button, Details, Field, Form, Page, href, html, useLoad } from "../lib/ui.js";
-import { t } from "../lib/words.js";
+import { t } from "../lib/i18n.js";
 import { aboutPatient, everything, personOf } from "./patients.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {PatientProps} from "./patients.js" */
@@ -37,7 +37,7 @@ function Read({ session, patient, query }) {
     >`;
   const ask = html`<${Ask} session=${session} patient=${patient} />`;
 
-  // The way to emergency access stays outside of the page's content: it is there if reading fails.
+  // The emergency link is outside the page content, so that it remains if reading fails.
   return html`
     <${Page} title=${t("clinician.read.title")} answer=${answer} load=${load}>
       ${load.data?.isIncomplete && html`<p class="notice bad">${t("clinician.read.missing")}</p>`}
@@ -70,7 +70,10 @@ function Read({ session, patient, query }) {
   `;
 }
 
-/** Null if the record is closed. @param {Session} session @param {string} patient @param {string} purpose */
+/**
+ * Returns the patient's resources, or null if access is denied.
+ * @param {Session} session @param {string} patient @param {string} purpose
+ */
 async function readRecord(session, patient, purpose) {
   try {
     return await everything(session, patient, purpose);
@@ -80,7 +83,10 @@ async function readRecord(session, patient, purpose) {
   }
 }
 
-/** Says so if there are none. @param {{name: string, resources?: any[]}} props */
+/**
+ * Lists allergies or medications, with a warning if there are none.
+ * @param {{name: string, resources?: any[]}} props
+ */
 const Essential = ({ name, resources }) =>
   resources
     ? html`<${Resources} resources=${resources} />`
@@ -92,8 +98,8 @@ const Essential = ({ name, resources }) =>
 /** @param {{session: Session, patient: string}} props */
 function Ask({ session, patient }) {
   const { notice, succeed } = useSuccess();
-  /** @param {{words: string, days: string}} values */
-  async function ask({ words, days }) {
+  /** @param {{noteText: string, days: string}} values */
+  async function ask({ noteText, days }) {
     const request = {
       type: "access.request",
       request: patient + randomId(),
@@ -101,7 +107,7 @@ function Ask({ session, patient }) {
       categories: [],
       valid_until_ms: session.nowMs() + Number(days) * 86_400_000,
     };
-    await submitWithNote(session, request, { words, patient });
+    await submitWithNote(session, request, { noteText, patient });
     await succeed(t("clinician.ask.done"));
   }
   return (

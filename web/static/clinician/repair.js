@@ -1,11 +1,11 @@
-/** Have records been mixed up? Merges two records of one person, and separates two people. */
+/** Merges two records of one person, or separates the records of two people. */
 
 import { useState } from "preact/hooks";
 import { useSuccess } from "../lib/cases.js";
 import { describe } from "../lib/fhir.js";
 import { Problem } from "../lib/problems.js";
 import { Button, Choice, Choices, Form, Page, html, useLoad } from "../lib/ui.js";
-import { dateTime, t } from "../lib/words.js";
+import { dateTime, t } from "../lib/i18n.js";
 import {
   BackToRecord,
   PatientSearch,
@@ -67,7 +67,10 @@ function Repair({ session, patient }) {
   <//>`;
 }
 
-/** A hospital moves only what it has written. @param {Session} session @param {string} patient */
+/**
+ * Loads the entries that this hospital wrote, because it cannot move others.
+ * @param {Session} session @param {string} patient
+ */
 async function loadRecord(session, patient) {
   const [{ resources }, records, { duplicates }] = await Promise.all([
     everything(session, patient),
@@ -99,7 +102,7 @@ function Merge({ session, own, other, finish }) {
     await session.post("/v1/gateway/patients/merge", { patient, into });
     await finish(t("clinician.repair.merged"));
   }
-  // A phone opens only the record that it is connected to, also after a merge.
+  // A phone opens only the record that it is connected to, even after a merge.
   const { data: connected } = useLoad(
     () =>
       Promise.all(

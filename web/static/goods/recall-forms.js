@@ -1,11 +1,11 @@
-/** Opening a recall, answering it, and closing it. */
+/** Forms that open, acknowledge and close a recall. */
 
 import { useState } from "preact/hooks";
 import { randomId } from "../lib/bytes.js";
 import { sealNote } from "../lib/notes.js";
 import { Problem } from "../lib/problems.js";
 import { Button, Choice, Choices, Details, Field, Form, href, html } from "../lib/ui.js";
-import { t } from "../lib/words.js";
+import { t } from "../lib/i18n.js";
 import { ownerId } from "../lib/wallet.js";
 import { amountOf, goodsName, unitName, valueOf } from "./wording.js";
 /** @import {Session} from "../lib/session.js" */
@@ -13,7 +13,10 @@ import { amountOf, goodsName, unitName, valueOf } from "./wording.js";
 
 /** @typedef {{recall: string, scope: string[], outcomes: string[], cut: boolean}} Draft */
 
-/** Whether the ledger lets somebody open a recall, or close `recall`. @param {Session} session @param {any} [recall] */
+/**
+ * Returns whether the user may open a recall or, if `recall` is given, close it.
+ * @param {Session} session @param {any} [recall]
+ */
 export function mayRecall(session, recall) {
   const { kind, organization } = session.wallet;
   const role = session.member(organization)?.role;
@@ -53,14 +56,14 @@ async function draftOf(session, { gtin, lots }) {
   const found = [];
   for (const code of new Set(codes)) {
     const path = `/v1/lots/${encodeURIComponent(code)}`;
-    // The ledger would recall a mistyped lot as well, in case it is yet to be made.
+    // The ledger accepts unknown lots, since they may be made later, so catch typos here.
     await session.get(`${path}/holders?limit=1`).catch((error) => {
       throw error.status === 400 ? new Problem("lot.unknown", error) : error;
     });
     found.push(await session.get(`${path}/outcomes`));
   }
   return {
-    // Chosen now, so that a second attempt cannot open a second recall.
+    // Choose the ID now, so that a retry cannot open a second recall.
     recall: randomId(),
     scope: found.map((each) => each.id).sort(),
     outcomes: [...new Set(found.flatMap((each) => each.outcomes).map((each) => each.id))],
@@ -71,8 +74,8 @@ async function draftOf(session, { gtin, lots }) {
 /** @param {{session: Session, draft: Draft}} props */
 function Confirm({ session, draft: { recall, scope, outcomes, cut } }) {
   /** @param {Record<string, string>} values */
-  async function open({ recall_class, words, follow }) {
-    const note = words.trim() ? await noteToAll(session, words) : null;
+  async function open({ recall_class, noteText, follow }) {
+    const note = noteText.trim() ? await noteToAll(session, noteText) : null;
     await session.submit(
       [
         {
@@ -103,18 +106,26 @@ function Confirm({ session, draft: { recall, scope, outcomes, cut } }) {
       legend=${t("goods.new.class")}
       options=${["I", "II", "III"].map((each) => [each, t(`goods.recall.classes.${each}`)])}
     />
-    <${Field} type="textarea" name="words" label=${t("goods.new.note")} />
+    <${Field} type="textarea" name="noteText" label=${t("goods.new.note")} />
   <//>`;
 }
 
-/** @param {Session} session @param {string} words */
-async function noteToAll(session, words) {
+/** @param {Session} session @param {string} noteText */
+async function noteToAll(session, noteText) {
   const ids = [session.wallet.principal, ...session.members.map((each) => each.id)];
   const recipients = await Promise.all(ids.map((id) => session.recipient(id)));
-  return sealNote(session, words, await ownerId(String(session.wallet.organization)), recipients);
+  return sealNote(
+    session,
+    noteText,
+    await ownerId(String(session.wallet.organization)),
+    recipients,
+  );
 }
 
-/** One transaction covers a bounded number of lots; the same action goes on. @param {Session} session @param {string} recall */
+/**
+ * Repeats the action until all derived lots are covered, since one transaction has a limit.
+ * @param {Session} session @param {string} recall
+ */
 async function coverTheRest(session, recall) {
   for (;;) {
     const { ahead, scope, recall_class } = (await session.get(`/v1/recalls/${recall}`)).recall;
@@ -126,7 +137,7 @@ async function coverTheRest(session, recall) {
 }
 
 /**
- * The organization's answer. It begins with the earlier answer, or with the ledger's figures.
+ * The acknowledgment form, prefilled from the previous acknowledgment or from the ledger.
  * @param {{session: Session, id: string, own: any, identified: number | null, reload: () => unknown}} props
  */
 export function Acknowledge({ session, id, own, identified, reload }) {
@@ -189,7 +200,10 @@ export function Acknowledge({ session, id, own, identified, reload }) {
   </section>`;
 }
 
-/** For the author of a recall, and for regulators. @param {{session: Session, id: string, recall: any, reload: () => unknown}} props */
+/**
+ * The controls for a recall's author and for regulators.
+ * @param {{session: Session, id: string, recall: any, reload: () => unknown}} props
+ */
 export function Manage({ session, id, recall, reload }) {
   /** @param {{why: string}} values */
   const close = ({ why }) =>

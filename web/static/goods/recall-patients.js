@@ -1,23 +1,23 @@
 /**
- * Finds the patients who got recalled goods. The ledger has only a tag for each dispensing; the own
- * organization's gateway compares these with a list of names.
+ * Finds the patients who received recalled goods. The ledger stores only a tag for each dispensing,
+ * which the organization's own gateway matches against a list of names.
  */
 
 import { useState } from "preact/hooks";
 import { Problem } from "../lib/problems.js";
 import { Field, Form, Table, html } from "../lib/ui.js";
-import { dateTime, t } from "../lib/words.js";
+import { dateTime, t } from "../lib/i18n.js";
 import { conditionText, goodsName, stockText } from "./wording.js";
 /** @import {Session} from "../lib/session.js" */
 
-/** Names in one request, as in `gateway/http/recalls.py`. */
+/** The maximum number of names per request, as in `gateway/http/recalls.py`. */
 const CANDIDATES_MAX = 5000;
 
 /** @param {{session: Session, id: string, count: number, onFound: (patients: number) => void}} props */
 export function Patients({ session, id, count, onFound }) {
   const [matches, setMatches] = useState(/** @type {any[] | null} */ (null));
   const { kind, organization } = session.wallet;
-  // Another member's node would refuse too, but only after it has been sent the names.
+  // Another member's node would deny the search, but only after receiving the names.
   const maySearch =
     organization === session.network.member && ["clinician", "service"].includes(kind);
 
@@ -54,10 +54,13 @@ export function Patients({ session, id, count, onFound }) {
 /** @param {any[]} matches */
 const patientsIn = (matches) => new Set(matches.flatMap((each) => each.patient ?? [])).size;
 
-/** Every dispensing, with its patient if they are among the lines of `text`. @param {Session} session @param {string} id @param {string} text */
+/**
+ * Returns every dispensing, with its patient if one of the lines of `text` matches.
+ * @param {Session} session @param {string} id @param {string} text
+ */
 async function matchesOf(session, id, text) {
   const lines = text.split(/\r?\n/).filter((line) => line.trim());
-  // A tag fits one spelling only, and pasted lines often have spaces around them.
+  // A tag matches only the exact text, and pasted lines often have surrounding spaces.
   const names = [...new Set(lines.flatMap((line) => [line, line.trim()]))];
   if (!names.length) throw new Problem("recall.no_names");
   const found = new Map();

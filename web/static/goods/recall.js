@@ -1,8 +1,8 @@
-/** One recall: who has answered, and which of its goods and patients are ours. */
+/** Shows one recall: the members' responses and this organization's stock and patients. */
 
 import { useState } from "preact/hooks";
 import { Details, Loaded, Page, Table, html, useLoad } from "../lib/ui.js";
-import { date, dateTime, listed, t } from "../lib/words.js";
+import { date, dateTime, listed, t } from "../lib/i18n.js";
 import { Acknowledge, Manage, mayRecall } from "./recall-forms.js";
 import { Patients } from "./recall-patients.js";
 import { amountsText, expiryText, goodsName, stockText } from "./wording.js";
@@ -10,7 +10,10 @@ import { amountsText, expiryText, goodsName, stockText } from "./wording.js";
 
 /** @typedef {{id: string, recall: any, outcomes: any[], progress: any[], cut: boolean}} Progress */
 
-/** Who recalled, when, and how serious it is. @param {Session} session @param {any} recall */
+/**
+ * Returns a sentence with the recall's author, date and class.
+ * @param {Session} session @param {any} recall
+ */
 export const headline = (session, { organization, opened_ms, recall_class }) =>
   `${t("goods.recall.opened", { who: session.nameOf(organization), date: date(opened_ms) })} ${t(`goods.recall.classes.${recall_class}`)}`;
 
@@ -99,7 +102,10 @@ function Answers({ session, progress }) {
   />`;
 }
 
-/** What the own organization has of `lots`, or is being sent. @param {{session: Session, lots: string[]}} props */
+/**
+ * Shows this organization's stock of `lots`, including inbound shipments.
+ * @param {{session: Session, lots: string[]}} props
+ */
 function Stock({ session, lots }) {
   const load = useLoad(async () => {
     const rows = [];
@@ -108,7 +114,7 @@ function Stock({ session, lots }) {
         .list(`/v1/lots/${encodeURIComponent(lot)}/holders`, {}, "holders")
         .catch((error) => {
           if (![400, 404].includes(error.status)) throw error;
-          // The ledger accepts names that no label could have; these must not hide the other lots.
+          // The ledger accepts names that no label could have. They must not hide the other lots.
           rows.push([goodsName(lot), "–", "–", t("goods.recall.not_counted")]);
           return [];
         });

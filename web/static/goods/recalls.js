@@ -1,7 +1,7 @@
-/** All recalls, those that wait for our answer first; with `id`, one of them. */
+/** Lists recalls, with those awaiting a response first. With `id`, shows one recall. */
 
 import { Details, Page, href, html, useLoad } from "../lib/ui.js";
-import { t } from "../lib/words.js";
+import { t } from "../lib/i18n.js";
 import { NewRecall, mayRecall } from "./recall-forms.js";
 import { Recall, headline } from "./recall.js";
 import { goodsName } from "./wording.js";
@@ -41,7 +41,10 @@ function AllRecalls({ session }) {
   <//>`;
 }
 
-/** The newest first, each with what it means for the own organization. @param {Session} session */
+/**
+ * Returns all recalls, newest first, each with its status for this organization.
+ * @param {Session} session
+ */
 async function recallsFor(session) {
   const recalls = await session.list("/v1/recalls?limit=200");
   for (const each of recalls) {
@@ -55,6 +58,6 @@ async function stateOf(session, id) {
   /** @type {{progress: any[], cut: boolean}} */
   const { progress, cut } = await session.get(`/v1/recalls/${id}`);
   const own = progress.find((each) => each.organization === session.wallet.organization);
-  // Where the node could not look at all lots, it may concern us.
+  // If the node could not check all lots, assume that the recall affects this organization.
   return own?.acknowledgement ? "answered" : own || cut ? "waiting" : "others";
 }

@@ -1,16 +1,16 @@
-/** May this pack be dispensed? The node decides; this page puts its verdict into words. */
+/** Shows the node's verdict on whether a scanned pack may be dispensed. */
 
 import { useLayoutEffect, useState } from "preact/hooks";
 import { Scanner } from "../lib/scanner.js";
 import { Loaded, Page, href, html, useLoad } from "../lib/ui.js";
-import { date, dateTime, t, time } from "../lib/words.js";
+import { date, dateTime, t, time } from "../lib/i18n.js";
 import { conditionText, expiryText, goodsName, verdictOn } from "./wording.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {PageProps} from "../lib/ui.js" */
 
 /** @param {PageProps} props */
 export default function Scan({ session, query }) {
-  // An object, so that scanning the same pack again asks again.
+  // Use a new object for each scan, so that rescanning the same pack sends a new request.
   const [scan, setScan] = useState(query.code ? { code: query.code } : null);
   const load = useLoad(
     async () => scan && { ...(await verdictOn(session, scan.code)), checkedMs: session.nowMs() },

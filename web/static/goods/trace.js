@@ -1,9 +1,9 @@
-/** Where a pack or a lot has been: a line of places and days. */
+/** Shows the route of a pack or lot as a timeline. */
 
 import { Problem } from "../lib/problems.js";
 import { Scanner } from "../lib/scanner.js";
 import { Details, Loaded, Page, href, html, useLoad } from "../lib/ui.js";
-import { dateTime, hasWords, listed, t } from "../lib/words.js";
+import { dateTime, hasText, listed, t } from "../lib/i18n.js";
 import { conditionText, goodsName, verdictOn } from "./wording.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {PageProps} from "../lib/ui.js" */
@@ -34,7 +34,7 @@ async function traceOf(session, code, after) {
   const { trace } = await session.get(
     `/v1/items/${encodeURIComponent(id)}/trace?${new URLSearchParams({ after })}`,
   );
-  trace.legs[0].subject = item; // the serial number, where the ledger has a tag
+  trace.legs[0].subject = item; // show the serial number instead of its tag
   return trace;
 }
 
@@ -73,7 +73,7 @@ const Legs = ({ session, trace, code }) => html`
   ${trace.after && html`<a class="button secondary" href=${href("goods/trace", { code, after: String(trace.after) })}>${t("goods.trace.later")}</a>`}
 `;
 
-/** Groups the steps that follow each other at one organization. @param {any[]} steps */
+/** Groups consecutive steps at the same organization. @param {any[]} steps */
 function staysOf(steps) {
   /** @type {any[][]} */
   const stays = [];
@@ -89,9 +89,9 @@ function staysOf(steps) {
 function stepText(session, { event, level, subject }) {
   const key = `goods.trace.steps.${event.kind === "transformation" ? event.kind : event.step}`;
   return [
-    hasWords(key) ? t(key) : t("goods.trace.other_step", event),
+    hasText(key) ? t(key) : t("goods.trace.other_step", event),
     event.receiver && t("goods.trace.to", { who: session.nameOf(event.receiver) }),
-    hasWords(`goods.conditions.${event.disposition}`) && conditionText(event.disposition),
+    hasText(`goods.conditions.${event.disposition}`) && conditionText(event.disposition),
     event.min_mc !== null &&
       t("goods.trace.temperature", { min: event.min_mc / 1000, max: event.max_mc / 1000 }),
     level > 0 && goodsName(subject),

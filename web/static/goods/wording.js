@@ -1,7 +1,7 @@
-/** Goods, amounts and expiry dates as people say them. */
+/** Formats goods, quantities and expiry dates for display. */
 
 import { Problem } from "../lib/problems.js";
-import { date, hasWords, listed, number, t } from "../lib/words.js";
+import { date, hasText, listed, number, t } from "../lib/i18n.js";
 /** @import {Session} from "../lib/session.js" */
 
 /** @typedef {{mantissa: number, exponent: number, unit: string}} Amount The unit "" counts pieces. */
@@ -9,17 +9,20 @@ import { date, hasWords, listed, number, t } from "../lib/words.js";
 const TRADE_ITEM = /^01\/(\d{14})(?:\/(10|21)\/([^/]+))?$/;
 const RETAIL_BARCODE = /^(\]E\d)?(\d{8}|\d{12,14})$/;
 
-/** The node's verdict, which also has the ledger's name for `code`. @param {Session} session @param {string} code */
+/**
+ * Returns the node's verdict on `code`, which includes the ledger's name for the goods.
+ * @param {Session} session @param {string} code
+ */
 export async function verdictOn(session, code) {
-  // Its digits could be misread as the elements of something that the ledger does not know.
+  // A retail barcode's digits could be misread as the GS1 elements of unknown goods.
   if (RETAIL_BARCODE.test(code)) throw new Problem("barcode.no_key");
   return session.get(`/v1/supply/verdict?${new URLSearchParams({ code })}`).catch((error) => {
-    const isUnreadable = error.status === 400 && !hasWords(`problems.${error.code}`);
+    const isUnreadable = error.status === 400 && !hasText(`problems.${error.code}`);
     throw isUnreadable ? new Problem("barcode.unreadable", error) : error;
   });
 }
 
-/** "Lot K17 of product …", for a name of the ledger. @param {string} name */
+/** Formats a ledger name, for example as "Lot K17 of product …". @param {string} name */
 export function goodsName(name) {
   if (name.startsWith("00/")) return t("goods.names.unit", { number: name.slice(3) });
   const [, product, element, escaped] = TRADE_ITEM.exec(name) ?? [];
@@ -36,7 +39,10 @@ export function goodsName(name) {
 /** @param {Amount} amount */
 export const valueOf = ({ mantissa, exponent }) => Number(`${mantissa}e${exponent}`);
 
-/** As the ledger wants it: to a millionth, without trailing zeros. @param {number} value @param {string} unit @returns {Amount} */
+/**
+ * Returns a quantity in the ledger's format: up to six decimals, without trailing zeros.
+ * @param {number} value @param {string} unit @returns {Amount}
+ */
 export function amountOf(value, unit) {
   const [whole, fraction] = value.toFixed(6).replace(/0+$/, "").split(".");
   return { mantissa: Number(whole + fraction), exponent: 0 - fraction.length, unit };
@@ -45,10 +51,10 @@ export function amountOf(value, unit) {
 /** @param {string} unit Of UN/CEFACT Recommendation 20. */
 export function unitName(unit) {
   const key = `goods.units.${unit || "pieces"}`;
-  return hasWords(key) ? t(key) : unit;
+  return hasText(key) ? t(key) : unit;
 }
 
-/** "98 pieces and 4 kg". @param {Amount[]} amounts */
+/** Formats quantities, for example as "98 pieces and 4 kg". @param {Amount[]} amounts */
 export function amountsText(amounts) {
   const parts = amounts.map((each) =>
     each.unit
@@ -58,14 +64,20 @@ export function amountsText(amounts) {
   return listed(parts) || t("goods.nothing");
 }
 
-/** Packs with serial numbers, and goods without. @param {{pieces: number, amount: Amount | null}} stock */
+/**
+ * Formats a stock of serialized packs and unserialized goods.
+ * @param {{pieces: number, amount: Amount | null}} stock
+ */
 export const stockText = ({ pieces, amount }) =>
   amountsText([...(pieces ? [amountOf(pieces, "")] : []), ...(amount ? [amount] : [])]);
 
-/** The last good day, as on the label in every time zone. @param {number | null} expiresMs */
+/**
+ * Formats the last day of use as it appears on the label, regardless of the time zone.
+ * @param {number | null} expiresMs
+ */
 export const expiryText = (expiresMs) =>
   expiresMs === null ? "–" : date(expiresMs - 1, { dateStyle: "long", timeZone: "UTC" });
 
-/** A reason of a report or a quarantine, or a disposition of EPCIS. @param {string} word */
+/** Formats the reason for a report or quarantine, or an EPCIS disposition. @param {string} word */
 export const conditionText = (word) =>
-  hasWords(`goods.conditions.${word}`) ? t(`goods.conditions.${word}`) : word.replaceAll("_", " ");
+  hasText(`goods.conditions.${word}`) ? t(`goods.conditions.${word}`) : word.replaceAll("_", " ");

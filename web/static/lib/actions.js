@@ -1,6 +1,6 @@
 /**
- * Ledger actions, between the documents of the API and canonical bytes. The node provides their
- * schema, so a new action needs nothing here.
+ * Converts ledger actions between JSON and canonical bytes. The node provides the schema, so a new
+ * action needs no change here.
  */
 
 import { base64url, fromBase64url, fromHex, hex } from "./bytes.js";
@@ -13,14 +13,20 @@ import { request } from "./node.js";
 let known;
 const schemaOfActions = async () => (known ??= await (await request("/app/actions.json")).json());
 
-/** A field that may be null can be left out. @param {Action} action */
+/** Encodes an action. Nullable fields can be omitted. @param {Action} action */
 export const encodeAction = async (action) =>
   encode(toFields(await schemaOfActions(), action, action.type));
 
-/** Throws if it is no action. @param {Uint8Array} raw @returns {Promise<Action>} */
+/**
+ * Decodes an action. Throws if the bytes are not a known action.
+ * @param {Uint8Array} raw @returns {Promise<Action>}
+ */
 export const decodeAction = async (raw) => toDocument(await schemaOfActions(), decode(raw));
 
-/** The member of a union that describes `value`. @param {any} schema @param {any} value @param {unknown} tag */
+/**
+ * Returns the member of a union schema that matches `value`.
+ * @param {any} schema @param {any} value @param {unknown} tag
+ */
 function chosen(schema, value, tag) {
   return (schema.anyOf ?? [schema]).find(
     (/** @type {any} */ each) =>
@@ -32,7 +38,7 @@ function chosen(schema, value, tag) {
 const isHex = (schema) => schema.pattern?.startsWith("^[0-9a-f]{");
 
 /**
- * A document of the schema `union` in the form that `encode` takes.
+ * Converts JSON that matches the schema `union` to the form that `encode` takes.
  * @param {any} union @param {any} value @param {string} place @returns {any}
  */
 export function toFields(union, value, place) {

@@ -1,4 +1,4 @@
-/** Base32 without padding (RFC 4648), for what people read aloud or type. */
+/** Unpadded Base32 (RFC 4648), for codes that people read aloud or type. */
 
 const ALPHABET = "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
 
@@ -10,7 +10,10 @@ export function base32(bytes) {
     .join("");
 }
 
-/** Forgives spaces, lower case, and digits that look like letters; else null. @param {string} text */
+/**
+ * Decodes Base32, tolerating spaces, lowercase and look-alike digits. Returns null if invalid.
+ * @param {string} text
+ */
 export function fromBase32(text) {
   const plain = text
     .toUpperCase()
@@ -23,5 +26,5 @@ export function fromBase32(text) {
   return Uint8Array.from(bits.match(/.{8}/g) ?? [], (eight) => parseInt(eight, 2));
 }
 
-/** In groups of four. @param {string} text @param {string} separator */
+/** Splits `text` into groups of four characters. @param {string} text @param {string} separator */
 export const grouped = (text, separator) => (text.match(/.{1,4}/g) ?? []).join(separator);

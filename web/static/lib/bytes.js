@@ -1,24 +1,24 @@
-/** Bytes, and their spellings in the API's documents. */
+/** Byte arrays and their text encodings in the API. */
 
 /** @typedef {Uint8Array<ArrayBuffer>} Bytes */
 
 /** @param {string} text */
 export const utf8 = (text) => new TextEncoder().encode(text);
 
-/** Throws unless it is UTF-8. @param {Uint8Array} bytes */
+/** Decodes UTF-8. Throws on invalid input. @param {Uint8Array} bytes */
 export const fromUtf8 = (bytes) => new TextDecoder("utf-8", { fatal: true }).decode(bytes);
 
 /** @param {Uint8Array} bytes */
 export const hex = (bytes) =>
   Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("");
 
-/** Throws unless it is lower-case hex. @param {string} text */
+/** Decodes lowercase hex. Throws on invalid input. @param {string} text */
 export function fromHex(text) {
   if (text.length % 2 || /[^0-9a-f]/.test(text)) throw new SyntaxError("not hex");
   return Uint8Array.from(text.match(/../g) ?? [], (pair) => parseInt(pair, 16));
 }
 
-/** Without padding. @param {Uint8Array} bytes */
+/** Encodes bytes as unpadded base64url. @param {Uint8Array} bytes */
 export function base64url(bytes) {
   const encoded = btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join(""));
   return encoded.replaceAll("+", "-").replaceAll("/", "_").replaceAll("=", "");
@@ -41,10 +41,16 @@ export function concat(...parts) {
   return whole;
 }
 
-/** Not in constant time: for public values. @param {Uint8Array} a @param {Uint8Array} b */
+/**
+ * Compares public values. The comparison is not constant-time.
+ * @param {Uint8Array} a @param {Uint8Array} b
+ */
 export const equal = (a, b) => a.length === b.length && a.every((byte, index) => byte === b[index]);
 
-/** `value` in `size` bytes. @param {number} value @param {number} size */
+/**
+ * Encodes `value` as a big-endian integer of `size` bytes.
+ * @param {number} value @param {number} size
+ */
 export const bigEndian = (value, size) => fromHex(value.toString(16).padStart(2 * size, "0"));
 
 /** @param {Uint8Array} bytes */
@@ -53,5 +59,5 @@ export const fromBigEndian = (bytes) => bytes.reduce((value, byte) => value * 25
 /** @param {number} size */
 export const random = (size) => crypto.getRandomValues(new Uint8Array(size));
 
-/** A new id, or the random part of one, in hex. */
+/** Returns 16 random bytes in hex, for use in an ID. */
 export const randomId = () => hex(random(16));

@@ -1,4 +1,4 @@
-/** The code on a patient's card, as in `client.wallets.wallet.py`. */
+/** The code on a patient's emergency card, as in `client/wallets/wallet.py`. */
 
 import { concat, fromBase64url, fromHex, hex, utf8 } from "./bytes.js";
 import { sha256 } from "./crypto.js";
@@ -16,8 +16,8 @@ export async function cardCode(patient, key) {
 }
 
 /**
- * The pseudonym in a scanned or typed text, and the code as the API spells it; null if it is no
- * card. Any sign may stand for the colons: a hand scanner types them in its own keyboard layout.
+ * Parses a scanned or typed card code into its pseudonym and canonical form, or returns null. Any
+ * character can replace the colons, because handheld scanners use their own keyboard layout.
  * @param {string} text
  */
 export function readCardCode(text) {

@@ -1,16 +1,19 @@
-/** What the pages of staff need for a case about a patient: sealed notes, and word of success. */
+/** Shared parts of the staff pages that handle cases: encrypted notes and success messages. */
 
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { Problem } from "./problems.js";
 import { Field, Loaded, html, useLoad } from "./ui.js";
-import { t } from "./words.js";
+import { t } from "./i18n.js";
 /** @import {Action} from "./actions.js" */
 /** @import {Session} from "./session.js" */
 
-/** The ids of records, accesses and cases begin with their patient's pseudonym. @param {string} id */
+/**
+ * Returns the patient's pseudonym, which is the prefix of a record, access or case ID.
+ * @param {string} id
+ */
 export const patientOf = (id) => id.slice(0, 32);
 
-/** As the number on a patient's card. @param {string} id */
+/** Returns the short number that is printed on a patient's card. @param {string} id */
 export const shortId = (id) => id.slice(0, 6).toUpperCase();
 
 /** @param {Session} session */
@@ -18,13 +21,13 @@ export const regulators = (session) =>
   session.members.filter(({ role }) => role === "regulator").map(({ id }) => id);
 
 /**
- * Submits `action` with `words`, if there are any, as its note. The note is sealed to the patient,
- * the author, the author's organization, and `others`.
+ * Submits `action` with an optional note. The note is sealed to the patient, the author, the
+ * author's organization and `others`.
  * @param {Session} session @param {Action} action
- * @param {{words: string, patient: string, others?: string[]}} note
+ * @param {{noteText: string, patient: string, others?: string[]}} note
  */
-export async function submitWithNote(session, action, { words, patient, others = [] }) {
-  if (!words) return session.submit([action]);
+export async function submitWithNote(session, action, { noteText, patient, others = [] }) {
+  if (!noteText) return session.submit([action]);
   const { principal, organization } = session.wallet;
   const recipients = await session.recipients([
     patient,
@@ -33,15 +36,15 @@ export async function submitWithNote(session, action, { words, patient, others =
     ...others,
   ]);
   const { sealNote } = await import("./notes.js");
-  const { raw, hash } = await sealNote(session, words, patient, recipients);
+  const { raw, hash } = await sealNote(session, noteText, patient, recipients);
   return session.submit([{ ...action, note: hash }], { attachments: [raw] });
 }
 
-/** For the `words` of a note. @param {Record<string, any>} props As for `Field`. */
+/** The form field for a note's text. @param {Record<string, any>} props As for `Field`. */
 export const NoteField = (props) =>
   html`<${Field}
     type="textarea"
-    name="words"
+    name="noteText"
     maxlength="4000"
     hint=${t("cases.note_hint")}
     ...${props}
@@ -56,32 +59,34 @@ export function StaffNote({ session, patient, hash }) {
 }
 
 /**
- * Staff have no key of their organization, so its gateway opens the note; the wallet is for those
- * without a gateway. Null if it is sealed to others.
+ * Returns a note's text, or null if it is sealed to others. Staff lack their organization's key, so
+ * the gateway decrypts the note. Without a gateway, the wallet is used.
  * @param {Session} session @param {string} patient @param {string} hash
  * @returns {Promise<string | null>}
  */
 async function readNote(session, patient, hash) {
-  const opened = await session.get(`/v1/patients/${patient}/notes/${hash}`).catch(ifRefused(null));
+  const opened = await session
+    .get(`/v1/patients/${patient}/notes/${hash}`)
+    .catch(ifUnavailable(null));
   if (opened) return opened.text;
   const { openNote } = await import("./notes.js");
   return openNote(session, hash, patient).catch((error) =>
-    error.code === "key.not_sealed_to_us" ? null : ifRefused(null)(error),
+    error.code === "key.not_sealed_to_us" ? null : ifUnavailable(null)(error),
   );
 }
 
 /**
- * For `catch`: `instead` where the node has nothing for this caller. Other failures stay.
+ * Returns a `catch` handler that yields `instead` if the node denies or lacks the resource.
  * @template T @param {T} instead
  */
-export const ifRefused = (instead) => (/** @type {unknown} */ error) => {
+export const ifUnavailable = (instead) => (/** @type {unknown} */ error) => {
   if (error instanceof Problem && [403, 404].includes(error.status)) return instead;
   throw error;
 };
 
 /**
- * `notice` says what has succeeded, and takes the focus from the form that is gone. `succeed` shows
- * it after `reload`.
+ * Returns `notice`, a success message that takes the focus from the removed form, and `succeed`,
+ * which shows it after `reload`.
  * @param {() => unknown} [reload]
  */
 export function useSuccess(reload) {

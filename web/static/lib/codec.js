@@ -8,13 +8,16 @@ const FORMAT_VERSION = 1;
 const encoder = new Encoder();
 const decoder = new Decoder();
 
-/** Without the format version. @param {unknown} value */
+/** Encodes a value without the format version prefix. @param {unknown} value */
 export const pack = (value) => encoder.encode(value);
 
 /** @param {unknown} value */
 export const encode = (value) => concat([FORMAT_VERSION], pack(value));
 
-/** Throws unless `encode` would write exactly these bytes. @param {Uint8Array} raw @returns {any} */
+/**
+ * Decodes bytes. Throws unless they are in canonical form.
+ * @param {Uint8Array} raw @returns {any}
+ */
 export function decode(raw) {
   const value = decoder.decode(raw.subarray(1));
   if (!equal(encode(value), raw)) throw new SyntaxError("not canonical");

@@ -22,8 +22,7 @@ const SEALED_CHUNK_BYTES = 65536 + 16;
 const REFERENCE = concat(utf8("medlock refers"), [0, 0]);
 
 /**
- * The label of a content, and the reference by which a care plan names it. Throws a `Problem` if
- * anything does not match.
+ * Decrypts a record's label and its care plan reference. Throws a `Problem` on any mismatch.
  * @param {Bytes} sealed The attachment, or its header.
  * @param {ContentId} id @param {Bytes} categoryKey
  * @returns {Promise<{label: Label, reference: string}>}
@@ -36,7 +35,7 @@ export async function openHeader(sealed, id, categoryKey) {
 }
 
 /**
- * What the author sealed, byte for byte. Throws a `Problem` if anything does not match.
+ * Decrypts a record's content. Throws a `Problem` on any mismatch.
  * @param {Bytes} attachment @param {ContentId} id @param {Bytes} categoryKey
  */
 export async function openContent(attachment, id, categoryKey) {

@@ -1,4 +1,4 @@
-/** Co-signing at a distance, as in `client/wallets/cosigning.py`. */
+/** Remote co-signing, as in `client/wallets/cosigning.py`. */
 
 import { useRef } from "preact/hooks";
 import { base32, grouped } from "./base32.js";
@@ -38,7 +38,10 @@ export async function cosigning(code, step = "", document = {}) {
   return (await request(`/v1/cosignings/${code}${step && `/${step}`}`, step ? post : {})).json();
 }
 
-/** Follows a co-signing until it has taken effect. A hiccup of the network changes nothing. @param {string} code */
+/**
+ * Polls a co-signing until it has taken effect, ignoring brief network errors.
+ * @param {string} code
+ */
 export function useCosigning(code) {
   const last = useRef(/** @type {Cosigning | null} */ (null));
   async function read() {
@@ -53,7 +56,10 @@ export function useCosigning(code) {
   return useLoad(read, [code], POLL_MS);
 }
 
-/** True if `action` does what was `opened`, with the keys of `card`. @param {Cosigning} opened @param {Card} card @param {Action} action */
+/**
+ * Returns whether `action` matches the invitation and uses the keys in `card`.
+ * @param {Cosigning} opened @param {Card} card @param {Action} action
+ */
 export function fits({ purpose, patient, sender }, card, action) {
   /** @param {any} named */
   const areOurs = ({ signing_key, encryption_key }) =>
@@ -71,7 +77,10 @@ export function fits({ purpose, patient, sender }, card, action) {
   );
 }
 
-/** Sixteen characters by which two people know that they mean the same keys. @param {{card: Card}} props */
+/**
+ * Shows 16 characters that two people compare to confirm that they mean the same keys.
+ * @param {{card: Card}} props
+ */
 export function Fingerprint({ card: { id, signing_key, encryption_key: key } }) {
   const { data } = useLoad(
     () =>

@@ -1,10 +1,10 @@
-/** What the pages use of WebCrypto, from bytes to bytes. */
+/** Wrappers around WebCrypto that take and return bytes. */
 
 import { concat, fromBase64url, fromHex, random, utf8 } from "./bytes.js";
 /** @import {Bytes} from "./bytes.js" */
 
 const NONCE_BYTES = 12;
-/** WebCrypto imports private keys as PKCS #8: this, then the 32 bytes (RFC 8410, 7). */
+/** WebCrypto imports private keys as PKCS #8: this prefix, then the 32 bytes (RFC 8410 §7). */
 const PKCS8 = {
   Ed25519: "302e020100300506032b657004220420",
   X25519: "302e020100300506032b656e04220420",
@@ -38,7 +38,7 @@ export async function aesGcm(direction, secret, iv, data, additionalData = new U
 }
 
 /**
- * A random nonce, followed by AES-256-GCM of `plain`.
+ * Returns a random nonce followed by the AES-256-GCM encryption of `plain`.
  * @param {Bytes} secret @param {Bytes} plain @param {Bytes} context
  */
 export async function encrypt(secret, plain, context) {
@@ -46,7 +46,10 @@ export async function encrypt(secret, plain, context) {
   return concat(nonce, await aesGcm("encrypt", secret, nonce, plain, context));
 }
 
-/** Undoes `encrypt`, or throws. @param {Bytes} secret @param {Bytes} sealed @param {Bytes} context */
+/**
+ * Decrypts the output of `encrypt`. Throws if it was modified.
+ * @param {Bytes} secret @param {Bytes} sealed @param {Bytes} context
+ */
 export const decrypt = (secret, sealed, context) =>
   aesGcm("decrypt", secret, sealed.subarray(0, NONCE_BYTES), sealed.subarray(NONCE_BYTES), context);
 
@@ -62,7 +65,7 @@ export async function publicKey(curve, secret) {
   return fromBase64url(String(x));
 }
 
-/** The shared secret. @param {Uint8Array} secret @param {Bytes} theirs */
+/** Returns the X25519 shared secret. @param {Uint8Array} secret @param {Bytes} theirs */
 export async function x25519(secret, theirs) {
   const peer = await crypto.subtle.importKey("raw", theirs, "X25519", true, []);
   const ours = await privateKey("X25519", secret);
@@ -71,11 +74,14 @@ export async function x25519(secret, theirs) {
   );
 }
 
-/** Ed25519. @param {Bytes} seed @param {Bytes} message */
+/** Returns an Ed25519 signature. @param {Bytes} seed @param {Bytes} message */
 export const sign = async (seed, message) =>
   new Uint8Array(await crypto.subtle.sign("Ed25519", await privateKey("Ed25519", seed), message));
 
-/** Ed25519. @param {Bytes} signer @param {Bytes} signature @param {Bytes} message */
+/**
+ * Verifies an Ed25519 signature.
+ * @param {Bytes} signer @param {Bytes} signature @param {Bytes} message
+ */
 export async function verify(signer, signature, message) {
   const key = await crypto.subtle.importKey("raw", signer, "Ed25519", false, ["verify"]);
   return crypto.subtle.verify("Ed25519", key, signature, message);

@@ -1,4 +1,4 @@
-/** What the browser keeps on this device, in IndexedDB. Whatever is stored there is encrypted. */
+/** The web app's IndexedDB storage. Callers encrypt everything that they store. */
 
 /** @type {Promise<IDBDatabase> | undefined} */
 let opened;
@@ -19,7 +19,7 @@ export async function stored(table, ask) {
     request.onsuccess = () => resolve(request.result);
     request.onerror = () => reject(request.error);
   });
-  // A new key must be on disk before the ledger knows it.
+  // A new key must be on disk before it is submitted to the ledger.
   const durability = table === "wallets" ? "strict" : "relaxed";
   const transaction = (await opened).transaction(table, "readwrite", { durability });
   const request = ask(transaction.objectStore(table));
@@ -29,6 +29,6 @@ export async function stored(table, ask) {
   });
 }
 
-/** Deletes what was kept for somebody to use without a network. @param {string} principal */
-export const forgetAnswers = (principal) =>
+/** Deletes a principal's offline copies of API responses. @param {string} principal */
+export const clearCache = (principal) =>
   stored("answers", (store) => store.delete(IDBKeyRange.bound([principal], [principal, []])));

@@ -1,4 +1,4 @@
-/** The links of `medlock testnet`, which have a demo person's wallet in their fragment. */
+/** Handles the links from `medlock testnet`, whose URL fragment contains a demo wallet. */
 
 import { base64url, fromBase64url } from "./bytes.js";
 import { Problem } from "./problems.js";
@@ -8,7 +8,7 @@ import { decodeWallet, encodeWallet } from "./wallet.js";
 
 const ITEM = "demo wallet";
 
-/** Moves the wallet from the address to the storage of this tab; true if there was one. */
+/** Moves a demo wallet from the URL to this tab's storage. Returns whether there was one. */
 export function takeDemoKey() {
   const [, page, key] = location.hash.match(/^(.*)\?key=([\w-]+)$/) ?? [];
   if (!key) return false;
@@ -17,7 +17,7 @@ export function takeDemoKey() {
   return true;
 }
 
-/** The session of this tab's demo person, if it has one. @param {Network} network */
+/** Returns the session of this tab's demo user, if there is one. @param {Network} network */
 export async function demoSession(network) {
   const key = sessionStorage.getItem(ITEM);
   if (!key) return null;

@@ -1,11 +1,11 @@
 /**
- * Wallets that are kept on this device: each is a wallet file under a passphrase. A passkey with
- * the PRF extension (WebAuthn 3, 10.1.4) is a second way to the same file's key.
+ * Wallets saved on this device, each as a passphrase-protected wallet file. A passkey with the PRF
+ * extension (WebAuthn 3 §10.1.4) can also unlock the file's key.
  */
 
 import { equal, random, randomId, utf8 } from "./bytes.js";
 import { decrypt, encrypt } from "./crypto.js";
-import { forgetAnswers, stored } from "./database.js";
+import { clearCache, stored } from "./database.js";
 import { Problem } from "./problems.js";
 import { Session } from "./session.js";
 import { lock, newFileKey, unlock } from "./wallet-file.js";
@@ -29,12 +29,12 @@ const PURPOSE = utf8("medlock wallet");
 /** @returns {Promise<Entry[]>} */
 export const keptWallets = () => stored("wallets", (store) => store.getAll());
 
-/** True until the node has accepted its keys. @param {Entry} entry */
+/** Returns whether the node has not yet accepted this wallet's keys. @param {Entry} entry */
 export const isPending = ({ id, principal }) => id !== principal;
 
-/** Removes somebody's wallets and data from this device. @param {string} principal */
+/** Removes a principal's wallets and data from this device. @param {string} principal */
 export async function forget(principal) {
-  await forgetAnswers(principal);
+  await clearCache(principal);
   for (const entry of await keptWallets()) {
     if (entry.principal === principal) await stored("wallets", (store) => store.delete(entry.id));
   }
@@ -52,8 +52,8 @@ export class KeptWallet {
   }
 
   /**
-   * Keeps `wallet` from now on. A pending one is kept beside its owner's present wallet, which they
-   * need in order to object, and which stays valid if the new keys never count.
+   * Saves `wallet` on this device. A pending wallet is saved next to the current one, which the
+   * owner needs in order to object and which stays valid if the recovery fails.
    * @param {Wallet} wallet @param {string} passphrase
    */
   static async create(wallet, passphrase, pending = false) {
@@ -71,7 +71,7 @@ export class KeptWallet {
       key,
     );
     await stored("wallets", (store) => store.put(kept.entry));
-    navigator.storage?.persist?.(); // else the browser may delete the key when it needs space
+    navigator.storage?.persist?.(); // otherwise the browser may evict the key
     return kept;
   }
 
@@ -87,7 +87,7 @@ export class KeptWallet {
   }
 
   /**
-   * Signs in. A pending wallet that the node accepts takes the place of the earlier one.
+   * Signs in. If the node accepts a pending wallet, it replaces the previous one.
    * @param {Network} network
    */
   async startSession(network) {

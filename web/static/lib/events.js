@@ -9,12 +9,12 @@ const PAUSE_MS_MIN = 1000;
 const PAUSE_MS_MAX = 30_000;
 
 /**
- * Loads again after each block with an alert, and whenever one may have been missed. A node has few
- * streams to give: a hidden page takes none, and a page that gets none loads again regularly.
+ * Reloads after each block with an alert, and whenever an alert may have been missed. A node has
+ * few streams, so a hidden page uses none, and a page without one polls.
  * @param {Session} session @param {Load<unknown>} load
  */
 export function useAlerts(session, load) {
-  // Not before the first result, which loading again would delay.
+  // Wait for the first result, because a reload would delay it.
   const isLoading = !("data" in load || "error" in load);
   const [isHidden, setHidden] = useState(document.hidden);
   useEffect(() => {

@@ -1,7 +1,9 @@
-/** FHIR resources in everyday words. Others wrote them, so any field may have any shape. */
+/**
+ * Renders FHIR resources in everyday language. They are untrusted, so any field may have any type.
+ */
 
 import { html } from "./ui.js";
-import { date, hasWords, language, t } from "./words.js";
+import { date, hasText, language, t } from "./i18n.js";
 
 /** Resource types by heading, the most urgent first. @type {Record<string, string[]>} */
 const GROUPS = {
@@ -42,7 +44,7 @@ const SYSTEMS = new Map([
   ["http://loinc.org", "loinc"],
   ["http://snomed.info/sct", "sct"],
 ]);
-/** Any other status changes what a resource means, and is shown even without words for it. */
+/** Any other status changes a resource's meaning, so it is shown even without a translation. */
 const USUAL_STATUSES = [
   "active",
   "available",
@@ -53,19 +55,25 @@ const USUAL_STATUSES = [
   "scheduled",
 ];
 
-/** The values at a path such as "a.b", through arrays. @param {any} value @param {string} path @returns {any[]} */
+/**
+ * Returns the values at a path such as "a.b", flattening arrays.
+ * @param {any} value @param {string} path @returns {any[]}
+ */
 const all = (value, path) =>
   path.split(".").reduce((found, name) => found.flatMap((each) => each?.[name] ?? []), [value]);
 
 /** @param {any} value @param {string} path @returns {string[]} */
 const texts = (value, path) => all(value, path).filter((each) => typeof each === "string");
 
-/** The first text at any of `paths`. @param {any} value @param {string[]} paths */
+/** Returns the first string at any of `paths`. @param {any} value @param {string[]} paths */
 const text = (value, ...paths) => paths.flatMap((path) => texts(value, path))[0] ?? "";
 
-/** Our words for a code, if there are any. @param {string} table @param {string} code */
+/**
+ * Returns the everyday name for a code, if there is one.
+ * @param {string} table @param {string} code
+ */
 const plain = (table, code, values = {}) =>
-  /^[\w-]+$/.test(code) && hasWords(`fhir.${table}.${code}`)
+  /^[\w-]+$/.test(code) && hasText(`fhir.${table}.${code}`)
     ? t(`fhir.${table}.${code}`, values)
     : "";
 
@@ -82,7 +90,7 @@ function nameOf(concept) {
   return plain("codes", code) || medicalName(concept);
 }
 
-/** Never rounded. @param {unknown} value */
+/** Formats a decimal without rounding. @param {unknown} value */
 const decimal = (value) =>
   typeof value === "number"
     ? value.toLocaleString(language, { maximumSignificantDigits: 17, useGrouping: false })
@@ -90,7 +98,7 @@ const decimal = (value) =>
 
 /** @param {any} quantity */
 function amount(quantity) {
-  // UCUM has remarks in braces, and brackets that people do not write.
+  // Strip UCUM annotations and brackets, which people do not write.
   const unit = text(quantity, "unit", "code").replace(/\{[^{}]*\}|[[\]]/g, "");
   return joined(" ", text(quantity, "comparator"), decimal(quantity?.value), unit);
 }
@@ -117,7 +125,7 @@ const valueOf = (observed) =>
     .join(" : ") ||
   (typeof observed?.valueBoolean === "boolean" ? t(`fhir.boolean.${observed.valueBoolean}`) : "");
 
-/** "Twice a day". @param {any} timing */
+/** Formats a Timing, for example as "twice a day". @param {any} timing */
 function howOften(timing) {
   const { frequency = 1, period } = timing?.repeat ?? {};
   if (typeof frequency !== "number" || typeof period !== "number") return nameOf(timing?.code);
@@ -136,7 +144,10 @@ const dosageOf = (dosage) =>
     dosage?.asNeededBoolean || dosage?.asNeededCodeableConcept ? t("fhir.as_needed") : "",
   );
 
-/** What makes a reader take something differently: that it was stopped, or ruled out. @param {any} resource */
+/**
+ * Returns the statuses that change a resource's meaning, such as stopped or ruled out.
+ * @param {any} resource
+ */
 const statusesOf = (resource) =>
   ["status", "clinicalStatus.coding.code", "verificationStatus.coding.code"]
     .map((path) => text(resource, path))
@@ -154,7 +165,10 @@ const stepOf = (step) =>
     ...statusesOf(step),
   );
 
-/** A FHIR date, or the day of a time where it was written; a month or year stays one. @param {string} written */
+/**
+ * Formats a FHIR date in the zone where it was written, keeping month or year precision.
+ * @param {string} written
+ */
 export function dayOf(written) {
   const [day, month, dayOfMonth] = written.match(/^\d{4}(-\d\d)?(-\d\d)?/) ?? [""];
   const ms = Date.parse(day);
@@ -172,7 +186,7 @@ export const groupOf = (kind) =>
   Object.keys(GROUPS).find((group) => GROUPS[group].includes(kind)) ?? "rest";
 
 /**
- * `items` under their headings.
+ * Groups `items` by heading.
  * @template T
  * @param {T[]} items @param {(item: T) => string} kindOf
  */
@@ -184,11 +198,14 @@ export const grouped = (items, kindOf) =>
     }))
     .filter((group) => group.items.length);
 
-/** What a record is called, by its label. @param {{kind: string, code: string, title: string}} label */
+/**
+ * Returns a record's title from its label.
+ * @param {{kind: string, code: string, title: string}} label
+ */
 export const titleOf = ({ kind, code, title }) =>
   plain("codes", code) || title || plain("kinds", kind) || t("fhir.entry");
 
-/** What a resource says. `facts` are pairs of a name and its values. @param {any} resource */
+/** Summarizes a resource. `facts` are pairs of a name and its values. @param {any} resource */
 export function describe(resource) {
   /** @param {string} path */
   const at = (path) => all(resource, path);
@@ -233,7 +250,10 @@ export function describe(resource) {
   };
 }
 
-/** One resource, below a heading of the second level. @param {{resource: any, source?: string}} props */
+/**
+ * Renders one resource, for use below a level 2 heading.
+ * @param {{resource: any, source?: string}} props
+ */
 export function Resource({ resource, source = "" }) {
   const { kind, title, date, isCritical, statuses, facts } = describe(resource);
   const noun = plain("kinds", kind);
@@ -255,7 +275,7 @@ export function Resource({ resource, source = "" }) {
   </div>`;
 }
 
-/** Resources by kind, the newest first. @param {{resources: any[]}} props */
+/** Renders resources grouped by type, newest first. @param {{resources: any[]}} props */
 export function Resources({ resources }) {
   const sorted = resources.toSorted((a, b) => text(b, ...DATES).localeCompare(text(a, ...DATES)));
   return grouped(sorted, (each) => text(each, "resourceType")).map(
@@ -269,7 +289,7 @@ export function Resources({ resources }) {
   );
 }
 
-/** The files inside of a resource; `data` is in base64. @param {any} resource */
+/** Returns the files embedded in a resource. `data` is base64. @param {any} resource */
 export const filesOf = (resource) =>
   [resource, ...all(resource, "content.attachment"), ...all(resource, "presentedForm")]
     .map((each) => ({ type: text(each, "contentType"), data: text(each, "data") }))

@@ -29,7 +29,7 @@ const DHKEM_ID = [0x00, 0x20];
 const X_WING_ID = [0x64, 0x7a];
 const HKDF_SHA256_AES_256_GCM = [0, 1, 0, 2];
 const EMPTY = new Uint8Array();
-/** What HKDF uses for an empty salt; WebCrypto refuses an empty key. */
+/** HKDF's equivalent of an empty salt. WebCrypto rejects an empty key. */
 const NO_SALT = new Uint8Array(32);
 
 /** @param {PrivateKey} key @returns {Promise<EncryptionKey>} */
@@ -39,7 +39,10 @@ export async function encryptionKey(key) {
   return { suite: key.suite, public: base64url(raw) };
 }
 
-/** RFC 9180's `enc ‖ ct`. @param {Bytes} plain @param {EncryptionKey} to @param {Bytes} info */
+/**
+ * Encrypts to a public key and returns `enc ‖ ct` (RFC 9180).
+ * @param {Bytes} plain @param {EncryptionKey} to @param {Bytes} info
+ */
 export async function seal(plain, to, info) {
   const raw = fromBase64url(to.public);
   const theirs = raw.subarray(-POINT_BYTES);
@@ -56,7 +59,10 @@ export async function seal(plain, to, info) {
   return concat(mlKem?.cipherText ?? [], point, await aesGcm("encrypt", key, nonce, plain));
 }
 
-/** Undoes `seal`, or throws. @param {Bytes} sealed @param {PrivateKey} ours @param {Bytes} info */
+/**
+ * Decrypts the output of `seal`. Throws if the key does not match.
+ * @param {Bytes} sealed @param {PrivateKey} ours @param {Bytes} info
+ */
 export async function open(sealed, ours, info) {
   const { mlKem, scalar } = expanded(ours);
   const start = mlKem ? ML_KEM_CIPHERTEXT_BYTES : 0;
@@ -71,7 +77,7 @@ export async function open(sealed, ours, info) {
 }
 
 /**
- * One seal of `secret` for each recipient, in the order of their ids.
+ * Seals `secret` to each recipient, in the order of their IDs.
  * @param {Bytes} secret @param {Recipient[]} recipients @param {(recipient: Bytes) => Bytes} info
  * @returns {Promise<Seal[]>}
  */
@@ -89,7 +95,7 @@ export function sealToEach(secret, recipients, info) {
 }
 
 /**
- * The secret in whichever of `seals` a key of `keyring` opens. Throws a `Problem` if none does.
+ * Returns the secret from the first seal that `keyring` opens. Throws a `Problem` if none opens.
  * @param {Seal[]} seals @param {[string, PrivateKey][]} keyring
  * @param {(recipient: Bytes) => Bytes} info
  */
@@ -100,7 +106,7 @@ export async function openOurs(seals, keyring, info) {
     try {
       if (ours) return await open(ours[2], key, info(ours[0]));
     } catch (cause) {
-      problem = new Problem("sealing.does_not_open", { cause }); // an older key may still fit
+      problem = new Problem("sealing.does_not_open", { cause }); // an older key may still match
     }
   }
   throw problem;
@@ -114,13 +120,13 @@ function expanded({ suite, secret }) {
 }
 
 /**
- * Key and nonce of the only message (RFC 9180, 4.1 and 5.1).
+ * Derives the key and nonce for a single message (RFC 9180 §4.1 and §5.1).
  * @param {Uint8Array | undefined} mlKemSecret @param {Bytes} curveSecret
  * @param {Bytes} points The sender's, then the recipient's.
  * @param {Bytes} info
  */
 async function schedule(mlKemSecret, curveSecret, points, info) {
-  const kem = labelled(concat(utf8("KEM"), DHKEM_ID));
+  const kem = labeled(concat(utf8("KEM"), DHKEM_ID));
   const shared = mlKemSecret
     ? concat(sha3_256(concat(mlKemSecret, curveSecret, points, X_WING_LABEL)))
     : await kem.expand(
@@ -129,7 +135,7 @@ async function schedule(mlKemSecret, curveSecret, points, info) {
         points,
         32,
       );
-  const { extract, expand } = labelled(
+  const { extract, expand } = labeled(
     concat(utf8("HPKE"), mlKemSecret ? X_WING_ID : DHKEM_ID, HKDF_SHA256_AES_256_GCM),
   );
   const context = concat(
@@ -145,7 +151,7 @@ async function schedule(mlKemSecret, curveSecret, points, info) {
 }
 
 /** LabeledExtract, and LabeledExpand to at most 32 bytes (RFC 9180, 4). @param {Bytes} suiteId */
-function labelled(suiteId) {
+function labeled(suiteId) {
   const prefix = concat(utf8("HPKE-v1"), suiteId);
   return {
     /** @param {Bytes} salt @param {string} label @param {Bytes} input */

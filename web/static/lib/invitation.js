@@ -5,7 +5,7 @@ import { fromBase64url, fromHex, randomId } from "./bytes.js";
 import { Fingerprint, cosigning, useCosigning } from "./cosigning.js";
 import { QrCode } from "./qr.js";
 import { Button, Details, Failure, Loaded, href, html, useLoad } from "./ui.js";
-import { t } from "./words.js";
+import { t } from "./i18n.js";
 /** @import {Action} from "./actions.js" */
 /** @import {Card} from "./cosigning.js" */
 /** @import {Session} from "./session.js" */
@@ -21,7 +21,7 @@ import { t } from "./words.js";
 export function Invitation({ session, code, actionFor, done, cancelled }) {
   const load = useCosigning(code);
   const [nonce] = useState(randomId);
-  // What was compared is what is signed, whatever the node says later.
+  // Freeze the card that was compared, so that the node cannot swap it before signing.
   const compared = useRef(/** @type {Card | null | undefined} */ (null));
   const card = (compared.current ??= load.data?.card);
   const [action, setAction] = useState(/** @type {Action | null} */ (null));
@@ -57,7 +57,7 @@ export function Invitation({ session, code, actionFor, done, cancelled }) {
       <${Details} summary=${t("invitation.link")}><code>${link}</code><//>`;
   }
 
-  // Also if the node does not hear of it: without this page, nothing is submitted.
+  // Canceling succeeds even if the node is unreachable, because only this page can submit.
   const cancel = () => cosigning(code, "cancel").then(cancelled, cancelled);
   return html`<section class="card">
     <div class="step" aria-live="polite"><${Loaded} load=${load}>${step}<//></div>

@@ -13,7 +13,7 @@ import { newPrivateKey } from "./wallet.js";
 
 const PRIVATE_KEYS_MAX = 64;
 
-/** The public part of a wallet. @param {Wallet} wallet @returns {Promise<Card>} */
+/** Returns the public part of a wallet. @param {Wallet} wallet @returns {Promise<Card>} */
 export const cardOf = async ({ principal, kind, signingSeed, encryptionKeys }) => ({
   id: principal,
   kind,
@@ -22,7 +22,7 @@ export const cardOf = async ({ principal, kind, signingSeed, encryptionKeys }) =
 });
 
 /**
- * The action that gives a principal the keys on a card, and ends the old ones.
+ * Returns the action that replaces a principal's keys with those on a card.
  * @param {{id: string, signing_key: string, encryption_key: EncryptionKey | null}} card
  */
 export const rotation = ({ id, signing_key, encryption_key }) => ({
@@ -33,7 +33,10 @@ export const rotation = ({ id, signing_key, encryption_key }) => ({
   overlap_ms: 0,
 });
 
-/** `wallet` with new keys; it still opens what was sealed to the old ones. @param {Wallet} wallet */
+/**
+ * Returns `wallet` with new keys. It keeps the old encryption keys for earlier data.
+ * @param {Wallet} wallet
+ */
 export function withNewKeys(wallet) {
   if (wallet.encryptionKeys.length >= PRIVATE_KEYS_MAX) throw new Problem("wallet.full");
   const encryptionKeys = [newPrivateKey(), ...wallet.encryptionKeys];
@@ -41,7 +44,7 @@ export function withNewKeys(wallet) {
 }
 
 /**
- * Has the ledger accept the keys of `next`, which the caller has stored, and goes on with them.
+ * Registers the keys of `next`, which the caller has saved, and switches the session to them.
  * @param {Session} session @param {Wallet} next
  */
 export async function switchTo(session, next) {
@@ -49,11 +52,11 @@ export async function switchTo(session, next) {
   session.wallet = next;
 }
 
-/** Replaces the keys of a wallet that this device keeps. @param {Session} session */
+/** Replaces the keys of a wallet saved on this device. @param {Session} session */
 export async function replaceKeptKeys(session) {
   const { store } = session;
   if (!store) throw new TypeError("this device does not keep the wallet");
-  // If an earlier attempt took effect unnoticed, this request puts its keys to use.
+  // If an earlier attempt succeeded unnoticed, this request switches to its keys.
   await session.get("/v1/time");
   const { wallet } = session;
   const next = withNewKeys(wallet);
@@ -67,7 +70,10 @@ export async function replaceKeptKeys(session) {
   await store.save(next);
 }
 
-/** Puts pending keys to use if the ledger has accepted them; true if so. @param {Session} session */
+/**
+ * Switches to pending keys if the ledger has accepted them. Returns whether it did.
+ * @param {Session} session
+ */
 export async function settle(session) {
   const { wallet, network, store } = session;
   for (const signingSeed of wallet.pendingSeeds) {

@@ -1,4 +1,4 @@
-/** Requests to the node that serves the pages. */
+/** Requests to the node that serves the web app. */
 
 import { Problem } from "./problems.js";
 
@@ -13,22 +13,22 @@ import { Problem } from "./problems.js";
  * @property {boolean} development
  */
 
-const PATIENCE_MS = 40_000;
+const TIMEOUT_MS = 40_000;
 
 /**
- * The node's answer. Throws a `Problem` if it refuses, or does not answer.
+ * Returns the node's response. Throws a `Problem` on an error response or a timeout.
  * @param {string} path Begins with a slash.
  * @param {RequestInit} options With a `signal` of its own, a request has no time limit.
  */
 export async function request(path, options = {}) {
   let response;
   try {
-    response = await fetch(`..${path}`, { signal: AbortSignal.timeout(PATIENCE_MS), ...options });
+    response = await fetch(`..${path}`, { signal: AbortSignal.timeout(TIMEOUT_MS), ...options });
   } catch (cause) {
     throw new Problem("node.unreachable", { cause });
   }
   if (response.ok) return response;
-  // A node refuses in JSON. Anything else is from a proxy that does not reach it.
+  // A node's errors are JSON. Anything else comes from a proxy that cannot reach the node.
   const document = await response.json().catch(() => ({ code: "node.unreachable" }));
   const code = document.code ?? document.issue?.[0]?.details?.coding?.[0]?.code ?? "unknown";
   throw new Problem(code, { status: response.status, document });
@@ -38,8 +38,8 @@ export async function request(path, options = {}) {
 export const isUnreachable = (error) =>
   error instanceof Problem && error.code === "node.unreachable";
 
-/** Throws a `Problem` soon if the node does not answer. @returns {Promise<Network>} */
-export async function askNetwork() {
+/** Fetches the network's description, with a short timeout. @returns {Promise<Network>} */
+export async function fetchNetwork() {
   const network = await (
     await request("/v1/network", { signal: AbortSignal.timeout(8000) })
   ).json();
@@ -47,10 +47,13 @@ export async function askNetwork() {
   return network;
 }
 
-/** As the node says, or as it said last. @returns {Promise<Network>} */
+/**
+ * Returns the network's description from the node, or from the cache when offline.
+ * @returns {Promise<Network>}
+ */
 export async function knownNetwork() {
   try {
-    return await askNetwork();
+    return await fetchNetwork();
   } catch (error) {
     const remembered = localStorage.getItem("network");
     if (!remembered) throw error;
@@ -58,7 +61,7 @@ export async function knownNetwork() {
   }
 }
 
-/** Why what the pages show may be out of date, as the code of a problem; null if all is well. */
+/** Returns the code of a problem that may make the displayed data stale, or null. */
 export async function nodeCondition() {
   try {
     await request("/readyz");

@@ -1,4 +1,4 @@
-/** Sealed notes: a reason or an answer in words, as in `client/crypto/note.py`. */
+/** Encrypted free-text notes, as in `client/crypto/note.py`. */
 
 import { bigEndian, concat, fromBigEndian, fromHex, fromUtf8, hex, random, utf8 } from "./bytes.js";
 import { decode, encode } from "./codec.js";
@@ -28,12 +28,12 @@ const contextOf = (session, patient) => [
 ];
 
 /**
- * The attachment with `words` about `patient`, and the hash by which an action names it.
- * @param {Session} session @param {string} words @param {string} patient
+ * Encrypts a note about `patient`. Returns the attachment and its hash.
+ * @param {Session} session @param {string} noteText @param {string} patient
  * @param {Recipient[]} recipients
  */
-export async function sealNote(session, words, patient, recipients) {
-  const text = utf8(words);
+export async function sealNote(session, noteText, patient, recipients) {
+  const text = utf8(noteText);
   if (!text.length || text.length > NOTE_BYTES_MAX) throw new Problem("note.size");
   const plain = new Uint8Array(paddedSize(LENGTH_BYTES + text.length));
   plain.set(concat(bigEndian(text.length, LENGTH_BYTES), text));
@@ -45,7 +45,7 @@ export async function sealNote(session, words, patient, recipients) {
 }
 
 /**
- * The words of the note with this hash. Throws a `Problem` if it does not open.
+ * Returns the text of the note with this hash. Throws a `Problem` if it cannot be decrypted.
  * @param {Session} session @param {string} hash @param {string} patient
  */
 export async function openNote(session, hash, patient) {

@@ -10,7 +10,7 @@ import { newWallet } from "./wallet.js";
 /** @import {Wallet} from "./wallet.js" */
 
 const ITEM = "sign-in";
-/** A lease is renewed so long before its end that a transaction still gets through. */
+/** A lease is renewed this long before it expires, so that a transaction can still commit. */
 const MARGIN_MS = 90_000;
 
 /** @param {string} step @param {unknown} [document] @param {RequestInit} [options] */
@@ -22,14 +22,14 @@ const post = (step, document, options) =>
     ...options,
   });
 
-/** False also if the node cannot be asked: wallets open without it. */
+/** Returns whether the node has a provider. Offline it returns false, since wallets still open. */
 export const hasProvider = () =>
   request("/auth/oidc").then(
     async (response) => Boolean((await response.json()).issuer),
     () => false,
   );
 
-/** Leaves for the provider. */
+/** Redirects the browser to the identity provider. */
 export async function begin() {
   const { url, ticket } = await (await post("begin")).json();
   sessionStorage.setItem(ITEM, JSON.stringify({ ticket, page: location.hash }));
@@ -37,8 +37,8 @@ export async function begin() {
 }
 
 /**
- * If the provider has just sent the browser back: a session that has not started for each kind as
- * which the person may work. Otherwise none.
+ * After a redirect from the provider, returns one unstarted session for each of the user's roles.
+ * Otherwise returns none.
  * @param {Network} network @returns {Promise<Session[]>}
  */
 export async function finish(network) {
@@ -57,7 +57,7 @@ export async function finish(network) {
   return kinds.map((kind) => new LeasedSession(network, { ...wallet, kind }, session));
 }
 
-/** Its key and token are in memory only: a closed tab on a shared computer cannot be restored. */
+/** A session whose key and token are only in memory, so a closed tab cannot be restored. */
 class LeasedSession extends Session {
   isLeased = true;
   #token;
@@ -73,7 +73,7 @@ class LeasedSession extends Session {
 
   /** @param {string} path @param {RequestInit} options */
   async request(path, options = {}, mayRenew = true) {
-    // The second attempt follows a refused token: the lease may have ended early.
+    // This is a retry after a rejected token, so the lease may have ended early.
     if (!mayRenew) this.#endsMs = 0;
     if (Date.now() > this.#endsMs - MARGIN_MS) {
       await (this.#renewal ??= this.#renew().finally(() => (this.#renewal = null)));
@@ -82,7 +82,7 @@ class LeasedSession extends Session {
   }
 
   async end() {
-    // If the node does not hear of it, the lease ends by itself.
+    // If this request fails, the lease expires by itself.
     const options = { keepalive: true, signal: AbortSignal.timeout(3000) };
     await post("end", { session: this.#token }, options).catch(() => {});
     await super.end();
@@ -96,7 +96,7 @@ class LeasedSession extends Session {
       this.wallet.principal = principal;
       this.#endsMs = askedMs + valid_ms;
     } catch (error) {
-      // A short outage of the provider need not interrupt anybody.
+      // Tolerate a brief provider outage while the current lease is still valid.
       if (!(error instanceof Problem && error.status >= 500 && Date.now() < this.#endsMs))
         throw error;
     }

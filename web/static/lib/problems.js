@@ -1,8 +1,8 @@
-/** Failures, and how they are told: what happened, and what to do. */
+/** Errors, and their explanations for users. */
 
-import { hasWords, t } from "./words.js";
+import { hasText, t } from "./i18n.js";
 
-/** A failure with a code: one of the node's, or of the pages. Its words are under `problems`. */
+/** An error with a code from the node or the web app. Its text is under `problems`. */
 export class Problem extends Error {
   /**
    * @param {string} code
@@ -26,7 +26,7 @@ const BY_STATUS = {
 };
 
 /**
- * Sentences for the person, and technical details for whoever helps them.
+ * Returns a message for the user and technical details for support staff.
  * @param {unknown} error
  */
 export function explain(error) {
@@ -35,7 +35,7 @@ export function explain(error) {
   const { code, status, document } = error;
   const general = BY_STATUS[status] ?? (status >= 500 ? "general.defect" : "general.refused");
   return {
-    sentences: t(`problems.${hasWords(`problems.${code}`) ? code : general}`, document),
+    sentences: t(`problems.${hasText(`problems.${code}`) ? code : general}`, document),
     details: [code, document.detail, document.fix].filter(Boolean).join(" · "),
   };
 }

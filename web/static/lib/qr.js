@@ -5,7 +5,10 @@ import { html } from "./ui.js";
 
 const QUIET_ZONE = 4;
 
-/** Black on white in dark mode too: not all scanners read the reverse. @param {{text: string, label: string}} props */
+/**
+ * Renders black on white even in dark mode, because some scanners cannot read inverted codes.
+ * @param {{text: string, label: string}} props
+ */
 export function QrCode({ text, label }) {
   const code = generate(text, { minCorrectionLevel: correction.M });
   const side = code.size + 2 * QUIET_ZONE;

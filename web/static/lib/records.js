@@ -1,6 +1,6 @@
 /**
- * Opens records on this device, as in `client/reading.py`. The node is trusted for which entries
- * are the current ones; the rest is checked against them.
+ * Decrypts records on this device, as in `client/reading.py`. The node is trusted to list the
+ * current entries, and all content is verified against them.
  */
 
 import { concat, fromBase64url, fromHex, hex, randomId, utf8 } from "./bytes.js";
@@ -31,8 +31,8 @@ export const emergencySummary = async (patient) =>
   hex((await sha256(concat(utf8("emergency summary"), fromHex(patient)))).subarray(0, 16));
 
 /**
- * A category key: from the seals of its epoch, else from a release to this reader. Throws a
- * `Problem` if no key of the wallet opens either.
+ * Returns a category key from its epoch's seals or from a key grant to this reader. Throws a
+ * `Problem` if the wallet opens neither.
  * @param {Session} session @param {CategoryName} name @param {Options} [options]
  */
 export async function openCategoryKey(session, name, options) {
@@ -69,8 +69,8 @@ export async function openCategoryKey(session, name, options) {
 }
 
 /**
- * Opens the records of one patient, for them or their proxy. A patient's device keeps what it needs
- * to do so without a network. A proxy's access is logged before anything is opened.
+ * Decrypts one patient's records for the patient or a proxy. A patient's device caches the data for
+ * offline use. A proxy's access is logged before anything is decrypted.
  */
 export class RecordReader {
   /** @type {Map<string, Promise<any>>} */
@@ -91,7 +91,7 @@ export class RecordReader {
     return (await Promise.all(paths.map((each) => this.session.list(each, this.options)))).flat();
   }
 
-  /** See `openHeader`. @param {Listed} listed */
+  /** Returns the decrypted header of a listed record. @param {Listed} listed */
   async header(listed) {
     const id = await this.#contentId(listed);
     const key = await this.#key(id);
@@ -99,7 +99,7 @@ export class RecordReader {
     return openHeader(sealed, id, key);
   }
 
-  /** See `openContent`. @param {Listed} listed */
+  /** Returns the decrypted content of a listed record. @param {Listed} listed */
   async content(listed) {
     const id = await this.#contentId(listed);
     const key = await this.#key(id);
@@ -137,7 +137,10 @@ export class RecordReader {
     );
   }
 
-  /** After a change of the patient's keys, the author's node seals it again. @param {CategoryName} name */
+  /**
+   * Returns the patient's category key. After a key change, the author must reseal it first.
+   * @param {CategoryName} name
+   */
   async #own(name) {
     try {
       return await openCategoryKey(this.session, name, this.options);
@@ -153,7 +156,7 @@ export class RecordReader {
     }
   }
 
-  /** Logs the access, upon which the author's node releases the key. @param {CategoryName} name */
+  /** Logs the access, which makes the author's node grant the key. @param {CategoryName} name */
   async #released(name) {
     await this.session.submit([
       {
@@ -172,7 +175,7 @@ export class RecordReader {
     return key;
   }
 
-  /** The key as soon as it is released; null if that takes long. @param {CategoryName} name */
+  /** Waits for the key grant. Returns null on a timeout. @param {CategoryName} name */
   async #awaited(name) {
     const endMs = Date.now() + RELEASE_MS;
     while (Date.now() < endMs) {
@@ -187,7 +190,7 @@ export class RecordReader {
   }
 
   /**
-   * All who ask share one result; a failure is not kept.
+   * Shares one result among concurrent callers. Failures are not cached.
    * @template T
    * @param {string} name @param {() => Promise<T>} start @returns {Promise<T>}
    */

@@ -1,17 +1,17 @@
-/** Takes a code from the camera, from a picture, or from a scanner that types. */
+/** Reads a code from the camera, an image or a keyboard scanner. */
 
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { Problem } from "./problems.js";
 import { Button, Failure, Field, Form, html } from "./ui.js";
-import { t } from "./words.js";
+import { t } from "./i18n.js";
 
 const FRAME_MS = 100;
 const GROUP_SEPARATOR = "\x1d";
 
 /**
- * `onCode` may throw a `Problem`. `onStart` is called when another scan begins: what is shown about
- * the last code must not be taken for the result of a scan that failed. A code that `isLong` gets
- * several lines, and stays there to be corrected.
+ * A barcode input. `onCode` may throw a `Problem`. `onStart` is called when a new scan begins, so
+ * that the previous result is not mistaken for that of a failed scan. With `isLong`, the field has
+ * several lines and keeps its text for correction.
  * @param {{label: string, submit: string, onCode: (text: string) => unknown, onStart?: () => void,
  *   isLong?: boolean}} props
  */
@@ -20,7 +20,7 @@ export function Scanner({ label, submit, onCode, onStart, isLong }) {
   const [error, setError] = useState(/** @type {unknown} */ (null));
   const root = useRef(/** @type {HTMLElement | null} */ (null));
 
-  // Whoever holds a pack and a scanner has no hand free to click into the field.
+  // Focus the field, because a user who holds a pack and a scanner has no free hand.
   useLayoutEffect(() => {
     /** @param {KeyboardEvent} event */
     function redirect(event) {
@@ -113,7 +113,7 @@ const loadReader = () =>
     throw new Problem("node.unreachable", { cause });
   });
 
-/** While somebody chooses or takes a picture. A failure is shown when the reader is needed. */
+/** Loads the decoder while the user picks an image. Any error appears when it is needed. */
 const preload = () => loadReader().catch(() => {});
 
 /** @param {File} picture */
@@ -132,7 +132,7 @@ function Camera({ take }) {
   useEffect(() => {
     video.current.scrollIntoView({ block: "center" });
     const ended = new AbortController();
-    const reading = film(video.current, ended.signal);
+    const reading = scanCamera(video.current, ended.signal);
     const report = () => ended.signal.aborted || take(reading);
     reading.then(report, report);
     return () => ended.abort();
@@ -140,8 +140,11 @@ function Camera({ take }) {
   return html`<video ref=${video} muted playsinline aria-label=${t("scanner.view")}></video>`;
 }
 
-/** The first code that the camera sees. @param {HTMLVideoElement} video @param {AbortSignal} signal */
-async function film(video, signal) {
+/**
+ * Returns the first code that the camera sees.
+ * @param {HTMLVideoElement} video @param {AbortSignal} signal
+ */
+async function scanCamera(video, signal) {
   const stream = await navigator.mediaDevices
     .getUserMedia({ video: { facingMode: "environment", width: 1280 } })
     .catch((cause) => {

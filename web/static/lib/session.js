@@ -1,11 +1,11 @@
-/** Somebody who is signed in: their wallet, and the API as they may use it. */
+/** A signed-in user's wallet and API access. */
 
 import { base64url, fromUtf8, hex, randomId, utf8 } from "./bytes.js";
 import { decrypt, encrypt, hmac, sha256, sign } from "./crypto.js";
 import { stored } from "./database.js";
-import { askNetwork, isUnreachable, request } from "./node.js";
+import { fetchNetwork, isUnreachable, request } from "./node.js";
 import { Problem } from "./problems.js";
-import { loadStaffWords } from "./words.js";
+import { loadStaffTexts } from "./i18n.js";
 /** @import {Action} from "./actions.js" */
 /** @import {Bytes} from "./bytes.js" */
 /** @import {Recipient} from "./hpke.js" */
@@ -41,33 +41,39 @@ export class Session {
     this.store = store;
   }
 
-  /** Signs in. Throws a `Problem` if the network does not know the wallet. */
+  /** Signs in. Throws a `Problem` if the network does not accept the wallet. */
   async start() {
     this.organizations = (await this.get("/v1/organizations", { offline: true })).organizations;
     this.members = this.organizations.filter(({ former }) => !former);
-    if (this.wallet.organization) await loadStaffWords();
+    if (this.wallet.organization) await loadStaffTexts();
     return this;
   }
 
-  /** Signs out. Loading the document anew leaves no key and no plaintext in it. */
+  /** Signs out. Reloading the document clears all keys and plaintext from memory. */
   async end() {
     sessionStorage.clear();
     history.replaceState(null, "", "#/");
     location.reload();
   }
 
-  /** An organization by its id or its owner id. @param {string | null} id */
+  /** Returns an organization by its ID or owner ID. @param {string | null} id */
   member(id) {
     return this.organizations.find((each) => each.id === id || each.owner === id);
   }
 
-  /** `id`, or the successor if it is a former member; null if that has none. @param {string} id @returns {string | null} */
+  /**
+   * Returns `id`, or its successor if it is a former member, or null if there is none.
+   * @param {string} id @returns {string | null}
+   */
   actingFor(id) {
     const member = this.member(id);
     return member?.former ? member.acting : id;
   }
 
-  /** The readers of a note, each once, with successors in place of former members. @param {string[]} ids */
+  /**
+   * Returns a note's unique recipients, with successors in place of former members.
+   * @param {string[]} ids
+   */
   recipients(ids) {
     const readers = new Set(ids.flatMap((id) => this.actingFor(id) ?? []));
     return Promise.all([...readers].map((id) => this.recipient(id)));
@@ -78,13 +84,13 @@ export class Session {
     return this.member(id)?.name ?? id;
   }
 
-  /** The node's time: the clock of a phone can be wrong. */
+  /** Returns the node's time, because a phone's clock can be wrong. */
   nowMs() {
     return Date.now() + this.#clockAheadMs;
   }
 
   /**
-   * The node's answer; throws a `Problem` for a refusal. A token that has ended is replaced.
+   * Returns the node's response, renewing an expired token. Throws a `Problem` on an error.
    * @param {string} path @param {RequestInit} options @returns {Promise<Response>}
    */
   async request(path, options = {}, mayRenew = true) {
@@ -108,7 +114,7 @@ export class Session {
     return offline && this.store ? this.#kept(path, fetched) : fetched();
   }
 
-  /** A JSON document. @param {string} path @param {Options} [options] */
+  /** Fetches and parses JSON. @param {string} path @param {Options} [options] */
   async get(path, options) {
     return JSON.parse(fromUtf8(await this.bytes(path, options)));
   }
@@ -130,7 +136,7 @@ export class Session {
     return entries;
   }
 
-  /** Sends a JSON document, and returns one. @param {string} path @param {unknown} document */
+  /** Posts JSON and returns the parsed response. @param {string} path @param {unknown} document */
   post(path, document, headers = {}) {
     return this.get(path, {
       method: "POST",
@@ -139,7 +145,10 @@ export class Session {
     });
   }
 
-  /** An attachment, checked against its hash. @param {string} hash @param {Options} [options] */
+  /**
+   * Fetches an attachment and verifies its hash.
+   * @param {string} hash @param {Options} [options]
+   */
   async attachment(hash, options) {
     const raw = await this.bytes(`/v1/attachments/${hash}`, options);
     if (hex(await sha256(raw)) !== hash) throw new Problem("content.tampered");
@@ -147,11 +156,11 @@ export class Session {
   }
 
   /**
-   * An organization or a principal with their present key, to seal to.
+   * Returns an organization or principal with its current encryption key.
    * @param {string} id @returns {Promise<Recipient>}
    */
   async recipient(id) {
-    // Asked anew: the key may have been replaced since the sign-in, because it was stolen.
+    // Fetch the key again, because it may have been stolen and replaced since sign-in.
     const member = this.member(id);
     if (member) {
       const members = (await this.get("/v1/members")).members;
@@ -164,8 +173,8 @@ export class Session {
   }
 
   /**
-   * Signs `actions` as one transaction, and returns the node's answer once it is committed. Throws
-   * a `Problem` if the ledger refuses.
+   * Signs `actions` as one transaction and returns the response once it is committed. Throws a
+   * `Problem` if the ledger rejects it.
    * @param {Action[]} actions @param {Extras} extras @returns {Promise<any>}
    */
   async submit(actions, extras = {}) {
@@ -181,7 +190,7 @@ export class Session {
     } catch (error) {
       const isRefused = error instanceof Problem && error.code === "auth.not_verified";
       if (!isRefused || !this.wallet.pendingSeeds.length) throw error;
-      // A replacement of the keys was interrupted, and may have taken effect.
+      // A key replacement was interrupted and may have taken effect.
       const { settle } = await import("./key-replacement.js");
       if (!(await settle(this))) throw error;
       return this.#askToken();
@@ -189,7 +198,7 @@ export class Session {
   }
 
   async #askToken() {
-    const { clock_ms, token_endpoint } = await askNetwork();
+    const { clock_ms, token_endpoint } = await fetchNetwork();
     this.#clockAheadMs = clock_ms - Date.now();
     const { principal, signingSeed } = this.wallet;
     const iat = clock_ms / 1000;
@@ -214,13 +223,13 @@ export class Session {
 
   /** @param {string} path @param {() => Promise<Bytes>} fetched */
   async #kept(path, fetched) {
-    // Lists are not sealed, and tell who treats the patient: so the path is hidden too.
+    // Lists reveal who treats the patient, so hide the cached path as well as the content.
     const secret = await hmac(this.wallet.signingSeed, utf8(`medlock kept answer ${path}`));
     const key = [this.wallet.principal, hex(await sha256(secret))];
     try {
       const answer = await fetched();
       const sealed = await encrypt(secret, answer, utf8(path));
-      // A full device must not keep anybody from reading while they are online.
+      // Full storage must not prevent reading while online.
       await stored("answers", (store) => store.put(sealed, key)).catch(reportError);
       return answer;
     } catch (error) {

@@ -23,7 +23,10 @@ export async function sheetCode({ kind, principal, signingSeed, encryptionKeys }
   return base32(concat(raw, await checksum(raw)));
 }
 
-/** Throws a `Problem` if the code is mistyped. @param {string} code @returns {Promise<Wallet>} */
+/**
+ * Restores a wallet from a recovery code. Throws a `Problem` if the code is mistyped.
+ * @param {string} code @returns {Promise<Wallet>}
+ */
 export async function walletOfSheet(code) {
   const all = fromBase32(code) ?? new Uint8Array();
   const raw = all.slice(0, -CHECK_BYTES);

@@ -1,4 +1,4 @@
-/** Signs transactions, as in `chain/transaction.py`, and has them committed. */
+/** Signs and submits transactions, as in `chain/transaction.py`. */
 
 import { encodeAction } from "./actions.js";
 import { fromHex, random } from "./bytes.js";
@@ -21,11 +21,11 @@ import { Problem } from "./problems.js";
  */
 
 const VALID_MS = 300_000;
-/** How far the chain's time is believed to be ahead; `client/api.py` says why. */
+/** The most by which the chain's time is trusted to be ahead of the clock (ADR 0034). */
 const AHEAD_MS_MAX = 7_200_000;
 
 /**
- * A co-signature for a transaction of `sender`.
+ * Returns a co-signature for a transaction from `sender`.
  * @param {string} genesisHash @param {Signer} signer @param {string} sender @param {Bytes} nonce
  * @param {Bytes[]} actions @returns {Promise<Approval>}
  */
@@ -38,7 +38,10 @@ export async function approve(genesisHash, { principal, signingSeed }, sender, n
   ];
 }
 
-/** See `Session.submit`. @param {Session} session @param {Action[]} documents @param {Extras} extras */
+/**
+ * Implements `Session.submit`.
+ * @param {Session} session @param {Action[]} documents @param {Extras} extras
+ */
 export async function submit(session, documents, extras) {
   const { attachments = [], cosigners = [], approvals = [], nonce = random(16) } = extras;
   const { principal, signingSeed } = session.wallet;
@@ -67,7 +70,7 @@ export async function submit(session, documents, extras) {
       body: encode([signed, attachments]),
     })
     .catch((cause) => {
-      // The connection may have broken after the node took it.
+      // The connection may have failed after the node accepted the transaction.
       throw isUnreachable(cause) ? new Problem("transaction.timeout", { cause }) : cause;
     });
   const committed = await response.json();

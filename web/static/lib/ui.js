@@ -1,10 +1,10 @@
-/** What all pages are made of. */
+/** Shared UI components and hooks. */
 
 import htm from "htm";
 import { h } from "preact";
 import { useEffect, useId, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { Problem, explain } from "./problems.js";
-import { t } from "./words.js";
+import { t } from "./i18n.js";
 /** @import {ComponentChildren as Children} from "preact" */
 /** @import {Network} from "./node.js" */
 /** @import {Session} from "./session.js" */
@@ -23,26 +23,32 @@ import { t } from "./words.js";
 
 export const html = htm.bind(h);
 
-/** The address of a page. @param {string} page Such as "patient/home". @param {Record<string, string>} query */
+/**
+ * Returns the URL of a page.
+ * @param {string} page Such as "patient/home". @param {Record<string, string>} query
+ */
 export const href = (page, query = {}) =>
   `#/${page}?${new URLSearchParams(query)}`.replace(/\?$/, "");
 
-/** Has the browser save a file. @param {string} name @param {BlobPart} content */
+/** Makes the browser save a file. @param {string} name @param {BlobPart} content */
 export function download(name, content, type = "application/octet-stream") {
   const url = URL.createObjectURL(new Blob([content], { type }));
   Object.assign(document.createElement("a"), { href: url, download: name }).click();
   setTimeout(() => URL.revokeObjectURL(url), 60_000);
 }
 
-/** A failure without a code is a defect: developers and tests must hear of it. @param {unknown} error */
+/**
+ * Reports an error without a code to the console, because it indicates a defect.
+ * @param {unknown} error
+ */
 function reported(error) {
   if (!(error instanceof Problem)) reportError(error);
   return error;
 }
 
 /**
- * Runs `load` at once, whenever `inputs` change, and `everyMs` after each end. While it runs again
- * for the same inputs, what it returned before stays.
+ * Runs `load` immediately, whenever `inputs` change, and `everyMs` after each run. The previous
+ * result stays visible while the same inputs reload.
  * @template T
  * @param {() => Promise<T>} load @param {unknown[]} inputs @returns {Load<T>}
  */
@@ -75,15 +81,15 @@ export function useLoad(load, inputs = [], everyMs = 0) {
 }
 
 /**
- * A page: a question, one sentence that answers it, then the rest. With `load`, `answer` and the
- * only child are functions of what was loaded.
+ * A page with a question as its title and a one-sentence answer. With `load`, `answer` and the
+ * child are functions of the loaded data.
  * @param {{title: string, answer: any, load?: Load<any>, children?: any}} props
  */
 export function Page({ title, answer, load, children }) {
   const heading = useRef(/** @type {HTMLElement | null} */ (null));
   useLayoutEffect(() => {
     document.title = `${title} · Medlock`;
-    // Screen readers learn of a new page by the focus, unless a field has taken it.
+    // Move the focus so that screen readers announce the new page, unless a field has it.
     if (!document.activeElement?.closest("main")) heading.current?.focus({ preventScroll: true });
   }, [title]);
   const isLoaded = !load || "data" in load;
@@ -96,14 +102,17 @@ export function Page({ title, answer, load, children }) {
   `;
 }
 
-/** Its child, a function, with what was loaded; else why not. @param {{load: Load<any>, children?: any}} props */
+/**
+ * Calls its child with the loaded data, or shows a spinner or the error.
+ * @param {{load: Load<any>, children?: any}} props
+ */
 export function Loaded({ load, children }) {
   if (load.error) return html`<${Failure} error=${load.error} retry=${load.reload} />`;
   if (!("data" in load)) return html`<p class="muted" aria-busy="true">${t("app.loading")}</p>`;
   return typeof children === "function" ? children(load.data) : children;
 }
 
-/** What happened, and what to do. @param {{error: unknown, retry?: () => unknown}} props */
+/** Shows an error and how to resolve it. @param {{error: unknown, retry?: () => unknown}} props */
 export function Failure({ error, retry }) {
   const { sentences, details } = explain(error);
   return html`<div class="notice bad">
@@ -113,14 +122,17 @@ export function Failure({ error, retry }) {
   </div>`;
 }
 
-/** Identifiers, and whatever else few people need. @param {{summary?: string, children: Children}} props */
+/**
+ * A collapsed section for identifiers and other rarely needed details.
+ * @param {{summary?: string, children: Children}} props
+ */
 export const Details = ({ summary = t("app.details"), children }) =>
   html`<details>
     <summary>${summary}</summary>
     ${children}
   </details>`;
 
-/** Runs one action at a time, and keeps its failure. */
+/** Runs one action at a time and stores its error. */
 function useAction() {
   const [state, setState] = useState(/** @type {{busy?: boolean, error?: unknown}} */ ({}));
   /** @param {() => unknown} action */
@@ -159,7 +171,7 @@ export function Button({ action, kind, children, ...attributes }) {
 }
 
 /**
- * A form, with what is wrong with it at its top. `action` gets the values by the fields' names.
+ * A form that shows its errors at the top. `action` receives the values by field name.
  * @param {{submit: string, action: (values: any, all: FormData) => unknown, kind?: string,
  *   cancel?: () => void, children?: Children}} props
  */
@@ -210,7 +222,7 @@ function Invalid({ fields }) {
 }
 
 /**
- * An input, a `type="textarea"`, or with `options` (value, label) a list to choose from.
+ * An input, a text area (`type="textarea"`), or a select with `options` (value, label).
  * @param {{label: string, hint?: string, type?: string, options?: [string, string][]} & Record<string, any>} props
  */
 export function Field({ label, hint, type, options, ...attributes }) {
@@ -234,7 +246,7 @@ export const Choice = ({ label, ...attributes }) =>
   html`<label class="choice"><input type="checkbox" ...${attributes} />${label}</label>`;
 
 /**
- * Radio buttons, of which one must be chosen, or with `several` checkboxes.
+ * Required radio buttons, or checkboxes if `several` is set.
  * @param {{legend: string, name: string, options: [string, string][], chosen?: string[], several?: boolean}} props
  */
 export const Choices = ({ legend, name, options, chosen = [], several }) =>
@@ -243,7 +255,10 @@ export const Choices = ({ legend, name, options, chosen = [], several }) =>
     ${options.map(([value, label]) => html`<${Choice} type=${several ? "checkbox" : "radio"} required=${!several} defaultChecked=${chosen.includes(value)} ...${{ name, value, label }} />`)}
   </fieldset>`;
 
-/** On a phone, each row becomes a list. @param {{titles: string[], rows: Children[][]}} props */
+/**
+ * A table whose rows become lists on a narrow screen.
+ * @param {{titles: string[], rows: Children[][]}} props
+ */
 export const Table = ({ titles, rows }) =>
   html`<table class="stacked">
     <thead>

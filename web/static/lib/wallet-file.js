@@ -1,7 +1,7 @@
-/** Wallet files, as in `client/wallets/encrypted_file.py`: pages and commands open each other's. */
+/** Wallet files, in the same format as `client/wallets/encrypted_file.py`. */
 
 import { xchacha20poly1305 } from "@noble/ciphers/chacha.js";
-import "hash-wasm"; // its build of Argon2 alone is no module: it defines `hashwasm`
+import "hash-wasm"; // this build is not a module, and defines the global `hashwasm`
 import { random } from "./bytes.js";
 import { decode, encode } from "./codec.js";
 import { Problem } from "./problems.js";
@@ -15,10 +15,13 @@ import { decodeWallet, encodeWallet } from "./wallet.js";
 const MAGIC = "medlock-wallet";
 export const PASSPHRASE_LENGTH_MIN = 12;
 
-/** At a cost that phones can bear (RFC 9106, 4). @param {string} passphrase */
+/**
+ * Derives a new file key, at a cost that phones can afford (RFC 9106 §4).
+ * @param {string} passphrase
+ */
 export const newFileKey = (passphrase) => derive(passphrase, [3, 64 << 20, random(16)]);
 
-/** The bytes of a wallet file. @param {Wallet} wallet @param {FileKey} key */
+/** Returns the encrypted bytes of a wallet file. @param {Wallet} wallet @param {FileKey} key */
 export function lock(wallet, { derivation, secret }) {
   const nonce = random(24);
   const header = encode([MAGIC, "argon2id", ...derivation, "xchacha20-poly1305", nonce]);
@@ -26,7 +29,7 @@ export function lock(wallet, { derivation, secret }) {
 }
 
 /**
- * Throws a `Problem` if it is no wallet file, or does not open.
+ * Decrypts a wallet file. Throws a `Problem` if it is invalid or the secret is wrong.
  * @param {Uint8Array} file @param {string | Bytes} secret The passphrase, or what it yields.
  */
 export async function unlock(file, secret) {
@@ -48,7 +51,7 @@ function parse(file) {
   try {
     const [header, ciphertext] = decode(file);
     const [magic, , passes, memoryBytes, salt, , nonce] = decode(header);
-    // Without the limits, a file could keep the device busy for ever.
+    // Without these limits, a crafted file could keep the device busy indefinitely.
     if (!(magic === MAGIC && passes <= 16 && memoryBytes <= 1 << 30))
       throw new RangeError("header");
     return {

@@ -19,7 +19,7 @@ import { Problem } from "./problems.js";
  * @property {Bytes[]} pendingSeeds Signing keys that wait for the ledger to accept them.
  */
 
-/** ML-KEM-768 with X25519. @returns {PrivateKey} */
+/** Returns a new hybrid ML-KEM-768 and X25519 private key. @returns {PrivateKey} */
 export const newPrivateKey = () => ({ suite: 2, secret: random(32) });
 
 /** @param {string} kind @param {string | null} organization @returns {Wallet} */
@@ -34,12 +34,15 @@ export const newWallet = (kind, organization = null, principal = randomId()) => 
   pendingSeeds: [],
 });
 
-/** The id under which an organization owns, writes and receives. @param {string} member */
+/**
+ * Returns the owner ID that identifies an organization in records and seals.
+ * @param {string} member
+ */
 export const ownerId = async (member) =>
   hex((await sha256(utf8(`organization${member}`))).subarray(0, 16));
 
 /**
- * Ids of recipients, with the keys that open what is sealed to them.
+ * Returns the wallet's recipient IDs, each with its decryption keys.
  * @param {Wallet} wallet @returns {Promise<[string, PrivateKey][]>}
  */
 export async function keyring({ principal, organization, encryptionKeys, organizationKeys }) {
@@ -50,7 +53,7 @@ export async function keyring({ principal, organization, encryptionKeys, organiz
   ]);
 }
 
-/** Not encrypted. @param {Wallet} wallet */
+/** Serializes a wallet without encrypting it. @param {Wallet} wallet */
 export function encodeWallet(wallet) {
   const keys = [wallet.encryptionKeys, wallet.organizationKeys].map((list) =>
     list.map(({ suite, secret }) => [suite, secret]),
@@ -66,7 +69,10 @@ export function encodeWallet(wallet) {
   ]);
 }
 
-/** Throws a `Problem` if it is no wallet. @param {Uint8Array} plain @returns {Wallet} */
+/**
+ * Parses an unencrypted wallet. Throws a `Problem` if it is invalid.
+ * @param {Uint8Array} plain @returns {Wallet}
+ */
 export function decodeWallet(plain) {
   /** @param {[number, Bytes][]} list */
   const keys = (list) => list.map(([suite, secret]) => ({ suite, secret }));

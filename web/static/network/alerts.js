@@ -1,8 +1,8 @@
-/** What the own organization has to see to: its node, votes, goods; and what others tried in vain. */
+/** Lists alerts about this organization's node, votes and goods, and rejected attempts. */
 
 import { goodsName } from "../goods/wording.js";
 import { Page, href, html, useLoad } from "../lib/ui.js";
-import { dateTime, t } from "../lib/words.js";
+import { dateTime, t } from "../lib/i18n.js";
 import { proposalsFor, subjectText } from "./proposals.js";
 import { Reasons } from "./reasons.js";
 /** @import {Session} from "../lib/session.js" */

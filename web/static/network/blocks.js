@@ -1,7 +1,7 @@
-/** The blocks in sentences, the newest first. */
+/** Describes recent blocks, newest first. */
 
 import { Details, Page, href, html, useLoad } from "../lib/ui.js";
-import { date, dateTime, listed, t } from "../lib/words.js";
+import { date, dateTime, listed, t } from "../lib/i18n.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {PageProps} from "../lib/ui.js" */
 

@@ -1,7 +1,7 @@
-/** Who belongs to the consortium, and whose nodes confirm blocks. */
+/** Lists the consortium's members and validators. */
 
 import { Page, Table, href, html, useLoad } from "../lib/ui.js";
-import { t } from "../lib/words.js";
+import { t } from "../lib/i18n.js";
 /** @import {PageProps} from "../lib/ui.js" */
 
 /** @typedef {{members: any[], validators: string[], suspended: string[]}} Consortium */

@@ -1,20 +1,20 @@
-/** Whether the network works, as this node sees it; and if not, what `why-stalled` says. */
+/** Shows the network's health from this node's perspective, with the output of `why-stalled`. */
 
 import { Page, Table, html, useLoad } from "../lib/ui.js";
-import { listed, number, relative, t } from "../lib/words.js";
+import { listed, number, relative, t } from "../lib/i18n.js";
 import { Reasons } from "./reasons.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {PageProps} from "../lib/ui.js" */
 
 /** @typedef {{quorum: number, reasons: any[], statements: any[], validators: any[], peers: any[]}} Condition */
 
-/** A partition must show within two seconds. The node answers from memory. */
+/** A partition must appear within two seconds. The node serves this request from memory. */
 const CONDITION_EVERY_MS = 500;
 const BLOCKS_EVERY_MS = 2000;
 const BLOCKS_SHOWN = 40;
 const STOPPED = ["quorum.out_of_reach", "transactions.stalled"];
 /** A node that hangs must not leave "the network works" on the screen for long. */
-const PATIENCE_MS = 5000;
+const TIMEOUT_MS = 5000;
 
 /** @param {PageProps} props */
 export default function Now({ session }) {
@@ -35,14 +35,17 @@ export default function Now({ session }) {
 
 /** @param {Session} session */
 async function conditionOf(session) {
-  const signal = AbortSignal.timeout(PATIENCE_MS);
+  const signal = AbortSignal.timeout(TIMEOUT_MS);
   const [stall, peers] = await Promise.all(
     ["/v1/consensus", "/v1/peers"].map((path) => session.get(path, { signal })),
   );
   return { ...stall, ...peers };
 }
 
-/** Without times or heights: a screen reader says it whenever it changes. @param {Session} session @param {Condition} condition */
+/**
+ * Summarizes the health without times or heights, since screen readers announce each change.
+ * @param {Session} session @param {Condition} condition
+ */
 function answerOf(session, { reasons, validators }) {
   const absent = validators
     .filter((each) => !each.connected)
@@ -110,7 +113,7 @@ function hearsText(session, { member, hears }, validators) {
   return t("network.now.hears", { count: heard.length, who: listed(heard) });
 }
 
-/** A mark for each block, the oldest first. @param {{member: string, blocks: any[]}} props */
+/** Shows one mark per block, oldest first. @param {{member: string, blocks: any[]}} props */
 function Marks({ member, blocks }) {
   const count = blocks.filter((each) => each.signers.includes(member)).length;
   return html`<div class="marks" aria-hidden="true">

@@ -1,11 +1,11 @@
-/** The members' proposals, as the pages Votes and Alerts need them. */
+/** Loads and describes proposals for the Votes and Alerts pages. */
 
-import { t } from "../lib/words.js";
+import { t } from "../lib/i18n.js";
 /** @import {Session} from "../lib/session.js" */
 
 /**
- * All proposals, the newest first. Each has a `state`; open ones have their votes, and `isWaiting`
- * if the own organization can still vote.
+ * Returns all proposals with their `state`, newest first. Open proposals include their votes, and
+ * `isWaiting` if this organization can still vote.
  * @param {Session} session
  */
 export async function proposalsFor(session) {
@@ -20,7 +20,7 @@ export async function proposalsFor(session) {
     if (each.state !== "open") continue;
     Object.assign(each, await session.get(`/v1/proposals/${each.id}`));
     const voted = each.votes.map((/** @type {any} */ vote) => vote.organization);
-    // One of two members votes on its own departure.
+    // In a consortium of two, a member votes on its own removal.
     const isOfTwo =
       /^(validator\.|organization\.release)/.test(subject.type) && consortium.members.length === 2;
     const concerned = isOfTwo ? [] : [subject.organization];
@@ -32,7 +32,10 @@ export async function proposalsFor(session) {
   };
 }
 
-/** "Suspend Hospital B". @param {Session} session @param {any} subject */
+/**
+ * Describes a proposal, for example as "Suspend Hospital B".
+ * @param {Session} session @param {any} subject
+ */
 export function subjectText(session, subject) {
   const { type, organization, forced, card, values } = subject;
   if (card) return t(`network.subjects.${type}`, { who: card.name });

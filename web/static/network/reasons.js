@@ -1,7 +1,7 @@
-/** Why a node cannot do its work (`node/condition.py`), and what to do about it. */
+/** Shows why a node is not ready (`node/condition.py`) and how to fix it. */
 
 import { Details, html } from "../lib/ui.js";
-import { t } from "../lib/words.js";
+import { t } from "../lib/i18n.js";
 
 /** @param {{reasons: {code: string, cause: string, fix: string, values: {}}[]}} props */
 export const Reasons = ({ reasons }) =>

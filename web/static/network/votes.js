@@ -1,9 +1,9 @@
-/** What the members are asked to decide. Administrators propose and vote here. */
+/** Lists proposals and lets administrators propose and vote. */
 
 import { randomId } from "../lib/bytes.js";
 import { Problem } from "../lib/problems.js";
 import { Button, Choices, Details, Field, Form, Page, download, html, useLoad } from "../lib/ui.js";
-import { date, dateTime, t } from "../lib/words.js";
+import { date, dateTime, t } from "../lib/i18n.js";
 import { proposalsFor, subjectText } from "./proposals.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {PageProps} from "../lib/ui.js" */
@@ -48,7 +48,7 @@ export default function Votes({ session }) {
 function Proposal({ session, consortium, reload, found }) {
   const { id, proposal, votes, voters, needed, isWaiting, fingerprint } = found;
   const { card, type, forced, successor, loss } = proposal.subject;
-  const keys = keysAsked(consortium, proposal.subject);
+  const keys = requiredKeys(consortium, proposal.subject);
   const { member } = session.network;
   const count = votes.filter(
     ({ side, organization }) =>
@@ -117,8 +117,11 @@ function Proposal({ session, consortium, reload, found }) {
   </article>`;
 }
 
-/** The members whose readiness a vote on `subject` shows, with their consensus keys. @param {Consortium} consortium @param {any} subject */
-function keysAsked({ members, validators }, { type, organization, forced }) {
+/**
+ * Returns the members whose readiness a vote on `subject` needs, with their consensus keys.
+ * @param {Consortium} consortium @param {any} subject
+ */
+function requiredKeys({ members, validators }, { type, organization, forced }) {
   const isAsked = (/** @type {string} */ id) => {
     if (type === "validator.admit") return id === organization;
     if (type === "rules.activate") return validators.includes(id);
@@ -132,8 +135,8 @@ function keysAsked({ members, validators }, { type, organization, forced }) {
 }
 
 /**
- * The latest statement of each member in `keys`. Pages ask no other host, so those of other nodes
- * come as files. The ledger checks the signatures, and whether they are enough.
+ * Returns the latest readiness statement of each member in `keys`. The web app contacts no other
+ * host, so other nodes' statements come from files. The ledger verifies them.
  * @param {Session} session @param {Map<string, string>} keys @param {File[]} files
  */
 async function readinessOf(session, keys, files) {
@@ -166,7 +169,10 @@ async function readinessIn(file) {
   }
 }
 
-/** Offers only what would change something. @param {Context} props */
+/**
+ * The form for a new proposal. It offers only subjects that would change something.
+ * @param {Context} props
+ */
 function Propose({ session, consortium: { members, validators, suspended }, reload }) {
   const subjects = members.flatMap(({ id: organization, node }) => {
     const isSuspended = suspended.includes(organization);

@@ -1,8 +1,8 @@
-/** Who looked at my record? Repeated reads of a day are one line, and people come before software. */
+/** Shows a patient's access log. Reads are grouped by day, and people come before software. */
 
 import { titleOf } from "../lib/fhir.js";
 import { Button, Details, Field, Form, html } from "../lib/ui.js";
-import { date, dateTime, listed, t, time } from "../lib/words.js";
+import { date, dateTime, listed, t, time } from "../lib/i18n.js";
 import {
   partsInWords,
   permissionsIn,
@@ -18,12 +18,12 @@ import { Note, Reveal, patientPage, shortNumber } from "./frame.js";
 
 const PAGE_SIZE = 200;
 const TITLES_SHOWN = 5;
-/** How many pages of each patient's log were asked for. @type {Map<string, number>} */
+/** The number of log pages requested for each patient. @type {Map<string, number>} */
 const pagesWanted = new Map();
 
 export default patientPage({
   name: "accesses",
-  power: "consent",
+  permission: "consent",
   load,
   answer({ accesses }) {
     const readers = accesses.map(
@@ -60,7 +60,7 @@ async function load(patient) {
   };
 }
 
-/** The accesses of everybody but the patient. @param {Patient} patient */
+/** Returns the accesses by everyone except the patient. @param {Patient} patient */
 async function logOf(patient) {
   const accesses = [];
   let after = "";
@@ -113,13 +113,16 @@ function Body({ data, view }) {
   `;
 }
 
-/** What one reader read on one day, for one purpose and by one right. @param {BodyProps<typeof load> & {reads: any[]}} props */
+/**
+ * Shows one reader's accesses on one day, for one purpose and basis.
+ * @param {BodyProps<typeof load> & {reads: any[]}} props
+ */
 function Line({ reads, data, view }) {
   const { patient, done } = view;
   const [{ id, access, reader, logged_ms }] = reads;
   const cited = data.consents.find((each) => each.id === access.cited)?.consent;
   const deferred = reads.find((each) => each.access.deferred)?.access.deferred;
-  // An access that was logged for somebody else, who had the record by mistake, is theirs to dispute.
+  // If a misfiled record was moved here, only the patient it was logged for can dispute it.
   const isMoved = !id.startsWith(patient.id);
   const undisputed = reads.filter((each) => !each.dispute && each.id.startsWith(patient.id));
   const theirs = permissionsIn(patient.session, data.consents).filter(({ grantee }) =>
@@ -202,12 +205,12 @@ const Dispute = ({ patient, dispute }) =>
 
 /** @param {{reads: any[], view: View, close: () => void}} props */
 function DisputeForm({ reads, view: { patient, done }, close }) {
-  /** @param {{access?: string, words: string}} values */
-  async function send({ access = reads[0].id, words }) {
+  /** @param {{access?: string, noteText: string}} values */
+  async function send({ access = reads[0].id, noteText }) {
     const regulators = patient.session.members
       .filter(({ role }) => role === "regulator")
       .map(({ id }) => id);
-    await patient.submitWithNote({ type: "access.dispute", access }, words, [
+    await patient.submitWithNote({ type: "access.dispute", access }, noteText, [
       await patient.hospital(),
       ...regulators,
     ]);
@@ -225,7 +228,7 @@ function DisputeForm({ reads, view: { patient, done }, close }) {
     }
     <${Field}
       type="textarea"
-      name="words"
+      name="noteText"
       label=${t("patient.dispute.why")}
       hint=${t("patient.dispute.hint")}
     />

@@ -4,13 +4,13 @@ import { useState } from "preact/hooks";
 import { Invitation } from "../lib/invitation.js";
 import { Problem } from "../lib/problems.js";
 import { Choice, Choices, Field, Form, Page, href, html } from "../lib/ui.js";
-import { t } from "../lib/words.js";
+import { t } from "../lib/i18n.js";
 import { shortNumber } from "./frame.js";
 /** @import {Card} from "../lib/cosigning.js" */
 /** @import {PageProps} from "../lib/ui.js" */
 
 const TYPE = "proxy.appoint";
-const POWERS = ["read", "consent", "care", "erasure"];
+const PERMISSIONS = ["read", "consent", "care", "erasure"];
 
 /** @param {PageProps} props */
 export default function Appoint({ session }) {
@@ -69,7 +69,7 @@ export default function Appoint({ session }) {
         name="powers"
         several
         chosen=${["read"]}
-        options=${POWERS.map((each) => [each, t(`patient.proxies.powers.${each}`)])}
+        options=${PERMISSIONS.map((each) => [each, t(`patient.proxies.powers.${each}`)])}
       />
       <${Choice} label=${t("patient.appoint.guardian")} name="guardian" />
       <${Field}

@@ -1,4 +1,4 @@
-/** What does a doctor see in an emergency, and the code by which they find it. */
+/** Shows the emergency card's code and the entries that it opens. */
 
 import { generate } from "lean-qr";
 import { cardCode } from "../lib/card.js";
@@ -6,7 +6,7 @@ import { encryptionKey } from "../lib/hpke.js";
 import { QrCode } from "../lib/qr.js";
 import { emergencySummary } from "../lib/records.js";
 import { Button, Details, download, html } from "../lib/ui.js";
-import { t } from "../lib/words.js";
+import { t } from "../lib/i18n.js";
 import { summaryOf } from "./entries.js";
 import { EntryList, printEntries } from "./entry-list.js";
 import { patientPage, shortNumber } from "./frame.js";
@@ -15,7 +15,7 @@ import { patientPage, shortNumber } from "./frame.js";
 
 export default patientPage({
   name: "card",
-  power: "read",
+  permission: "read",
   load,
   answer: ({ entries, isCovered }) =>
     isCovered ? t("patient.card.answer", { count: entries.length }) : t("patient.card.not_covered"),
@@ -55,7 +55,10 @@ function Body({ data: { code, entries }, view: { patient } }) {
     </div>`;
 }
 
-/** A picture for a phone's lock screen, with room for its clock. It has no medical facts. @param {string} code */
+/**
+ * Saves a lock screen image, which leaves space for the clock and has no medical data.
+ * @param {string} code
+ */
 async function savePicture(code) {
   const [width, height, side, top] = [1080, 2340, 656, 1150];
   const modules = document.createElement("canvas");

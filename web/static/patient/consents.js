@@ -1,9 +1,9 @@
-/** Consents in words, and the form that grants one. */
+/** Describes consents in sentences, and provides the form that grants one. */
 
 import { useState } from "preact/hooks";
 import { Problem } from "../lib/problems.js";
 import { Choices, Field, Form, Loaded, html, useLoad } from "../lib/ui.js";
-import { date, listed, t } from "../lib/words.js";
+import { date, listed, t } from "../lib/i18n.js";
 import { entriesModule, hasEnded } from "./patient.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {View} from "./frame.js" */
@@ -41,7 +41,10 @@ export async function loadParts(patient) {
   return partsOf(patient, await entriesOf(patient));
 }
 
-/** The permissions among `consents` that have not ended. @param {Session} session @param {any[]} consents */
+/**
+ * Returns the permissions in `consents` that have not ended.
+ * @param {Session} session @param {any[]} consents
+ */
 export const permissionsIn = (session, consents) =>
   consents.filter(
     ({ consent }) => consent.effect === "permit" && !hasEnded(consent, session.nowMs()),
@@ -51,14 +54,17 @@ export const permissionsIn = (session, consents) =>
 export const revocations = (consents) =>
   consents.map(({ id }) => ({ type: "consent.revoke", consent: id }));
 
-/** For a list to choose from, in which nobody is chosen at first. @param {Session} session */
+/**
+ * Returns the members as select options, starting with an empty choice.
+ * @param {Session} session
+ */
 export const memberOptions = (session) => [
   ["", t("patient.choose")],
   ...session.members.map(({ id, name }) => [id, name]),
 ];
 
 /**
- * Who may read what, for what and how long. With `asked` it answers that request.
+ * The form that grants a consent. With `asked`, it also resolves that access request.
  * @param {{view: View, close: () => void, asked?: {id: string, request: any}}} props
  */
 export function PermitForm({ view: { patient, done }, close, asked }) {
@@ -86,7 +92,7 @@ export function PermitForm({ view: { patient, done }, close, asked }) {
         ? ends.get(period)
         : session.nowMs() + Number(period) * DAY_MS,
     };
-    // To the ledger, none means all.
+    // The ledger treats an empty list as "all", so require a selection.
     if (!terms.purposes.length || (isLimited && !terms.categories.length))
       throw new Problem("consent.nothing_chosen");
     const grant = patient.grant("permit", grantee, terms);

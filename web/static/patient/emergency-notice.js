@@ -1,7 +1,7 @@
-/** An emergency access: who opened it, why, and what the review said. */
+/** Shows an emergency access: who opened it, why, and the outcome of its review. */
 
 import { html } from "../lib/ui.js";
-import { date, dateTime, t } from "../lib/words.js";
+import { date, dateTime, t } from "../lib/i18n.js";
 import { Note } from "./frame.js";
 /** @import {Patient} from "./patient.js" */
 
@@ -9,7 +9,7 @@ import { Note } from "./frame.js";
 const isOpen = ({ session }, emergency) =>
   !emergency.closed_by && session.nowMs() < emergency.ends_ms;
 
-/** The newest first. @param {Patient} patient */
+/** Returns the patient's emergencies, newest first. @param {Patient} patient */
 export const emergenciesOf = async (patient) =>
   (await patient.list("emergencies")).sort((a, b) => b.emergency.opened_ms - a.emergency.opened_ms);
 

@@ -1,10 +1,10 @@
-/** The entries of a patient's record with their labels, and the parts into which they fall. */
+/** Loads a patient's entries with their labels, and names their categories. */
 
 import { fromUtf8 } from "../lib/bytes.js";
-import { forgetAnswers } from "../lib/database.js";
+import { clearCache } from "../lib/database.js";
 import { grouped } from "../lib/fhir.js";
 import { RecordReader, emergencySummary } from "../lib/records.js";
-import { listed, t } from "../lib/words.js";
+import { listed, t } from "../lib/i18n.js";
 /** @import {Label} from "../lib/content.js" */
 /** @import {Listed} from "../lib/records.js" */
 /** @import {Patient} from "./patient.js" */
@@ -15,7 +15,10 @@ const NO_LABEL = { kind: "", date: "", code: "", title: "" };
 /** @type {Map<string, RecordReader>} */
 const readers = new Map();
 
-/** One for a session, so that a proxy's access is not logged again for every page. @param {Patient} patient */
+/**
+ * Returns one reader per session, so that a proxy's access is not logged for every page.
+ * @param {Patient} patient
+ */
 function readerOf({ session, id }) {
   let reader = readers.get(id);
   if (reader?.session !== session) readers.set(id, (reader = new RecordReader(session, id)));
@@ -23,8 +26,8 @@ function readerOf({ session, id }) {
 }
 
 /**
- * The entries that are neither erased nor retracted, the newest first; none for a proxy who may not
- * read.
+ * Returns the entries that are not erased or retracted, newest first. A proxy without read
+ * permission gets none.
  * @param {Patient} patient @param {(listed: Listed) => boolean} isWanted @returns {Promise<Entry[]>}
  */
 export async function entriesOf(patient, isWanted = () => true) {
@@ -45,13 +48,16 @@ export async function entriesOf(patient, isWanted = () => true) {
   return entries.sort((a, b) => timeOf(b) - timeOf(a));
 }
 
-/** The entries that an emergency opens. @param {Patient} patient */
+/** Returns the entries that emergency access opens. @param {Patient} patient */
 export async function summaryOf(patient) {
   const category = await emergencySummary(patient.id);
   return entriesOf(patient, ({ record }) => record.content.category === category);
 }
 
-/** Has this device keep the list, its keys, and all of the emergency card. @param {Patient} patient */
+/**
+ * Caches the entry list, its keys and the whole emergency card for offline use.
+ * @param {Patient} patient
+ */
 export async function keepForOffline(patient) {
   const category = await emergencySummary(patient.id);
   const summary = (await entriesOf(patient)).filter(
@@ -61,21 +67,21 @@ export async function keepForOffline(patient) {
 }
 
 /**
- * An erasure also holds for the copies on this device. True if they were deleted just now.
+ * Deletes this device's cached copies after an erasure. Returns whether it deleted any.
  * @param {Patient} patient @param {Listed[]} all
  */
 async function forgetErased({ session, id, appointment }, all) {
   const count = all.filter((each) => each.erased).length;
   const name = `erased ${id}`;
   if (appointment || !session.store || count === Number(localStorage.getItem(name))) return false;
-  await forgetAnswers(id);
+  await clearCache(id);
   localStorage.setItem(name, String(count));
-  await session.start(); // keeps again what signing in needs
+  await session.start(); // recaches the data that sign-in needs
   return true;
 }
 
 /**
- * The bytes of an entry, and its FHIR resource; null if it is something else.
+ * Returns an entry's bytes and its FHIR resource, which is null for other content.
  * @param {Patient} patient @param {Entry} entry
  */
 export async function openEntry(patient, entry) {
@@ -90,7 +96,8 @@ export async function openEntry(patient, entry) {
 }
 
 /**
- * Names for the patient's categories, by id. The ledger has none, so they come from what is in each.
+ * Returns names for the patient's categories, by ID. The ledger stores none, so they are derived
+ * from the contents.
  * @param {Patient} patient @param {Entry[]} entries
  */
 export async function partsOf(patient, entries) {
@@ -110,7 +117,7 @@ export async function partsOf(patient, entries) {
   return distinct(parts).set(summary, t("patient.parts.summary"));
 }
 
-/** Numbers the parts that have one name, always alike. @param {Map<string, string>} parts */
+/** Adds stable numbers to categories that have the same name. @param {Map<string, string>} parts */
 function distinct(parts) {
   const sorted = [...parts].sort(([a, first], [b, second]) =>
     (first + a).localeCompare(second + b),

@@ -1,19 +1,19 @@
-/** Entries by kind. Their labels are enough to sort them; each is opened when it is shown. */
+/** Lists entries by type. Labels suffice for sorting, so each entry is decrypted when shown. */
 
 import { useState } from "preact/hooks";
 import { fromBase64url } from "../lib/bytes.js";
 import { Resource, filesOf, grouped, titleOf } from "../lib/fhir.js";
 import { Problem } from "../lib/problems.js";
 import { Button, Failure, Loaded, download, html, useLoad } from "../lib/ui.js";
-import { date, t } from "../lib/words.js";
+import { date, t } from "../lib/i18n.js";
 import { authorOf, openEntry } from "./entries.js";
 /** @import {Entry} from "./entries.js" */
 /** @import {Patient} from "./patient.js" */
 
 const SHOWN_FIRST = 10;
 const SHOWN_MORE = 50;
-/** Others chose the type, so no file gets a name under which it would be run. */
-const ENDINGS = new Map([
+/** The media type is untrusted, so only safe file extensions are used. */
+const EXTENSIONS = new Map([
   ["application/pdf", "pdf"],
   ["application/dicom", "dcm"],
   ["image/jpeg", "jpg"],
@@ -21,7 +21,10 @@ const ENDINGS = new Map([
   ["text/plain", "txt"],
 ]);
 
-/** What does not open comes first: it could be an allergy. @param {{patient: Patient, entries: Entry[], isWhole: boolean}} props */
+/**
+ * Lists entries, with unreadable ones first because one could be an allergy.
+ * @param {{patient: Patient, entries: Entry[], isWhole: boolean}} props
+ */
 export function EntryList({ entries, ...props }) {
   const failed = entries.filter((entry) => entry.error);
   const groups = grouped(
@@ -55,7 +58,7 @@ function Group({ patient, heading, items, isWhole }) {
 
 /** @param {{patient: Patient, entry: Entry}} props */
 export function OpenedEntry({ patient, entry }) {
-  // A file can be very large, and is fetched only to be saved.
+  // A file can be very large, so it is fetched only when the user saves it.
   const isSkipped = entry.error || entry.label.kind === "Binary";
   const load = useLoad(
     async () => (isSkipped ? null : (await openEntry(patient, entry)).resource),
@@ -85,7 +88,7 @@ async function saveFiles(patient, entry) {
   if (!files.length) download(`${name}.bin`, raw);
   try {
     for (const { type, data } of files)
-      download(`${name}.${ENDINGS.get(type.split(";")[0]) ?? "bin"}`, fromBase64url(data));
+      download(`${name}.${EXTENSIONS.get(type.split(";")[0]) ?? "bin"}`, fromBase64url(data));
   } catch (cause) {
     throw new Problem("content.does_not_open", { cause });
   }

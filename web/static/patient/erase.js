@@ -1,10 +1,10 @@
-/** Can I have my record erased? What goes, what stays, and who has deleted it. */
+/** Explains erasure, sends the request, and shows which members have deleted their copies. */
 
 import { useState } from "preact/hooks";
 import { randomId } from "../lib/bytes.js";
 import { dayOf, titleOf } from "../lib/fhir.js";
 import { Choice, Choices, Field, Form, Table, href, html } from "../lib/ui.js";
-import { date, dateTime, t } from "../lib/words.js";
+import { date, dateTime, t } from "../lib/i18n.js";
 import { partsInWords } from "./consents.js";
 import { entriesOf, partsOf } from "./entries.js";
 import { Note, patientPage } from "./frame.js";
@@ -13,7 +13,7 @@ import { Note, patientPage } from "./frame.js";
 
 export default patientPage({
   name: "erase",
-  power: "erasure",
+  permission: "erasure",
   load,
   answer: ({ state, hospital }) => t(`patient.erase.answers.${state}`, { hospital }),
   Body,
@@ -39,7 +39,7 @@ async function load(patient) {
   };
 }
 
-/** Of the record as a whole. @param {any[]} erasures @param {any[]} holds */
+/** Returns the erasure status of the whole record. @param {any[]} erasures @param {any[]} holds */
 function stateOf(erasures, holds) {
   const statuses = erasures
     .filter(({ erasure }) => !erasure.category && !erasure.record)

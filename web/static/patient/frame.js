@@ -1,15 +1,15 @@
-/** What the pages of this section have in common. */
+/** The shared layout and components of the patient pages. */
 
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { useAlerts } from "../lib/events.js";
 import { Problem } from "../lib/problems.js";
 import { Button, Field, Loaded, Page, html, useLoad } from "../lib/ui.js";
-import { date, t } from "../lib/words.js";
+import { date, t } from "../lib/i18n.js";
 import { entriesModule, patientsOf } from "./patient.js";
 /** @import {ComponentChildren as Children} from "preact" */
 /** @import {Session} from "../lib/session.js" */
 /** @import {PageProps} from "../lib/ui.js" */
-/** @import {Patient, Power} from "./patient.js" */
+/** @import {Patient, Permission} from "./patient.js" */
 
 /**
  * @typedef {object} View What the parts of a page share.
@@ -31,14 +31,14 @@ const keeping = new WeakSet();
  * @template T
  * @param {object} page
  * @param {string} page.name
- * @param {Power} [page.power] What a proxy needs to see it.
+ * @param {Permission} [page.permission] What a proxy needs to see it.
  * @param {(patient: Patient) => Promise<T>} page.load
  * @param {(data: T, patient: Patient) => string} page.answer
  * @param {(props: {data: T, view: View}) => Children} page.Body
  * @param {boolean} [page.isLive] It is loaded again when something concerns the patient.
  * @returns {(props: PageProps) => Children}
  */
-export const patientPage = ({ name, power, load, answer, Body, isLive }) =>
+export const patientPage = ({ name, permission, load, answer, Body, isLive }) =>
   function PatientPage({ session }) {
     const [chosen, choose] = useState(sessionStorage.getItem(CHOSEN));
     const [confirmation, confirm] = useState({ text: "" });
@@ -46,7 +46,7 @@ export const patientPage = ({ name, power, load, answer, Body, isLive }) =>
       const patients = await patientsOf(session);
       const patient = patients.find((each) => each.id === chosen) ?? patients[0];
       keepOnce(patients[0]);
-      const isShown = patient && (!power || patient.sees(power));
+      const isShown = patient && (!permission || patient.sees(permission));
       return { patients, patient, data: isShown ? await load(patient) : undefined };
     }, [session, chosen]);
     const { patients = [], patient, data } = loading.data ?? {};
@@ -76,12 +76,15 @@ export const patientPage = ({ name, power, load, answer, Body, isLive }) =>
     <//>`;
   };
 
-/** Nobody opens their emergency card in advance, so any page keeps it. @param {Patient} [patient] */
+/**
+ * Caches the emergency card from any page, because patients rarely open it in advance.
+ * @param {Patient} [patient]
+ */
 function keepOnce(patient) {
   if (!patient?.session.store || patient.appointment || keeping.has(patient.session)) return;
   keeping.add(patient.session);
   const timer = setInterval(() => {
-    // What the patient is waiting for comes first.
+    // Let the visible page finish loading first.
     if (document.querySelector("[aria-busy]")) return;
     clearInterval(timer);
     entriesModule()
@@ -90,7 +93,10 @@ function keepOnce(patient) {
   }, KEEP_AFTER_MS);
 }
 
-/** The ledger has no names. People tell each other apart by this. @param {string} id */
+/**
+ * Returns a short number that identifies a person, because the ledger stores no names.
+ * @param {string} id
+ */
 export const shortNumber = (id) => id.slice(0, 6).toUpperCase();
 
 /** @param {{patients: Patient[], patient: Patient, actFor: (id: string) => void}} props */
@@ -117,7 +123,10 @@ function Acting({ patients, patient, actFor }) {
   `;
 }
 
-/** Takes the focus, because the button that had it is gone. @param {{confirmation: {text: string}}} props */
+/**
+ * Shows a confirmation and focuses it, because the focused button has been removed.
+ * @param {{confirmation: {text: string}}} props
+ */
 function Confirmation({ confirmation }) {
   const element = useRef(/** @type {HTMLElement | null} */ (null));
   useEffect(() => element.current?.focus(), [confirmation]);
@@ -127,7 +136,7 @@ function Confirmation({ confirmation }) {
 }
 
 /**
- * A row of buttons, the last of which gives way to a form. The focus follows, there and back.
+ * A row of buttons whose last one reveals a form. The focus moves to the form and back.
  * @param {{label: string, kind?: string, form: (close: () => void) => Children, children?: Children}} props
  */
 export function Reveal({ label, kind = "secondary", form, children }) {
@@ -147,11 +156,14 @@ export function Reveal({ label, kind = "secondary", form, children }) {
   </div>`;
 }
 
-/** What somebody wrote, if they did. @param {{patient: Patient, hash: string | null}} props */
+/**
+ * Shows the text of a note, if there is one.
+ * @param {{patient: Patient, hash: string | null}} props
+ */
 export function Note({ patient, hash }) {
   const load = useLoad(async () => hash && patient.note(hash), [hash]);
   const code = load.error instanceof Problem ? load.error.code : "";
-  // Both are normal: for a proxy, and after new keys.
+  // Both errors are expected for a proxy and after a key change.
   if (["key.not_sealed_to_us", "sealing.does_not_open"].includes(code))
     return html`<p class="muted">${t("patient.note.locked")}</p>`;
   if (code === "attachment.unknown") return html`<p class="muted">${t("patient.note.gone")}</p>`;

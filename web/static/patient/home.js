@@ -1,7 +1,7 @@
-/** Does anything need my answer? The page changes as things happen. */
+/** The patient's home page, which lists pending decisions and updates live. */
 
 import { Button, href, html } from "../lib/ui.js";
-import { date, dateTime, t } from "../lib/words.js";
+import { date, dateTime, t } from "../lib/i18n.js";
 import { DAY_MS, PermitForm, purposesInWords, readerInWords } from "./consents.js";
 import { EmergencyNotice, emergenciesOf } from "./emergency-notice.js";
 import { Note, Reveal, patientPage } from "./frame.js";
@@ -52,7 +52,10 @@ async function load(patient) {
   };
 }
 
-/** For patients and guardians. A recovery is rare, so its notice is loaded only then. @param {Patient} patient */
+/**
+ * Loads the recovery notice for patients and guardians, only if there is a recovery.
+ * @param {Patient} patient
+ */
 async function aboutKeys({ session, id, appointment }) {
   if (appointment && !appointment.guardian) return {};
   const { recovery: entry, merged } = await session.get(`/v1/patients/${id}/recovery`);

@@ -1,4 +1,4 @@
-/** Whom the pages of this section are about: whoever is signed in, or somebody they act for. */
+/** The patient whose data is shown: the signed-in user or a person they act for. */
 
 import { randomId } from "../lib/bytes.js";
 import { isUnreachable } from "../lib/node.js";
@@ -6,14 +6,14 @@ import { Problem } from "../lib/problems.js";
 /** @import {Action} from "../lib/actions.js" */
 /** @import {Session} from "../lib/session.js" */
 
-/** @typedef {"read" | "consent" | "care" | "erasure"} Power */
+/** @typedef {"read" | "consent" | "care" | "erasure"} Permission */
 
 /** @param {unknown} cause @returns {never} */
 function unreachable(cause) {
   throw new Problem("node.unreachable", { cause });
 }
 
-// Cryptography is loaded when it is needed: the first sentence of the home page needs none.
+// Cryptography is loaded on demand, so that the home page can render sooner.
 export const notesModule = () => import("../lib/notes.js").catch(unreachable);
 export const entriesModule = () => import("./entries.js").catch(unreachable);
 
@@ -29,47 +29,56 @@ export class Patient {
     this.appointment = appointment;
   }
 
-  /** The categories to which a proxy is limited; none means all. @returns {string[]} */
+  /** The categories to which a proxy is limited. An empty list means all. @returns {string[]} */
   get categories() {
     return this.appointment?.categories ?? [];
   }
 
-  /** @param {Power} power */
-  may(power) {
-    return this.appointment?.powers.includes(power) ?? true;
+  /** @param {Permission} permission */
+  may(permission) {
+    return this.appointment?.powers.includes(permission) ?? true;
   }
 
-  /** True if the node shows the lists that belong to `power` (`node/api/auth/visibility.py`). @param {Power} power */
-  sees(power) {
-    if (power === "read") return this.may(power);
-    return !this.categories.length && (this.may(power) || this.may("read"));
+  /**
+   * Returns whether the node shows the lists for this permission (`node/api/auth/visibility.py`).
+   * @param {Permission} permission
+   */
+  sees(permission) {
+    if (permission === "read") return this.may(permission);
+    return !this.categories.length && (this.may(permission) || this.may("read"));
   }
 
-  /** One of the patient's lists, whole. @param {string} route */
+  /** Returns all items of one of the patient's lists. @param {string} route */
   list(route) {
     return this.session.list(`/v1/patients/${this.id}/${route}?limit=200`);
   }
 
-  /** A page of the access log, newest first. @param {number} limit @returns {Promise<{items: any[], next: string | null}>} */
+  /**
+   * Returns a page of the access log, newest first.
+   * @param {number} limit @returns {Promise<{items: any[], next: string | null}>}
+   */
   accesses(limit, after = "") {
     return this.session.get(
       `/v1/patients/${this.id}/accesses?order=newest&limit=${limit}${after && `&after=${after}`}`,
     );
   }
 
-  /** The member that registered the patient, or its successor. @returns {Promise<string>} */
+  /**
+   * Returns the member that registered the patient, or its successor.
+   * @returns {Promise<string>}
+   */
   async hospital() {
     const { organization } = (await this.session.get(`/v1/principals/${this.id}`)).principal;
     return this.session.actingFor(organization) ?? organization;
   }
 
-  /** The words of a note about the patient. @param {string} hash */
+  /** Returns the text of a note about the patient. @param {string} hash */
   async note(hash) {
     return (await notesModule()).openNote(this.session, hash, this.id);
   }
 
   /**
-   * The names in notes, by hash. One that does not open is left out: the role is known without it.
+   * Returns readers' names by note hash. Unreadable notes are skipped, since the role is known.
    * @param {(string | null)[]} hashes @returns {Promise<Record<string, string | undefined>>}
    */
   async names(hashes) {
@@ -80,19 +89,21 @@ export class Patient {
   }
 
   /**
-   * Submits `action`. `words`, if there are any, are sealed to the patient, their author and `members`.
-   * @param {Action} action @param {string} words @param {string[]} members
+   * Submits `action` with an optional note, sealed to the patient, its author and `members`.
+   * @param {Action} action @param {string} noteText @param {string[]} members
    */
-  async submitWithNote(action, words, members) {
+  async submitWithNote(action, noteText, members) {
     const { session } = this;
-    if (!words.trim()) return session.submit([action]);
+    if (!noteText.trim()) return session.submit([action]);
     const recipients = await session.recipients([this.id, session.wallet.principal, ...members]);
-    const { raw, hash } = await (await notesModule()).sealNote(session, words, this.id, recipients);
+    const { raw, hash } = await (
+      await notesModule()
+    ).sealNote(session, noteText, this.id, recipients);
     return session.submit([{ ...action, note: hash }], { attachments: [raw] });
   }
 
   /**
-   * The action that grants a consent. What `terms` leave out is not limited.
+   * Returns the action that grants a consent. Omitted `terms` are unrestricted.
    * @param {"permit" | "deny"} effect @param {string} grantee A member, or a clinician's id.
    */
   grant(effect, grantee, terms = {}) {
@@ -109,7 +120,10 @@ export class Patient {
   }
 }
 
-/** Everybody for whom the signed-in person can act now, themselves first. @param {Session} session */
+/**
+ * Returns the patients that the user can act for, starting with the user.
+ * @param {Session} session
+ */
 export async function patientsOf(session) {
   const { principal, kind } = session.wallet;
   const own = kind === "patient" ? [new Patient(session, principal)] : [];
@@ -125,7 +139,7 @@ export async function patientsOf(session) {
         .map(({ patient, appointment }) => new Patient(session, patient, appointment)),
     );
   } catch (error) {
-    // Their own record opens without a network.
+    // The user's own record is available offline.
     if (own.length && isUnreachable(error)) return own;
     throw error;
   }

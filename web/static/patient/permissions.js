@@ -1,7 +1,7 @@
-/** Who may read my record, and who acts for me? */
+/** Shows and changes a patient's consents, blocks and proxies. */
 
 import { Button, Details, Field, Form, Loaded, href, html, useLoad } from "../lib/ui.js";
-import { date, dateTime, listed, t } from "../lib/words.js";
+import { date, dateTime, listed, t } from "../lib/i18n.js";
 import {
   PermitForm,
   loadParts,
@@ -20,7 +20,7 @@ import { hasEnded } from "./patient.js";
 
 export default patientPage({
   name: "permissions",
-  power: "consent",
+  permission: "consent",
   load,
   answer({ permissions }) {
     const names = [...new Set(permissions.map(({ who }) => who))];
@@ -152,7 +152,10 @@ function Consent({ each, permissions, parts, view: { patient, done } }) {
   </div>`;
 }
 
-/** Blocks an organization, or a person who has looked lately. @param {{view: View, permissions: any[], close: () => void}} props */
+/**
+ * Blocks an organization or a recent reader.
+ * @param {{view: View, permissions: any[], close: () => void}} props
+ */
 function BlockForm({ view: { patient, done }, permissions, close }) {
   const people = useLoad(async () => {
     const found = (await patient.accesses(200)).items.filter(
@@ -171,7 +174,7 @@ function BlockForm({ view: { patient, done }, permissions, close }) {
   });
   /** @param {{who: string}} values */
   async function block({ who }) {
-    // A permission that is more specific would win over the denial.
+    // A more specific permission would override the denial, so revoke those too.
     const theirs = permissions.filter(({ grantee }) =>
       [grantee.organization, grantee.clinician].includes(who),
     );

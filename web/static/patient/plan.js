@@ -1,7 +1,7 @@
-/** What is my care plan? */
+/** Shows a patient's care plans and records their responses. */
 
 import { Button, Field, Form, html } from "../lib/ui.js";
-import { date, t } from "../lib/words.js";
+import { date, t } from "../lib/i18n.js";
 import { entriesOf } from "./entries.js";
 import { OpenedEntry } from "./entry-list.js";
 import { Note, Reveal, patientPage } from "./frame.js";
@@ -11,7 +11,7 @@ import { Note, Reveal, patientPage } from "./frame.js";
 
 export default patientPage({
   name: "plan",
-  power: "care",
+  permission: "care",
   load,
   answer(plans) {
     const count = plans.filter(({ plan }) => !plan.answer).length;
@@ -23,7 +23,10 @@ export default patientPage({
     data.map((each) => html`<${Plan} key=${each.id} ...${each} view=${view} />`),
 });
 
-/** The plans, the newest first, each with the entry that it refers to. @param {Patient} patient */
+/**
+ * Returns the plans, newest first, each with the entry that it refers to.
+ * @param {Patient} patient
+ */
 async function load(patient) {
   const plans = await patient.list("careplans");
   const entries = plans.length ? await entriesOf(patient) : [];
@@ -39,9 +42,9 @@ async function load(patient) {
 function Plan({ id, plan, entry, view: { patient, done } }) {
   const who = patient.session.nameOf(plan.organization);
   /** @param {string} answer */
-  async function respond(answer, words = "", close = () => {}) {
+  async function respond(answer, noteText = "", close = () => {}) {
     const action = { type: "careplan.respond", plan: id, version: plan.version, answer };
-    await patient.submitWithNote(action, words, [plan.organization]);
+    await patient.submitWithNote(action, noteText, [plan.organization]);
     close();
     await done(t("patient.plan.sent", { who }));
   }
@@ -50,17 +53,17 @@ function Plan({ id, plan, entry, view: { patient, done } }) {
     html`<${Form}
       submit=${t("patient.plan.send")}
       cancel=${close}
-      action=${(/** @type {any} */ { words }) => respond("ask", words, close)}
+      action=${(/** @type {any} */ { noteText }) => respond("ask", noteText, close)}
     >
       <${Field}
         type="textarea"
-        name="words"
+        name="noteText"
         required
         label=${t("patient.plan.question")}
         hint=${t("patient.plan.hint")}
       />
     <//>`;
-  // Who should be able to read the plan and cannot is not asked to accept it.
+  // Do not ask a user to accept a plan that they should be able to read but cannot.
   const mayAccept = plan.answer !== "accept" && (entry || !patient.may("read"));
   return html`<section class="notice ${plan.answer === "accept" ? "good" : ""}">
     <h2>

@@ -1,9 +1,9 @@
-/** What is in my record? */
+/** Shows a patient's record and offers it for download. */
 
 import { useState } from "preact/hooks";
 import { fromUtf8 } from "../lib/bytes.js";
 import { Button, download, html } from "../lib/ui.js";
-import { listed, t } from "../lib/words.js";
+import { listed, t } from "../lib/i18n.js";
 import { authorOf, entriesOf, openEntry } from "./entries.js";
 import { EntryList, printEntries } from "./entry-list.js";
 import { patientPage } from "./frame.js";
@@ -15,7 +15,7 @@ const UUID = /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/;
 
 export default patientPage({
   name: "record",
-  power: "read",
+  permission: "read",
   load: entriesOf,
   answer: (entries, patient) =>
     t(`patient.record.${patient.categories.length ? "answer_part" : "answer"}`, {
@@ -49,8 +49,8 @@ function Body({ data: entries, view: { patient, done } }) {
 }
 
 /**
- * A FHIR Bundle, and how many entries are not in it. It is joined as text, because in FHIR 1.10 is
- * not 1.1.
+ * Returns a FHIR Bundle and the number of omitted entries. The JSON is joined as text, because
+ * parsing it would turn the FHIR decimal 1.10 into 1.1.
  * @param {Patient} patient @param {Entry[]} entries
  */
 async function bundleOf(patient, entries) {
@@ -61,8 +61,8 @@ async function bundleOf(patient, entries) {
     if (!opened?.resource) continue;
     const { id, resourceType } = opened.resource;
     const text = fromUtf8(opened.raw);
-    // A gateway seals a resource without its id, and refers to it by that of the record. A command
-    // seals it as it came, where references are mostly UUIDs.
+    // A gateway stores a resource without its ID and refers to it by the record ID. The command
+    // line stores it unchanged, usually with UUID references.
     const name = typeof id === "string" ? id : entry.id;
     const url = UUID.test(name)
       ? `urn:uuid:${name}`

@@ -1,8 +1,8 @@
-/** Tells a patient, and their guardians, that a new phone is waiting to replace theirs, or just has. */
+/** Notifies a patient and their guardians of a pending or recently completed recovery. */
 
 import { Fingerprint } from "../lib/cosigning.js";
 import { Button, Form, href, html } from "../lib/ui.js";
-import { dateTime, t } from "../lib/words.js";
+import { dateTime, t } from "../lib/i18n.js";
 import { Reveal } from "./frame.js";
 /** @import {View} from "./frame.js" */
 
@@ -10,7 +10,7 @@ import { Reveal } from "./frame.js";
 export function RecoveryNotice({ view: { patient, done }, recovery }) {
   const { session, id } = patient;
   const who = session.nameOf(recovery.organization);
-  // Whoever had the old phone may have appointed themselves as a proxy.
+  // A thief with the old phone may have appointed themselves as a proxy.
   if (recovery.status === "completed")
     return html`<section class="notice warning">
       <h2>${t("patient.recovery.completed", { who, when: dateTime(recovery.ended_ms) })}</h2>

@@ -1,9 +1,9 @@
-/** What has our staff read, and is any of it unusual? */
+/** Lists the accesses by the organization's staff and highlights unusual ones. */
 
 import { patientOf, shortId } from "../lib/cases.js";
 import { Details, Field, Form, Page, Table, href, html, useLoad } from "../lib/ui.js";
-import { date, dateTime, number, t } from "../lib/words.js";
-import { DAY_MS, InPortions, extentOf } from "./parts.js";
+import { date, dateTime, number, t } from "../lib/i18n.js";
+import { DAY_MS, ShowMore, extentOf } from "./parts.js";
 import { NIGHT, SERIES, byReader, countPatients, unusualFirst } from "./unusual.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {PageProps} from "../lib/ui.js" */
@@ -77,14 +77,17 @@ export default function Accesses({ session, query }) {
   <//>`;
 }
 
-/** `text` if it is a day, else the local day of `ms`. @param {string | undefined} text @param {number} ms */
+/**
+ * Returns `text` if it is a date, or else the local date of `ms`.
+ * @param {string | undefined} text @param {number} ms
+ */
 function dayOr(text, ms) {
   if (text && Date.parse(`${text}T00:00`) >= 0) return text;
   return new Date(ms - new Date(ms).getTimezoneOffset() * 60_000).toISOString().slice(0, 10);
 }
 
 /**
- * `cutMs` is the time of the last access that was loaded, if more follow.
+ * Loads a period's accesses. If more remain, `cutMs` is the time of the last one loaded.
  * @param {Session} session @param {Filter} filter @param {number} startMs
  */
 async function loadAccesses(session, { from, until, actor }, startMs) {
@@ -134,7 +137,7 @@ const List = ({ accesses }) => html`
       )}
     </dl>
   <//>
-  <${InPortions} items=${accesses}>
+  <${ShowMore} items=${accesses}>
     ${(/** @type {Access[]} */ shown) => html`<${Table} titles=${columns("who", "what", "purpose", "unusual")} rows=${shown.map(rowOf)} />`}
   <//>
 `;
@@ -159,7 +162,7 @@ function rowOf(each) {
   ];
 }
 
-/** Activations and recoveries. @param {{listed: any[]}} props */
+/** Lists the activations and recoveries that staff signed. @param {{listed: any[]}} props */
 function GivenKeys({ listed }) {
   /** @param {{given: any, name: string | null}} each */
   const row = ({ given: { actor, patient, given_ms, is_recovery }, name }) => [
@@ -172,12 +175,12 @@ function GivenKeys({ listed }) {
   ];
   return html`<h2>${t("privacy.phones.title")}</h2>
     <p>${t("privacy.phones.why")}</p>
-    <${InPortions} items=${listed}>
+    <${ShowMore} items=${listed}>
       ${(/** @type {any[]} */ shown) => html`<${Table} titles=${columns("who", "what", "when")} rows=${shown.map(row)} />`}
     <//>`;
 }
 
-/** By person, by purpose and by hour. @param {{accesses: Access[], period: Filter}} props */
+/** Shows totals by person, purpose and hour. @param {{accesses: Access[], period: Filter}} props */
 function Totals({ accesses, period }) {
   const people = [...byReader(accesses)].sort(
     ([, a], [, b]) => unusual(b) - unusual(a) || b.length - a.length,
@@ -189,7 +192,7 @@ function Totals({ accesses, period }) {
   /** @param {string} by @param {[unknown, Access[]][]} groups */
   const table = (by, groups) => html`
     <h2>${t(`privacy.accesses.by_${by}`)}</h2>
-    <${InPortions} items=${groups}>
+    <${ShowMore} items=${groups}>
       ${(/** @type {typeof groups} */ shown) => html`<div class="totals"><${Table} titles=${columns(by, "accesses", "patients", "unusual")} rows=${shown.map(([name, own]) => [name, ...[own.length, countPatients(own), unusual(own)].map((count) => number(count))])} /></div>`}
     <//>
   `;

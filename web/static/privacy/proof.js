@@ -1,11 +1,11 @@
-/** Is this receipt, or this export of the chain, genuine? */
+/** Verifies a receipt or a chain export in the browser. */
 
 import { useState } from "preact/hooks";
 import { decodeAction } from "../lib/actions.js";
 import { hex } from "../lib/bytes.js";
 import { Problem, explain } from "../lib/problems.js";
 import { Details, Field, Page, html, useLoad } from "../lib/ui.js";
-import { dateTime, listed, t } from "../lib/words.js";
+import { dateTime, listed, t } from "../lib/i18n.js";
 import { readGenesis, verifyFile } from "./verifier.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {PageProps} from "../lib/ui.js" */
@@ -58,7 +58,7 @@ async function examine(session, file, ownGenesis, onProgress) {
   const verified = await verifyFile(file, genesis, onProgress);
   const isOurs = genesis.hash === session.network.genesis_hash;
   const isOnNode = isOurs && (await nodeHas(session, verified.block));
-  // A receipt stays valid even if a later release has written it, with actions unknown here.
+  // A receipt is still valid if it contains actions from a newer software version.
   const actions = await Promise.all(
     (verified.receipt?.actions ?? []).map((raw) => decodeAction(raw).catch(() => hex(raw))),
   );
@@ -66,8 +66,8 @@ async function examine(session, file, ownGenesis, onProgress) {
 }
 
 /**
- * Throws a `Problem` if the node has another block at this height: those who once were validators
- * could sign a second history with their old keys.
+ * Compares a block with the node's, and throws a `Problem` if they differ. Former validators could
+ * use their old keys to sign a second history.
  * @param {Session} session @param {Block} block
  */
 async function nodeHas(session, { height, hash }) {

@@ -1,7 +1,7 @@
-/** What happened in a month? Figures that name nobody, beside the clauses of docs/privacy.md. */
+/** An anonymous monthly report, organized by the clauses in docs/privacy.md. */
 
 import { Button, Field, Form, Page, href, html, useLoad } from "../lib/ui.js";
-import { date, dateTime, number, t } from "../lib/words.js";
+import { date, dateTime, number, t } from "../lib/i18n.js";
 import { answerDueMs, supervised } from "./parts.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {PageProps} from "../lib/ui.js" */
@@ -9,7 +9,7 @@ import { answerDueMs, supervised } from "./parts.js";
 /** @typedef {Awaited<ReturnType<typeof loadReport>>} Report */
 /** @typedef {[label: string, count: number]} Row */
 
-/** Six years, for which HIPAA has such reports kept (§164.316(b)(2)(i)). */
+/** HIPAA requires such reports to be kept for six years (§164.316(b)(2)(i)). */
 const MONTHS_OFFERED = 72;
 
 /** @param {PageProps} props */
@@ -64,7 +64,10 @@ export default function ReportPage({ session, query }) {
   <//>`;
 }
 
-/** In the browser's time zone. @param {number} year @param {number} index From 0; may be negative. */
+/**
+ * Returns the bounds of a month in the browser's time zone.
+ * @param {number} year @param {number} index From 0; may be negative.
+ */
 function monthOf(year, index) {
   const first = new Date(year, index);
   return {
@@ -95,14 +98,17 @@ const sum = (counts) => counts.reduce((total, { count }) => total + count, 0);
 /** @param {{settled_ms: number | null}} each */
 const isOpen = (each) => each.settled_ms === null;
 
-/** The rows of each table. @param {Report} report @param {string} member @returns {Record<string, Row[]>} */
+/**
+ * Returns the rows of each table in the report.
+ * @param {Report} report @param {string} member @returns {Record<string, Row[]>}
+ */
 function figures({ counts, cases, madeMs }, member) {
   /** @param {string} name @param {number} count @returns {Row} */
   const row = (name, count) => [t(`privacy.report.rows.${name}`), count];
-  /** @param {string} field @param {string} words @returns {Row[]} */
-  const by = (field, words) =>
+  /** @param {string} field @param {string} group @returns {Row[]} */
+  const by = (field, group) =>
     [...Map.groupBy(counts, (each) => each[field])].map(([value, alike]) => [
-      t(`privacy.${words}.${value}`),
+      t(`privacy.${group}.${value}`),
       sum(alike),
     ]);
   /** @param {string} kind @param {"ours" | "others"} whose */

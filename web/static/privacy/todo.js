@@ -1,4 +1,4 @@
-/** What must I decide, and by when? */
+/** Lists the cases that await the user's decision, by deadline. */
 
 import { useId } from "preact/hooks";
 import { randomId } from "../lib/bytes.js";
@@ -14,20 +14,20 @@ import {
 } from "../lib/cases.js";
 import { Problem } from "../lib/problems.js";
 import { Choice, Choices, Details, Field, Form, Page, html, useLoad } from "../lib/ui.js";
-import { date, dateTime, t } from "../lib/words.js";
-import { DAY_MS, InPortions, answerDueMs, extentOf, supervised } from "./parts.js";
+import { date, dateTime, t } from "../lib/i18n.js";
+import { DAY_MS, ShowMore, answerDueMs, extentOf, supervised } from "./parts.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {PageProps} from "../lib/ui.js" */
 
 /** @typedef {{session: Session, succeed: (text: string) => Promise<void>}} Context */
 /** @typedef {Context & {item: any}} CaseProps `item` is as the node lists it; a task has `dueMs`. */
-/** @typedef {Awaited<ReturnType<typeof loadDuties>>} Duties */
+/** @typedef {Awaited<ReturnType<typeof loadCases>>} Duties */
 
 const SOON_DAYS = 3;
 
 /** @param {PageProps} props */
 export default function ToDo({ session }) {
-  const load = useLoad(() => loadDuties(session));
+  const load = useLoad(() => loadCases(session));
   const { notice, succeed } = useSuccess(load.reload);
   /** @param {any[]} items */
   const cards = (items) =>
@@ -47,10 +47,10 @@ export default function ToDo({ session }) {
   return html`<${Page} title=${t("privacy.todo.title")} answer=${answer} load=${load}>
     ${(/** @type {Duties} */ { tasks, holds }) => html`
       ${notice} ${tasks.length > 0 && html`<h2>${t("privacy.todo.urgent_first")}</h2>`}
-      <${InPortions} items=${tasks}>${cards}<//>
+      <${ShowMore} items=${tasks}>${cards}<//>
       <h2>${t("privacy.holds.title")}</h2>
       <p>${t("privacy.holds.count", { count: holds.length })}</p>
-      <${InPortions} items=${holds}>${cards}<//>
+      <${ShowMore} items=${holds}>${cards}<//>
       <${Details} key=${holds.length} summary=${t("privacy.holds.new")}
         ><${PlaceHold} ...${{ session, succeed }}
       /><//>
@@ -58,14 +58,17 @@ export default function ToDo({ session }) {
   <//>`;
 }
 
-/** Administrators decide about erasures and holds, and judge nobody. @param {Session} session */
-async function loadDuties(session) {
+/**
+ * Loads the user's cases. Administrators handle only erasures and legal holds.
+ * @param {Session} session
+ */
+async function loadCases(session) {
   /** @param {string[]} members @param {string} list */
   async function all(members, list) {
     const lists = members.map((each) =>
       session.list(`/v1/organizations/${each}/${list}?limit=200`),
     );
-    // A case of a former member is on the list of everybody who may stand in for it.
+    // A former member's case is listed for every organization that may handle it.
     const found = (await Promise.all(lists)).flat();
     return [...new Map(found.map((each) => [each.id, each])).values()];
   }
@@ -182,12 +185,12 @@ function Dispute(props) {
 
 /** @param {CaseProps & {action: {type: string}, others?: string[], hint: string}} props */
 function Judge({ session, succeed, item, action, others, hint }) {
-  /** @param {{outcome: string, words: string}} values */
-  async function judge({ outcome, words }) {
+  /** @param {{outcome: string, noteText: string}} values */
+  async function judge({ outcome, noteText }) {
     await submitWithNote(
       session,
       { ...action, outcome },
-      { words, patient: patientOf(item.id), others },
+      { noteText, patient: patientOf(item.id), others },
     );
     await succeed(t("privacy.judge.done"));
   }
@@ -266,17 +269,20 @@ function Hold(props) {
   <//>`;
 }
 
-/** Without `patient`, it asks for one. @param {Context & {patient?: string, category?: string}} props */
+/**
+ * The form that places a legal hold. It asks for the patient unless one is given.
+ * @param {Context & {patient?: string, category?: string}} props
+ */
 function PlaceHold({ session, succeed, patient: given, category }) {
-  /** @param {{code: string, words: string}} values */
-  async function place({ code, words }) {
+  /** @param {{code: string, noteText: string}} values */
+  async function place({ code, noteText }) {
     const patient = given ?? readCardCode(code)?.patient ?? code.trim().toLowerCase();
     if (!/^[0-9a-f]{32}$/.test(patient)) throw new Problem("card.malformed");
     const { principal } = await session.get(`/v1/principals/${patient}`);
     await submitWithNote(
       session,
       { type: "hold.place", hold: patient + randomId(), category },
-      { words, patient, others: [principal.organization] },
+      { noteText, patient, others: [principal.organization] },
     );
     await succeed(t("privacy.holds.placed"));
   }

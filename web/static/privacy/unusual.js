@@ -1,15 +1,18 @@
-/** Finds the accesses that are unusual by their time and their number. The gateway flags others. */
+/** Flags accesses that are unusual in time or number. The gateway sets the other flags. */
 
 import { patientOf } from "../lib/cases.js";
 
-/** Hours of the browser's time zone. */
+/** Night hours, in the browser's time zone. */
 export const NIGHT = { from: 22, until: 6 };
 export const SERIES = { patients: 10, minutes: 10 };
 
 /** @typedef {{logged: any, name: string | null, flags: string[]}} Listed As the gateway lists it. */
 /** @typedef {Listed & {atMs: number}} Access */
 
-/** With all flags: those with the most first, then the newest. @param {Listed[]} listed @returns {Access[]} */
+/**
+ * Adds all flags to the accesses, and sorts them by the number of flags, then newest first.
+ * @param {Listed[]} listed @returns {Access[]}
+ */
 export function unusualFirst(listed) {
   const accesses = listed
     .map((each) => ({
@@ -18,7 +21,7 @@ export function unusualFirst(listed) {
       atMs: each.logged.access.deferred?.accessed_ms ?? each.logged.logged_ms,
     }))
     .sort((a, b) => a.atMs - b.atMs);
-  // Software reads much, and at any hour.
+  // Services are excluded, because they normally read many records at any hour.
   const byPeople = accesses.filter(({ logged }) => logged.reader.kind === "clinician");
   for (const own of byReader(byPeople).values()) {
     for (const each of inSeries(own)) each.flags.push("series");
@@ -41,7 +44,10 @@ export const byReader = (accesses) => Map.groupBy(accesses, ({ logged }) => logg
 export const countPatients = (accesses) =>
   new Set(accesses.map(({ logged }) => patientOf(logged.id))).size;
 
-/** Those that are among accesses to many patients in a short time. @param {Access[]} own Oldest first. */
+/**
+ * Yields the accesses that are part of a burst across many patients.
+ * @param {Access[]} own Oldest first.
+ */
 function* inSeries(own) {
   /** When each patient was last read, the earliest first. @type {Map<string, number>} */
   const recent = new Map();

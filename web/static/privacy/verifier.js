@@ -1,7 +1,7 @@
 /**
- * Verifies receipts and chain exports against a genesis file, as `chain/receipt.py`,
- * `chain/lineage.py` and `node/operator/chain_file.py` do. It executes no transaction: that senders
- * have signed and that the rules were followed is taken on the word of a quorum of validators.
+ * Verifies receipts and chain exports against a genesis file, like `chain/receipt.py`,
+ * `chain/lineage.py` and `node/operator/chain_file.py`. It executes no transactions, and relies on
+ * a quorum of validators for senders' signatures and the rules.
  */
 
 import { toFields } from "../lib/actions.js";
@@ -33,7 +33,10 @@ const LENGTH_BYTES = new Map([
   [0xc6, 4],
 ]);
 
-/** Throws a `Problem` unless it is a genesis file. @param {Blob} file @returns {Promise<Genesis>} */
+/**
+ * Parses a genesis file. Throws a `Problem` if it is invalid.
+ * @param {Blob} file @returns {Promise<Genesis>}
+ */
 export async function readGenesis(file) {
   const schema = await (await request("/app/genesis-schema.json")).json();
   try {
@@ -54,7 +57,7 @@ export async function readGenesis(file) {
 }
 
 /**
- * What a receipt or an export proves. Throws a `Problem` if it is not valid.
+ * Verifies a receipt or export and returns what it proves. Throws a `Problem` if invalid.
  * @param {Blob} file @param {Genesis} genesis
  * @param {(share: number) => void} onProgress
  * @returns {Promise<Verified>}
@@ -122,7 +125,7 @@ async function verifyChain(entries, genesis) {
     const [header, transactions] = array(whole, 2);
     const block = await certified(header, certificate, validators, genesis);
     const place = `block ${block.height}`;
-    // The hash of block 0 takes the ledger's state. Block 1 is tied to genesis by its signatures.
+    // Hashing block 0 would require the ledger's state. Block 1's signatures bind it to genesis.
     const follows = last
       ? block.height === last.height + 1 && equal(block.parent, last.hash)
       : block.height === 1;
@@ -149,8 +152,8 @@ async function verifyChain(entries, genesis) {
 }
 
 /**
- * What a header says, if a quorum of `validators` has signed it and no signature is wrong. Its hash
- * covers every field with its type.
+ * Returns a header's fields if a quorum of `validators` signed it and every signature is valid. The
+ * hash covers each field with its type.
  * @param {unknown} header @param {unknown} certificate @param {Validators} validators
  * @param {Genesis} genesis
  */
@@ -181,16 +184,26 @@ async function certified(header, certificate, validators, genesis) {
     );
     signers.push(member);
   }
-  const seats = validators.keys.size;
-  need(signers.length >= quorum(seats), "proof.unsigned", `${place}: quorum`);
-  return { hash, height, parent, timeMs, transactionRoot, resultRoot, nextVoters, signers, seats };
+  const validatorCount = validators.keys.size;
+  need(signers.length >= quorum(validatorCount), "proof.unsigned", `${place}: quorum`);
+  return {
+    hash,
+    height,
+    parent,
+    timeMs,
+    transactionRoot,
+    resultRoot,
+    nextVoters,
+    signers,
+    validatorCount,
+  };
 }
 
-/** As in `chain/validators.py`. @param {number} n */
+/** Returns the quorum for `n` validators, as in `chain/validators.py`. @param {number} n */
 const quorum = (n) => Math.floor((n + Math.floor((n - 1) / 3)) / 2) + 1;
 
 /**
- * Who votes after `block`.
+ * Returns the validator set that follows `block`.
  * @param {Block} block @param {Validators} before @param {unknown} raw Null if nothing changes.
  */
 async function validatorsAfter(block, before, raw) {
@@ -211,7 +224,10 @@ async function readTransaction(raw) {
   return { id, body, leaf: concat(id, bytes(signature, 64)) };
 }
 
-/** RFC 6962, 2.1. @param {Bytes[]} leaves @returns {Promise<Bytes>} */
+/**
+ * Returns the Merkle root of `leaves` (RFC 6962 §2.1).
+ * @param {Bytes[]} leaves @returns {Promise<Bytes>}
+ */
 async function merkleRoot(leaves) {
   if (leaves.length < 2) return sha256(leaves.length ? concat([0], leaves[0]) : concat());
   const split = 2 ** (31 - Math.clz32(leaves.length - 1));
@@ -234,7 +250,7 @@ async function rootOfPath(leaf, sides, path) {
 }
 
 /**
- * The byte strings of an export, one at a time: the file may be larger than the memory.
+ * Yields an export's frames one at a time, because the file may not fit in memory.
  * @param {Blob} file @param {(share: number) => void} onProgress
  */
 async function* frames(file, onProgress) {

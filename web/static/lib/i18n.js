@@ -1,37 +1,37 @@
-/** The words of the pages in the reader's language, and dates and numbers as they write them. */
+/** Translations, and localized dates and numbers. */
 
-/** Each has its files in `words/`. */
+/** The supported languages. Each has its files in `locales/`. */
 export const LANGUAGES = { en: "English", de: "Deutsch" };
 
 export let language = "en";
 let locale = language;
 /** @type {any} */
-const words = {};
-/** Which parts of a language are needed: patients do not load the half that only staff read. */
+const texts = {};
+/** The translation files to load. Patients do not load the staff texts. */
 const parts = new Set(["common"]);
 
 /** @param {string} tag @param {string} part */
-const fetchWords = async (tag, part) => (await fetch(`words/${tag}.${part}.json`)).json();
+const fetchTexts = async (tag, part) => (await fetch(`locales/${tag}.${part}.json`)).json();
 
-/** Adds the words of the sections for staff. */
-export async function loadStaffWords() {
+/** Loads the translations for the staff sections. */
+export async function loadStaffTexts() {
   parts.add("staff");
-  Object.assign(words, await fetchWords(wantedLanguage(), "staff"));
+  Object.assign(texts, await fetchTexts(wantedLanguage(), "staff"));
 }
 
-/** The one chosen now or before, or the browser's. @param {string} [chosen] */
+/** Returns the language that the user chose, or else the browser's. @param {string} [chosen] */
 function wantedLanguage(chosen) {
   const wanted = [chosen ?? localStorage.getItem("language") ?? "", ...navigator.languages];
   return wanted.map((tag) => tag.split("-")[0]).find((tag) => tag in LANGUAGES) ?? "en";
 }
 
 /** @param {string} [chosen] Is remembered. */
-export async function loadWords(chosen) {
+export async function loadTexts(chosen) {
   const found = wantedLanguage(chosen);
-  Object.assign(words, ...(await Promise.all([...parts].map((part) => fetchWords(found, part)))));
+  Object.assign(texts, ...(await Promise.all([...parts].map((part) => fetchTexts(found, part)))));
   if (chosen) localStorage.setItem("language", chosen);
   document.documentElement.lang = language = found;
-  // Some systems report tags such as en-US@posix, which Intl refuses.
+  // Some systems report tags such as en-US@posix, which Intl rejects.
   locale = navigator.languages.find((tag) => tag.startsWith(found))?.split("@")[0] ?? found;
 }
 
@@ -41,15 +41,18 @@ const lookUp = (key) =>
     .split(".")
     .reduce(
       (group, part) => (group && Object.hasOwn(group, part) ? group[part] : undefined),
-      words,
+      texts,
     );
 
-/** Ask this before `t` where others chose a part of the key. @param {string} key */
-export const hasWords = (key) => lookUp(key) !== undefined;
+/**
+ * Returns whether `key` is translated. Call this before `t` if the key has untrusted parts.
+ * @param {string} key
+ */
+export const hasText = (key) => lookUp(key) !== undefined;
 
 /**
- * The text under `key`, with `{name}` replaced by `values.name`. Where it has the forms `one`,
- * `other` and perhaps `zero`, `values.count` chooses.
+ * Returns the text for `key`, with `{name}` replaced by `values.name`. `values.count` selects among
+ * the plural forms `zero`, `one` and `other`.
  * @param {string} key @param {Record<string, any>} values @returns {string}
  */
 export function t(key, values = {}) {
@@ -59,7 +62,7 @@ export function t(key, values = {}) {
       (values.count === 0 && text.zero) ||
       (text[new Intl.PluralRules(locale).select(values.count)] ?? text.other);
   if (typeof text !== "string") {
-    reportError(new Error(`no words for ${key}`));
+    reportError(new Error(`no text for ${key}`));
     return key;
   }
   return text.replace(/\{(\w+)\}/g, (_, name) =>
@@ -70,7 +73,7 @@ export function t(key, values = {}) {
 /** @param {number} value @param {Intl.NumberFormatOptions} [style] */
 export const number = (value, style) => value.toLocaleString(locale, style);
 
-/** "a, b and c". @param {string[]} items */
+/** Formats a list, for example as "a, b and c". @param {string[]} items */
 export const listed = (items) => new Intl.ListFormat(locale).format(items);
 
 /** @param {number} ms @param {Intl.DateTimeFormatOptions} style */
@@ -83,7 +86,7 @@ export const time = (ms) => date(ms, { timeStyle: "short" });
 /** @param {number} ms */
 export const dateTime = (ms) => date(ms, { dateStyle: "long", timeStyle: "short" });
 
-/** "in 3 days", "5 minutes ago". @param {number} ms */
+/** Formats a relative time, such as "in 3 days" or "5 minutes ago". @param {number} ms */
 export function relative(ms) {
   /** @type {[Intl.RelativeTimeFormatUnit, number][]} */
   const units = [
