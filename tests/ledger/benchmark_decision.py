@@ -1,10 +1,10 @@
-"""How long one decision takes for a patient with 10,000 consents. Run it; nothing asserts on it.
+"""Measures one access decision for a patient with 10,000 consents. This is not a test.
 
     .venv/bin/python -m tests.ledger.benchmark_decision
 
-The worst case that the rules allow: the policy's maximum of consents in force for the clinician and
-for his hospital at once, all of which fit, the rest spread over other grantees. Cold means that
-nothing was decoded before; values come from LevelDB.
+It uses the worst case that the rules allow: the maximum number of active, applicable consents for
+both the clinician and the hospital, with the rest spread over other grantees. "Cold" means that
+nothing is cached. Values come from LevelDB.
 """
 
 import statistics
@@ -40,8 +40,7 @@ class LevelState(DictState):
 
 
 def consents(grantee: bytes, number: int) -> dict[bytes, bytes]:
-    """`number` consents of Anna in force for `grantee`, each permitting treatment in one
-    category."""
+    """Returns `number` active consents of Anna for `grantee`, each for one category."""
     ids = tuple(
         sorted(new_consent_id(ANNA, grantee, index.to_bytes(16, "big")) for index in range(number))
     )
@@ -54,7 +53,7 @@ def consents(grantee: bytes, number: int) -> dict[bytes, bytes]:
 
 
 def patient_with_consents() -> dict[bytes, bytes]:
-    """A consortium's state in which Anna has `CONSENTS_ALL` consents."""
+    """Returns a state in which Anna has `CONSENTS_ALL` consents."""
     harness = Harness()
     harness.register("anna")
     entries = dict(harness.state.entries)
@@ -66,7 +65,7 @@ def patient_with_consents() -> dict[bytes, bytes]:
 
 
 def microseconds(state: DictState, *, cold: bool) -> list[float]:
-    """The time of each of `ROUNDS` decisions."""
+    """Returns the duration of each of `ROUNDS` decisions."""
     actor = Actor(person("doctor-b"), "hospital-b")
     target = Target(ANNA, GENERAL, HOSPITAL_A, None, None)
     memory = DecodedState(state)

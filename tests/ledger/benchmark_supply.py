@@ -1,10 +1,10 @@
-"""How long events of a thousand things take to execute. Run it; nothing asserts on it.
+"""Measures the execution of events with a thousand items. This is not a test.
 
     .venv/bin/python -m tests.ledger.benchmark_supply
 
-Processor time of the execution of one event in a block of its own: rules, and the encoding of what
-is written; without the decoding of the transaction, signatures, and the state root. Nothing is
-decoded before. The last part has a hundred times as many other things in the state.
+It reports the CPU time for one event per block, with a cold cache: the rules and the encoding of
+writes, but not transaction decoding, signatures or the state root. The last run has a hundred times
+as many other items in the state.
 """
 
 import statistics
@@ -30,7 +30,7 @@ PALLET = "00/095211410000000027"
 
 
 class Step(NamedTuple):
-    """Who captures what."""
+    """One event and the member that captures it."""
 
     name: str
     who: str
@@ -76,21 +76,21 @@ class LevelState(DictState):
 
 
 class Stage:
-    """Executes events one after the other, and says how long each took."""
+    """Executes events in sequence and times each."""
 
     def __init__(self) -> None:
         self.chain = SupplyHarness()
         self.items = [pack(f"~{number:022}") for number in range(THINGS)]
 
     def prepared(self, step: Step) -> Prepared:
-        """The event of one step of the story."""
+        """Builds the transaction for one step."""
         things = [PALLET] if step.pallet_alone else self.items
         event = self.chain.event(step.kind, step.action, step.step, things, **step.fields)
         return self.chain.prepared(f"{step.who}-service", event)
 
 
 def milliseconds(stage: Stage, state: DictState, prepared: Prepared) -> float:
-    """How long the event takes on a state of which nothing is decoded."""
+    """Returns the execution time of an event with a cold cache."""
     block = stage.chain.next_block
     times = []
     for _ in range(ROUNDS):
@@ -102,7 +102,7 @@ def milliseconds(stage: Stage, state: DictState, prepared: Prepared) -> float:
 
 
 def submit(title: str, stage: Stage, folder: Path | None) -> None:
-    """One line for every event of the story."""
+    """Runs the scenario and prints one line per event."""
     print(title)  # noqa: T201
     for number, step in enumerate(SCENARIO):
         prepared = stage.prepared(step)
@@ -119,7 +119,7 @@ def submit(title: str, stage: Stage, folder: Path | None) -> None:
 
 
 def crowd(stage: Stage) -> None:
-    """`OTHERS` more packs of the same lot."""
+    """Adds `OTHERS` more packs of the same lot."""
     for start in range(0, OTHERS, 2_000):
         others = [pack(f"{number:022}") for number in range(start, start + 2_000)]
         assert stage.chain.commission("manufacturer", *others).ok
@@ -128,13 +128,13 @@ def crowd(stage: Stage) -> None:
 
 
 def main() -> None:
-    submit(f"{THINGS} things, one event a block; a dict", Stage(), None)
+    submit(f"{THINGS} items, one event per block, in memory", Stage(), None)
     with tempfile.TemporaryDirectory() as folder:
-        submit(f"{THINGS} things, LevelDB", Stage(), Path(folder))
+        submit(f"{THINGS} items, LevelDB", Stage(), Path(folder))
     stage = Stage()
     crowd(stage)
     with tempfile.TemporaryDirectory() as folder:
-        submit(f"{THINGS} things beside {OTHERS} more, LevelDB", stage, Path(folder))
+        submit(f"{THINGS} items among {OTHERS} others, LevelDB", stage, Path(folder))
 
 
 if __name__ == "__main__":

@@ -1,10 +1,10 @@
-"""How long one trace takes in a ledger of 1,000,000 items. Run it; nothing asserts on it.
+"""Measures one trace in a ledger of 1,000,000 items. This is not a test.
 
     .venv/bin/python -m tests.ledger.benchmark_trace
 
-A pack goes through three packing levels and six handovers, each of them unpacked and packed anew
-half of the way. Cold means that nothing was decoded before; values come from LevelDB. Looking a
-transaction up on the chain is not part of it: it happens once for each container that was emptied.
+A pack goes through three packing levels and six handovers, and is partly repacked at each. The
+cache is cold, and values come from LevelDB. Transaction lookups, one per emptied container, are not
+included.
 """
 
 import statistics
@@ -26,7 +26,7 @@ HANDOVERS = 6
 
 
 class LevelTraceState(TraceState):
-    """What a `TraceState` told, read from LevelDB."""
+    """A `TraceState` that is read from LevelDB."""
 
     reader: KeyValueReader
 
@@ -36,7 +36,7 @@ class LevelTraceState(TraceState):
 
 
 def build_state() -> LevelTraceState:
-    """The way of one pack."""
+    """Builds the history of one pack."""
     state = LevelTraceState()
     state.add_event("commissioning", "pack", action="ADD")
     state.pack("bundle", "pack")

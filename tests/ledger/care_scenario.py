@@ -90,9 +90,9 @@ RECORD = record_of("anna", "x-ray")
 
 
 def care_scenario(harness: Harness) -> list[list[Prepared]]:
-    """Blocks that use every kind of action, refused ones among them.
+    """Returns blocks that use every kind of action, some of them rejected.
 
-    An access has its id from the time of its block, so `harness` is one that commits nothing.
+    Access ids depend on block time, so `harness` must not commit anything.
     """
     amend = RecordAmend(RECORD, 2, GENERAL, 0, digest("new"), digest("k"))
     enroll = PrincipalEnroll(person("doctor-new"), "clinician", key("x").public, ENCRYPTION)
@@ -253,7 +253,7 @@ def _care_and_erasure(harness: Harness) -> list[list[Prepared]]:
 
 
 def scenario_digest() -> str:
-    """A digest over every result and every write, in order."""
+    """Returns a digest of all results and writes, in order."""
     harness = Harness()
     digest_of_all = sha256()
     for block in care_scenario(Harness()):

@@ -1,4 +1,4 @@
-"""The consortium of the ledger's tests."""
+"""Fixtures for the ledger tests."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Patients, readers and what they ask of each other: short words for the stories about consent."""
+"""Builders for consent, access, emergency and erasure actions."""
 
 from collections.abc import Sequence
 
@@ -42,12 +42,12 @@ SUMMARY = emergency_summary(ANNA)
 
 
 def case_of(patient: str, name: str) -> bytes:
-    """The id of a request, access, emergency, care plan, erasure or hold."""
+    """Returns the id of a request, access, emergency, care plan, erasure or legal hold."""
     return new_case_id(person(patient), person(name))
 
 
 def consent_of(patient: str, grantee: str, name: str = "consent") -> bytes:
-    """A consent's id. The grantee is a clinician, or a hospital."""
+    """Returns a consent id. The grantee is a clinician or a hospital."""
     who = organization_owner(grantee) if grantee.startswith("hospital") else person(grantee)
     return new_consent_id(person(patient), who, person(name))
 
@@ -114,7 +114,7 @@ def access(
     cited: bytes | None = None,
     deferred: Deferred | None = None,
 ) -> AccessLog:
-    """Of `records`, or of everything in `category` by `author`."""
+    """Builds an access to `records`, or to a whole `category` of `author`."""
     return AccessLog(
         case_of(patient, name),
         person(actor),
@@ -129,7 +129,7 @@ def access(
 
 
 def logged(harness: Harness, log: AccessLog) -> bytes:
-    """Under which id the last block committed `log`."""
+    """Returns the id under which the last block committed `log`."""
     return access_id(log.access, harness.timestamp_ms)
 
 
@@ -171,7 +171,7 @@ def everything(
 
 
 def actor(harness: Harness, name: str) -> Actor:
-    """The reader of that name, for the organization that the state knows."""
+    """Returns the named reader, with their organization from the state."""
     entry = queries.principal(harness.state, person(name))
     assert entry is not None
     own_account = entry.kind in {"patient", "proxy"}
@@ -181,7 +181,7 @@ def actor(harness: Harness, name: str) -> Actor:
 def decision(
     harness: Harness, reader: str, target: Target | bytes, purpose: Purpose = "TREAT"
 ) -> Decision:
-    """What the ledger says in the next block."""
+    """Returns the ledger's access decision as of the next block."""
     state = DecodedState(harness.state)
     wanted = target_of(state, target) if isinstance(target, bytes) else target
     assert wanted is not None

@@ -1,4 +1,4 @@
-"""Members who vote: short words for the stories about what the consortium decides."""
+"""Builders and helpers for governance actions."""
 
 from collections.abc import Iterable
 
@@ -48,7 +48,7 @@ ADMINISTRATORS = {
 
 
 def suspension(name: str, member: str) -> ProposalOpen:
-    """A proposal, under a name that the story uses, to suspend `member`."""
+    """Builds a proposal to suspend `member`, with an id derived from `name`."""
     return ProposalOpen(person(name), OrganizationSuspend(member))
 
 
@@ -65,12 +65,12 @@ def removal(name: str, member: str, *, forced: bool = False) -> ProposalOpen:
 
 
 def keys_of(name: str) -> list[SigningKey]:
-    """The signing keys in the card of an organization that is not in genesis."""
+    """Returns the signing keys in the card of a non-genesis organization."""
     return [key(f"{name} {use}") for use in ("admin", "service", "votes", "connects")]
 
 
 def card_of(name: str, role: Role = "clinic") -> Card:
-    """The card of such an organization; "laboratory admin" is the laboratory's administrator."""
+    """Returns a non-genesis organization's card. Its administrator is named "<name> admin"."""
     staff = principal(f"{name} admin", "administrator"), principal(f"{name} service", "service")
     return sign_card(member(name, role, *staff), keys_of(name))
 
@@ -98,12 +98,12 @@ def vote(name: str, side: Side = "for", *readiness: SignedReadiness) -> Proposal
 
 
 def votes_of(member: str, number: int = 0) -> str:
-    """The name of a member's consensus key: the one that genesis names, then those made later."""
+    """Returns the name of a member's consensus key. Number 0 is the genesis key."""
     return f"{member} votes" + (f" {number}" if number else "")
 
 
 def node_of(member: str, number: int = 0) -> NodeEntry:
-    """A member's node, with the consensus key of that number."""
+    """Returns a member's node with the consensus key of that number."""
     certificate = transport_certificate(key(f"{member} connects"))
     return NodeEntry(key(votes_of(member, number)).public, certificate, (f"{member}:7000",))
 
@@ -117,9 +117,8 @@ def ready(
     late_ms: int = 0,
     rules: int = 1,
 ) -> SignedReadiness:
-    """What a member's node says, under the key of that number, for the next block: it is `behind`
-    the tip, and its clock was at `late_ms` after that block's time. It has the `rules` up to that
-    version."""
+    """Returns a node's readiness statement for the next block, signed with key `number`. The node
+    is `behind` the tip, its clock is `late_ms` ahead, and it supports versions up to `rules`."""
     signing = key(votes_of(member, number))
     at_ms = harness.next_block.timestamp_ms + late_ms
     readiness = Readiness(member, signing.public, harness.height - behind, at_ms, rules)
@@ -136,8 +135,8 @@ def decide(
     voters: Iterable[str],
     shown: Iterable[SignedReadiness] = (),
 ) -> Result:
-    """Opens `proposal` and has `voters` (administrators, of whom the first opens) agree, each
-    showing what readiness there is; what became of the last vote."""
+    """Opens `proposal` as the first of `voters`, has them all vote for it with the given readiness
+    statements, and returns the result of the last vote."""
     result = OK
     for number, voter in enumerate(voters):
         opened = () if number else (proposal,)
@@ -148,13 +147,13 @@ def decide(
 
 
 def administrator_of(harness: Harness, member: str) -> str:
-    """The name of a member's administrator, in whichever harness."""
+    """Returns the name of a member's administrator, in any harness."""
     names = (ADMINISTRATORS.get(member, ""), f"{member}-admin", f"{member} admin")
     return next(each for each in names if queries.principal(harness.state, person(each)))
 
 
 def agree(harness: Harness, proposal: ProposalOpen, concerned: str) -> None:
-    """Opens `proposal`, and has all other members vote for it until it is enacted."""
+    """Opens `proposal`, and has the other members vote for it until it passes."""
     voters = [
         administrator_of(harness, each.id)
         for each in queries.members(harness.state)
@@ -182,7 +181,7 @@ def remove_validator(harness: Harness, member: str) -> None:
 
 
 def leave(harness: Harness, member: str, successor: str | None = None) -> None:
-    """Takes the member's seat, and releases it."""
+    """Removes the member from the validator set and then from the consortium."""
     remove_validator(harness, member)
     agree(harness, departure(f"departure of {member}", member, successor), member)
     assert member in [each.organization for each in queries.former_members(harness.state)]

@@ -1,4 +1,4 @@
-"""A small consortium on a plain dict: who is in it, what they ask, and what became of it."""
+"""A small in-memory consortium, with helpers to build and commit transactions."""
 
 from collections.abc import Iterator, Sequence
 from hashlib import sha256
@@ -36,7 +36,7 @@ ENCRYPTION = EncryptionKey(1, b"e" * 32)
 
 
 class DictState:
-    """The state as a dict; the plainest `StateReader`."""
+    """A `StateReader` backed by a dict."""
 
     def __init__(self, entries: dict[bytes, bytes] | None = None) -> None:
         self.entries = dict(entries or {})
@@ -58,17 +58,17 @@ class DictState:
 
 
 def person(name: str) -> bytes:
-    """A principal's id, from a name that the story uses."""
+    """Derives a principal id from a name."""
     return sha256(name.encode()).digest()[:16]
 
 
 def key(name: str) -> SigningKey:
-    """A signing key, from a name."""
+    """Derives a signing key from a name."""
     return SigningKey(sha256(b"key of " + name.encode()).digest())
 
 
 def digest(text: str) -> bytes:
-    """A 32-byte hash or commitment, from a text."""
+    """Derives a 32-byte hash or commitment from a text."""
     return sha256(text.encode()).digest()
 
 
@@ -83,8 +83,8 @@ def member(name: str, role: Role, *principals: GenesisPrincipal) -> Member:
 
 
 def members() -> tuple[Member, ...]:
-    """Two hospitals, a wholesaler and a regulator without a node; "admin-b" is hospital B's
-    administrator."""
+    """Returns two hospitals, a wholesaler and a regulator without a node. "admin-b" is hospital B's
+    administrator, and so on."""
     return (
         member(
             "hospital-a",
@@ -131,7 +131,7 @@ def genesis(parameters: Parameters | None = None) -> Genesis:
 
 
 class Harness:
-    """`submit` puts one transaction into a block of its own; `commit` many into one."""
+    """An in-memory ledger. `submit` commits one transaction per block, and `commit` several."""
 
     def __init__(self, parameters: Parameters | None = None) -> None:
         self.parameters = parameters or Parameters()
@@ -151,7 +151,7 @@ class Harness:
         approvals: Sequence[tuple[str, SigningKey]] = (),
         valid_for_ms: int = 60_000,
     ) -> Transaction:
-        """A transaction that lists exactly the attachments that its actions name."""
+        """Builds a transaction that lists exactly the attachments that its actions reference."""
         rules = RULE_SETS[max(RULE_SETS)].rules
         named = dict.fromkeys(
             attachment for action in actions for _, attachment in attachments_of(action, rules)
@@ -185,7 +185,7 @@ class Harness:
         *actions: Action,
         approvals: Sequence[tuple[str, SigningKey]] = (),
     ) -> Result:
-        """What becomes of the transaction, committed in the next block."""
+        """Commits a transaction in the next block and returns its result."""
         (result,) = self.commit(self.prepared(sender, *actions, approvals=approvals)).results
         return result
 
@@ -200,7 +200,7 @@ class Harness:
         return execution
 
     def set_policies(self, policies: Policies) -> None:
-        """Puts the consortium's policies into the state, as a vote would."""
+        """Writes the policies directly to the state."""
         self.state.entries[POLICIES.key()] = POLICIES.encode(policies)
 
     def suspend(self, subject: bytes) -> None:
@@ -209,7 +209,7 @@ class Harness:
         self.state.entries[SUSPENSION.key(subject)] = SUSPENSION.encode(entry)
 
     def pass_time(self, ms: int) -> None:
-        """The next block comes `ms` later than it would have."""
+        """Delays the next block by `ms`."""
         self.timestamp_ms += ms
 
     def register(self, patient: str, registrar: str = "doctor-a") -> Result:
@@ -218,7 +218,7 @@ class Harness:
 
 
 def encoded(transaction: Transaction) -> bytes:
-    """The bytes that travel; nothing here checks the signature."""
+    """Encodes a transaction with a dummy signature, which the ledger does not check."""
     return SIGNED.encode(SignedTransaction(BODY.encode(transaction), bytes(64)))
 
 
@@ -229,12 +229,12 @@ def registration(patient: str) -> PatientRegister:
 
 
 def record_of(patient: str, name: str) -> bytes:
-    """A record id of a patient."""
+    """Returns the id of a patient's record."""
     return new_record_id(person(patient), person(name))
 
 
 def record_by(organization: str, name: str) -> bytes:
-    """A record id of an organization."""
+    """Returns the id of an organization's record."""
     return new_record_id(organization_owner(organization), person(name))
 
 

@@ -1,4 +1,4 @@
-"""Every code has its sentence, no sentence is about nothing, and sources keep to integers."""
+"""Error codes and their explanations match, and the ledger's source is deterministic."""
 
 import ast
 from collections.abc import Iterator
@@ -15,11 +15,11 @@ FORMATS = [
     for name in ("card", "codec", "keys", "readiness", "text", "transaction", "transport")
 ]
 OF_CARDS = {"genesis.no_administrator", "genesis.repeated_principal"}
-"""The checks of genesis that a member card has to pass too."""
+"""The genesis checks that also apply to a member card."""
 
 
 def raised(paths: list[Path], blame: str) -> set[str]:
-    """The codes with which `blame` is called in the sources."""
+    """Returns the codes with which the exception `blame` is raised in the source files."""
     return {
         node.args[0].value
         for path in paths
@@ -31,15 +31,15 @@ def raised(paths: list[Path], blame: str) -> set[str]:
     }
 
 
-def test_every_code_of_a_rule_is_explained_and_no_other() -> None:
+def test_explanations_match_the_rejection_codes() -> None:
     assert set(REJECTIONS) == raised(LEDGER, "Rejected")
 
 
-def test_every_code_of_malformed_input_is_explained_and_no_other() -> None:
+def test_explanations_match_the_invalid_input_codes() -> None:
     assert set(INVALID) == raised(LEDGER + FORMATS, "InvalidMessage") | OF_CARDS
 
 
-def test_codes_fit_a_result_and_sentences_are_sentences() -> None:
+def test_codes_fit_a_result_and_explanations_are_sentences() -> None:
     for table in (REJECTIONS, INVALID):
         assert list(table) == sorted(table)
         for code, explanation in table.items():
@@ -54,7 +54,7 @@ def test_every_rule_has_a_test_that_names_its_code() -> None:
 
 
 def floating(tree: ast.AST) -> Iterator[int]:
-    """Lines that make a float, hash by seed, or walk through a set."""
+    """Yields the lines that create a float, use a seeded hash or iterate over a set."""
     for node in ast.walk(tree):
         match node:
             case ast.Constant(value=float()) | ast.BinOp(op=ast.Div()):
@@ -68,10 +68,10 @@ def floating(tree: ast.AST) -> Iterator[int]:
 
 
 @pytest.mark.parametrize("path", LEDGER, ids=lambda path: str(path.relative_to(ROOT)))
-def test_sources_know_no_floats_no_seeded_hash_and_walk_no_set(path: Path) -> None:
+def test_source_uses_no_floats_seeded_hashes_or_set_iteration(path: Path) -> None:
     assert list(floating(ast.parse(path.read_text()))) == []
 
 
-def test_the_search_for_floats_finds_them() -> None:
+def test_nondeterminism_check_finds_violations() -> None:
     for line in ("1.5", "1 / 2", "float(1)", "hash(1)", "for _ in set(()): pass"):
         assert list(floating(ast.parse(line))) == [1]

@@ -1,5 +1,4 @@
-"""docs/ledger.md says what the code does: actions, lanes, attachments, entries and their keys, and
-every invariant that is cited."""
+"""Actions and tables are documented, and invariant citations match docs/ledger.md."""
 
 import ast
 import re
@@ -45,7 +44,7 @@ _CITATION: Final = re.compile(r"\b[Ii]nvariants?\s+(\d+(?:(?:,\s+|\s+and\s+|\s+t
 
 
 def cited(text: str) -> Iterator[int]:
-    """The numbers of the invariants that a text cites: "invariants 2, 3 and 7 to 9"."""
+    """Yields the invariant numbers that a text cites, as in "invariants 2, 3 and 7 to 9"."""
     for numbers in _CITATION.findall(text):
         for part in re.split(r",\s+|\s+and\s+", numbers):
             first, *last = map(int, re.split(r"\s+to\s+", part))
@@ -69,14 +68,14 @@ def test_every_key_is_listed_and_no_other() -> None:
     assert described == dict.fromkeys(TABLES, True)
 
 
-def test_no_key_begins_with_another() -> None:
-    """Else an entry of one kind could stand under a key of another, or in its range."""
+def test_no_prefix_begins_with_another() -> None:
+    """Otherwise one table's entries could fall in another table's key range."""
     for one, following in pairwise(sorted(each.prefix for each in TABLES.values())):
         assert not following.startswith(one)
 
 
-def test_every_entry_is_listed_with_its_key(monkeypatch: pytest.MonkeyPatch) -> None:
-    """What is read and written under each key, in stories that touch all of them."""
+def test_every_table_is_used_with_its_entry_type(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Watches all reads and writes in scenarios that touch every table."""
     seen: dict[bytes, set[type]] = defaultdict(set)
 
     def watch(method: Callable[..., Any]) -> Callable[..., Any]:
@@ -102,7 +101,7 @@ def test_every_entry_is_listed_with_its_key(monkeypatch: pytest.MonkeyPatch) -> 
 
 
 def supply_scenario(chain: SupplyHarness) -> None:
-    """Goods that leave an entry of every kind."""
+    """Runs a scenario that touches every supply chain table."""
     one, two = pack("1", COLD), pack("2", COLD)
     bulk = quantities((lot("bulk", COLD), 5, 0, "KGM"))
     assert chain.submit("manufacturer-service", PartyRegister("9521141000014")).ok
@@ -135,7 +134,7 @@ def supply_scenario(chain: SupplyHarness) -> None:
     assert chain.submit("manufacturer-admin", *actions).ok
 
 
-def test_invariants_are_numbered_and_each_is_cited_by_a_test_that_it_names() -> None:
+def test_invariants_are_numbered_and_cited_by_their_tests() -> None:
     sections = re.findall(r"^### (\d+)\. .*?(?=^##)", PAGE, re.MULTILINE | re.DOTALL)
     assert sections == [str(number) for number in range(1, len(sections) + 1)]
     for section in re.finditer(r"^### (\d+)\. .*?(?=^##)", PAGE, re.MULTILINE | re.DOTALL):
@@ -145,7 +144,7 @@ def test_invariants_are_numbered_and_each_is_cited_by_a_test_that_it_names() -> 
             assert int(section[1]) in set(cited((ROOT / test).read_text())), (section[1], test)
 
 
-def test_every_citation_names_the_page_and_an_invariant_that_is_there() -> None:
+def test_citations_name_the_page_and_an_existing_invariant() -> None:
     wrong = []
     for path in (path for folder in FOLDERS for path in (ROOT / folder).rglob("*.[mp][dy]")):
         text = path.read_text()

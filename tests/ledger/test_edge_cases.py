@@ -1,8 +1,8 @@
-"""What the ledger accepts, field by field: `edge_cases.txt` has the outcome for every odd value.
+"""Compares the outcome of every edge-case value in every action field with `edge_cases.txt`.
 
-`tests/network/validation/test_edge_cases.py` commits what is accepted here on real nodes. After a change, look
-at each difference: would every node, client and person get along with a value that is now accepted?
-Then write the file anew with `--rewrite-transcripts`.
+`tests/network/validation/test_edge_cases.py` commits the accepted values on real nodes. After a
+change, review each difference: can every node, client and user handle a newly accepted value? Then
+regenerate the file with `--rewrite-transcripts`.
 """
 
 import json
@@ -25,8 +25,8 @@ def tried() -> list[Trial]:
     return try_all()
 
 
-def test_every_field_of_every_action_is_tried_with_odd_values(tried: list[Trial]) -> None:
-    """A new kind of action needs an example in `odd_stories.SCENARIOS`; the rest is generated."""
+def test_every_action_field_is_tried_with_edge_cases(tried: list[Trial]) -> None:
+    """A new action needs an example in `edge_cases.scenarios.SCENARIOS`; the rest is generated."""
     fields = {
         f"{kind.__struct_config__.tag} {field}"
         for kind in get_args(Action)
@@ -35,7 +35,7 @@ def test_every_field_of_every_action_is_tried_with_odd_values(tried: list[Trial]
     assert fields - {f"{each.tag} {each.case.field}" for each in tried} == set()
 
 
-def test_odd_values_have_the_outcome_that_they_always_had(
+def test_edge_case_outcomes_are_unchanged(
     tried: list[Trial], request: pytest.FixtureRequest
 ) -> None:
     now = "".join(
@@ -52,7 +52,7 @@ def group(tried: list[Trial], key: Any) -> list[tuple[str, list[Trial]]]:
 
 
 def described(field: tuple[str, list[Trial]]) -> str:
-    """A line for the field, and one for each outcome."""
+    """Formats a field as one heading line and one line per outcome."""
     name, tried = field
     lines = [f"  {name}\n"]
     for outcome, values in group(tried, lambda each: each.outcome):
@@ -62,7 +62,7 @@ def described(field: tuple[str, list[Trial]]) -> str:
 
 
 def abbreviate(value: Any) -> str:
-    """A value in a few characters."""
+    """Formats a value in a few characters."""
     match value:
         case bytes():
             return abbreviate_bytes(value)
@@ -77,7 +77,7 @@ def abbreviate(value: Any) -> str:
 
 
 def abbreviate_bytes(value: bytes) -> str:
-    """In hex, the last byte once if it is repeated: `01 00*31`."""
+    """Formats bytes in hex, collapsing a repeated last byte: `01 00*31`."""
     start = value.rstrip(value[-1:])
     repeated = f"{value[-1]:02x}*{len(value) - len(start)}" if value else "empty"
     return f"{start[:4].hex()}{'…' * (len(start) > 4)}{'.' * bool(start)}{repeated}"

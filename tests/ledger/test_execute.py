@@ -1,4 +1,4 @@
-"""Execution: all or nothing, the same everywhere, and nothing that no block may hold."""
+"""Execution is atomic and deterministic, and rejects inadmissible transactions."""
 
 import os
 import subprocess
@@ -43,7 +43,7 @@ from tests.ledger.harness import (
 FIRST_STATE = "c4b9c04f4ba297c23df80bcd2750b665d4e8ae86945a0db811d3a37f6f71f9a7"
 
 
-def test_the_story_has_all_kinds_but_the_supply_chains_and_both_ends() -> None:
+def test_scenario_covers_all_care_actions_and_both_outcomes() -> None:
     harness = Harness()
     blocks = care_scenario(harness)
     results = [harness.commit(*block).results for block in blocks]
@@ -70,8 +70,8 @@ def test_the_story_has_all_kinds_but_the_supply_chains_and_both_ends() -> None:
     assert kinds == set(get_args(Action)) - set(get_args(GoodsAction | QualityAction))
 
 
-def test_the_first_blocks_of_the_story_lead_to_the_state_they_always_led_to() -> None:
-    """Blocks from before consents were there replay to the same bytes under the rules of today."""
+def test_first_blocks_produce_the_known_state() -> None:
+    """Blocks from before consents existed still replay to the same bytes."""
     harness = Harness()
     for block in care_scenario(Harness())[:3]:
         harness.commit(*block)
@@ -100,8 +100,8 @@ def test_same_blocks_same_writes_under_any_hash_seed(hash_seed: str) -> None:
     assert there.stdout.strip() == scenario_digest()
 
 
-def test_a_block_equals_its_transactions_one_by_one(harness: Harness) -> None:
-    """Later transactions see what earlier ones of the block did, and nothing else differs."""
+def test_block_equals_its_transactions_in_sequence(harness: Harness) -> None:
+    """Later transactions see the writes of earlier ones in the block, and nothing else differs."""
     together, apart = DictState(harness.state.entries), DictState(harness.state.entries)
     block = harness.next_block
     transactions = [
@@ -124,9 +124,7 @@ def test_a_block_equals_its_transactions_one_by_one(harness: Harness) -> None:
 
 
 @pytest.mark.parametrize("position", range(5))
-def test_one_action_that_fails_undoes_all_of_its_transaction(
-    harness: Harness, position: int
-) -> None:
+def test_failed_action_rolls_back_its_transaction(harness: Harness, position: int) -> None:
     harness.register("anna")
     harness.submit("doctor-a", put(RECORD))
     actions: list[Action] = [
@@ -145,7 +143,7 @@ def test_one_action_that_fails_undoes_all_of_its_transaction(
     assert harness.submit("doctor-a", *actions) == OK
 
 
-def test_a_refused_transaction_leaves_its_neighbours_alone(harness: Harness) -> None:
+def test_rejected_transaction_does_not_affect_others(harness: Harness) -> None:
     harness.register("anna")
     execution = harness.commit(
         harness.prepared("doctor-a", put(RECORD, "one")),
@@ -156,14 +154,14 @@ def test_a_refused_transaction_leaves_its_neighbours_alone(harness: Harness) -> 
     assert len(execution.writes) == 2
 
 
-def test_a_bad_approval_undoes_everything(harness: Harness) -> None:
+def test_invalid_approval_rolls_back_the_transaction(harness: Harness) -> None:
     harness.register("anna")
     before = dict(harness.state.entries)
     assert not harness.submit("doctor-a", put(RECORD), approvals=[("ben", key("ben"))]).ok
     assert harness.state.entries == before
 
 
-def test_a_key_is_written_once_a_block_however_often_it_changes(harness: Harness) -> None:
+def test_each_key_is_written_once_per_block(harness: Harness) -> None:
     harness.register("anna")
     execution = harness.commit(
         harness.prepared("doctor-a", put(RECORD)),
@@ -181,7 +179,7 @@ def test_no_transaction_writes_more_than_its_weight(harness: Harness) -> None:
         harness.commit(*block)
 
 
-def test_executing_changes_nothing_but_what_it_returns(harness: Harness) -> None:
+def test_execution_has_no_side_effects(harness: Harness) -> None:
     before = dict(harness.state.entries)
     shared = DecodedState(harness.state)
     transaction = harness.prepared("doctor-a", registration("anna"), approvals=ANNA_SIGNS)
@@ -196,7 +194,7 @@ def test_an_empty_block_changes_nothing(harness: Harness) -> None:
 
 
 def inadmissible(harness: Harness, prepared: Prepared, block: BlockContext) -> str:
-    """The code, which all three ways to the ledger agree on."""
+    """Returns the error code, after checking that all three entry points agree on it."""
     codes = []
     for ask in (
         lambda: admissible(harness.state, block, prepared),
@@ -210,7 +208,7 @@ def inadmissible(harness: Harness, prepared: Prepared, block: BlockContext) -> s
     return codes[0]
 
 
-def test_a_transaction_has_its_time(harness: Harness) -> None:
+def test_enforces_the_validity_period(harness: Harness) -> None:
     block = harness.next_block
     longest_ms = harness.parameters.validity_ms_max
     for valid_for_ms, code in (
@@ -225,12 +223,12 @@ def test_a_transaction_has_its_time(harness: Harness) -> None:
         assert admissible(harness.state, block, prepared) == (key("doctor-a").public,)
 
 
-def test_a_stranger_sends_nothing(harness: Harness) -> None:
+def test_rejects_an_unknown_sender(harness: Harness) -> None:
     prepared = harness.prepared("nobody", put(RECORD))
     assert inadmissible(harness, prepared, harness.next_block) == "transaction.unknown_sender"
 
 
-def test_an_organizations_owner_id_is_no_sender(harness: Harness) -> None:
+def test_organization_owner_id_cannot_send(harness: Harness) -> None:
     transaction = harness.transaction("doctor-a", put(RECORD))
     forged = type(transaction)(
         record_of("hospital-a", "x")[:16],
@@ -254,15 +252,15 @@ def test_an_organizations_owner_id_is_no_sender(harness: Harness) -> None:
         (Parameters(attachment_bytes_max=99), "transaction.attachment_too_large"),
     ],
 )
-def test_limits_are_judged_again_at_the_block(limits: Parameters, code: str) -> None:
-    """A transaction waits in the pool while a vote may lower the limits."""
+def test_limits_are_rechecked_at_execution(limits: Parameters, code: str) -> None:
+    """A vote can lower the limits while a transaction is in the mempool."""
     earlier, now = Harness(), Harness(limits)
     actions = [put(record_of("anna", name), name) for name in ("one", "two", "three")]
     prepared = earlier.prepared("doctor-a", *actions)
     assert inadmissible(now, prepared, now.next_block) == code
 
 
-def test_a_block_holds_a_transaction_once(harness: Harness) -> None:
+def test_rejects_a_duplicate_transaction_in_a_block(harness: Harness) -> None:
     harness.register("anna")
     prepared = harness.prepared("doctor-a", put(RECORD))
     with pytest.raises(InvalidMessage) as caught:
@@ -270,7 +268,7 @@ def test_a_block_holds_a_transaction_once(harness: Harness) -> None:
     assert (caught.value.code, caught.value.field) == ("transaction.repeated", "transactions[1]")
 
 
-def test_the_early_answer_is_the_final_one(harness: Harness) -> None:
+def test_check_agrees_with_execution(harness: Harness) -> None:
     harness.register("anna")
     fine = harness.prepared("doctor-a", put(RECORD))
     check(harness.state, harness.next_block, fine)

@@ -1,4 +1,4 @@
-"""Changes on top of a state, walked through in the order of keys as if they were stored."""
+"""Scans of an overlay behave as if its changes were stored."""
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -19,7 +19,7 @@ CHANGES = st.dictionaries(KEYS, st.none() | st.integers(0, 9))
 
 
 @given(VALUES, CHANGES, CHANGES, st.sampled_from([b"", b"a/1", b"a/2", b"a/25", b"a/9"]))
-def test_a_walk_sees_what_the_store_would_hold(
+def test_scan_matches_the_committed_result(
     stored: dict[bytes, int],
     kept: dict[bytes, int | None],
     pending: dict[bytes, int | None],
@@ -48,7 +48,7 @@ def test_a_walk_sees_what_the_store_would_hold(
     assert found == {key: value for key, value in merged.items() if value is not None}
 
 
-def test_an_empty_range_is_known_to_be_so_until_something_is_written_there() -> None:
+def test_range_is_empty_until_written() -> None:
     overlay = Overlay(DecodedState(DictState({b"b/1": NUMBER.encode(Number(1))})))
     assert overlay.is_empty(b"a/")
     assert not overlay.is_empty(b"b/")

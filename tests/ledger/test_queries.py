@@ -1,4 +1,4 @@
-"""What the state answers directly, page by page, and what genesis puts there."""
+"""Basic state queries, their pagination, and the genesis state."""
 
 import msgspec
 import pytest
@@ -28,7 +28,7 @@ from tests.ledger.harness import (
 X_RAY = record_of("anna", "x-ray")
 
 
-def test_genesis_stands_in_the_first_state(harness: Harness) -> None:
+def test_first_state_contains_the_genesis(harness: Harness) -> None:
     start = genesis()
     assert queries.parameters(harness.state) == start.parameters
     assert queries.validators(harness.state) == start.validators
@@ -54,7 +54,7 @@ def test_genesis_stands_in_the_first_state(harness: Harness) -> None:
             )
 
 
-def test_what_is_not_there_is_none(harness: Harness) -> None:
+def test_missing_entries_are_none(harness: Harness) -> None:
     nobody = person("nobody")
     assert queries.organization(harness.state, "nobody") is None
     assert queries.organization_of_owner(harness.state, nobody) is None
@@ -68,13 +68,13 @@ def test_what_is_not_there_is_none(harness: Harness) -> None:
     assert RECORD.page(harness.state, nobody, limit=9) == ()
 
 
-def test_a_release_refuses_the_rules_of_another(harness: Harness) -> None:
+def test_rejects_an_unsupported_rules_version(harness: Harness) -> None:
     with pytest.raises(InvalidMessage) as caught:
         genesis_writes(genesis(Parameters(rules_version=2)))
     assert caught.value.code == "rules.unknown_version"
 
 
-def test_a_genesis_principal_takes_no_organizations_owner_id() -> None:
+def test_genesis_principal_cannot_use_an_owner_id() -> None:
     start = genesis()
     thief = GenesisPrincipal(
         organization_owner("hospital-b"), "clinician", key("thief").public, ENCRYPTION
@@ -91,7 +91,7 @@ def test_a_genesis_principal_takes_no_organizations_owner_id() -> None:
     )
 
 
-def test_records_of_an_owner_come_in_pages_and_are_nobody_elses(harness: Harness) -> None:
+def test_records_are_paginated_per_owner(harness: Harness) -> None:
     for patient in ("anna", "ben"):
         harness.register(patient)
         for number in range(5):
@@ -106,7 +106,7 @@ def test_records_of_an_owner_come_in_pages_and_are_nobody_elses(harness: Harness
     assert found == expected
 
 
-def test_versions_come_in_pages_and_in_the_order_of_numbers(harness: Harness) -> None:
+def test_versions_are_paginated_in_numeric_order(harness: Harness) -> None:
     harness.register("anna")
     amendments = [
         RecordAmend(X_RAY, version, GENERAL, 0, digest(str(version)), digest("k"))
@@ -128,7 +128,7 @@ def test_versions_come_in_pages_and_in_the_order_of_numbers(harness: Harness) ->
     assert queries.record_version(harness.state, X_RAY, 301) is None
 
 
-def test_categories_of_an_owner_come_in_pages(harness: Harness) -> None:
+def test_categories_are_paginated_per_owner(harness: Harness) -> None:
     harness.register("anna")
     harness.submit("doctor-b", opening(person("anna")))
     harness.submit("doctor-b", opening(person("anna"), b"imaging".ljust(16, b".")))
@@ -156,7 +156,7 @@ def test_a_record_id_begins_with_its_owner() -> None:
         new_record_id(bytes(15), bytes(16))
 
 
-def test_what_is_remembered_of_a_state_is_bounded(harness: Harness) -> None:
+def test_decoded_state_cache_is_bounded(harness: Harness) -> None:
     class Counting(DictState):
         reads = 0
 

@@ -1,9 +1,9 @@
-"""Blocks that were recorded under each version of the rules give the same roots in every release.
+"""Blocks recorded under each rules version replay to the same roots in every software version.
 
-`recorded/rules-N` has the stories of `odd_stories`, with transactions that are rejected among them.
-If this test fails, the change would make a node part from an existing chain: it belongs to a new
-version of the rules. Only a version that is not released yet is recorded anew, with
-`--rewrite-transcripts`. Version 2 is that of `tests.support.next_version`.
+`recorded/rules-N` contains the edge-case scenarios, including rejected transactions. If this test
+fails, the change would fork existing chains, so it belongs in a new rules version. Only an
+unpublished version may be recorded again, with `--rewrite-transcripts`. Version 2 comes from
+`tests.support.next_version`.
 """
 
 import lzma
@@ -48,7 +48,7 @@ class Recording(msgspec.Struct):
 
 
 class Chain:
-    """A store, and the executor of a node on it."""
+    """A store with a node's executor."""
 
     def __init__(self, genesis: Genesis) -> None:
         self.store = memory_store(genesis.parameters.state_buckets)
@@ -73,7 +73,7 @@ class Chain:
 
 
 class Recorder(EdgeCaseHarness):
-    """Also builds a real block of everything that it commits."""
+    """A harness that also builds a real block for each commit."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -98,7 +98,7 @@ class Recorder(EdgeCaseHarness):
 
     def run_scenarios(self) -> None:
         self.apply(self.run_until_example(founding(self)))
-        # A new key of an organization ends all epochs, which the other stories do not expect.
+        # Rekeying ends all epochs, which the other scenarios do not expect, so it runs last.
         for run, scenario in enumerate(sorted(SCENARIOS, key=lambda each: each is rekey), 1):
             step = self.run_until_example(scenario(self, str(run)))
             self._commit_rejected(variants(scenario, step))
@@ -106,7 +106,7 @@ class Recorder(EdgeCaseHarness):
             self._commit_rejected([step])
 
     def _commit_rejected(self, steps: Iterable[Step]) -> None:
-        """Those of `steps` that are rejected, with a code that none before them was."""
+        """Commits the steps that are rejected with a code not seen before."""
         for step in steps:
             code = self.outcome(step)
             if code in REJECTIONS and code not in self._codes:
@@ -114,7 +114,7 @@ class Recorder(EdgeCaseHarness):
                 self.commit(prepare(self.signed(step), self.parameters))
 
     def decide(self, proposal, shown=()) -> None:
-        """All members that may vote do so, until it is decided."""
+        """Has all eligible members vote until the proposal is decided."""
         self.apply(by("hospital-a-admin", proposal))
         for member in queries.members(self.state):
             voter = f"{member.id}-admin"
@@ -125,7 +125,7 @@ class Recorder(EdgeCaseHarness):
 
 
 def variants(scenario: ScenarioFactory, step: Step) -> Iterator[Step]:
-    """The step from other senders, and with each odd value."""
+    """Yields the step from other senders, and with each edge-case value."""
     for sender in ("wholesaler-logger", "hospital-b-nurse", "regulator-admin", "pharmacy-admin"):
         yield step._replace(sender=sender)
     for location in locations_of(step.actions[-1]):
@@ -175,7 +175,7 @@ def recording_of(version: int) -> Recording:
         *((next_version.installed, each) for each in (1, 2)),
     ],
 )
-def test_recorded_blocks_give_the_roots_in_their_headers(release, version: int) -> None:
+def test_recorded_blocks_replay_to_their_roots(release, version: int) -> None:
     with release():
         recording = recording_of(version)
         chain = Chain(recording.genesis)
@@ -185,7 +185,7 @@ def test_recorded_blocks_give_the_roots_in_their_headers(release, version: int) 
 
 
 def test_the_recording_has_every_kind_of_action() -> None:
-    """An action that is added to a version that is released fails here."""
+    """Fails if an action is added to a published rules version."""
     recorded = {
         kind_of(action)
         for block in recording_of(1).blocks

@@ -1,5 +1,4 @@
-"""Log first, then read: every access cites a basis that is in force (invariant 4 of
-docs/ledger.md)."""
+"""Every access is logged first and cites an active basis (invariant 4 of docs/ledger.md)."""
 
 from typing import Any
 
@@ -51,7 +50,7 @@ NO_BASIS = Result("access.basis_not_in_force", "actions[0].basis")
 
 @pytest.fixture
 def harness() -> Harness:
-    """Anna's record by hospital A, a self-report of hers, and a consent for hospital B."""
+    """Sets up a record of Anna's by hospital A, a self-report, and a consent for hospital B."""
     harness = Harness()
     harness.register("anna")
     harness.submit("doctor-a", put(RECORD))
@@ -64,7 +63,7 @@ def logs(harness: Harness) -> list[bytes]:
     return [each for each, _ in queries.accesses_of(harness.state, ANNA, limit=99)]
 
 
-def test_each_basis_counts_for_whom_it_is(harness: Harness) -> None:
+def test_each_basis_applies_only_to_its_own_readers(harness: Harness) -> None:
     harness.register("bert")
     for reader, claim in (
         ("doctor-a", access("1", RECORD, actor="doctor-a", basis="author")),
@@ -86,7 +85,7 @@ def test_each_basis_counts_for_whom_it_is(harness: Harness) -> None:
     assert len(logs(harness)) == 4
 
 
-def test_an_access_with_another_scope_expired_or_revoked_consent_is_refused(
+def test_rejects_out_of_scope_expired_or_revoked_consent(
     harness: Harness,
 ) -> None:
     other = consent_of("anna", "hospital-b", "research")
@@ -106,15 +105,15 @@ def test_an_access_with_another_scope_expired_or_revoked_consent_is_refused(
     assert logs(harness) == []
 
 
-def test_a_basis_need_not_be_the_first_one_that_holds(harness: Harness) -> None:
-    """Hospital A may read as the author; its own consent is a right just as well."""
+def test_accepts_any_valid_basis(harness: Harness) -> None:
+    """Hospital A can read as the author, but may also cite its consent."""
     for_a = consent_of("anna", "hospital-a")
     harness.submit("anna", grant(for_a))
     assert decision(harness, "doctor-a", RECORD).basis == "author"
     assert harness.submit("doctor-a", access("1", RECORD, actor="doctor-a", cited=for_a)) == OK
 
 
-def test_of_several_records_every_one_must_be_covered(harness: Harness) -> None:
+def test_basis_must_cover_every_record(harness: Harness) -> None:
     harness.submit("doctor-a", opening(ANNA, IMAGING))
     scan = record_of("anna", "scan")
     harness.submit("doctor-a", put(scan, "scan", IMAGING))
@@ -127,7 +126,7 @@ def test_of_several_records_every_one_must_be_covered(harness: Harness) -> None:
     assert [(each.category, each.author) for each in entry.contents] == [(GENERAL, HOSPITAL_A)]
 
 
-def test_who_signs_for_whom(harness: Harness) -> None:
+def test_checks_who_may_sign_for_the_reader(harness: Harness) -> None:
     fine = access("1", RECORD, actor="nurse-b", cited=FOR_B)
     assert harness.submit("gateway-b", fine) == OK
     for sender, actor in (
@@ -152,14 +151,14 @@ def test_who_signs_for_whom(harness: Harness) -> None:
         (HOSPITAL_B, Result("organization.suspended", "sender")),
     ],
 )
-def test_the_suspended_read_nothing(harness: Harness, subject: bytes, rejection: Result) -> None:
+def test_rejects_suspended_readers(harness: Harness, subject: bytes, rejection: Result) -> None:
     harness.suspend(subject)
     assert decision(harness, "doctor-b", RECORD).why == "reader.suspended"
     for sender in ("doctor-b", "gateway-b"):
         assert harness.submit(sender, access("1", RECORD, cited=FOR_B)) == rejection
 
 
-def test_an_access_names_what_exists_of_whom_exists(harness: Harness) -> None:
+def test_rejects_unknown_patients_and_records(harness: Harness) -> None:
     assert harness.submit(
         "doctor-b", access("1", record_of("anna", "none"), cited=FOR_B)
     ) == Result("record.unknown", "actions[0].records[0]")
@@ -167,7 +166,7 @@ def test_an_access_names_what_exists_of_whom_exists(harness: Harness) -> None:
     assert harness.submit("doctor-b", nobody).code == "patient.unknown"
 
 
-def test_accesses_stand_in_the_order_of_time_and_come_in_pages(harness: Harness) -> None:
+def test_accesses_are_paginated_in_time_order(harness: Harness) -> None:
     expected = []
     for name in ("c", "a", "b"):
         claim = access(name, RECORD, cited=FOR_B)
@@ -183,11 +182,11 @@ def test_accesses_stand_in_the_order_of_time_and_come_in_pages(harness: Harness)
     assert (entry.purpose, entry.basis, entry.cited) == ("TREAT", "consent", FOR_B)
 
 
-def test_an_access_is_logged_once_a_block(harness: Harness) -> None:
+def test_rejects_duplicate_access_in_one_block(harness: Harness) -> None:
     claim = access("1", RECORD, cited=FOR_B)
     assert harness.submit("doctor-b", claim, claim).code == "access.exists"
     assert harness.submit("doctor-b", claim) == OK
-    assert harness.submit("doctor-b", claim) == OK, "another block, another access"
+    assert harness.submit("doctor-b", claim) == OK, "a later block gives it a new id"
 
 
 # Keys.
@@ -199,7 +198,7 @@ def committed(harness: Harness, *records: bytes, category: bytes = GENERAL) -> b
     return logged(harness, claim)
 
 
-def test_the_author_releases_its_key_for_a_committed_access_and_nobody_else_does(
+def test_only_the_author_grants_keys_for_an_access(
     harness: Harness,
 ) -> None:
     at = committed(harness, RECORD)
@@ -221,7 +220,7 @@ def test_the_author_releases_its_key_for_a_committed_access_and_nobody_else_does
     assert queries.releases_of(harness.state, ANNA, limit=9, after=after) == ()
 
 
-def test_no_log_no_key(harness: Harness) -> None:
+def test_key_grant_requires_a_logged_access(harness: Harness) -> None:
     at = committed(harness, RECORD)
     made_up = at[:-1] + bytes([at[-1] ^ 1])
     assert harness.submit("gateway-a", release(made_up)).code == "access.unknown"
@@ -232,13 +231,13 @@ def test_no_log_no_key(harness: Harness) -> None:
     )
 
 
-def test_a_patient_releases_the_key_of_his_own_reports(harness: Harness) -> None:
+def test_patient_grants_the_key_for_self_reports(harness: Harness) -> None:
     at = committed(harness, record_of("anna", "dizzy"))
     assert harness.submit("gateway-a", release(at)).code == "key.not_logged"
     assert harness.submit("anna", release(at)) == OK
 
 
-def test_no_key_moves_after_the_revocation_of_what_the_access_rested_on(harness: Harness) -> None:
+def test_rejects_key_grant_after_revocation(harness: Harness) -> None:
     at = committed(harness, RECORD)
     harness.submit("anna", revoke(FOR_B))
     assert harness.submit("gateway-a", release(at)) == Result(
@@ -246,14 +245,14 @@ def test_no_key_moves_after_the_revocation_of_what_the_access_rested_on(harness:
     )
 
 
-def test_no_key_moves_to_who_was_suspended_since(harness: Harness) -> None:
+def test_rejects_key_grant_to_suspended_reader(harness: Harness) -> None:
     at = committed(harness, RECORD)
     harness.suspend(HOSPITAL_B)
     assert harness.submit("gateway-a", release(at)).code == "access.basis_not_in_force"
 
 
-def test_earlier_epochs_are_released_too(harness: Harness) -> None:
-    """Old records stay under the epoch in which they were sealed."""
+def test_grants_earlier_epochs(harness: Harness) -> None:
+    """Old records stay encrypted under their original epoch."""
     assert harness.submit("gateway-a", rotation(1)) == OK
     at = committed(harness)
     assert harness.submit("gateway-a", release(at, epoch=0, sealed="old")) == OK
@@ -261,7 +260,7 @@ def test_earlier_epochs_are_released_too(harness: Harness) -> None:
     assert [each.epoch for each in queries.releases_of(harness.state, ANNA, limit=9)] == [0, 1]
 
 
-def test_a_record_that_moved_to_another_category_takes_no_key_of_it_along(harness: Harness) -> None:
+def test_access_does_not_cover_a_records_later_category(harness: Harness) -> None:
     at = committed(harness, RECORD)
     moved = RecordAmend(RECORD, 2, IMAGING, 0, digest("moved"), digest("k"))
     assert harness.submit("doctor-a", opening(ANNA, IMAGING), moved) == OK
@@ -269,7 +268,7 @@ def test_a_record_that_moved_to_another_category_takes_no_key_of_it_along(harnes
     assert harness.submit("gateway-a", release(at, IMAGING)).code == "key.not_logged"
 
 
-def test_epochs_follow_each_other_and_all_seals_are_found(harness: Harness) -> None:
+def test_epochs_are_consecutive_and_keep_their_seals(harness: Harness) -> None:
     assert harness.submit("doctor-b", rotation(1)).code == "category.not_open"
     for wrong in (0, 2):
         assert harness.submit("gateway-a", rotation(wrong)) == Result(
@@ -290,10 +289,10 @@ def test_epochs_follow_each_other_and_all_seals_are_found(harness: Harness) -> N
     )
 
 
-# Who it was.
+# Readers' names.
 
 
-def test_the_readers_organization_and_no_other_tells_the_patient_a_name(harness: Harness) -> None:
+def test_only_the_readers_organization_discloses_the_name(harness: Harness) -> None:
     at = committed(harness, RECORD)
     name = ReaderIntroduce(at, digest("Dr B"))
     for other in ("gateway-a", "anna", "auditor-r"):
@@ -308,7 +307,7 @@ def test_the_readers_organization_and_no_other_tells_the_patient_a_name(harness:
     assert entry.note == digest("Dr B, now Dr C")
 
 
-def test_only_who_has_read_is_introduced_and_not_after_an_erasure(harness: Harness) -> None:
+def test_introduces_only_staff_readers_and_not_after_erasure(harness: Harness) -> None:
     made_up = ReaderIntroduce(bytes(40), digest("nobody"))
     assert harness.submit("gateway-b", made_up).code == "access.unknown"
     own = access("own", RECORD, actor="anna", basis="patient")
@@ -316,7 +315,7 @@ def test_only_who_has_read_is_introduced_and_not_after_an_erasure(harness: Harne
     herself = ReaderIntroduce(logged(harness, own), digest("Anna"))
     for sender in ("gateway-a", "anna"):
         refused = harness.submit(sender, herself)
-        assert refused.code == "reader.not_colleague", "the patient knows who they are"
+        assert refused.code == "reader.not_colleague", "patients need no introduction"
     at = committed(harness, RECORD)
     assert harness.submit("anna", erasure()) == OK
     assert harness.submit("admin-a", ErasureApprove(erasure().erasure)) == OK
@@ -327,7 +326,7 @@ def test_only_who_has_read_is_introduced_and_not_after_an_erasure(harness: Harne
 
 
 def deferred(claim: AccessLog, previous: bytes, accessed_ms: int = 1) -> AccessLog:
-    """`claim` as the local log has it."""
+    """Returns `claim` as it appears in the local log."""
     blank = Deferred(accessed_ms, previous, bytes(32))
     line = Deferred(accessed_ms, previous, next_head(claim, blank))
     return msgspec.structs.replace(claim, deferred=line)
@@ -337,7 +336,7 @@ def own(name: str) -> AccessLog:
     return access(name, RECORD, actor="doctor-a", basis="author")
 
 
-def test_what_was_read_without_a_quorum_is_committed_later_in_order(harness: Harness) -> None:
+def test_commits_deferred_accesses_in_order(harness: Harness) -> None:
     first = deferred(own("1"), EMPTY.head)
     assert first.deferred is not None
     second = deferred(own("2"), first.deferred.head)
@@ -350,7 +349,7 @@ def test_what_was_read_without_a_quorum_is_committed_later_in_order(harness: Har
     assert all(entry.deferred is not None for entry in entries)
 
 
-def test_a_local_log_that_was_tampered_with_is_found(harness: Harness) -> None:
+def test_detects_a_tampered_local_log(harness: Harness) -> None:
     first = deferred(own("1"), EMPTY.head)
     assert first.deferred is not None
     second = deferred(own("2"), first.deferred.head)
@@ -373,7 +372,7 @@ def test_a_local_log_that_was_tampered_with_is_found(harness: Harness) -> None:
     assert harness.submit("gateway-a", second) == OK
 
 
-def test_under_a_consent_nothing_is_read_without_a_quorum(harness: Harness) -> None:
+def test_consent_based_access_cannot_be_deferred(harness: Harness) -> None:
     claim = deferred(access("1", RECORD, cited=FOR_B), EMPTY.head)
     assert harness.submit("gateway-b", claim) == Result(
         "access.not_deferrable", "actions[0].deferred"
@@ -383,7 +382,7 @@ def test_under_a_consent_nothing_is_read_without_a_quorum(harness: Harness) -> N
 
 
 def glass(name: str, accessed_ms: int, previous: bytes = EMPTY.head, **changed: Any) -> AccessLog:
-    """Doctor B reads Anna's summary under the emergency that the harness's fixture opened."""
+    """Builds doctor B's deferred read of Anna's summary under the fixture's emergency."""
     claim = access(
         name,
         actor="doctor-b",
@@ -397,20 +396,20 @@ def glass(name: str, accessed_ms: int, previous: bytes = EMPTY.head, **changed: 
 
 @pytest.fixture
 def opened_emergency(harness: Harness) -> Harness:
-    """Hospital B broke the glass, read without a quorum, and the emergency has ended since."""
+    """Sets up an emergency of hospital B that has since ended."""
     assert harness.submit("doctor-b", emergency("glass")) == OK
     harness.pass_time(DAY_MS)
     return harness
 
 
-def test_what_was_read_in_an_emergency_is_taken_up_after_its_end(opened_emergency: Harness) -> None:
+def test_commits_deferred_emergency_access_after_it_ends(opened_emergency: Harness) -> None:
     harness = opened_emergency
     opened_ms = harness.timestamp_ms - DAY_MS
     assert harness.submit("gateway-b", glass("now", harness.timestamp_ms)) == NO_BASIS
     assert harness.submit("gateway-b", glass("before", opened_ms - 1)) == NO_BASIS
     assert harness.submit("gateway-b", glass("later", opened_ms + 10 * DAY_MS)) == NO_BASIS
     assert harness.submit("gateway-b", glass("then", opened_ms + 1)) == OK
-    # It is written down; a key it gets nobody any more.
+    # The access is logged, but no key can be granted for it anymore.
     at = logged(harness, glass("then", opened_ms + 1))
     assert harness.submit("gateway-a", opening(ANNA, SUMMARY)) == OK
     assert harness.submit("gateway-a", release(at, SUMMARY)) == Result(
@@ -427,14 +426,14 @@ def test_what_was_read_in_an_emergency_is_taken_up_after_its_end(opened_emergenc
         {"basis": "author", "cited": None},
     ],
 )
-def test_what_no_emergency_opened_was_not_rightly_read(
+def test_rejects_deferred_access_outside_the_emergency(
     opened_emergency: Harness, changed: dict[str, Any]
 ) -> None:
     at_ms = opened_emergency.timestamp_ms - DAY_MS + 1
     assert opened_emergency.submit("gateway-b", glass("1", at_ms, **changed)) == NO_BASIS
 
 
-def test_the_emergency_of_another_hospital_or_patient_opened_nothing(
+def test_rejects_emergency_of_another_hospital_or_patient(
     opened_emergency: Harness,
 ) -> None:
     harness = opened_emergency
@@ -447,7 +446,7 @@ def test_the_emergency_of_another_hospital_or_patient_opened_nothing(
     assert harness.submit("gateway-b", of_bert) == NO_BASIS
 
 
-def test_neither_an_erasure_nor_a_suspension_since_then_keeps_it_off_the_chain(
+def test_later_erasure_or_suspension_does_not_block_deferred_access(
     harness: Harness,
 ) -> None:
     first = deferred(own("1"), EMPTY.head)
@@ -469,15 +468,15 @@ def test_neither_an_erasure_nor_a_suspension_since_then_keeps_it_off_the_chain(
 # Disputes.
 
 
-def test_a_patient_disputes_an_access_and_an_impartial_officer_resolves_it(
+def test_independent_officer_resolves_a_dispute(
     harness: Harness,
 ) -> None:
     at = committed(harness, RECORD)
-    doubt, answer = AccessDispute(at, digest("why?")), AccessResolve(at, "justified", None)
+    disputing, answer = AccessDispute(at, digest("why?")), AccessResolve(at, "justified", None)
     assert harness.submit("auditor-a", answer) == Result("access.not_disputed", "actions[0].access")
-    assert harness.submit("doctor-a", doubt).code == "patient.not_sender"
-    assert harness.submit("anna", doubt) == OK
-    assert harness.submit("anna", doubt).code == "access.disputed_already"
+    assert harness.submit("doctor-a", disputing).code == "patient.not_sender"
+    assert harness.submit("anna", disputing) == OK
+    assert harness.submit("anna", disputing).code == "access.disputed_already"
     for partial in ("auditor-b", "doctor-a", "admin-a", "anna"):
         assert harness.submit(partial, answer) == Result("access.not_resolver", "actions[0].access")
     assert harness.submit("auditor-a", answer) == OK
@@ -487,7 +486,7 @@ def test_a_patient_disputes_an_access_and_an_impartial_officer_resolves_it(
     assert (entry.outcome, entry.resolved_by) == ("justified", person("auditor-a"))
 
 
-def test_a_hospital_does_not_judge_its_own_access(harness: Harness) -> None:
+def test_hospital_cannot_resolve_a_dispute_about_itself(harness: Harness) -> None:
     claim = own("1")
     harness.submit("doctor-a", claim)
     at = logged(harness, claim)
@@ -497,6 +496,6 @@ def test_a_hospital_does_not_judge_its_own_access(harness: Harness) -> None:
     assert harness.submit("auditor-r", answer) == OK
 
 
-def test_only_what_was_logged_is_disputed(harness: Harness) -> None:
+def test_only_logged_accesses_can_be_disputed(harness: Harness) -> None:
     assert harness.submit("anna", AccessDispute(bytes(40), None)).code == "access.unknown"
     assert decision(harness, "doctor-b", everything()).permit

@@ -1,5 +1,5 @@
-"""Who may know of a patient: whoever could read something. To find that out takes no decision for
-each category, of which every member can open as many as it likes."""
+"""Anyone who could read something may know of the patient. Checking this must not take one decision
+per category, because members can open any number of them."""
 
 from collections.abc import Callable
 from itertools import combinations, product
@@ -47,7 +47,7 @@ def anna() -> Harness:
 
 
 def could_read(harness: Harness, reader: str) -> bool:
-    """Asks for everything that there is."""
+    """Checks every category and purpose by brute force."""
     state, at_ms = decoded(harness.state), harness.next_block.timestamp_ms
     groups = {(SUMMARY, HOSPITAL_A), *(each[:2] for each in queries.categories_of(state, ANNA, 99))}
     return any(
@@ -57,7 +57,7 @@ def could_read(harness: Harness, reader: str) -> bool:
 
 
 @pytest.mark.parametrize("count", range(4))
-def test_whoever_could_read_something_may_know_of_the_patient(count: int) -> None:
+def test_any_potential_reader_may_know_of_the_patient(count: int) -> None:
     answers = set()
     for steps in combinations(STEPS, count):
         harness = anna()
@@ -72,7 +72,7 @@ def test_whoever_could_read_something_may_know_of_the_patient(count: int) -> Non
     assert answers == {True, False}
 
 
-def test_many_categories_take_no_more_decisions(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_decision_count_is_independent_of_category_count(monkeypatch: pytest.MonkeyPatch) -> None:
     asked = []
 
     def counted(*arguments: object) -> object:

@@ -1,4 +1,4 @@
-"""Consents are granted, revoked and compared, and never apply retroactively (invariants 2 and 3 of
+"""Granting, revoking and ranking consents, which never apply retroactively (invariants 2 and 3 of
 docs/ledger.md)."""
 
 from itertools import pairwise
@@ -47,14 +47,14 @@ DAY_MS = 24 * 3_600_000
 
 @pytest.fixture
 def harness() -> Harness:
-    """Anna is hospital A's patient, with one record."""
+    """Sets up Anna as a patient of hospital A, with one record."""
     harness = Harness()
     harness.register("anna")
     assert harness.submit("doctor-a", put(RECORD)) == OK
     return harness
 
 
-def test_a_reader_of_another_hospital_asks_is_permitted_reads_and_is_revoked(
+def test_request_grant_read_and_revoke_across_hospitals(
     harness: Harness,
 ) -> None:
     nothing = access("a", RECORD, cited=FOR_B)
@@ -100,8 +100,8 @@ def test_a_reader_of_another_hospital_asks_is_permitted_reads_and_is_revoked(
     assert harness.submit("doctor-a", fresh) == OK
 
 
-def test_a_revocation_ends_the_epoch_in_its_own_block(harness: Harness) -> None:
-    """Invariant 4: a later transaction of the same block is rejected already."""
+def test_revocation_ends_the_epoch_in_the_same_block(harness: Harness) -> None:
+    """Invariant 4: even a later transaction in the same block is rejected."""
     harness.submit("anna", grant(FOR_B))
     results = harness.commit(
         harness.prepared("doctor-a", put(record_of("anna", "before"), "before")),
@@ -117,8 +117,8 @@ def test_a_revocation_ends_the_epoch_in_its_own_block(harness: Harness) -> None:
         "ok",
         "category.epoch_not_current",
     ]
-    # An epoch of the block that revokes may have been sealed to who is revoked: the next one is
-    # the first that counts.
+    # An epoch opened in the revoking block may be sealed to the revoked reader, so only the next
+    # one is current.
     assert harness.submit("gateway-a", rotation(2)) == OK
     assert harness.submit("doctor-a", in_epoch(2, "next block")) == OK
 
@@ -129,7 +129,7 @@ def in_epoch(epoch: int, name: str, category: bytes = GENERAL) -> RecordPut:
     )
 
 
-def test_a_revocation_ends_every_authors_epochs_of_its_categories_and_no_others(
+def test_revocation_ends_all_authors_epochs_in_its_categories_only(
     harness: Harness,
 ) -> None:
     harness.submit("doctor-b", opening(ANNA), opening(ANNA, IMAGING))
@@ -142,7 +142,7 @@ def test_a_revocation_ends_every_authors_epochs_of_its_categories_and_no_others(
     assert harness.submit("doctor-a", amended).code == "category.epoch_not_current"
 
 
-def test_without_categories_a_revocation_ends_all_epochs_also_those_of_self_reports(
+def test_unrestricted_revocation_ends_all_epochs_including_self_reports(
     harness: Harness,
 ) -> None:
     harness.submit("anna", opening(ANNA), grant(FOR_B))
@@ -152,7 +152,7 @@ def test_without_categories_a_revocation_ends_all_epochs_also_those_of_self_repo
     assert harness.submit("anna", in_epoch(1, "dizzy")) == OK
 
 
-def test_a_category_that_opens_after_a_revocation_is_current(harness: Harness) -> None:
+def test_category_opened_after_revocation_is_current(harness: Harness) -> None:
     harness.submit("anna", grant(FOR_B))
     harness.submit("anna", revoke(FOR_B))
     assert harness.submit("doctor-b", opening(ANNA)) == OK
@@ -162,8 +162,8 @@ def test_a_category_that_opens_after_a_revocation_is_current(harness: Harness) -
     assert found.opened_ms == harness.timestamp_ms - 1_000
 
 
-def test_very_many_categories_are_ended_together(harness: Harness) -> None:
-    """The list of categories in the state is bounded; beyond it all epochs end, never too few."""
+def test_too_many_revoked_categories_end_all_epochs(harness: Harness) -> None:
+    """The stored list of categories is bounded. Beyond the limit, all epochs end to be safe."""
     for number in range(SCOPED_CATEGORIES_MAX // 16 + 1):
         names = [bytes([number, each]).ljust(16, b".") for each in range(16)]
         consent = consent_of("anna", "hospital-b", str(number))
@@ -172,12 +172,12 @@ def test_very_many_categories_are_ended_together(harness: Harness) -> None:
     assert harness.submit("doctor-a", in_epoch(0, "a")).code == "category.epoch_not_current"
 
 
-def test_a_denial_ends_epochs_like_a_revocation(harness: Harness) -> None:
+def test_denial_ends_epochs_like_a_revocation(harness: Harness) -> None:
     harness.submit("anna", grant(FOR_B, "deny", categories=[GENERAL]))
     assert harness.submit("doctor-a", in_epoch(0, "a")).code == "category.epoch_not_current"
 
 
-def test_revoking_a_denial_ends_nothing(harness: Harness) -> None:
+def test_revoking_a_denial_ends_no_epochs(harness: Harness) -> None:
     harness.submit("anna", grant(FOR_B, "deny", categories=[IMAGING]))
     before = queries.epoch(harness.state, ANNA, GENERAL, HOSPITAL_A, 0)
     assert harness.submit("anna", revoke(FOR_B)) == OK
@@ -185,7 +185,7 @@ def test_revoking_a_denial_ends_nothing(harness: Harness) -> None:
     assert harness.submit("doctor-a", in_epoch(0, "a")) == OK
 
 
-def test_equally_specific_consents_contradict_and_the_denial_wins(harness: Harness) -> None:
+def test_denial_wins_between_equally_specific_consents(harness: Harness) -> None:
     permit = consent_of("anna", "hospital-b", "yes")
     deny = consent_of("anna", "hospital-b", "no")
     harness.submit("anna", grant(permit, purposes=("TREAT",)))
@@ -211,10 +211,10 @@ SPECIFIC = {
 
 @pytest.mark.parametrize("effect", ["permit", "deny"])
 @pytest.mark.parametrize(("weightier", "lighter"), list(pairwise(SPECIFIC)))
-def test_the_more_specific_consent_wins_in_the_order_of_its_parts(
+def test_more_specific_consent_wins(
     harness: Harness, effect: Effect, weightier: str, lighter: str
 ) -> None:
-    """One that is specific in a weightier part beats one that is so in all lighter ones."""
+    """Specificity in a higher-ranked field beats specificity in all lower-ranked fields."""
     special = dict(SPECIFIC[weightier])
     rest = {
         name: value
@@ -231,7 +231,7 @@ def test_the_more_specific_consent_wins_in_the_order_of_its_parts(
     assert found.why == ("consent.permits" if effect == "permit" else "consent.denies")
 
 
-def test_what_a_consent_does_not_name_it_does_not_touch(harness: Harness) -> None:
+def test_consent_applies_only_within_its_scope(harness: Harness) -> None:
     harness.submit("anna", grant(FOR_B, purposes=("TREAT",), categories=[GENERAL]))
     assert decision(harness, "doctor-b", everything()).permit
     assert not decision(harness, "doctor-b", everything(), "HRESCH").permit
@@ -239,13 +239,13 @@ def test_what_a_consent_does_not_name_it_does_not_touch(harness: Harness) -> Non
     assert not decision(harness, "gateway-w", everything()).permit
 
 
-def test_a_consent_for_a_clinician_is_nobody_elses(harness: Harness) -> None:
+def test_clinician_consent_excludes_colleagues(harness: Harness) -> None:
     harness.submit("anna", grant(consent_of("anna", "doctor-b")))
     assert decision(harness, "doctor-b", RECORD).permit
     assert not decision(harness, "nurse-b", RECORD).permit
 
 
-def test_a_data_period_bounds_the_records_and_not_the_whole_category(harness: Harness) -> None:
+def test_data_period_covers_records_but_not_the_whole_category(harness: Harness) -> None:
     written_ms = harness.timestamp_ms
     within = Period(written_ms, written_ms + 1)
     harness.submit("anna", grant(FOR_B, data_period=within))
@@ -261,13 +261,13 @@ def test_a_data_period_bounds_the_records_and_not_the_whole_category(harness: Ha
     assert decision(harness, "doctor-b", record_of("anna", "later")).permit
 
 
-def test_a_retracted_record_is_judged_as_where_it_stood(harness: Harness) -> None:
+def test_retracted_record_keeps_its_previous_category(harness: Harness) -> None:
     harness.submit("anna", grant(FOR_B, categories=[GENERAL]))
     harness.submit("doctor-a", RecordRetract(RECORD, 2))
     assert decision(harness, "doctor-b", RECORD).permit
 
 
-def test_a_consent_lives_by_block_time(harness: Harness) -> None:
+def test_consent_validity_follows_block_time(harness: Harness) -> None:
     begins_ms = harness.next_block.timestamp_ms + 5_000
     harness.submit("anna", grant(FOR_B, start_ms=begins_ms, until_ms=begins_ms + 5_000))
     assert not decision(harness, "doctor-b", RECORD).permit
@@ -283,7 +283,7 @@ def test_a_consent_lives_by_block_time(harness: Harness) -> None:
     )
 
 
-def test_no_grant_is_retroactive_or_over_before_it_begins(harness: Harness) -> None:
+def test_rejects_retroactive_or_empty_validity_period(harness: Harness) -> None:
     now_ms = harness.next_block.timestamp_ms
     assert harness.submit("anna", grant(FOR_B, start_ms=now_ms - 1)) == Result(
         "validity.retroactive", "actions[0].valid_from_ms"
@@ -296,7 +296,7 @@ def test_no_grant_is_retroactive_or_over_before_it_begins(harness: Harness) -> N
     assert harness.submit("anna", grant(FOR_B, start_ms=now_ms, until_ms=now_ms + 1)) == OK
 
 
-def test_nobody_but_the_patient_grants_or_revokes(harness: Harness) -> None:
+def test_only_the_patient_grants_or_revokes(harness: Harness) -> None:
     harness.register("ben")
     for stranger in ("ben", "doctor-a", "doctor-b", "admin-a", "gateway-b", "guardian-a"):
         assert harness.submit(stranger, grant(FOR_B)) == Result(
@@ -307,12 +307,12 @@ def test_nobody_but_the_patient_grants_or_revokes(harness: Harness) -> None:
         assert harness.submit(stranger, revoke(FOR_B)).code == "patient.not_sender"
 
 
-def test_staff_is_no_patient_of_its_own(harness: Harness) -> None:
+def test_staff_cannot_grant_consents_as_patients(harness: Harness) -> None:
     own = consent_of("doctor-b", "hospital-b")
     assert harness.submit("doctor-b", grant(own)).code == "patient.unknown"
 
 
-def test_a_consent_is_for_a_clinician_or_an_organization_that_exists(harness: Harness) -> None:
+def test_grantee_must_be_a_known_clinician_or_organization(harness: Harness) -> None:
     harness.register("ben")
     for grantee in ("nobody", "ben", "gateway-b", "admin-b"):
         assert harness.submit("anna", grant(consent_of("anna", grantee))) == Result(
@@ -320,7 +320,7 @@ def test_a_consent_is_for_a_clinician_or_an_organization_that_exists(harness: Ha
         )
 
 
-def test_a_consent_is_granted_once_and_revoked_once(harness: Harness) -> None:
+def test_consent_is_granted_once_and_revoked_once(harness: Harness) -> None:
     assert harness.submit("anna", revoke(FOR_B)).code == "consent.unknown"
     assert harness.submit("anna", grant(FOR_B)) == OK
     assert harness.submit("anna", grant(FOR_B)).code == "consent.exists"
@@ -329,7 +329,7 @@ def test_a_consent_is_granted_once_and_revoked_once(harness: Harness) -> None:
     assert harness.submit("anna", grant(FOR_B)).code == "consent.exists"
 
 
-def test_consents_in_force_for_one_grantee_are_bounded_and_ended_ones_make_room(
+def test_active_consents_are_bounded_and_ended_ones_free_slots(
     harness: Harness,
 ) -> None:
     harness.set_policies(Policies(active_consents_max=2))
@@ -346,7 +346,7 @@ def test_consents_in_force_for_one_grantee_are_bounded_and_ended_ones_make_room(
     assert sum(entry.is_active(harness.timestamp_ms) for _, entry in listed) == 3
 
 
-def test_consents_come_in_pages_each_patients_own(harness: Harness) -> None:
+def test_consents_are_paginated_per_patient(harness: Harness) -> None:
     harness.register("ben")
     for patient in ("anna", "ben"):
         for number in range(3):
@@ -361,7 +361,7 @@ def test_consents_come_in_pages_each_patients_own(harness: Harness) -> None:
 STANDING = StandingKey(GENERAL, HOSPITAL_A, 0, digest("standing"))
 
 
-def test_a_standing_release_comes_with_the_grant(harness: Harness) -> None:
+def test_consent_includes_standing_keys(harness: Harness) -> None:
     assert harness.submit("anna", grant(FOR_B, categories=[GENERAL], standing=(STANDING,))) == OK
     (found,) = queries.releases_of(harness.state, ANNA, limit=9)
     assert (found.category, found.author, found.epoch, found.reader) == (
@@ -377,13 +377,13 @@ def test_a_standing_release_comes_with_the_grant(harness: Harness) -> None:
     )
 
 
-def test_a_standing_release_for_a_clinician_goes_to_his_organization(harness: Harness) -> None:
+def test_clinicians_standing_key_goes_to_their_organization(harness: Harness) -> None:
     assert harness.submit("anna", grant(consent_of("anna", "doctor-b"), standing=(STANDING,))) == OK
     (found,) = queries.releases_of(harness.state, ANNA, limit=9)
     assert found.reader == HOSPITAL_B
 
 
-def test_a_standing_release_stays_within_what_is_permitted(harness: Harness) -> None:
+def test_standing_key_must_be_within_the_consents_scope(harness: Harness) -> None:
     for consent in (
         grant(FOR_B, "deny", standing=(STANDING,)),
         grant(FOR_B, categories=[IMAGING], standing=(STANDING,)),
@@ -400,7 +400,7 @@ def test_a_standing_release_stays_within_what_is_permitted(harness: Harness) -> 
         )
 
 
-def test_a_request_is_answered_once_with_a_consent_that_fits(harness: Harness) -> None:
+def test_request_is_decided_once_with_a_matching_consent(harness: Harness) -> None:
     asked = case_of("anna", "please")
     assert harness.submit("anna", AccessDecide(asked, "deny", None)).code == "access.unknown"
     assert harness.submit("doctor-b", request("please")) == OK
@@ -431,7 +431,7 @@ def test_a_request_is_answered_once_with_a_consent_that_fits(harness: Harness) -
     )
 
 
-def test_who_asks_for_access_and_whom(harness: Harness) -> None:
+def test_checks_requester_and_patient_of_a_request(harness: Harness) -> None:
     for sender in ("admin-b", "auditor-b", "anna", "guardian-a", "sensor-a"):
         assert harness.submit(sender, request("please")).code == "access.not_reader"
     assert harness.submit("doctor-b", request("please", "nobody")).code == "patient.unknown"

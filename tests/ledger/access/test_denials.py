@@ -1,5 +1,5 @@
-"""What a patient's denial stops, also at the organization that wrote the record, and what it does
-not stop (invariant 3 of docs/ledger.md)."""
+"""The reach of a patient's denial, including at the organization that wrote the record (invariant 3
+of docs/ledger.md)."""
 
 import pytest
 
@@ -30,7 +30,7 @@ PURPOSES: tuple[Purpose, ...] = ("TREAT", "ETREAT", "HPAYMT", "HRESCH")
 
 @pytest.fixture
 def harness() -> Harness:
-    """Anna's record and emergency summary, which hospital A wrote."""
+    """Sets up Anna's record and emergency summary, both written by hospital A."""
     harness = Harness()
     harness.register("anna")
     assert harness.submit("doctor-a", put(RECORD), opening(ANNA, SUMMARY)) == OK
@@ -38,7 +38,7 @@ def harness() -> Harness:
 
 
 def may(harness: Harness, reader: str, purpose: Purpose = "TREAT") -> bool:
-    """Whether `reader` may read as staff of the author, by the decision and by the access log."""
+    """Returns whether `reader` may read as the author's staff, checking decision and access log."""
     claim = access(f"{reader} {purpose}", RECORD, actor=reader, purpose=purpose, basis="author")
     logs = harness.submit(reader, claim).ok
     found = decision(harness, reader, RECORD, purpose)
@@ -46,7 +46,7 @@ def may(harness: Harness, reader: str, purpose: Purpose = "TREAT") -> bool:
     return logs
 
 
-def test_a_denied_clinician_does_not_read_what_the_own_hospital_wrote(harness: Harness) -> None:
+def test_denied_clinician_cannot_read_own_hospitals_records(harness: Harness) -> None:
     assert harness.submit("anna", grant(IN_PERSON, "deny")) == OK
     assert [each for each in PURPOSES if may(harness, "doctor-a", each)] == []
     assert all(may(harness, "nurse-a", each) for each in PURPOSES), "a colleague"
@@ -57,7 +57,7 @@ def test_a_denied_clinician_does_not_read_what_the_own_hospital_wrote(harness: H
     )
 
 
-def test_a_denied_hospital_still_treats_and_does_nothing_else(harness: Harness) -> None:
+def test_denied_hospital_can_read_only_for_treatment(harness: Harness) -> None:
     assert harness.submit("anna", grant(WHOLE, "deny")) == OK
     assert [each for each in PURPOSES if may(harness, "doctor-a", each)] == ["TREAT", "ETREAT"]
     found = decision(harness, "doctor-a", RECORD)
@@ -65,7 +65,7 @@ def test_a_denied_hospital_still_treats_and_does_nothing_else(harness: Harness) 
     assert [each.consent for each in found.considered] == [WHOLE]
 
 
-def test_without_a_duty_to_treat_a_denied_hospital_reads_nothing(harness: Harness) -> None:
+def test_denied_hospital_reads_nothing_without_duty_to_treat(harness: Harness) -> None:
     harness.submit("anna", grant(WHOLE, "deny"))
     harness.set_policies(Policies(duty_to_treat=False))
     assert not any(may(harness, "doctor-a", each) for each in PURPOSES)
@@ -73,26 +73,26 @@ def test_without_a_duty_to_treat_a_denied_hospital_reads_nothing(harness: Harnes
     assert not any(may(harness, "doctor-a", each) for each in PURPOSES)
 
 
-def test_a_clinician_whom_the_patient_permits_reads_at_a_denied_hospital(harness: Harness) -> None:
+def test_permitted_clinician_can_read_at_a_denied_hospital(harness: Harness) -> None:
     harness.submit("anna", grant(WHOLE, "deny"), grant(IN_PERSON, purposes=("HRESCH",)))
     assert may(harness, "doctor-a", "HRESCH")
     assert not may(harness, "nurse-a", "HRESCH")
 
 
-def test_a_denial_for_a_period_leaves_the_author_the_other_records(harness: Harness) -> None:
+def test_denial_for_a_period_leaves_other_records_readable(harness: Harness) -> None:
     before = Period(0, harness.next_block.timestamp_ms)
     harness.submit("anna", grant(IN_PERSON, "deny", data_period=before))
     later = RecordPut(record_of("anna", "later"), GENERAL, 1, digest("later"), digest("k"))
     assert harness.submit("nurse-a", rotation(1), later) == OK
     assert not may(harness, "doctor-a")
     assert decision(harness, "doctor-a", later.record).permit
-    assert not decision(harness, "doctor-a", everything()).permit, "a part is denied"
+    assert not decision(harness, "doctor-a", everything()).permit, "part of the category is denied"
 
 
 @pytest.mark.parametrize("grantee", ["doctor-a", "hospital-a", "doctor-b", "hospital-b"])
 @pytest.mark.parametrize("purposes", [(), ("TREAT",), ("ETREAT",), ("HRESCH",)])
 @pytest.mark.parametrize("duty_to_treat", [True, False])
-def test_the_patient_is_told_exactly_what_a_denial_does_not_stop(
+def test_lists_the_exact_exemptions_from_a_denial(
     harness: Harness, grantee: str, purposes: tuple[Purpose, ...], duty_to_treat: bool
 ) -> None:
     harness.set_policies(Policies(duty_to_treat=duty_to_treat))
@@ -116,7 +116,7 @@ def test_the_patient_is_told_exactly_what_a_denial_does_not_stop(
     assert ("emergency" in told) == (denial in [each.consent for each in found.considered])
 
 
-def test_who_treats_nobody_is_denied_everything(harness: Harness) -> None:
+def test_non_treating_organization_has_no_exemptions(harness: Harness) -> None:
     denial = new_consent_id(ANNA, organization_owner("wholesaler"), bytes(16))
     assert harness.submit("anna", grant(denial, "deny")) == OK
     entry = queries.consent(harness.state, denial)
@@ -124,7 +124,7 @@ def test_who_treats_nobody_is_denied_everything(harness: Harness) -> None:
     assert queries.exemptions_from(harness.state, denial, entry) == ()
 
 
-def test_a_permission_needs_no_exemption(harness: Harness) -> None:
+def test_permission_has_no_exemptions(harness: Harness) -> None:
     harness.submit("anna", grant(WHOLE))
     entry = queries.consent(harness.state, WHOLE)
     assert entry is not None

@@ -1,5 +1,5 @@
-"""Break-glass access: opened on the chain first, ends by itself, reviewed from outside (invariant 5
-of docs/ledger.md)."""
+"""Break-glass access is committed first, expires automatically and is reviewed by another
+organization (invariant 5 of docs/ledger.md)."""
 
 import pytest
 
@@ -41,7 +41,7 @@ SUMMED_UP = everything(category=SUMMARY)
 
 @pytest.fixture
 def harness() -> Harness:
-    """Hospital A keeps Anna's emergency summary; hospital B has no consent."""
+    """Sets up Anna's emergency summary at hospital A. Hospital B has no consent."""
     harness = Harness()
     harness.register("anna")
     harness.submit("doctor-a", opening(ANNA, SUMMARY), put(IN_SUMMARY, "allergies", SUMMARY))
@@ -52,7 +52,7 @@ def review(case: bytes = CRASH) -> EmergencyReview:
     return EmergencyReview(case, "justified", digest("review"))
 
 
-def test_broken_glass_opens_the_emergency_summary_and_nothing_else(harness: Harness) -> None:
+def test_emergency_opens_only_the_emergency_summary(harness: Harness) -> None:
     assert not decision(harness, "doctor-b", SUMMED_UP, "ETREAT").permit
     assert harness.submit("doctor-b", emergency("crash")) == OK
     found = decision(harness, "doctor-b", IN_SUMMARY, "ETREAT")
@@ -69,7 +69,7 @@ def test_broken_glass_opens_the_emergency_summary_and_nothing_else(harness: Harn
     assert queries.emergency(harness.state, CRASH) == entry
 
 
-def test_an_emergency_ends_by_itself(harness: Harness) -> None:
+def test_emergency_expires_automatically(harness: Harness) -> None:
     harness.submit("doctor-b", emergency("crash"))
     claim = access("read", IN_SUMMARY, purpose="ETREAT", basis="emergency", cited=CRASH)
     harness.submit("doctor-b", claim)
@@ -85,8 +85,8 @@ def test_an_emergency_ends_by_itself(harness: Harness) -> None:
     assert harness.submit("gateway-a", release(at, SUMMARY)).code == "access.basis_not_in_force"
 
 
-def test_an_emergency_opens_what_a_consent_denies(harness: Harness) -> None:
-    """It is for when nobody can ask. Who wants none has no emergency summary."""
+def test_emergency_overrides_a_denial(harness: Harness) -> None:
+    """Emergencies are for when the patient cannot be asked. To opt out, have no summary."""
     denial = consent_of("anna", "hospital-b")
     harness.submit("anna", grant(denial, "deny"))
     harness.submit("doctor-b", emergency("crash"))
@@ -94,7 +94,7 @@ def test_an_emergency_opens_what_a_consent_denies(harness: Harness) -> None:
     assert (found.why, [each.consent for each in found.considered]) == ("emergency", [denial])
 
 
-def test_an_emergency_closed_early_opens_nothing_more_and_ends_the_epoch(harness: Harness) -> None:
+def test_closing_an_emergency_ends_access_and_the_epoch(harness: Harness) -> None:
     harness.submit("doctor-b", emergency("crash"))
     for stranger in ("doctor-a", "admin-b", "anna"):
         assert harness.submit(stranger, EmergencyClose(CRASH)).code == "emergency.not_clinician"
@@ -109,7 +109,7 @@ def test_an_emergency_closed_early_opens_nothing_more_and_ends_the_epoch(harness
     assert harness.submit("auditor-a", review()) == OK
 
 
-def test_only_clinicians_break_the_glass_of_registered_patients(harness: Harness) -> None:
+def test_only_clinicians_open_emergencies_for_registered_patients(harness: Harness) -> None:
     for other in ("gateway-b", "admin-b", "auditor-b", "anna", "guardian-a"):
         assert harness.submit(other, emergency("crash")) == Result(
             "emergency.not_clinician", "actions[0].emergency"
@@ -119,7 +119,7 @@ def test_only_clinicians_break_the_glass_of_registered_patients(harness: Harness
     assert harness.submit("doctor-b", emergency("crash")).code == "access.reader_suspended"
 
 
-def test_beyond_the_summary_only_where_the_policy_says_so(harness: Harness) -> None:
+def test_access_beyond_the_summary_requires_a_policy(harness: Harness) -> None:
     wide = emergency("crash", categories=[GENERAL, SUMMARY])
     assert harness.submit("doctor-b", wide) == Result(
         "emergency.beyond_summary", "actions[0].categories"
@@ -132,7 +132,7 @@ def test_beyond_the_summary_only_where_the_policy_says_so(harness: Harness) -> N
     assert not decision(harness, "doctor-b", everything(category=IMAGING), "ETREAT").permit
 
 
-def test_one_emergency_of_an_organization_and_a_patient_at_a_time(harness: Harness) -> None:
+def test_one_open_emergency_per_organization_and_patient(harness: Harness) -> None:
     harness.submit("doctor-b", emergency("crash"))
     assert harness.submit("nurse-b", emergency("again")) == Result(
         "emergency.open_already", "actions[0].emergency"
@@ -144,9 +144,7 @@ def test_one_emergency_of_an_organization_and_a_patient_at_a_time(harness: Harne
 
 
 @pytest.mark.parametrize("role", ["wholesaler", "regulator"])
-def test_only_organizations_that_treat_patients_open_emergencies(
-    harness: Harness, role: str
-) -> None:
+def test_only_treating_organizations_open_emergencies(harness: Harness, role: str) -> None:
     admin = f"admin-{role[0]}"
     enrollment = PrincipalEnroll(person("curious"), "clinician", key("curious").public, ENCRYPTION)
     approvals = [("curious", key("curious"))]
@@ -157,7 +155,7 @@ def test_only_organizations_that_treat_patients_open_emergencies(
     assert harness.submit("curious", emergency("crash")) == OK
 
 
-def test_a_transaction_opens_one_emergency(harness: Harness) -> None:
+def test_one_emergency_per_transaction(harness: Harness) -> None:
     harness.register("ben")
     both = (emergency("crash"), emergency("crash", "ben"))
     assert harness.submit("doctor-b", *both) == Result(
@@ -166,7 +164,7 @@ def test_a_transaction_opens_one_emergency(harness: Harness) -> None:
     assert [harness.submit("doctor-b", each) for each in both] == [OK, OK]
 
 
-def test_an_organization_has_few_emergencies_that_nobody_has_reviewed(harness: Harness) -> None:
+def test_unreviewed_emergencies_are_limited(harness: Harness) -> None:
     harness.set_policies(Policies(emergencies_max=2))
     for patient in ("ben", "carl"):
         harness.register(patient)
@@ -175,14 +173,14 @@ def test_an_organization_has_few_emergencies_that_nobody_has_reviewed(harness: H
     third = emergency("crash", "carl")
     rejection = Result("emergency.too_many", "actions[0].emergency")
     assert harness.submit("nurse-b", third) == rejection
-    assert harness.submit("doctor-a", third) == OK, "of another organization"
+    assert harness.submit("doctor-a", third) == OK, "the limit is per organization"
     harness.submit("doctor-b", EmergencyClose(CRASH))
     assert harness.submit("nurse-b", emergency("again", "carl")) == rejection
     assert harness.submit("auditor-a", review()) == OK
     assert harness.submit("nurse-b", emergency("again", "carl")) == OK
 
 
-def test_an_emergency_says_how_many_there_were_in_a_short_time(harness: Harness) -> None:
+def test_emergency_records_the_recent_count(harness: Harness) -> None:
     patients = ("ben", "carl", "dora")
     for patient in patients:
         harness.register(patient)
@@ -196,8 +194,8 @@ def test_an_emergency_says_how_many_there_were_in_a_short_time(harness: Harness)
     assert counted == [1, 2, 2]
 
 
-def test_who_owes_a_review_opens_no_more_until_it_is_done(harness: Harness) -> None:
-    """Hospital B cannot review its own emergency, so it is not refused for the missing review."""
+def test_overdue_review_blocks_the_reviewers_emergencies(harness: Harness) -> None:
+    """Hospital B cannot review its own emergency, so the missing review does not block it."""
     harness.set_policies(Policies(emergency_ms=HOUR_MS, emergency_review_ms=DAY_MS))
     harness.register("ben")
     harness.submit("doctor-b", emergency("crash"))
@@ -215,7 +213,7 @@ def test_who_owes_a_review_opens_no_more_until_it_is_done(harness: Harness) -> N
     assert harness.submit("nurse-a", emergency("late")) == OK
 
 
-def test_somebody_from_outside_reviews_after_the_end_and_once(harness: Harness) -> None:
+def test_outsider_reviews_an_ended_emergency_once(harness: Harness) -> None:
     harness.submit("doctor-b", emergency("crash"))
     assert harness.submit("auditor-a", review()) == Result(
         "emergency.in_force", "actions[0].emergency"
@@ -235,7 +233,9 @@ def test_somebody_from_outside_reviews_after_the_end_and_once(harness: Harness) 
 
 
 @pytest.mark.parametrize("opener", ["doctor-a", "doctor-b"])
-def test_who_neither_treats_nor_regulates_reviews_nothing(harness: Harness, opener: str) -> None:
+def test_reviewer_must_be_a_treating_organization_or_regulator(
+    harness: Harness, opener: str
+) -> None:
     enrollment = PrincipalEnroll(
         person("auditor-w"), "auditor", key("auditor-w").public, ENCRYPTION
     )
@@ -246,19 +246,17 @@ def test_who_neither_treats_nor_regulates_reviews_nothing(harness: Harness, open
 
 
 @pytest.mark.parametrize("officer", ["auditor-b", "auditor-r"])
-def test_what_the_patients_hospital_opened_is_reviewed_elsewhere(
-    harness: Harness, officer: str
-) -> None:
+def test_home_hospitals_emergency_is_reviewed_elsewhere(harness: Harness, officer: str) -> None:
     harness.submit("doctor-a", emergency("crash"))
     entry = queries.emergency(harness.state, CRASH)
     assert entry is not None
     assert entry.reviewer is None
     harness.timestamp_ms = entry.review_by_ms
     assert harness.submit("auditor-a", review()).code == "emergency.not_reviewer"
-    assert harness.submit("doctor-a", emergency("again")) == OK, "it owes no review"
+    assert harness.submit("doctor-a", emergency("again")) == OK, "the opener has no review due"
     assert harness.submit(officer, review()) == OK
 
 
-def test_an_emergency_that_never_was_is_neither_closed_nor_reviewed(harness: Harness) -> None:
+def test_rejects_closing_or_reviewing_an_unknown_emergency(harness: Harness) -> None:
     assert harness.submit("doctor-b", EmergencyClose(CRASH)).code == "emergency.unknown"
     assert harness.submit("auditor-a", review()).code == "emergency.unknown"

@@ -1,5 +1,5 @@
-"""Tries to break invariants 2, 3 and 4 of docs/ledger.md. The model has plain lists, searched from
-end to end, and no index."""
+"""Model-based test of invariants 2, 3 and 4 of docs/ledger.md. The model uses plain lists and
+linear search."""
 
 from dataclasses import dataclass, field
 
@@ -53,7 +53,7 @@ STEPS = st.integers(-3, 6)
 
 @dataclass
 class Consent:
-    """A consent, in the test's own words."""
+    """The model of a consent."""
 
     id: bytes
     grantee: str
@@ -120,7 +120,7 @@ class Model:
 
 
 class Consents(RuleBasedStateMachine):
-    """Anyone tries anything with the data of Anna, which hospital A wrote."""
+    """Random actions by random senders on Anna's data, which hospital A wrote."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -215,7 +215,7 @@ class Consents(RuleBasedStateMachine):
         categories=SCOPES,
     )
     def grant_validly(self, grantee: str, effect: Effect, categories: tuple[bytes, ...]) -> None:
-        """What rng alone finds too rarely: the patient grants without a fault."""
+        """Sends a valid grant, which random inputs produce too rarely."""
         self.grant("anna", grantee, effect, (), categories, None, None, None)
 
     @rule(
@@ -231,7 +231,7 @@ class Consents(RuleBasedStateMachine):
         length: int | None,
         period: tuple[int, int] | None,
     ) -> None:
-        """The patient grants, and only time can be wrong."""
+        """Sends a grant that is valid except possibly for its period."""
         self.grant("anna", grantee, "permit", (), (), period, start, length)
 
     @precondition(lambda self: self.model.consents)
@@ -283,7 +283,7 @@ class Consents(RuleBasedStateMachine):
 
     @rule(category=st.sampled_from(CATEGORIES), number=st.integers(0, 4))
     def put(self, category: bytes, number: int) -> None:
-        """Hospital A writes under some epoch."""
+        """Writes a record as hospital A under an arbitrary epoch."""
         now, name = self.now, self.name()
         record = record_of("anna", name)
         epoch = self.model.epochs[category]
@@ -310,7 +310,7 @@ class Consents(RuleBasedStateMachine):
     def expected(
         self, reader: str, category: bytes, purpose: str, made_ms: int | None, now: int
     ) -> tuple[bool, set[bytes]]:
-        """What the consents say, and which of them decide it."""
+        """Returns the model's decision and the consents that determine it."""
         fitting = [
             each
             for each in self.model.consents
@@ -326,8 +326,8 @@ class Consents(RuleBasedStateMachine):
     def author_may_read(
         self, reader: str, category: bytes, purpose: str, made_ms: int | None
     ) -> bool:
-        """What hospital A wrote: a denial in person stops its staff, one for the whole hospital
-        stops everything but treatment."""
+        """Models the author's right: a personal denial blocks a clinician, and a denial for the
+        hospital blocks everything but treatment."""
         permit, deciding = self.expected(reader, category, purpose, made_ms, self.now)
         if permit or not deciding:
             return True
@@ -356,7 +356,7 @@ class Consents(RuleBasedStateMachine):
         purpose=st.sampled_from(PURPOSES),
     )
     def log(self, data: st.DataObject, reader: str, category: bytes, purpose: Purpose) -> None:
-        """An access that cites some consent, or one that does not exist."""
+        """Logs an access that cites an arbitrary or nonexistent consent."""
         made_up = consent_of("anna", "hospital-b", "made up")
         cited = data.draw(st.sampled_from([each.id for each in self.model.consents] or [made_up]))
         record = data.draw(st.none() | st.sampled_from(sorted(self.model.records) or [None]))
@@ -382,7 +382,7 @@ class Consents(RuleBasedStateMachine):
         answered=st.booleans(),
     )
     def log_validly(self, category: bytes, reader: str, answered: bool) -> None:
-        """The access that the consents permit, if they permit one, and the author's answer."""
+        """Logs an access that the consents permit, if any, and optionally grants its key."""
         permit, deciding = self.expected(reader, category, "TREAT", None, self.now)
         if not permit:
             return
@@ -396,7 +396,7 @@ class Consents(RuleBasedStateMachine):
     @precondition(lambda self: self.model.accesses)
     @rule(data=st.data())
     def release(self, data: st.DataObject) -> None:
-        """A key moves for a committed access only, while its basis is in force, and once."""
+        """Checks that a key is granted once, for a committed access whose basis is active."""
         at, category, _, _ = data.draw(st.sampled_from(self.model.accesses))
         epoch = data.draw(st.integers(0, self.model.epochs[category].number + 1))
         self._release(at, category, epoch)
@@ -414,7 +414,7 @@ class Consents(RuleBasedStateMachine):
     @precondition(lambda self: self.model.accesses)
     @rule(data=st.data())
     def revoke_and_release(self, data: st.DataObject) -> None:
-        """The author's answer comes when the consent is gone."""
+        """Tries to grant a key after the consent was revoked."""
         at, category, _, _ = data.draw(st.sampled_from(self.model.accesses))
         entry = patient_queries.access(self.harness.state, at)
         assert entry is not None

@@ -1,4 +1,4 @@
-"""Tries to break invariant 5 of docs/ledger.md: emergencies that do not end or are not reviewed."""
+"""Model-based test of invariant 5 of docs/ledger.md: emergencies end and are reviewed."""
 
 from dataclasses import dataclass, field
 
@@ -17,7 +17,7 @@ from tests.ledger.consent_harness import access, case_of, decision, emergency, e
 from tests.ledger.harness import BLOCK_MS, GENERAL, Harness, opening, person
 
 PATIENTS = {"anna": "hospital-a", "ben": "hospital-b"}
-"""Who registered them."""
+"""The hospital that registered each patient."""
 HOSPITALS = {"doctor-a": "hospital-a", "doctor-b": "hospital-b", "nurse-b": "hospital-b"}
 OFFICERS = {"auditor-a": "hospital-a", "auditor-b": "hospital-b", "auditor-r": "regulator"}
 OTHERS = ("admin-b", "gateway-b", "anna")
@@ -35,7 +35,7 @@ class Emergency:
 
     @property
     def owed_by(self) -> str | None:
-        """The patient's hospital, unless it opened the emergency itself."""
+        """Returns the patient's hospital, unless it opened the emergency."""
         home = PATIENTS[self.patient]
         return None if home == self.hospital else home
 
@@ -46,7 +46,7 @@ class Model:
 
 
 class Emergencies(RuleBasedStateMachine):
-    """Two hospitals break the glass of two patients; the wholesaler keeps their summaries."""
+    """Two hospitals open emergencies for two patients, whose summaries the wholesaler wrote."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -124,7 +124,7 @@ class Emergencies(RuleBasedStateMachine):
     @precondition(lambda self: self.model.emergencies)
     @rule(data=st.data(), sender=st.sampled_from(tuple(HOSPITALS)), latest=st.booleans())
     def read(self, data: st.DataObject, sender: str, latest: bool) -> None:
-        """An access that cites any emergency, right or wrong."""
+        """Logs an access that cites an arbitrary emergency."""
         self.count += 1
         known = self.model.emergencies[-1:] if latest else self.model.emergencies
         case = data.draw(st.sampled_from(known))

@@ -1,5 +1,4 @@
-"""What privacy officers have to do, and what their staff has read, is found without naming a
-patient."""
+"""Queries for privacy officers' tasks and staff accesses, across all patients."""
 
 import pytest
 
@@ -19,7 +18,7 @@ PATIENTS = ("anna", "ben", "carl")
 
 @pytest.fixture
 def harness() -> Harness:
-    """Three patients of hospital A, each with a record that hospital B may read."""
+    """Sets up three patients of hospital A, each with a record that hospital B may read."""
     harness = Harness()
     for patient in PATIENTS:
         harness.register(patient)
@@ -29,7 +28,7 @@ def harness() -> Harness:
 
 
 def read(harness: Harness, patient: str, reader: str = "doctor-b") -> bytes:
-    """An access to the patient's record; returns its id."""
+    """Logs an access to the patient's record and returns its id."""
     own = reader.endswith("-a")
     claim = access(
         f"{reader} {harness.height}",
@@ -43,7 +42,7 @@ def read(harness: Harness, patient: str, reader: str = "doctor-b") -> bytes:
     return logged(harness, claim)
 
 
-def test_reviews_come_by_deadline_and_go_when_they_are_done(harness: Harness) -> None:
+def test_reviews_are_listed_by_deadline_until_done(harness: Harness) -> None:
     for patient in PATIENTS:
         assert harness.submit("doctor-b", emergency("crash", patient)) == OK
     crashes = [case_of(patient, "crash") for patient in PATIENTS]
@@ -69,7 +68,7 @@ def test_reviews_come_by_deadline_and_go_when_they_are_done(harness: Harness) ->
         assert [each.emergency for each in found] == crashes[1:]
 
 
-def test_what_the_patients_hospital_did_is_on_the_lists_of_the_others(harness: Harness) -> None:
+def test_home_hospitals_cases_are_listed_for_other_members(harness: Harness) -> None:
     harness.submit("doctor-a", emergency("crash"))
     at = read(harness, "anna", "doctor-a")
     harness.submit("anna", AccessDispute(at, None))
@@ -88,20 +87,22 @@ def test_what_the_patients_hospital_did_is_on_the_lists_of_the_others(harness: H
     assert duties.disputes_open(harness.state, "regulator", limit=9) == ()
 
 
-def test_open_disputes_come_oldest_first(harness: Harness) -> None:
+def test_open_disputes_are_listed_oldest_first(harness: Harness) -> None:
     accesses = [read(harness, patient) for patient in PATIENTS]
     for patient, at in reversed(list(zip(PATIENTS, accesses, strict=True))):
         assert harness.submit(patient, AccessDispute(at, None)) == OK
     found = duties.disputes_open(harness.state, "hospital-a", limit=9)
     assert [each.access for each in found] == accesses[::-1]
-    assert duties.disputes_open(harness.state, "hospital-b", limit=9) == (), "it is the accused"
+    assert duties.disputes_open(harness.state, "hospital-b", limit=9) == (), (
+        "the accused does not resolve"
+    )
     assert duties.disputes_open(harness.state, "hospital-a", 9, found[0].cursor) == found[1:]
     assert harness.submit("auditor-a", AccessResolve(accesses[1], "justified", None)) == OK
     left = duties.disputes_open(harness.state, "hospital-a", limit=9)
     assert [each.access for each in left] == [accesses[2], accesses[0]]
 
 
-def test_accesses_of_the_staff_by_person_and_time(harness: Harness) -> None:
+def test_filters_staff_accesses_by_person_and_time(harness: Harness) -> None:
     readers = ("doctor-b", "nurse-b", "doctor-a", "doctor-b", "nurse-b", "doctor-b")
     made = [(reader, read(harness, PATIENTS[at % 3], reader)) for at, reader in enumerate(readers)]
     theirs = [at for reader, at in made if reader != "doctor-a"]
@@ -129,7 +130,7 @@ def test_accesses_of_the_staff_by_person_and_time(harness: Harness) -> None:
     assert duties.staff_accesses(harness.state, "wholesaler", 9) == ((), None)
 
 
-def test_the_list_of_accesses_has_a_limit_and_drops_the_oldest(harness: Harness) -> None:
+def test_staff_access_list_drops_the_oldest(harness: Harness) -> None:
     harness.set_policies(Policies(staff_accesses_max=3))
     made = [read(harness, "anna") for _ in range(5)]
     page = duties.staff_accesses(harness.state, "hospital-b", 9)
@@ -141,7 +142,7 @@ def test_the_list_of_accesses_has_a_limit_and_drops_the_oldest(harness: Harness)
     assert sum(key.startswith(b"staff-access/") for key in harness.state.entries) == 3
 
 
-def test_a_deadline_that_is_over_comes_first(harness: Harness) -> None:
+def test_overdue_reviews_are_listed_first(harness: Harness) -> None:
     harness.submit("doctor-b", emergency("crash"))
     harness.pass_time(8 * DAY_MS)
     harness.submit("doctor-b", emergency("crash", "ben"))
@@ -152,7 +153,7 @@ def test_a_deadline_that_is_over_comes_first(harness: Harness) -> None:
     assert refused.code == "emergency.review_overdue"
 
 
-def test_cases_stay_in_the_history_of_both_organizations_when_they_are_settled(
+def test_settled_cases_stay_in_both_organizations_histories(
     harness: Harness,
 ) -> None:
     crash, at = case_of("anna", "crash"), read(harness, "anna")

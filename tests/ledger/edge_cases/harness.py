@@ -1,7 +1,7 @@
-"""Members of a test network on a dict, whose transactions are signed as on real nodes.
+"""An in-memory test network whose transactions have real signatures.
 
-A story is a generator of steps, and is sent the time of the block with each. The last one is the
-example; those before it are what it needs.
+A scenario is a generator of steps, and receives the block time after each. Its last step is the
+example under test, and the earlier ones set it up.
 """
 
 from collections.abc import Generator
@@ -62,21 +62,20 @@ KINDS: Final[dict[str, PrincipalKind]] = {
     "nurse": "clinician",
     "service": "service",
 }
-"""Of each organization, one of every kind: "hospital-a-nurse" is a clinician."""
+"""Every organization has one principal of each kind: "hospital-a-nurse" is a clinician."""
 SUSPENDED: Final = "pharmacy"
 OBSERVER: Final = "regulator"
-"""Has announced a node, and no seat."""
+"""A member that has announced a node but is not a validator."""
 NEWCOMER: Final = "laboratory"
 LEAVING, FORMER = "closing-clinic", "closed-clinic"
-"""Both are admitted without a seat; the second one has left again, with hospital B as successor."""
+"""Two clinics that are not validators. The second has left, with hospital B as its successor."""
 GTIN, COLD = "09521141012345", "09521141012352"
 SHORT_DELAY_MS: Final = 10
 HOUR_MS: Final = 3_600_000
 
 
 class Step(NamedTuple):
-    """A transaction to be. `cosigners` are keys by the field of the last action that names their
-    principal."""
+    """A transaction to send. `cosigners` maps a principal field of the last action to a key."""
 
     sender: str
     actions: tuple[Action, ...]
@@ -92,7 +91,7 @@ def by(sender: str, *actions: Action, **cosigners: SigningKey) -> Step:
 
 
 def example(sender: str, *actions: Action, **cosigners: SigningKey) -> Step:
-    """The last action is the one that the story is about."""
+    """Marks a step as the example. Its last action is the one under test."""
     return Step(sender, actions, cosigners, is_example=True)
 
 
@@ -106,14 +105,14 @@ class EdgeCaseHarness(SupplyHarness):
         self.state = DictState(dict(genesis_writes(genesis)))
         self._events = count()
         self.local_head = bytes(32)
-        """Of the local log of hospital A, as far as the ledger knows it."""
+        """The committed head of hospital A's local log."""
         self.contents: dict[bytes, bytes] = {}
-        """Of attachments, by hash, where nodes have to store them."""
+        """Attachment contents by hash, for tests on real nodes."""
         self.inherited: tuple[KeyRelease | KeyReseal, ...] = ()
-        """What the former member would have had to sign."""
+        """The key grants that the former member left unsigned."""
 
     def signed(self, step: Step) -> bytes:
-        """The transaction, encoded."""
+        """Returns the signed and encoded transaction."""
         bare = self.transaction(step.sender, *map(self._resigned, step.actions))
         refs = tuple(
             AttachmentRef(each.hash, len(self.contents.get(each.hash, b"?")))
@@ -130,7 +129,7 @@ class EdgeCaseHarness(SupplyHarness):
         return SIGNED.encode(sign_transaction(whole, key(step.sender), self.genesis_hash))
 
     def _resigned(self, action: Action) -> Action:
-        """With the signatures and hashes that cover other fields, one of which may be odd."""
+        """Recomputes the signatures and hashes that cover fields which a test may have changed."""
         match action:
             case NodeAnnounce():
                 return replace(action, readiness=self._signed_readiness(action.readiness))
@@ -139,7 +138,7 @@ class EdgeCaseHarness(SupplyHarness):
                     action, readiness=tuple(map(self._signed_readiness, action.readiness))
                 )
             case ProposalOpen(subject=OrganizationAdmit(card=card)) if card.signatures == TO_SIGN:
-                # An odd key cannot sign; the card is then sent as it is.
+                # A modified key cannot sign, so the card is sent unchanged.
                 with suppress(KeyError):
                     card = sign_card(card.member, keys_of(NEWCOMER))
                 return replace(action, subject=OrganizationAdmit(card))
@@ -155,7 +154,7 @@ class EdgeCaseHarness(SupplyHarness):
         return sign_readiness(signed.readiness, node, self.genesis_hash)
 
     def outcome(self, step: Step) -> str:
-        """The code with which a node would refuse the transaction now, or "ok"."""
+        """Returns the code with which a node would reject the transaction now, or "ok"."""
         try:
             prepared = prepare(self.signed(step), self.parameters)
             check_embedded_signatures(prepared, self.genesis_hash)
@@ -165,7 +164,7 @@ class EdgeCaseHarness(SupplyHarness):
         return "ok"
 
     def run_until_example(self, scenario: Scenario) -> Step:
-        """Commits all steps but the example, which is returned."""
+        """Commits the setup steps and returns the example."""
         step = next(scenario)
         while not step.is_example:
             self.apply(step)
@@ -173,7 +172,7 @@ class EdgeCaseHarness(SupplyHarness):
         return step
 
     def apply(self, step: Step) -> None:
-        """Commits a step, which the ledger has to accept."""
+        """Commits a step that must succeed."""
         assert self.outcome(step) == "ok", f"{self.outcome(step)}: {step}"
         self.commit(prepare(self.signed(step), self.parameters))
 
@@ -199,11 +198,11 @@ def node_of(member: str) -> NodeEntry:
 
 UNSIGNED: Final = b"to be signed".ljust(64)
 TO_SIGN: Final = (UNSIGNED,) * 4
-"""Stands for the signatures of the newcomer's card; `EdgeCaseHarness.signed` makes them."""
+"""A placeholder for the newcomer's card signatures, which `EdgeCaseHarness.signed` fills in."""
 
 
 def readiness(harness: Harness) -> SignedReadiness:
-    """What the observer's node says; `EdgeCaseHarness.signed` signs it."""
+    """Returns the observer's readiness statement, which `EdgeCaseHarness.signed` signs."""
     public = key(f"{OBSERVER} votes").public
     at_ms = harness.next_block.timestamp_ms
     return SignedReadiness(Readiness(OBSERVER, public, harness.height, at_ms, 1), UNSIGNED)

@@ -1,6 +1,6 @@
-"""Every kind of action, in a state in which the ledger accepts it: see `SCENARIOS`.
+"""A valid example of every kind of action, with the steps that set it up (see `SCENARIOS`).
 
-`run` is in all ids, so that a chain can hold the same story many times.
+All ids include `run`, so that one chain can run a scenario many times.
 """
 
 from collections.abc import Callable, Generator
@@ -127,7 +127,7 @@ KEYS: Final = digest("keys of a clinic")
 
 
 def founding(harness: EdgeCaseHarness) -> Scenario:
-    """What the stories have in common."""
+    """Sets up the state that all scenarios share."""
     yield from succession(harness)
     for name in ROLES:
         yield by(f"{name}-service", opening(organization_owner(name)))
@@ -149,7 +149,7 @@ def votes_for(proposal: ProposalOpen) -> Scenario:
 
 
 def succession(harness: EdgeCaseHarness) -> Scenario:
-    """Two clinics join. One registers a patient, whose keys others then wait for, and leaves."""
+    """Admits two clinics. One registers a patient and leaves with key grants outstanding."""
     for name in (FORMER, LEAVING):
         card = sign_card(replace(card_of(name).member, node=None), keys_of(name))
         yield by("hospital-a-admin", joining(name, card))
@@ -186,7 +186,7 @@ def rekey(_: EdgeCaseHarness, __: str) -> Scenario:
 
 
 def enrolled_service(run: str) -> tuple[str, Step]:
-    """A service, and how hospital A enrols it."""
+    """Returns a service and the step in which hospital A enrolls it."""
     service = f"service {run}"
     enrolled = PrincipalEnroll(person(service), "service", key(service).public, ENCRYPTION)
     return service, by("hospital-a-admin", enrolled)
@@ -212,7 +212,7 @@ def register(_: EdgeCaseHarness, run: str) -> Scenario:
 
 
 def registered(run: str) -> tuple[str, Step]:
-    """A patient, and how hospital A registers them."""
+    """Returns a patient and the step in which hospital A registers them."""
     patient = f"anna {run}"
     return patient, by("hospital-a-nurse", registration(patient), patient=key(patient))
 
@@ -240,7 +240,7 @@ def activate_patient(_: EdgeCaseHarness, run: str) -> Scenario:
 
 
 def recovery(patient: str) -> Step:
-    """How hospital A announces the keys of a patient's new phone."""
+    """Returns the step in which hospital A opens a recovery for a patient's new phone."""
     announced = RecoveryOpen(person(patient), key("new phone").public, ENCRYPTION)
     return by("hospital-a-nurse", announced, patient=key("new phone"))
 
@@ -311,7 +311,7 @@ def retract_record(_: EdgeCaseHarness, run: str) -> Scenario:
 
 
 def two_registered(run: str) -> Generator[Step, int, tuple[str, str]]:
-    """Two patients of hospital A."""
+    """Registers two patients at hospital A."""
     patient, step = registered(run)
     other = f"bert {run}"
     yield step
@@ -348,8 +348,8 @@ def rotate_category(_: EdgeCaseHarness, run: str) -> Scenario:
 
 
 def reversals(run: str) -> tuple[Step, Step]:
-    """The patient of a story, if any, permits something and takes it back: now their hospital
-    needs new keys, and seals them to everybody who still has access."""
+    """Returns steps in which the scenario's patient grants and revokes a consent. This makes their
+    hospital rotate its keys and seal them to all remaining readers."""
     patient = f"anna {run}"
     consent = consent_of(patient, "hospital-b", "in between")
     return by(patient, grant(consent)), by(patient, revoke(consent))
@@ -425,7 +425,7 @@ def decide_request(_: EdgeCaseHarness, run: str) -> Scenario:
 
 
 def consented(run: str) -> Generator[Step, int, tuple[str, bytes, bytes]]:
-    """(patient, record, consent): hospital B may read a record of a patient of hospital A."""
+    """Lets hospital B read a record of hospital A's patient. Returns (patient, record, consent)."""
     patient, step = registered(run)
     record, consent = record_of(patient, "x-ray"), consent_of(patient, "hospital-b")
     yield step
@@ -443,7 +443,7 @@ def log_access_to_records(_: EdgeCaseHarness, run: str) -> Scenario:
 
 
 def log_access_to_a_category(harness: EdgeCaseHarness, run: str) -> Scenario:
-    """The access was made without a quorum, and is the next one in the local log."""
+    """Logs a deferred access that continues the local log."""
     patient, step = registered(run)
     yield step
     claim = access("read", actor="hospital-a-nurse", patient=patient, basis="author")
@@ -452,7 +452,7 @@ def log_access_to_a_category(harness: EdgeCaseHarness, run: str) -> Scenario:
 
 
 def accessed(run: str) -> Generator[Step, int, tuple[str, bytes]]:
-    """A patient of hospital A, and the id of a logged access by hospital B."""
+    """Returns a patient of hospital A and the id of a logged access by hospital B."""
     patient, record, consent = yield from consented(run)
     claim = access("read", record, actor="hospital-b-nurse", patient=patient, cited=consent)
     at_ms = yield by("hospital-b-nurse", claim)
@@ -580,7 +580,7 @@ def release_hold(_: EdgeCaseHarness, run: str) -> Scenario:
     yield example("hospital-a-admin", HoldRelease(case_of(patient, "hold")))
 
 
-# What the members decide.
+# Governance.
 
 
 def propose_newcomer(_: EdgeCaseHarness, run: str) -> Scenario:
@@ -657,7 +657,7 @@ def announce_node(harness: EdgeCaseHarness, run: str) -> Scenario:
 
 
 def numbered(run: str, digits: int) -> str:
-    """A GTIN or a GLN of its own for each run."""
+    """Returns a distinct GTIN or GLN for each run."""
     return (run or "0").zfill(digits)
 
 
@@ -677,7 +677,7 @@ def share_product(_: EdgeCaseHarness, __: str) -> Scenario:
 
 
 def made(harness: EdgeCaseHarness, run: str, gtin: str = GTIN) -> tuple[str, Step]:
-    """A pack, and how the manufacturer commissions it in a lot of its own."""
+    """Returns a pack and the step that commissions it in its own lot."""
     item = pack(f"a{run}", gtin)
     facts = LotFacts(f"L{run}", None)
     event = harness.event("object", "ADD", "commissioning", [item], lot=facts)
@@ -725,7 +725,7 @@ def transform_goods(harness: EdgeCaseHarness, run: str) -> Scenario:
 
 
 def tracked(harness: EdgeCaseHarness, run: str) -> Generator[Step, int, tuple[str, str]]:
-    """A cold pack with a device attached: (pack, device)."""
+    """Sets up a refrigerated pack with an attached device. Returns (pack, device)."""
     item, step = made(harness, run, COLD)
     device = f"logger {run}"
     yield step

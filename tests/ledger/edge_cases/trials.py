@@ -1,4 +1,4 @@
-"""What the ledger says to odd values: `try_all`."""
+"""Tries edge-case values in every action field and collects the ledger's responses."""
 
 from collections.abc import Iterator
 from copy import copy
@@ -13,14 +13,14 @@ from tests.ledger.harness import (
 
 
 class Case(NamedTuple):
-    """An odd value in an example: number `number` of `edge_values` for `field`."""
+    """An edge case: value `number` of `edge_values` for `field` of a scenario's example."""
 
     scenario: ScenarioFactory
     field: str
     number: int
 
     def change(self, step: Step) -> Step:
-        """The example with the odd value in it."""
+        """Returns the example with the edge-case value substituted."""
         *before, action = step.actions
         location = next(each for each in locations_of(action) if each.field == self.field)
         changed = replaced(action, location.steps, edge_values(location)[self.number])
@@ -28,7 +28,7 @@ class Case(NamedTuple):
 
 
 class Trial(NamedTuple):
-    """What the ledger said to the odd `value` in an action of kind `tag`."""
+    """The ledger's response to the edge-case `value` in an action with this `tag`."""
 
     case: Case
     tag: str
@@ -37,14 +37,14 @@ class Trial(NamedTuple):
 
 
 def try_all() -> list[Trial]:
-    """Every odd value for every field, in one example: where there are several of a kind, in the
-    first one in which the field has a value."""
+    """Tries every edge-case value for every field. If an action has several examples, each field is
+    tried in the first one that sets it."""
     harness = EdgeCaseHarness()
     harness.apply(harness.run_until_example(founding(harness)))
     founded, founded_ms = harness.state, harness.timestamp_ms
     examples = []
     for scenario in SCENARIOS:
-        # Some ids have the time in them, which must not depend on the stories before.
+        # Some ids contain the block time, which must not depend on earlier scenarios.
         harness.state, harness.timestamp_ms = DictState(founded.entries), founded_ms
         step = harness.run_until_example(scenario(harness, ""))
         assert harness.outcome(step) == "ok", f"{scenario.__name__}: {harness.outcome(step)}"
@@ -65,7 +65,7 @@ def try_all() -> list[Trial]:
 
 
 def tag_of(step: Step) -> str:
-    """The kind of action of an example."""
+    """Returns the tag of an example's action."""
     return str(type(step.actions[-1]).__struct_config__.tag)
 
 

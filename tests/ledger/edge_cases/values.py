@@ -1,4 +1,4 @@
-"""Odd values for every field of a shape, made from its type alone."""
+"""Generates edge-case values for every field of a struct from its type alone."""
 
 from collections.abc import Iterator
 from typing import Any, Final, NamedTuple
@@ -10,7 +10,7 @@ from chain.keys import EncryptionKey
 from tests.ledger.harness import digest
 
 Steps = tuple[str | int, ...]
-"""Names of fields and indices, from the action to a value inside of it."""
+"""The field names and indices that lead from an action to a nested value."""
 
 TEXTS: Final = (
     "",
@@ -48,12 +48,12 @@ KEYS: Final = (
     EncryptionKey(2, bytes(1_184) + b"e" * 32),
 )
 LONGEST_BYTES: Final = 5_000
-"""Where the type has no limit."""
+"""The length used for types without a limit."""
 
 
 class FieldLocation(NamedTuple):
-    """A value inside of an action. `field` is its place in the type: without indices, and with the
-    tags of shapes of which a field can have several."""
+    """A value inside an action. `field` is its path in the type, without indices, and with tags for
+    the members of unions."""
 
     field: str
     steps: Steps
@@ -62,18 +62,18 @@ class FieldLocation(NamedTuple):
 
 
 def fields_of(shape: Any) -> set[str]:
-    """Every field of a shape, those of nested shapes and the elements of lists included. Where a
-    field is a shape itself, its fields stand for it."""
+    """Returns the paths of all leaf fields of a type, including nested structs and list
+    elements."""
     return set(_fields(inspect.type_info(shape), ""))
 
 
 def locations_of(action: Any) -> Iterator[FieldLocation]:
-    """Every value inside of `action`; of the elements of a list the first."""
+    """Yields every value inside `action`, using only the first element of each list."""
     return _locations(inspect.type_info(type(action)), action, "", ())
 
 
 def replaced(value: Any, steps: Steps, changed: Any) -> Any:
-    """`value` with `changed` at the place to which `steps` lead."""
+    """Returns `value` with `changed` substituted at the path `steps`."""
     match steps:
         case ():
             return changed
@@ -87,7 +87,8 @@ def replaced(value: Any, steps: Steps, changed: Any) -> Any:
 
 
 def edge_values(location: FieldLocation) -> list[Any]:
-    """Odd values for a place: the same number for every value that can be there, in one order."""
+    """Returns the edge-case values for a location. Their number and order depend only on its
+    type."""
     found = [None] if _is_optional(location.kind) else []
     for kind in _alternatives(location.kind):
         found += _edge_values(kind, location.value)
@@ -124,10 +125,10 @@ def _edge_bytes(kind: inspect.BytesType, value: bytes | None) -> list[Any]:
     longest = kind.max_length or LONGEST_BYTES
     found = [bytes(shortest), b"\xff" * longest, bytes(longest + 1)]
     if shortest == 32:
-        # An attachment without content; a point of small order, for X25519 and for Ed25519.
+        # The hash of an empty attachment, and small-order points for X25519 and Ed25519.
         found += [digest(""), ORDER_8.to_bytes(32, "little"), (1).to_bytes(32, "little")]
     if shortest > 16:
-        # Ids begin with those of their owners.
+        # Ids begin with their owner's id.
         found.append((value or bytes(shortest))[:-16] + bytes(16))
     return found
 
@@ -139,14 +140,14 @@ def _bare(kind: inspect.Type) -> inspect.Type:
 
 
 def _alternatives(kind: inspect.Type) -> list[inspect.Type]:
-    """The types that a value can have, beside None."""
+    """Returns the possible types of a value, excluding None."""
     kind = _bare(kind)
     kinds = kind.types if isinstance(kind, inspect.UnionType) else (kind,)
     return [bare for each in kinds if not isinstance(bare := _bare(each), inspect.NoneType)]
 
 
 def _is_struct(kind: inspect.Type) -> bool:
-    """True if only shapes can be there, so that nothing is odd but what they contain."""
+    """Returns True if the value can only be a struct, so that only its fields have edge cases."""
     kinds = _alternatives(kind)
     return not _is_optional(kind) and all(isinstance(each, inspect.StructType) for each in kinds)
 
@@ -157,7 +158,7 @@ def _is_optional(kind: inspect.Type) -> bool:
 
 
 def _inside(kind: inspect.Type, field: str) -> Iterator[tuple[str, str | int, inspect.Type]]:
-    """What a type consists of: (field, step, type)."""
+    """Yields the components of a type as (field, step, type)."""
     match kind:
         case inspect.StructType(fields=fields):
             for each in fields:

@@ -1,4 +1,4 @@
-"""Parameters and versions of the rules that change by a vote (invariant 15 of docs/ledger.md)."""
+"""Changing parameters and rules versions by vote (invariant 15 of docs/ledger.md)."""
 
 from collections.abc import Iterator
 
@@ -49,7 +49,7 @@ DEVICE = PrincipalEnroll(person("sensor"), "device", key("sensor").public, ENCRY
 
 
 class TestParameters:
-    def test_a_change_applies_from_the_next_block_on(self, harness: Harness) -> None:
+    def test_change_applies_from_the_next_block(self, harness: Harness) -> None:
         many = [put(record_by("hospital-a", str(n)), str(n)) for n in range(65)]
         assert decide(harness, change("less", actions_max=64), THREE[:2]) == OK
         large = harness.prepared("doctor-a", *many)
@@ -63,9 +63,7 @@ class TestParameters:
         assert harness.submit("admin-r", vote("less")) == OK
         assert harness.parameters.actions_max == 64
 
-    def test_only_what_is_named_changes_and_the_highest_values_are_kept(
-        self, harness: Harness
-    ) -> None:
+    def test_changes_only_named_parameters_and_keeps_highest_values(self, harness: Harness) -> None:
         assert harness.submit("admin-a", change("terms", term_blocks=5)) == OK
         assert decide(harness, change("up", validity_ms_max=7_200_000), THREE) == OK
         assert all(harness.submit(each, vote("terms")).ok for each in THREE)
@@ -75,7 +73,7 @@ class TestParameters:
         assert highest == Parameters(validity_ms_max=7_200_000)
 
     @pytest.mark.parametrize("name", PARAMETER_RANGES)
-    def test_genesis_and_votes_refuse_the_same_values(self, harness: Harness, name: str) -> None:
+    def test_genesis_and_votes_reject_the_same_values(self, harness: Harness, name: str) -> None:
         lowest, highest, _ = PARAMETER_RANGES[name]
         for value in {max(0, lowest - 1), highest + 1, 2**63 - 1} - {lowest}:
             refused = harness.submit("admin-a", change(f"{value}", **{name: value}))
@@ -85,7 +83,7 @@ class TestParameters:
             named = caught.value.field.removeprefix("parameters.")
             assert refused.field == f"actions[0].subject.values.{named}"
 
-    def test_each_parameter_has_a_range_or_cannot_be_changed(self, harness: Harness) -> None:
+    def test_each_parameter_has_a_range_or_is_fixed(self, harness: Harness) -> None:
         fixed = set(Parameters.__struct_fields__) - set(PARAMETER_RANGES)
         assert fixed == {"state_buckets", "rules_version"}
         for name in (*sorted(fixed), "colour"):
@@ -93,14 +91,12 @@ class TestParameters:
                 "parameters.not_changeable", "actions[0].subject.values[0].name"
             )
 
-    def test_two_changes_that_fit_alone_are_not_both_enacted(self, harness: Harness) -> None:
+    def test_conflicting_changes_are_not_both_applied(self, harness: Harness) -> None:
         assert decide(harness, change("base", timeout_base_ms=20_000), THREE[:2]) == OK
         assert decide(harness, change("cap", timeout_ms_max=10_000), THREE) == OK
         assert harness.submit("admin-w", vote("base")).code == "parameters.out_of_range"
 
-    def test_a_change_of_nothing_or_of_one_parameter_twice_is_refused(
-        self, harness: Harness
-    ) -> None:
+    def test_rejects_empty_or_duplicate_changes(self, harness: Harness) -> None:
         assert (
             harness.submit("admin-a", change("same", term_blocks=1_000)).code
             == "proposal.no_change"
@@ -109,9 +105,7 @@ class TestParameters:
         with pytest.raises(InvalidMessage, match=r"action\.not_in_order"):
             harness.prepared("admin-a", ProposalOpen(person("twice"), twice))
 
-    def test_under_the_lowest_values_the_largest_proposals_and_votes_fit(
-        self, harness: Harness
-    ) -> None:
+    def test_largest_proposals_and_votes_fit_the_lowest_limits(self, harness: Harness) -> None:
         assert decide(harness, change("lowest", **LOWEST), THREE) == OK
         shown = [ready(harness, "h" * 32)] * VALIDATORS_MAX
         largest = harness.prepared(
@@ -128,7 +122,7 @@ def upgraded(harness: Harness, *members: str) -> list:
 
 
 def activate(harness: Harness, after: int = 3) -> int:
-    """The height of the first block of version 2."""
+    """Approves rules version 2 and returns its first height."""
     assert decide(harness, activation("two", 2, after), THREE, upgraded(harness, *VALIDATORS)) == OK
     return harness.height + after
 
@@ -146,14 +140,14 @@ def _next_release() -> Iterator[None]:
 
 
 class TestRules:
-    def test_all_validators_have_to_show_that_they_have_the_version(self, harness: Harness) -> None:
+    def test_all_validators_must_support_the_version(self, harness: Harness) -> None:
         assert decide(harness, activation("two", 2), THREE[:2]) == OK
         for shown in ([], upgraded(harness, *VALIDATORS[:2]), upgraded(harness, *VALIDATORS)[:2]):
             refused = harness.submit("admin-w", vote("two", "for", *shown))
             assert refused == Result("rules.not_ready", "actions[0].readiness")
         assert harness.submit("admin-w", vote("two", "for", *upgraded(harness, *VALIDATORS))) == OK
 
-    def test_a_forced_activation_needs_a_quorum(self, harness: Harness) -> None:
+    def test_forced_activation_needs_a_quorum(self, harness: Harness) -> None:
         forced = activation("two", 2, forced=True)
         assert (
             decide(harness, forced, THREE, upgraded(harness, "wholesaler")).code
@@ -163,16 +157,14 @@ class TestRules:
             harness.submit("admin-w", vote("two", "for", *upgraded(harness, *VALIDATORS[:2]))) == OK
         )
 
-    def test_versions_follow_one_after_the_other(self, harness: Harness) -> None:
+    def test_versions_are_activated_in_sequence(self, harness: Harness) -> None:
         assert harness.submit("admin-a", activation("one", 1)).code == "proposal.no_change"
         assert harness.submit("admin-a", activation("three", 3)).code == "rules.not_next"
         activate(harness, 10)
         assert harness.submit("admin-a", activation("again", 2)).code == "proposal.no_change"
         assert harness.submit("admin-a", activation("three", 3)).code == "rules.not_next"
 
-    def test_the_present_release_executes_up_to_the_activation_and_no_further(
-        self, harness: Harness
-    ) -> None:
+    def test_current_software_stops_at_the_activation(self, harness: Harness) -> None:
         first = activate(harness)
         while harness.height + 1 < first:
             assert harness.parameters.rules_version == 1
@@ -181,9 +173,7 @@ class TestRules:
         with pytest.raises(InvalidMessage, match=r"rules\.unknown_version"):
             harness.prepared("admin-a", DEVICE)
 
-    def test_before_the_activation_the_next_release_refuses_as_the_present_one(
-        self, harness: Harness
-    ) -> None:
+    def test_next_software_rejects_the_same_input_before_activation(self, harness: Harness) -> None:
         with next_version.installed():
             whole = harness.transaction("admin-a", NOTICE)
             raws = (
@@ -195,7 +185,7 @@ class TestRules:
         assert later == [rejection(raw, harness.parameters) for raw in raws]
 
     @pytest.mark.usefixtures("_next_release")
-    def test_from_the_activation_on_the_new_rules_apply(self, harness: Harness) -> None:
+    def test_new_rules_apply_from_the_activation(self, harness: Harness) -> None:
         first = activate(harness)
         while harness.height + 1 < first:
             with pytest.raises(InvalidMessage):
@@ -209,9 +199,7 @@ class TestRules:
         with pytest.raises(InvalidMessage, match=next_version.STRICTER):
             prepare_again(early, harness.parameters)
 
-    def test_validators_do_not_change_so_that_too_few_have_a_decided_version(
-        self, harness: Harness
-    ) -> None:
+    def test_validator_changes_require_the_approved_version(self, harness: Harness) -> None:
         assert harness.submit("admin-r", announcement(harness, "regulator")) == OK
         activate(harness, 100)
         old = decide(harness, admission("in", "regulator"), THREE, [ready(harness, "regulator")])

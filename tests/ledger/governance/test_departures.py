@@ -1,4 +1,4 @@
-"""A vote releases a member from the consortium (invariant 20 of docs/ledger.md)."""
+"""Removing a member from the consortium by vote (invariant 20 of docs/ledger.md)."""
 
 import pytest
 from msgspec.structs import replace
@@ -86,7 +86,7 @@ OTHER_KEY = EncryptionKey(1, b"n" * 32)
 
 @pytest.fixture
 def without_validator() -> Harness:
-    """Hospital A has no seat any more."""
+    """Sets up a consortium in which hospital A is no longer a validator."""
     harness = Harness()
     remove_validator(harness, "hospital-a")
     return harness
@@ -98,7 +98,7 @@ def status(harness: Harness, name: str) -> str:
     return entry.status
 
 
-def test_nothing_counts_that_is_signed_or_co_signed_for_a_former_member() -> None:
+def test_rejects_signatures_and_cosignatures_of_a_former_member() -> None:
     harness = Harness()
     harness.register("anna")
     leave(harness, "hospital-a")
@@ -112,7 +112,7 @@ def test_nothing_counts_that_is_signed_or_co_signed_for_a_former_member() -> Non
     )
 
 
-def test_a_former_member_is_no_peer_and_no_member_but_history_can_name_it() -> None:
+def test_former_member_remains_only_in_history() -> None:
     harness = Harness()
     leave(harness, "hospital-a")
     assert [
@@ -123,7 +123,7 @@ def test_a_former_member_is_no_peer_and_no_member_but_history_can_name_it() -> N
     assert queries.organizations(harness.state)[0].name == "Hospital-A"
 
 
-def test_no_proposal_brings_a_former_member_back_not_even_one_that_was_open(
+def test_no_proposal_restores_a_former_member(
     without_validator: Harness,
 ) -> None:
     assert without_validator.submit("admin-b", admission("early", "hospital-a")) == OK
@@ -135,7 +135,7 @@ def test_no_proposal_brings_a_former_member_back_not_even_one_that_was_open(
         )
 
 
-def test_former_members_do_not_count_in_votes_and_one_of_two_votes_on_its_own_departure() -> None:
+def test_votes_exclude_former_members_and_last_two_both_vote() -> None:
     harness = Harness()
     leave(harness, "hospital-a")
     leave(harness, "wholesaler")
@@ -147,7 +147,7 @@ def test_former_members_do_not_count_in_votes_and_one_of_two_votes_on_its_own_de
     assert status(harness, "q") == "enacted"
 
 
-def test_the_id_of_a_former_member_is_not_admitted_again() -> None:
+def test_former_members_id_cannot_be_readmitted() -> None:
     harness = Harness()
     leave(harness, "hospital-a")
     assert (
@@ -155,13 +155,13 @@ def test_the_id_of_a_former_member_is_not_admitted_again() -> None:
     )
 
 
-def test_a_validator_is_not_released() -> None:
+def test_validator_cannot_be_removed_from_the_consortium() -> None:
     assert Harness().submit("admin-b", departure("p", "hospital-a")) == Result(
         "organization.has_seat", "actions[0].subject.organization"
     )
 
 
-def test_a_member_with_goods_in_hand_or_under_way_is_not_released() -> None:
+def test_member_with_goods_or_shipments_cannot_be_removed() -> None:
     chain, amount = SupplyHarness(), quantities((lot("bulk"), 5, 0, "KGM"))
     remove_validator(chain, "manufacturer")
     remove_validator(chain, "hospital")
@@ -192,7 +192,7 @@ def test_a_member_with_goods_in_hand_or_under_way_is_not_released() -> None:
         (None, "nothing\u202e", "text.unclear"),
     ],
 )
-def test_a_proposal_has_either_a_successor_or_a_readable_loss(
+def test_removal_needs_a_successor_or_a_readable_loss(
     successor: str | None, loss: str, code: str
 ) -> None:
     proposal = ProposalOpen(person("p"), OrganizationRelease("regulator", successor, loss))
@@ -201,7 +201,7 @@ def test_a_proposal_has_either_a_successor_or_a_readable_loss(
     assert (rejection.value.code, rejection.value.field) == (code, "actions[0].subject.loss")
 
 
-def test_a_successor_is_another_member_in_good_standing_that_can_do_the_work(
+def test_successor_must_be_a_suitable_active_member(
     without_validator: Harness,
 ) -> None:
     def rejection(successor: str) -> str:
@@ -216,7 +216,7 @@ def test_a_successor_is_another_member_in_good_standing_that_can_do_the_work(
     assert rejection("hospital-b") == "organization.former"
 
 
-def test_the_deciding_vote_needs_the_present_keys_handed_over_and_accepted(
+def test_deciding_vote_needs_an_accepted_handover_of_current_keys(
     without_validator: Harness,
 ) -> None:
     harness, sealed = without_validator, digest("keys")
@@ -248,13 +248,13 @@ def test_the_deciding_vote_needs_the_present_keys_handed_over_and_accepted(
     assert harness.submit("gateway-b", accept).code == "proposal.ended"
 
 
-def test_a_suspended_member_can_still_hand_its_keys_over(without_validator: Harness) -> None:
+def test_suspended_member_can_hand_over_its_keys(without_validator: Harness) -> None:
     without_validator.suspend(organization_owner("hospital-a"))
     leave(without_validator, "hospital-a", "hospital-b")
     assert queries.predecessors(without_validator.state, "hospital-b") == ("hospital-a",)
 
 
-def test_nobody_becomes_a_successor_against_their_will(without_validator: Harness) -> None:
+def test_successor_must_agree(without_validator: Harness) -> None:
     harness = without_validator
     assert (
         decide(harness, joining("join", card_of("clinic-c")), list(ADMINISTRATORS.values())[:3])
@@ -268,7 +268,7 @@ def test_nobody_becomes_a_successor_against_their_will(without_validator: Harnes
     assert status(harness, "p") == "declined"
 
 
-def test_nothing_is_written_under_a_key_that_a_former_member_may_have() -> None:
+def test_departure_ends_epochs_the_former_member_could_open() -> None:
     harness = Harness()
     harness.register("anna", "doctor-b")
     leave(harness, "hospital-a")
@@ -280,12 +280,12 @@ def test_nothing_is_written_under_a_key_that_a_former_member_may_have() -> None:
     assert write("old", 0) == "category.epoch_not_current"
     assert harness.submit("doctor-b", CategoryRotate(person("anna"), GENERAL, 1, digest("s"))) == OK
     assert write("new", 1) == "ok"
-    # That epoch may have been sealed before the vote.
+    # This epoch may have been sealed before the vote.
     harness.pass_time(harness.parameters.validity_ms_max)
     assert write("later", 1) == "category.epoch_not_current"
 
 
-# What becomes of its patients.
+# A former member's patients.
 
 X_RAY, CONSENT = record_of("anna", "x-ray"), consent_of("anna", "hospital-b")
 NEW_PHONE = key("new phone")
@@ -293,7 +293,7 @@ NEW_PHONE = key("new phone")
 
 @pytest.fixture
 def cared_for() -> Harness:
-    """Anna has a record at hospital A, and there is a clinic with a privacy officer."""
+    """Sets up Anna's record at hospital A, and a clinic with a privacy officer."""
     harness = Harness()
     harness.register("anna")
     assert harness.submit("doctor-a", put(X_RAY)) == OK
@@ -303,7 +303,7 @@ def cared_for() -> Harness:
     return harness
 
 
-def test_only_the_last_successor_gives_out_keys_and_only_for_a_logged_access(
+def test_only_the_last_successor_grants_keys_for_logged_accesses(
     cared_for: Harness,
 ) -> None:
     harness, read = cared_for, access("read", X_RAY, cited=CONSENT)
@@ -323,7 +323,7 @@ def test_only_the_last_successor_gives_out_keys_and_only_for_a_logged_access(
     assert harness.submit("clinic-c service", given).code == "access.basis_not_in_force"
 
 
-def test_patients_go_on_but_permit_a_former_member_nothing(cared_for: Harness) -> None:
+def test_patients_stay_active_but_cannot_permit_a_former_member(cared_for: Harness) -> None:
     harness = cared_for
     assert harness.submit("anna", grant(CONSENT)) == OK
     leave(harness, "hospital-a")
@@ -340,7 +340,7 @@ def test_patients_go_on_but_permit_a_former_member_nothing(cared_for: Harness) -
 @pytest.mark.parametrize(
     ("successor", "controllers"), [("clinic-c", ["clinic-c"]), (None, ["hospital-b", "clinic-c"])]
 )
-def test_erasures_and_holds_pass_to_the_successor_or_to_all_who_treat(
+def test_erasures_and_holds_pass_to_successor_or_treating_members(
     cared_for: Harness, successor: str | None, controllers: list[str]
 ) -> None:
     harness, asked = cared_for, erasure(record=X_RAY)
@@ -359,7 +359,7 @@ def test_erasures_and_holds_pass_to_the_successor_or_to_all_who_treat(
 
 
 @pytest.mark.parametrize("successor", ["clinic-c", "hospital-b", None])
-def test_open_cases_find_a_judge_who_is_not_the_accused(
+def test_open_cases_pass_to_an_independent_reviewer(
     cared_for: Harness, successor: str | None
 ) -> None:
     harness, read, opened = cared_for, access("read", X_RAY, cited=CONSENT), emergency("crash")
@@ -385,7 +385,7 @@ def test_open_cases_find_a_judge_who_is_not_the_accused(
     assert task_queries.disputes_open(harness.state, "clinic-c", 9) == ()
 
 
-def test_the_successor_completes_and_opens_recoveries_and_merges_patients(
+def test_successor_handles_recoveries_and_merges(
     cared_for: Harness,
 ) -> None:
     harness, signs = cared_for, [("anna", NEW_PHONE)]
@@ -402,7 +402,7 @@ def test_the_successor_completes_and_opens_recoveries_and_merges_patients(
         harness.submit("clinic-c admin", opening, approvals=signs).code == "recovery.not_hospital"
     )
     assert harness.submit("doctor-b", opening, approvals=signs) == OK
-    assert due() == 1, "it replaces the earlier one"
+    assert due() == 1, "the new recovery replaces the earlier one"
     assert harness.submit("gateway-b", RecoveryComplete(ANNA, NEW_PHONE.public)) == OK
     assert due() == 0
     harness.register("anna again", "doctor-b")
@@ -410,7 +410,7 @@ def test_the_successor_completes_and_opens_recoveries_and_merges_patients(
     assert harness.submit("doctor-b", merge) == OK
 
 
-def test_an_erasure_waits_neither_for_a_former_member_nor_for_a_later_one(
+def test_erasure_needs_no_attestation_from_former_or_later_members(
     cared_for: Harness,
 ) -> None:
     harness, asked = cared_for, erasure(record=X_RAY)
@@ -428,12 +428,13 @@ def test_an_erasure_waits_neither_for_a_former_member_nor_for_a_later_one(
     ]
 
 
-# What becomes of its goods.
+# A former member's goods.
 
 
 @pytest.fixture
 def sold() -> SupplyHarness:
-    """The hospital has the maker's only pack, and has asked about it."""
+    """Sets up a hospital that has the manufacturer's only pack and has requested its
+    verification."""
     chain = SupplyHarness()
     assert chain.commission("manufacturer", pack("1")).ok
     sold_to(chain, "hospital", pack("1"))
@@ -441,7 +442,7 @@ def sold() -> SupplyHarness:
     return chain
 
 
-def test_nothing_is_sent_to_a_former_member_and_nothing_asked_of_it(sold: SupplyHarness) -> None:
+def test_rejects_shipments_and_requests_to_a_former_member(sold: SupplyHarness) -> None:
     leave(sold, "manufacturer")
     rotated = CategoryRotate(organization_owner("hospital"), GENERAL, 1, digest("seals"))
     assert sold.submit("hospital-service", rotated) == OK
@@ -455,7 +456,7 @@ def test_nothing_is_sent_to_a_former_member_and_nothing_asked_of_it(sold: Supply
     assert sold.submit("regulator-admin", recall(lot())) == OK
 
 
-def test_the_successor_of_a_manufacturer_answers_for_its_products(sold: SupplyHarness) -> None:
+def test_successor_is_responsible_for_a_manufacturers_products(sold: SupplyHarness) -> None:
     assert sold.submit("manufacturer-admin", recall(lot()), quarantine(pack("1"))) == OK
     leave(sold, "manufacturer", "rival")
     assert len(verifications_open(sold.state, "rival", 9)) == 1
@@ -470,7 +471,7 @@ def test_the_successor_of_a_manufacturer_answers_for_its_products(sold: SupplyHa
     assert verifications_open(sold.state, "rival", 9) == ()
 
 
-def test_a_recall_still_shows_what_a_former_member_gave_to_patients(sold: SupplyHarness) -> None:
+def test_recall_includes_a_former_members_dispensings(sold: SupplyHarness) -> None:
     assert sold.dispense("hospital", pack("1")).ok
     leave(sold, "hospital")
     assert sold.submit("manufacturer-admin", recall(lot())) == OK
@@ -478,7 +479,7 @@ def test_a_recall_still_shows_what_a_former_member_gave_to_patients(sold: Supply
     assert [(each[0], each.dispensings) for each in told] == [("hospital", 1)]
 
 
-def test_the_hold_of_a_regulator_that_has_left_passes_to_the_patients_hospital() -> None:
+def test_former_regulators_hold_passes_to_the_patients_hospital() -> None:
     harness = Harness()
     harness.register("anna")
     assert harness.submit("admin-r", hold()) == OK

@@ -1,5 +1,5 @@
-"""Tries to break invariants 15 and 16 of docs/ledger.md: members sign while suspended, and vote
-twice, on themselves, too late, or with too few."""
+"""Model-based test of invariants 15 and 16 of docs/ledger.md. Members sign while suspended, and
+vote twice, on themselves, too late or with too few voters."""
 
 from dataclasses import dataclass, field
 
@@ -28,7 +28,7 @@ EXPIRY_MS = VotingRules().proposal_ms
 
 @dataclass
 class Proposed:
-    """A proposal as the model knows it."""
+    """The model of a proposal."""
 
     name: str
     suspends: bool
@@ -39,7 +39,7 @@ class Proposed:
 
 
 class Votes(RuleBasedStateMachine):
-    """Four members, who suspend each other and act all the same."""
+    """Four members that suspend each other and keep sending transactions."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -62,7 +62,7 @@ class Votes(RuleBasedStateMachine):
         return [each for each in MEMBERS if each != concerned and each not in self.suspended]
 
     def needed(self, concerned: str) -> int:
-        """Counted by thirds, in another way than the ledger does."""
+        """Computes the threshold independently of the ledger's formula."""
         voters = len(self.voters(concerned))
         return next(number for number in range(2, 9) if 3 * number > 2 * voters)
 

@@ -1,5 +1,5 @@
-"""Tries to break invariant 15 of docs/ledger.md: members announce nodes under all sorts of keys,
-admit, remove and suspend each other, and show whatever readiness they like."""
+"""Model-based test of invariant 15 of docs/ledger.md. Members announce nodes with arbitrary keys,
+admit, remove and suspend each other, and send arbitrary readiness statements."""
 
 from dataclasses import dataclass, field
 
@@ -29,14 +29,14 @@ from tests.ledger.harness import ENCRYPTION, START_MS, DictState, Harness, key, 
 
 MEMBERS = tuple(f"m{number}" for number in range(7))
 FOUNDERS = MEMBERS[:3]
-"""Those with a node, and so a seat, from the start."""
+"""The members that start with a node, and therefore as validators."""
 KEYS = tuple(f"key {number}" for number in range(10))
 EXPIRY_MS = VotingRules().proposal_ms
 HEIGHT = 5_000
 LONG_AGO_HEIGHTS = 1_500
 LONG_AGO_MS = 700_000
 SHOWN = ("all", "all", "all", "some", "behind", "late", "none", "stranger", "other key", "twice")
-"""What a vote shows of those who have to be ready."""
+"""The variants of readiness statements that a vote can include."""
 
 SUBJECTS = st.one_of(
     *(st.builds(ValidatorRemove, st.sampled_from(FOUNDERS), st.booleans()) for _ in range(3)),
@@ -59,14 +59,14 @@ def organization(member: str) -> Member:
 
 
 def quorum(n: int) -> int:
-    """The smallest number of which any two sets share an honest one, found by trying."""
+    """Finds by search the smallest size at which any two sets share an honest node."""
     faulty = max(f for f in range(n) if 3 * f < n)
     return next(q for q in range(1, n + 1) if 2 * q - n > faulty)
 
 
 @dataclass
 class Proposed:
-    """A proposal as the model knows it."""
+    """The model of a proposal."""
 
     name: str
     subject: Subject
@@ -76,7 +76,7 @@ class Proposed:
 
 
 class Membership(RuleBasedStateMachine):
-    """Seven members, of whom three begin as validators."""
+    """Seven members, three of which start as validators."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -132,7 +132,7 @@ class Membership(RuleBasedStateMachine):
     # Votes.
 
     def changes(self, subject: Subject) -> bool:
-        """Whether `subject` makes sense now."""
+        """Returns True if `subject` is applicable now."""
         member = subject.organization
         match subject:
             case OrganizationSuspend():
@@ -249,7 +249,8 @@ class Membership(RuleBasedStateMachine):
     def words(
         self, asked: dict[str, str], shown: str
     ) -> tuple[tuple[SignedReadiness, ...], bool, int]:
-        """What is shown, whether all of it is asked for, and how many are ready by it."""
+        """Returns the statements to include, whether all are needed, and how many count as
+        ready."""
         every = [self.statement(*each) for each in sorted(asked.items())]
         match shown:
             case "all":
@@ -266,7 +267,7 @@ class Membership(RuleBasedStateMachine):
                     self.statement(*each, behind=behind, late_ms=late_ms)
                     for each in sorted(asked.items())
                 ]
-                # Of each second member, word that has grown stale.
+                # Every second member's statement is stale.
                 mixed = [(every, old)[at % 2][at] for at in range(len(every))]
                 return tuple(mixed), True, len(every[::2])
             case "stranger":

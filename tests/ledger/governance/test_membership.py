@@ -1,5 +1,5 @@
-"""Who votes in consensus: nodes are announced, validators admitted and removed by votes, keys
-rotated (invariant 15 of docs/ledger.md)."""
+"""Announcing nodes, changing the validator set by vote, and rotating consensus keys (invariant 15
+of docs/ledger.md)."""
 
 import pytest
 from msgspec.structs import replace
@@ -31,7 +31,7 @@ from tests.ledger.governance_harness import (
 from tests.ledger.harness import Harness, encoded, genesis, key, person
 
 FIRST = ("hospital-a", "hospital-b", "wholesaler")
-"""The validators of genesis. The regulator is a member without a node."""
+"""The genesis validators. The regulator is a member without a node."""
 OTHERS_THAN_R = ("admin-a", "admin-b", "admin-w")
 OTHERS_THAN_W = ("admin-a", "admin-b", "admin-r")
 NOT_READY = Result("validator.not_ready", "actions[0].readiness")
@@ -59,14 +59,14 @@ def status(harness: Harness, name: str) -> str:
 
 
 def grow(harness: Harness, heights: int) -> None:
-    """As if as many blocks had been committed in no time."""
+    """Advances the height without advancing the time."""
     harness.height += heights
 
 
-# A member's node.
+# Node announcements.
 
 
-def test_a_member_announces_its_node_and_votes_no_more_than_before(harness: Harness) -> None:
+def test_announcing_a_node_does_not_make_a_validator(harness: Harness) -> None:
     before = harness.state.entries[VALIDATOR_SET.key()]
     assert node(harness, "regulator") is None
     assert harness.submit("admin-r", announcement(harness, "regulator")) == OK
@@ -76,7 +76,7 @@ def test_a_member_announces_its_node_and_votes_no_more_than_before(harness: Harn
     assert node(harness, "regulator") == node_of("regulator", 1)
 
 
-def test_a_node_that_cannot_connect_before_it_is_announced_need_not_have_caught_up(
+def test_new_node_need_not_have_caught_up(
     harness: Harness,
 ) -> None:
     grow(harness, 5 * READY_HEIGHTS_MAX)
@@ -86,14 +86,14 @@ def test_a_node_that_cannot_connect_before_it_is_announced_need_not_have_caught_
 
 
 @pytest.mark.parametrize("sender", ["auditor-r", "doctor-a", "sensor-a", "gateway-a"])
-def test_administrators_alone_announce(harness: Harness, sender: str) -> None:
+def test_only_administrators_announce_nodes(harness: Harness, sender: str) -> None:
     member = "regulator" if sender == "auditor-r" else "hospital-a"
     assert harness.submit(sender, announcement(harness, member, 1)) == Result(
         "node.not_administrator", "actions[0].node"
     )
 
 
-def test_nobody_announces_with_anothers_word_or_for_another_key(harness: Harness) -> None:
+def test_rejects_readiness_of_another_member_or_key(harness: Harness) -> None:
     theirs = NodeAnnounce(node_of("regulator"), ready(harness, "hospital-b"))
     assert harness.submit("admin-r", theirs) == Result(
         "readiness.other_member", "actions[0].readiness.readiness.member"
@@ -105,8 +105,8 @@ def test_nobody_announces_with_anothers_word_or_for_another_key(harness: Harness
     assert node(harness, "regulator") is None
 
 
-def test_a_key_and_a_certificate_are_one_members(harness: Harness) -> None:
-    """The holder of hospital B's key, whoever that is, cannot sign for the regulator with it."""
+def test_key_and_certificate_belong_to_one_member(harness: Harness) -> None:
+    """Hospital B's key cannot be used to sign for the regulator."""
     taken = key(votes_of("hospital-b"))
     word = ready(harness, "regulator").readiness
     stolen = SignedReadiness(replace(word, consensus_key=taken.public), bytes(64))
@@ -122,7 +122,7 @@ def test_a_key_and_a_certificate_are_one_members(harness: Harness) -> None:
     )
 
 
-def test_a_word_from_long_ago_or_from_the_future_announces_nothing(harness: Harness) -> None:
+def test_rejects_stale_or_future_readiness(harness: Harness) -> None:
     harness.pass_time(READY_MS_MAX * 2)
     for late_ms in (-READY_MS_MAX - 1, READY_MS_MAX + 1):
         stale = NodeAnnounce(node_of("regulator"), ready(harness, "regulator", late_ms=late_ms))
@@ -134,7 +134,7 @@ def test_a_word_from_long_ago_or_from_the_future_announces_nothing(harness: Harn
         assert harness.submit("admin-r", fresh) == OK
 
 
-def test_a_validator_rotates_its_key_from_the_next_height_on(harness: Harness) -> None:
+def test_validator_key_rotates_from_the_next_height(harness: Harness) -> None:
     assert harness.submit("admin-b", announcement(harness, "hospital-b", 1)) == OK
     validators = queries.validators(harness.state)
     assert validators.members == FIRST
@@ -143,7 +143,7 @@ def test_a_validator_rotates_its_key_from_the_next_height_on(harness: Harness) -
     assert node(harness, "hospital-b") == node_of("hospital-b", 1)
 
 
-def test_two_changes_in_one_block_both_count(harness: Harness) -> None:
+def test_applies_two_changes_in_one_block(harness: Harness) -> None:
     execution = harness.commit(
         harness.prepared("admin-a", announcement(harness, "hospital-a", 1)),
         harness.prepared("admin-b", announcement(harness, "hospital-b", 1)),
@@ -156,7 +156,7 @@ def test_two_changes_in_one_block_both_count(harness: Harness) -> None:
         assert validators.key(member) == key(votes_of(member, 1)).public
 
 
-def test_a_key_that_votes_at_once_is_of_a_node_that_has_caught_up(harness: Harness) -> None:
+def test_key_rotation_requires_a_caught_up_node(harness: Harness) -> None:
     grow(harness, READY_HEIGHTS_MAX + 9)
     behind = ready(harness, "hospital-b", 1, behind=READY_HEIGHTS_MAX)
     assert harness.submit("admin-b", NodeAnnounce(node_of("hospital-b", 1), behind)) == Result(
@@ -173,8 +173,8 @@ def test_a_key_that_votes_at_once_is_of_a_node_that_has_caught_up(harness: Harne
     assert harness.submit("admin-b", NodeAnnounce(node_of("hospital-b", 2), foremost)) == OK
 
 
-def test_a_validator_that_is_cut_off_announces_where_it_is_now(harness: Harness) -> None:
-    """Its certificate is gone, so it cannot catch up; the key that votes stays."""
+def test_disconnected_validator_can_announce_a_new_address(harness: Harness) -> None:
+    """It lost its certificate, so it cannot catch up. Its consensus key stays the same."""
     grow(harness, 5 * READY_HEIGHTS_MAX)
     alone = ready(harness, "hospital-b", behind=harness.height)
     assert harness.submit("admin-b", NodeAnnounce(node_of("hospital-b"), alone)) == OK
@@ -182,7 +182,7 @@ def test_a_validator_that_is_cut_off_announces_where_it_is_now(harness: Harness)
     assert queries.validators(harness.state) == genesis().validators
 
 
-def test_a_suspended_member_announces_nothing(harness: Harness) -> None:
+def test_suspended_member_cannot_announce(harness: Harness) -> None:
     decide(harness, suspension("out", "hospital-b"), ("admin-a", "admin-r", "admin-w"))
     assert harness.submit("admin-b", announcement(harness, "hospital-b", 1)) == Result(
         "organization.suspended", "sender"
@@ -190,9 +190,7 @@ def test_a_suspended_member_announces_nothing(harness: Harness) -> None:
 
 
 @pytest.mark.parametrize("public", [bytes(32), b"\x01" + bytes(31), b"\xff" * 32])
-def test_a_key_under_which_a_signature_proves_nothing_is_no_key(
-    harness: Harness, public: bytes
-) -> None:
+def test_rejects_weak_consensus_keys(harness: Harness, public: bytes) -> None:
     wrong = NodeAnnounce(
         replace(node_of("regulator"), consensus_key=public), ready(harness, "regulator")
     )
@@ -209,7 +207,7 @@ def announced(harness: Harness) -> None:
     assert harness.submit("admin-r", announcement(harness, "regulator")) == OK
 
 
-def test_the_others_admit_a_validator(harness: Harness) -> None:
+def test_other_members_admit_a_validator(harness: Harness) -> None:
     announced(harness)
     proposal = admission("in", "regulator")
     assert decide(harness, proposal, OTHERS_THAN_R[:2], [ready(harness, "regulator")]) == OK
@@ -221,7 +219,7 @@ def test_the_others_admit_a_validator(harness: Harness) -> None:
     assert validators.key("regulator") == key(votes_of("regulator")).public
 
 
-def test_the_vote_that_admits_shows_that_the_candidate_is_ready(harness: Harness) -> None:
+def test_deciding_vote_must_prove_the_candidate_is_ready(harness: Harness) -> None:
     announced(harness)
     assert decide(harness, admission("in", "regulator"), OTHERS_THAN_R[:2]) == OK
     grow(harness, READY_HEIGHTS_MAX + 9)
@@ -234,19 +232,19 @@ def test_the_vote_that_admits_shows_that_the_candidate_is_ready(harness: Harness
         assert harness.submit("admin-w", vote("in", "for", *shown)) == NOT_READY
     assert (status(harness, "in"), voting(harness)) == ("open", FIRST)
     assert len(governance_queries.votes_on(harness.state, person("in"))) == 2
-    # The vote was none, so it may come again.
+    # The rejected vote was not recorded, so it can be cast again.
     assert harness.submit("admin-w", vote("in", "for", ready(harness, "regulator"))) == OK
     assert "regulator" in voting(harness)
 
 
-def test_a_vote_against_needs_nobody_ready(harness: Harness) -> None:
+def test_vote_against_needs_no_readiness(harness: Harness) -> None:
     announced(harness)
     assert decide(harness, admission("in", "regulator"), OTHERS_THAN_R[:2]) == OK
     assert harness.submit("admin-w", vote("in", "against")) == OK
     assert (status(harness, "in"), voting(harness)) == ("declined", FIRST)
 
 
-def test_readiness_is_of_the_candidate_under_the_key_that_will_vote_and_shown_once(
+def test_readiness_must_match_the_candidate_and_appear_once(
     harness: Harness,
 ) -> None:
     announced(harness)
@@ -267,7 +265,7 @@ def test_readiness_is_of_the_candidate_under_the_key_that_will_vote_and_shown_on
     )
 
 
-def test_a_candidate_that_announces_another_key_meanwhile_is_admitted_with_that(
+def test_candidate_is_admitted_with_its_latest_key(
     harness: Harness,
 ) -> None:
     announced(harness)
@@ -282,7 +280,7 @@ def test_a_candidate_that_announces_another_key_meanwhile_is_admitted_with_that(
     )
 
 
-def test_who_cannot_be_admitted(harness: Harness) -> None:
+def test_rejects_ineligible_candidates(harness: Harness) -> None:
     where = "actions[0].subject"
     assert harness.submit("admin-a", admission("1", "nobody")) == Result(
         "organization.unknown", f"{where}.organization"
@@ -306,7 +304,7 @@ def test_who_cannot_be_admitted(harness: Harness) -> None:
     assert harness.submit("admin-w", vote("in", "for", ready(harness, "regulator"))) == OK
 
 
-def test_there_are_so_many_seats_and_no_more(harness: Harness) -> None:
+def test_validator_set_has_a_maximum_size(harness: Harness) -> None:
     announced(harness)
     validators = tuple(
         Validator(f"member-{number}", key(f"{number}").public)
@@ -324,7 +322,7 @@ def test_there_are_so_many_seats_and_no_more(harness: Harness) -> None:
     )
 
 
-def test_the_concerned_member_does_not_vote_on_its_seat(harness: Harness) -> None:
+def test_member_cannot_vote_on_its_own_validator_status(harness: Harness) -> None:
     announced(harness)
     concerned = Result("proposal.concerned", "actions[0].proposal")
     assert harness.submit("admin-r", admission("in", "regulator")) == OK
@@ -340,7 +338,7 @@ def remaining(harness: Harness, *members: str) -> list[SignedReadiness]:
     return [ready(harness, member) for member in members]
 
 
-def test_the_others_remove_a_validator_which_stays_a_member(harness: Harness) -> None:
+def test_removed_validator_stays_a_member(harness: Harness) -> None:
     shown = remaining(harness, "hospital-a", "hospital-b")
     assert decide(harness, removal("out", "wholesaler"), OTHERS_THAN_W, shown) == OK
     assert voting(harness) == ("hospital-a", "hospital-b")
@@ -348,13 +346,13 @@ def test_the_others_remove_a_validator_which_stays_a_member(harness: Harness) ->
     assert entry is not None
     assert entry.node is not None
     assert harness.submit("admin-w", suspension("1", "hospital-b")) == OK
-    # It may come back as any other.
+    # It can be admitted again like any other member.
     back = admission("back", "wholesaler")
     assert decide(harness, back, OTHERS_THAN_W, remaining(harness, "wholesaler")) == OK
     assert voting(harness) == FIRST
 
 
-def test_a_quorum_of_those_who_remain_is_ready(harness: Harness) -> None:
+def test_removal_needs_a_ready_quorum_of_the_rest(harness: Harness) -> None:
     announced(harness)
     joining = [ready(harness, "regulator")]
     assert decide(harness, admission("in", "regulator"), OTHERS_THAN_R, joining) == OK
@@ -376,12 +374,12 @@ def test_a_quorum_of_those_who_remain_is_ready(harness: Harness) -> None:
     assert voting(harness) == ("hospital-a", "hospital-b", "regulator")
 
 
-def test_a_forced_removal_asks_for_nobody(harness: Harness) -> None:
+def test_forced_removal_needs_no_readiness(harness: Harness) -> None:
     assert decide(harness, removal("out", "wholesaler", forced=True), OTHERS_THAN_W) == OK
     assert voting(harness) == ("hospital-a", "hospital-b")
 
 
-def test_the_last_validator_stays(harness: Harness) -> None:
+def test_last_validator_cannot_be_removed(harness: Harness) -> None:
     for member, voters in (
         ("wholesaler", OTHERS_THAN_W),
         ("hospital-b", ("admin-a", "admin-r", "admin-w")),
@@ -394,7 +392,7 @@ def test_the_last_validator_stays(harness: Harness) -> None:
     assert harness.submit("admin-a", removal("1", "hospital-b")) == gone
 
 
-def test_of_two_proposals_to_remove_the_last_two_one_is_enacted(harness: Harness) -> None:
+def test_only_one_of_the_last_two_validators_is_removed(harness: Harness) -> None:
     decide(harness, removal("w", "wholesaler", forced=True), OTHERS_THAN_W)
     decide(harness, removal("a", "hospital-a", forced=True), ("admin-b", "admin-r"))
     decide(harness, removal("b", "hospital-b", forced=True), ("admin-a", "admin-r"))
@@ -408,7 +406,7 @@ def test_of_two_proposals_to_remove_the_last_two_one_is_enacted(harness: Harness
     assert voting(harness) == ("hospital-b",)
 
 
-def test_a_suspended_validator_votes_in_consensus_until_it_is_removed(harness: Harness) -> None:
+def test_suspended_validator_stays_in_the_set_until_removed(harness: Harness) -> None:
     assert decide(harness, suspension("out", "wholesaler"), OTHERS_THAN_W) == OK
     assert voting(harness) == FIRST
     shown = remaining(harness, "hospital-a", "hospital-b")
@@ -416,16 +414,16 @@ def test_a_suspended_validator_votes_in_consensus_until_it_is_removed(harness: H
     assert voting(harness) == ("hospital-a", "hospital-b")
 
 
-def test_a_removed_validator_that_rotates_gets_no_seat(harness: Harness) -> None:
+def test_key_rotation_does_not_restore_a_removed_validator(harness: Harness) -> None:
     decide(harness, removal("out", "wholesaler", forced=True), OTHERS_THAN_W)
     assert harness.submit("admin-w", announcement(harness, "wholesaler", 1)) == OK
     assert voting(harness) == ("hospital-a", "hospital-b")
 
 
-# What no block holds.
+# Invalid transactions.
 
 
-def test_readiness_that_nobody_signed_stands_in_no_block(harness: Harness) -> None:
+def test_rejects_unsigned_readiness(harness: Harness) -> None:
     hash_ = genesis().hash
     statement = ready(harness, "regulator")
     forged = SignedReadiness(replace(statement.readiness, height=9), statement.signature)
@@ -448,13 +446,13 @@ def test_readiness_that_nobody_signed_stands_in_no_block(harness: Harness) -> No
         check_embedded_signatures(harness.prepared("admin-r", true), bytes(32))
 
 
-def test_a_vote_weighs_what_it_takes_to_check(harness: Harness) -> None:
+def test_vote_weight_includes_its_readiness_statements(harness: Harness) -> None:
     plain = harness.prepared("admin-a", vote("in"))
     shown = [ready(harness, member) for member in ADMINISTRATORS]
     assert harness.prepared("admin-a", vote("in", "for", *shown)).weight == plain.weight + 4
 
 
-def test_what_else_the_organization_is_stays_as_it_was(harness: Harness) -> None:
+def test_announcement_changes_only_the_node(harness: Harness) -> None:
     raw = harness.state.entries[ORGANIZATION.key("regulator")]
     announced(harness)
     entry = ORGANIZATION.decode(harness.state.entries[ORGANIZATION.key("regulator")])

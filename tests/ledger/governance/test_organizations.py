@@ -1,4 +1,4 @@
-"""Organizations that join by a vote."""
+"""Admitting organizations by vote."""
 
 from collections.abc import Iterator
 
@@ -56,7 +56,7 @@ def resigned(**changes: object) -> Card:
 
 
 def opened(harness: Harness, card: Card) -> Result:
-    """What a node says to a proposal to admit `card`, with all its checks."""
+    """Runs all of a node's checks on a proposal to admit `card`."""
     try:
         prepared = harness.prepared("admin-a", joining(f"at {harness.height}", card))
         check_embedded_signatures(prepared, genesis().hash)
@@ -65,21 +65,21 @@ def opened(harness: Harness, card: Card) -> Result:
     return harness.commit(prepared).results[0]
 
 
-def test_more_than_two_thirds_admit_an_organization_which_then_signs_and_votes(
+def test_supermajority_admits_a_member_that_can_sign_and_vote(
     harness: Harness,
 ) -> None:
     assert decide(harness, joining("in", LABORATORY), THREE[:2]) == OK
     assert queries.organization(harness.state, "laboratory") is None
     assert harness.submit("admin-w", vote("in")) == OK
     assert harness.submit("laboratory admin", enrollment("ada")) == OK
-    assert "laboratory" not in queries.validators(harness.state), "a seat takes a vote of its own"
+    assert "laboratory" not in queries.validators(harness.state), "that needs a separate vote"
     assert decide(harness, suspension("out", "regulator"), ("admin-a", "admin-b")) == OK
-    assert harness.submit("admin-r", enrollment("bob")) == OK, "two of four are too few now"
+    assert harness.submit("admin-r", enrollment("bob")) == OK, "two of four are no longer enough"
     assert harness.submit("laboratory admin", vote("out")) == OK
     assert harness.submit("admin-r", enrollment("cleo")).code == "organization.suspended"
 
 
-def test_members_admitted_one_by_one_have_the_entries_of_a_genesis_with_all() -> None:
+def test_admitted_members_match_a_genesis_with_all_of_them() -> None:
     first, *others = (card_of(name) for name in ("a", "b", "c", "d"))
     harness = Harness()
     founded = Genesis("net", START_MS, Parameters(), (first.member,), "a")
@@ -157,13 +157,13 @@ REFUSED = {
 
 
 @pytest.mark.parametrize("what", REFUSED)
-def test_a_card_that_names_what_is_not_its_own_is_refused(harness: Harness, what: str) -> None:
+def test_rejects_a_card_with_taken_ids_or_keys(harness: Harness, what: str) -> None:
     card, code, field = REFUSED[what]
     assert opened(harness, card) == Result(code, f"{CARD}.{field}")
 
 
 @pytest.mark.parametrize("index", range(len(LABORATORY.signatures)))
-def test_each_signing_key_has_to_have_signed(harness: Harness, index: int) -> None:
+def test_every_signing_key_must_sign_the_card(harness: Harness, index: int) -> None:
     signatures = list(LABORATORY.signatures)
     signatures[index] = card_of("other").signatures[index]
     card = replace(LABORATORY, signatures=tuple(signatures))
@@ -171,7 +171,7 @@ def test_each_signing_key_has_to_have_signed(harness: Harness, index: int) -> No
 
 
 def invalid_cards() -> Iterator[tuple[str, str, Card]]:
-    """(field in the shape, pointer to the value, card) for every odd value in every field."""
+    """Yields (field, path, card) for every edge-case value in every field."""
     for location in locations_of(LABORATORY):
         pointer = "".join(f"[{at}]" if isinstance(at, int) else f".{at}" for at in location.steps)
         for value in edge_values(location):
@@ -179,14 +179,14 @@ def invalid_cards() -> Iterator[tuple[str, str, Card]]:
                 yield location.field, pointer, replaced(LABORATORY, location.steps, value)
 
 
-def test_a_card_with_any_field_changed_in_transit_is_refused(harness: Harness) -> None:
+def test_rejects_a_card_modified_after_signing(harness: Harness) -> None:
     outcomes = [(field, opened(harness, card)) for field, _, card in invalid_cards()]
     assert [field for field, result in outcomes if result.ok] == []
     assert {field for field, _ in outcomes} >= fields_of(Card)
 
 
-def test_a_signed_card_with_an_odd_value_is_refused_with_that_field_or_is_usable() -> None:
-    """`edge_values.txt` lists the values that are usable."""
+def test_edge_case_cards_are_usable_or_rejected_with_the_field() -> None:
+    """`edge_cases.txt` lists the values that are usable."""
     refused = set()
     for field, pointer, card in invalid_cards():
         harness = Harness()
@@ -207,28 +207,28 @@ def test_a_signed_card_with_an_odd_value_is_refused_with_that_field_or_is_usable
         below = result.field.removeprefix(CARD)
         holder = isinstance(pointer, str) and pointer.startswith(below) and below
         assert below.startswith(pointer) or holder, (pointer, result)
-    assert fields_of(Card) - refused == {"node"}, "a member may have none"
+    assert fields_of(Card) - refused == {"node"}, "the node is optional"
 
 
-def test_the_conditions_are_checked_again_at_each_vote(harness: Harness) -> None:
+def test_rechecks_conditions_at_each_vote(harness: Harness) -> None:
     assert decide(harness, joining("in", LABORATORY), THREE[:2]) == OK
     assert harness.submit("admin-r", enrollment("x", organization_owner("laboratory"))) == OK
     assert harness.submit("admin-w", vote("in")).code == "organization.id_taken"
 
 
-def test_a_consortium_has_a_largest_size(harness: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_consortium_has_a_maximum_size(harness: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(organizations, "MEMBERS_MAX", len(members()) + 1)
     assert decide(harness, joining("in", LABORATORY), THREE) == OK
     assert opened(harness, card_of("sixth")).code == "organization.too_many"
 
 
-def test_a_card_has_the_fingerprint_of_its_member_in_genesis() -> None:
+def test_card_fingerprint_matches_the_genesis_member() -> None:
     assert type(LABORATORY.member) is Member
     assert card_fingerprint(LABORATORY) == card_fingerprint(LABORATORY.member)
     assert card_fingerprint(LABORATORY) != card_fingerprint(resigned(name="Other"))
 
 
-def test_of_two_members_both_vote_on_a_seat() -> None:
+def test_with_two_members_both_vote_on_validators() -> None:
     harness, first, second = Harness(), card_of("a"), card_of("b")
     founded = Genesis("net", START_MS, Parameters(), (first.member,), "a")
     harness.state, both = DictState(dict(genesis_writes(founded))), ("a admin", "b admin")

@@ -1,5 +1,4 @@
-"""What the members decide about one of their own, and what a suspended one may no longer do
-(invariants 15 and 16 of docs/ledger.md)."""
+"""Proposals, votes and the effects of a suspension (invariants 15 and 16 of docs/ledger.md)."""
 
 from collections.abc import Iterator
 
@@ -60,7 +59,7 @@ EXPIRY_MS = VotingRules().proposal_ms
 
 @pytest.fixture
 def harness() -> Harness:
-    """Anna of hospital A, whose record hospital B may read."""
+    """Sets up Anna at hospital A, with a record that hospital B may read."""
     harness = Harness()
     harness.register("anna")
     harness.submit("doctor-a", put(RECORD, "x-ray"))
@@ -78,7 +77,7 @@ def reads(harness: Harness, name: str) -> Result:
     return harness.submit("doctor-b", access(name, RECORD, cited=FOR_B))
 
 
-def test_all_others_suspend_a_member_and_let_it_back_in(harness: Harness) -> None:
+def test_members_suspend_and_reinstate_another(harness: Harness) -> None:
     assert reads(harness, "before") == OK
     assert harness.submit("admin-a", suspension("out", "hospital-b")) == OK
     opened_ms = harness.timestamp_ms
@@ -108,7 +107,7 @@ def test_all_others_suspend_a_member_and_let_it_back_in(harness: Harness) -> Non
     assert sorted(each.organization for each in votes) == ["hospital-a", "regulator", "wholesaler"]
 
 
-def test_the_deciding_vote_counts_from_its_place_in_its_block(harness: Harness) -> None:
+def test_deciding_vote_takes_effect_within_its_block(harness: Harness) -> None:
     decide(harness, suspension("out", "hospital-b"), ("admin-a", "admin-r"))
     execution = harness.commit(
         harness.prepared("doctor-b", access("1", RECORD, cited=FOR_B)),
@@ -125,7 +124,7 @@ def test_the_deciding_vote_counts_from_its_place_in_its_block(harness: Harness) 
     assert execution.results == (SUSPENDED, OK, OK)
 
 
-def test_a_vote_that_is_rejected_has_no_effect(harness: Harness) -> None:
+def test_rejected_vote_has_no_effect(harness: Harness) -> None:
     decide(harness, suspension("out", "hospital-b"), ("admin-a", "admin-r"))
     spoilt = harness.submit("admin-w", vote("out"), vote("none"))
     assert spoilt == Result("proposal.unknown", "actions[1].proposal")
@@ -133,10 +132,10 @@ def test_a_vote_that_is_rejected_has_no_effect(harness: Harness) -> None:
     assert standing(harness, "out").status == "open"
 
 
-# Who votes, and when.
+# Eligibility and timing.
 
 
-def test_one_vote_a_member_and_it_is_final(harness: Harness) -> None:
+def test_each_member_has_one_final_vote(harness: Harness) -> None:
     again = PrincipalEnroll(person("other"), "administrator", key("other").public, ENCRYPTION)
     assert harness.submit("admin-a", again) == OK
     assert harness.submit("admin-r", suspension("out", "hospital-b")) == OK
@@ -149,7 +148,7 @@ def test_one_vote_a_member_and_it_is_final(harness: Harness) -> None:
     assert (counted.in_favor, counted.against) == (1, 0)
 
 
-def test_one_against_is_enough_where_all_have_to_agree(harness: Harness) -> None:
+def test_one_vote_against_declines_a_unanimous_decision(harness: Harness) -> None:
     assert harness.submit("admin-r", suspension("out", "hospital-b"), vote("out")) == OK
     assert harness.submit("admin-a", vote("out", "against")) == OK
     assert standing(harness, "out").status == "declined"
@@ -160,7 +159,7 @@ def test_one_against_is_enough_where_all_have_to_agree(harness: Harness) -> None
 @pytest.mark.parametrize(
     "sender", ["doctor-a", "gateway-a", "auditor-r", "sensor-a", "anna", "guardian-a"]
 )
-def test_administrators_alone_open_and_vote(harness: Harness, sender: str) -> None:
+def test_only_administrators_open_proposals_and_vote(harness: Harness, sender: str) -> None:
     refused = Result("proposal.not_administrator", "actions[0].proposal")
     assert harness.submit(sender, suspension("out", "hospital-b")) == refused
     harness.submit("admin-a", suspension("out", "hospital-b"))
@@ -168,7 +167,7 @@ def test_administrators_alone_open_and_vote(harness: Harness, sender: str) -> No
     assert governance_queries.votes_on(harness.state, person("out")) == ()
 
 
-def test_nobody_votes_on_himself_and_anybody_may_ask(harness: Harness) -> None:
+def test_member_may_propose_but_not_vote_about_itself(harness: Harness) -> None:
     assert harness.submit("admin-b", suspension("out", "hospital-b")) == OK
     for side in ("for", "against"):
         assert harness.submit("admin-b", vote("out", side)) == Result(
@@ -179,7 +178,7 @@ def test_nobody_votes_on_himself_and_anybody_may_ask(harness: Harness) -> None:
     assert harness.submit("admin-b", reinstatement("in", "hospital-b")) == SUSPENDED
 
 
-def test_a_decided_proposal_takes_no_votes(harness: Harness) -> None:
+def test_decided_proposal_accepts_no_votes(harness: Harness) -> None:
     decide(harness, suspension("out", "hospital-b"), OTHERS_THAN_B)
     assert decide(harness, reinstatement("in", "hospital-b"), OTHERS_THAN_B) == OK
     ended = Result("proposal.ended", "actions[0].proposal")
@@ -187,7 +186,7 @@ def test_a_decided_proposal_takes_no_votes(harness: Harness) -> None:
     assert harness.submit("admin-a", vote("out")) == ended
 
 
-def test_an_undecided_proposal_ends_by_block_time(harness: Harness) -> None:
+def test_proposal_expires_by_block_time(harness: Harness) -> None:
     harness.submit("admin-a", suspension("out", "hospital-b"), vote("out"))
     entry = standing(harness, "out")
     harness.pass_time(entry.expires_ms - harness.next_block.timestamp_ms - 1)
@@ -197,7 +196,7 @@ def test_an_undecided_proposal_ends_by_block_time(harness: Harness) -> None:
     assert governance_queries.suspended_members(harness.state) == ()
 
 
-def test_what_a_proposal_has_to_be_about(harness: Harness) -> None:
+def test_validates_the_proposal_subject(harness: Harness) -> None:
     unknown = harness.submit("admin-a", suspension("out", "nobody"))
     assert unknown == Result("organization.unknown", "actions[0].subject.organization")
     vain = Result("proposal.no_change", "actions[0].subject")
@@ -211,17 +210,17 @@ def test_what_a_proposal_has_to_be_about(harness: Harness) -> None:
     )
 
 
-def test_a_proposal_that_another_has_overtaken_takes_no_votes(harness: Harness) -> None:
+def test_superseded_proposal_accepts_no_votes(harness: Harness) -> None:
     harness.submit("admin-a", suspension("slow", "hospital-b"), vote("slow"))
     decide(harness, suspension("fast", "hospital-b"), OTHERS_THAN_B)
     overtaken = Result("proposal.no_change", "actions[0].proposal")
     assert harness.submit("admin-r", vote("slow")) == overtaken
-    # Once it would change something again, it may go on: it is the same question.
+    # Voting resumes once the proposal would change something again.
     decide(harness, reinstatement("in", "hospital-b"), OTHERS_THAN_B)
     assert harness.submit("admin-r", vote("slow")) == OK
 
 
-def test_a_suspended_members_vote_counts_no_more(harness: Harness) -> None:
+def test_suspended_members_vote_stops_counting(harness: Harness) -> None:
     harness.submit("admin-b", suspension("first", "wholesaler"), vote("first"))
     decide(harness, suspension("out", "hospital-b"), OTHERS_THAN_B)
     assert harness.submit("admin-b", vote("out")) == SUSPENDED
@@ -244,7 +243,7 @@ def test_no_member_decides_alone(harness: Harness) -> None:
     assert governance_queries.suspended_members(harness.state) == ("wholesaler",)
 
 
-def test_the_threshold_and_the_time_come_from_the_state(harness: Harness) -> None:
+def test_threshold_and_period_come_from_the_state(harness: Harness) -> None:
     assert VOTING_RULES.key() not in harness.state.entries
     rules = VotingRules(1, 2, DAY_MS)
     harness.state.entries[VOTING_RULES.key()] = VOTING_RULES.encode(rules)
@@ -253,7 +252,7 @@ def test_the_threshold_and_the_time_come_from_the_state(harness: Harness) -> Non
     assert (entry.status, entry.expires_ms - entry.opened_ms) == ("enacted", DAY_MS)
 
 
-def test_the_only_member_decides_alone_but_not_about_itself() -> None:
+def test_sole_member_decides_alone_except_about_itself() -> None:
     assert count([b"one"], (), {b"one": "for"}, VotingRules()).status == "enacted"
     assert count([b"one"], {b"one"}, {b"one": "for"}, VotingRules()).status == "declined"
 
@@ -261,7 +260,7 @@ def test_the_only_member_decides_alone_but_not_about_itself() -> None:
 @pytest.mark.parametrize(
     ("voters", "needed"), [(1, 2), (2, 2), (3, 3), (4, 3), (5, 4), (6, 5), (9, 7), (99, 67)]
 )
-def test_more_than_two_thirds_of_the_others(voters: int, needed: int) -> None:
+def test_threshold_is_over_two_thirds_of_eligible_members(voters: int, needed: int) -> None:
     members = [bytes([number]) for number in range(voters)]
     votes: dict[bytes, Side] = dict.fromkeys(members[: needed - 1], "for")
     counted = count(
@@ -280,7 +279,7 @@ def test_more_than_two_thirds_of_the_others(voters: int, needed: int) -> None:
     assert needed >= VOTES_MIN
 
 
-def test_a_subject_of_another_kind_is_malformed() -> None:
+def test_unknown_subject_is_malformed() -> None:
     action = ACTION.encode(suspension("out", "hospital-b"))
     assert decode_action(action, "actions[0]") == suspension("out", "hospital-b")
     for wrong, field in (
@@ -293,11 +292,11 @@ def test_a_subject_of_another_kind_is_malformed() -> None:
         assert refused.value.field.startswith(field)
 
 
-# What a suspended organization signs.
+# Transactions of a suspended organization.
 
 
 def signed_by_b() -> Iterator[tuple[str, Action]]:
-    """What staff of hospital B could ask for."""
+    """Yields actions that staff of hospital B could send."""
     owner = organization_owner("hospital-b")
     about_b = record_by("hospital-b", "minutes")
     yield "doctor-b", put(record_of("anna", "visit"))
@@ -318,9 +317,7 @@ def signed_by_b() -> Iterator[tuple[str, Action]]:
 
 
 @pytest.mark.parametrize(("sender", "action"), list(signed_by_b()))
-def test_a_suspended_organization_signs_nothing(
-    harness: Harness, sender: str, action: Action
-) -> None:
+def test_suspended_organization_cannot_sign(harness: Harness, sender: str, action: Action) -> None:
     harness.submit("admin-a", suspension("other", "wholesaler"))
     decide(harness, suspension("out", "hospital-b"), OTHERS_THAN_B)
     before = dict(harness.state.entries)
@@ -331,7 +328,7 @@ def test_a_suspended_organization_signs_nothing(
     assert (refused.value.code, refused.value.field) == (SUSPENDED.code, SUSPENDED.field)
 
 
-def test_it_still_attests_an_erasure_and_nothing_along_with_that(harness: Harness) -> None:
+def test_suspended_organization_can_only_attest_erasures(harness: Harness) -> None:
     case = case_of("anna", "erasure")
     harness.submit("anna", erasure())
     harness.submit("admin-a", ErasureApprove(case))
@@ -342,7 +339,7 @@ def test_it_still_attests_an_erasure_and_nothing_along_with_that(harness: Harnes
     assert dict(attestations(harness.state, case))["hospital-b"] is not None
 
 
-def test_its_patients_and_their_proxies_go_on(harness: Harness) -> None:
+def test_suspension_does_not_affect_patients_and_proxies(harness: Harness) -> None:
     harness.register("bert", "doctor-b")
     guardian = appointment("guardian-b", "consent", new=True)
     consents = [consent_of("bert", "hospital-a", name) for name in ("1", "2")]
@@ -352,12 +349,12 @@ def test_its_patients_and_their_proxies_go_on(harness: Harness) -> None:
     assert harness.submit("bert", *map(grant, consents)) == OK
     assert harness.submit("bert", revoke(consents[0])) == OK
     assert harness.submit("guardian-b", revoke(consents[1])) == OK
-    # Also somebody who, in the register, is of the suspended hospital, may co-sign for himself.
+    # A person registered by the suspended hospital can still co-sign for themselves.
     again = appointment("bert", "read")
     assert harness.submit("anna", again, approvals=[("bert", key("bert"))]) == OK
 
 
-def test_its_staff_co_signs_nothing(harness: Harness) -> None:
+def test_suspended_staff_cannot_cosign(harness: Harness) -> None:
     by_b = [("admin-b", key("admin-b"))]
     assert harness.submit("doctor-a", put(record_of("anna", "1")), approvals=by_b) == OK
     decide(harness, suspension("out", "hospital-b"), OTHERS_THAN_B)
@@ -366,7 +363,7 @@ def test_its_staff_co_signs_nothing(harness: Harness) -> None:
     )
 
 
-def test_no_key_moves_to_it_and_its_consents_count_again_afterwards(harness: Harness) -> None:
+def test_suspension_blocks_key_grants_until_lifted(harness: Harness) -> None:
     claim = access("1", RECORD, cited=FOR_B)
     harness.submit("doctor-b", claim)
     at = logged(harness, claim)
@@ -376,7 +373,7 @@ def test_no_key_moves_to_it_and_its_consents_count_again_afterwards(harness: Har
     assert harness.submit("gateway-a", release(at)) == OK
 
 
-def test_the_entry_says_since_when_and_the_others_go_on(harness: Harness) -> None:
+def test_suspension_records_its_time_and_affects_no_one_else(harness: Harness) -> None:
     decide(harness, suspension("out", "hospital-b"), OTHERS_THAN_B)
     entry = harness.state.entries[SUSPENSION.key(organization_owner("hospital-b"))]
     assert SUSPENSION.decode(entry) == SuspensionEntry(harness.timestamp_ms)
@@ -385,7 +382,7 @@ def test_the_entry_says_since_when_and_the_others_go_on(harness: Harness) -> Non
 
 
 class Watched(DictState):
-    """Remembers which keys were asked for."""
+    """A state that records which keys were read."""
 
     def __init__(self, entries: dict[bytes, bytes]) -> None:
         super().__init__(entries)
@@ -401,7 +398,7 @@ class Watched(DictState):
         return super().scan(prefix, after)
 
 
-def test_where_nobody_is_suspended_a_block_looks_once(harness: Harness) -> None:
+def test_block_checks_for_suspensions_once_if_there_are_none(harness: Harness) -> None:
     watched = harness.state = Watched(harness.state.entries)
     puts = [harness.prepared("doctor-a", put(record_of("anna", str(n)), str(n))) for n in range(9)]
     assert harness.commit(*puts).results == (OK,) * 9
@@ -409,7 +406,7 @@ def test_where_nobody_is_suspended_a_block_looks_once(harness: Harness) -> None:
     assert not [each for each in watched.asked if each.startswith(SUSPENSION.prefix)]
 
 
-def test_proposals_are_listed_page_by_page(harness: Harness) -> None:
+def test_proposals_are_paginated(harness: Harness) -> None:
     names = ["one", "two", "three"]
     for name in names:
         harness.submit("admin-a", suspension(name, "hospital-b"))

@@ -1,4 +1,4 @@
-"""Invariant 19 of docs/ledger.md: leased keys end, and nobody makes a lasting key of one."""
+"""Leased keys expire and cannot be made permanent (invariant 19 of docs/ledger.md)."""
 
 import pytest
 
@@ -31,7 +31,7 @@ def delegated(harness: Harness) -> None:
     assert harness.submit("admin-a", DELEGATION) == OK
 
 
-def test_the_first_lease_enrols_and_ends_after_five_minutes(harness: Harness) -> None:
+def test_first_lease_enrolls_and_expires_after_five_minutes(harness: Harness) -> None:
     assert harness.submit("gateway-a", lease("ada")) == OK
     assert person("ada") in queries.staff_of(harness.state, "hospital-a", 10)
     harness.pass_time(LEASE_MS_MAX - 2 * BLOCK_MS)
@@ -42,7 +42,7 @@ def test_the_first_lease_enrols_and_ends_after_five_minutes(harness: Harness) ->
     assert harness.register("bert", "ada") == OK
 
 
-def test_each_browser_has_a_key_that_ends_by_itself(harness: Harness) -> None:
+def test_each_browsers_key_expires_independently(harness: Harness) -> None:
     browsers = [str(each) for each in range(SIGNING_KEYS_MAX + 1)]
     for each in browsers:
         assert harness.submit("gateway-a", lease("ada", browser=each)) == OK
@@ -51,7 +51,7 @@ def test_each_browser_has_a_key_that_ends_by_itself(harness: Harness) -> None:
     assert valid == tuple(key("ada" + each).public for each in browsers[2:])
 
 
-def test_only_what_an_administrator_has_delegated_is_leased(harness: Harness) -> None:
+def test_leases_require_a_delegation(harness: Harness) -> None:
     assert harness.submit("gateway-a", lease("ada", "auditor")).code == "lease.not_delegated"
     assert harness.submit("gateway-b", lease("ada")).code == "lease.not_delegated"
     assert harness.submit("gateway-a", DELEGATION).code == "principal.not_administrator"
@@ -62,7 +62,7 @@ def test_only_what_an_administrator_has_delegated_is_leased(harness: Harness) ->
     assert harness.submit("gateway-a", lease("ada")).code == "lease.not_delegated"
 
 
-def test_a_lease_takes_over_nobody(harness: Harness) -> None:
+def test_lease_cannot_take_over_an_existing_principal(harness: Harness) -> None:
     harness.register("anna")
     assert harness.submit("admin-b", LeaseDelegate(person("gateway-b"), ("clinician",))) == OK
     assert harness.submit("gateway-b", lease("bo")) == OK
@@ -71,7 +71,7 @@ def test_a_lease_takes_over_nobody(harness: Harness) -> None:
         assert harness.submit("gateway-a", lease(name)).code == "principal.exists"
 
 
-def test_nobody_gives_a_lasting_key_to_a_leased_principal(harness: Harness) -> None:
+def test_leased_principal_cannot_get_a_permanent_key(harness: Harness) -> None:
     assert harness.submit("gateway-a", lease("ada")) == OK
     lasting = KeyRotate(person("ada"), key("kept").public, None, 0)
     for sender in ("ada", "admin-a"):
@@ -80,7 +80,7 @@ def test_nobody_gives_a_lasting_key_to_a_leased_principal(harness: Harness) -> N
         )
 
 
-def test_a_leased_administrator_cannot_stay_in_power(harness: Harness) -> None:
+def test_leased_administrator_cannot_extend_their_privileges(harness: Harness) -> None:
     assert harness.submit("gateway-a", lease("ada", "administrator")) == OK
     kept = key("kept").public
     for action in (
@@ -92,7 +92,7 @@ def test_a_leased_administrator_cannot_stay_in_power(harness: Harness) -> None:
     assert harness.submit("ada", KeyRotate(person("sensor-a"), kept, None, 0)) == OK
 
 
-def test_a_leased_administrator_cannot_take_over_the_service_that_leases(harness: Harness) -> None:
+def test_leased_administrator_cannot_take_over_the_leasing_service(harness: Harness) -> None:
     assert harness.submit("gateway-a", lease("ada", "administrator")) == OK
     taken = KeyRotate(person("gateway-a"), key("kept").public, None, 0)
     assert harness.submit("ada", taken).code == "lease.needs_wallet"

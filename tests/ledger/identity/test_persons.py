@@ -1,5 +1,4 @@
-"""Two records of one person are merged, and two people who share one are separated (invariant 17 of
-docs/ledger.md)."""
+"""Merging duplicate patients and separating mixed-up ones (invariant 17 of docs/ledger.md)."""
 
 import pytest
 
@@ -44,7 +43,7 @@ def ids(harness: Harness, patient: str) -> tuple[bytes, ...]:
     return persons.same_person(DecodedState(harness.state), person(patient))
 
 
-def test_a_merge_says_which_id_is_used(harness: Harness) -> None:
+def test_merge_sets_the_surviving_id(harness: Harness) -> None:
     assert ids(harness, "anna") == (ANNA,)
     assert harness.submit("doctor-a", merge("anna", "bert")).code == OK
     assert ids(harness, "anna") == ids(harness, "bert") == (BERT, ANNA)
@@ -60,7 +59,7 @@ def test_a_merge_says_which_id_is_used(harness: Harness) -> None:
     assert harness.submit("doctor-a", separate("bert", "bert")).code == "patient.same"
 
 
-def test_whoever_was_merged_before_comes_along(harness: Harness) -> None:
+def test_merge_includes_previously_merged_ids(harness: Harness) -> None:
     harness.register("carl")
     assert harness.submit("doctor-a", merge("anna", "bert")).code == OK
     assert harness.submit("doctor-a", merge("bert", "carl")).code == OK
@@ -74,7 +73,7 @@ def test_whoever_was_merged_before_comes_along(harness: Harness) -> None:
     assert ids(harness, "bert") == (person("carl"), BERT)
 
 
-def test_people_who_were_separated_are_not_joined_through_others(harness: Harness) -> None:
+def test_separated_patients_cannot_be_merged_indirectly(harness: Harness) -> None:
     harness.register("carl")
     assert harness.submit("doctor-a", separate("anna", "bert")).code == OK
     assert harness.submit("doctor-a", separate("anna", "bert")).code == "patient.separated_already"
@@ -86,14 +85,14 @@ def test_people_who_were_separated_are_not_joined_through_others(harness: Harnes
     assert harness.submit("doctor-a", merge("bert", "anna")).code == "patient.separated_already"
 
 
-def test_a_wrong_separation_is_corrected_by_a_merge(harness: Harness) -> None:
+def test_direct_merge_corrects_a_separation(harness: Harness) -> None:
     assert harness.submit("doctor-a", separate("anna", "bert")).code == OK
     assert harness.submit("doctor-a", merge("anna", "bert")).code == OK
     assert ids(harness, "anna") == (BERT, ANNA)
 
 
 @pytest.mark.parametrize("made", [merge, separate])
-def test_who_decides_is_staff_of_the_hospital_and_is_named(harness: Harness, made: type) -> None:
+def test_actor_must_be_hospital_staff_and_is_recorded(harness: Harness, made: type) -> None:
     def code(sender: str, actor: str) -> str:
         return str(harness.submit(sender, made("anna", "bert", actor)).code)
 
@@ -106,7 +105,7 @@ def test_who_decides_is_staff_of_the_hospital_and_is_named(harness: Harness, mad
     assert code("gateway-a", "doctor-a") == OK
 
 
-def test_a_patient_of_another_hospital_is_not_merged(harness: Harness) -> None:
+def test_rejects_merging_another_hospitals_patient(harness: Harness) -> None:
     harness.register("carl", "doctor-b")
     assert harness.submit("doctor-a", merge("anna", "carl")).code == "patient.other_hospital"
     assert harness.submit("doctor-a", merge("anna", "nobody")).code == "patient.unknown"
@@ -121,14 +120,14 @@ def test_links_are_limited(harness: Harness) -> None:
 
 
 def may_read(harness: Harness, patient: str) -> str:
-    """What is decided about hospital B's doctor, for the general category of `patient`."""
+    """Returns the decision for hospital B's doctor on the general category of `patient`."""
     target = Target(person(patient), GENERAL, organization_owner("hospital-a"), None, None)
     actor = Actor(person("doctor-b"), "hospital-b")
     state = DecodedState(harness.state)
     return decide(state, actor, target, "TREAT", harness.timestamp_ms).why
 
 
-def test_after_a_merge_a_consent_covers_what_it_did_and_a_denial_everything(
+def test_after_a_merge_permissions_keep_their_scope_and_denials_spread(
     harness: Harness,
 ) -> None:
     assert harness.submit("anna", grant(consent_of("anna", "hospital-b"))).code == OK
@@ -147,7 +146,7 @@ def test_after_a_merge_a_consent_covers_what_it_did_and_a_denial_everything(
     assert may_read(harness, "anna") == "consent.permits"
 
 
-def test_a_separation_ends_the_epochs_of_both(harness: Harness) -> None:
+def test_separation_ends_the_epochs_of_both(harness: Harness) -> None:
     assert harness.submit("doctor-a", merge("anna", "bert")).code == OK
     assert harness.submit("doctor-a", separate("anna", "bert")).code == OK
     for patient in ("anna", "bert"):
@@ -157,7 +156,7 @@ def test_a_separation_ends_the_epochs_of_both(harness: Harness) -> None:
 
 
 def moving(harness: Harness) -> RecordMove:
-    """A record of Anna's with two versions, which stands as Bert's too."""
+    """Sets up a two-version record of Anna's that was also written for Bert."""
     old, new = record_of("anna", "x-ray"), record_of("bert", "x-ray")
     for record, name in ((old, "old"), (new, "new")):
         assert harness.submit("nurse-a", put(record, name)).code == OK
@@ -166,7 +165,7 @@ def moving(harness: Harness) -> RecordMove:
     return RecordMove(old, 2, new)
 
 
-def test_a_record_is_moved_with_all_its_versions_and_erased_where_it_was(harness: Harness) -> None:
+def test_move_copies_all_versions_and_erases_the_original(harness: Harness) -> None:
     move = moving(harness)
     assert harness.submit("nurse-a", move).code == "record.not_separated"
     assert harness.submit("doctor-a", separate("anna", "bert")).code == OK
@@ -196,7 +195,7 @@ def test_one_copy_replaces_one_record(harness: Harness) -> None:
     assert harness.submit("nurse-a", RecordMove(other, 2, move.to)).code == "record.not_copied"
 
 
-def test_a_legal_hold_keeps_a_record_where_it_is(harness: Harness) -> None:
+def test_legal_hold_blocks_a_move(harness: Harness) -> None:
     move = moving(harness)
     assert harness.submit("admin-a", hold()).code == OK
     assert harness.submit("doctor-a", separate("anna", "bert")).code == OK

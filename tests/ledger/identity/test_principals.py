@@ -1,4 +1,4 @@
-"""Who is enrolled, by whom, and with which keys at which time."""
+"""Enrolling principals, registering patients and rotating keys."""
 
 import pytest
 
@@ -44,11 +44,11 @@ def rotation(
 
 
 def keys_of(harness: Harness, name: str) -> tuple[bytes, ...]:
-    """The keys that may sign in the next block."""
+    """Returns the keys that may sign in the next block."""
     return queries.sender_keys(harness.state, person(name), harness.next_block.timestamp_ms)
 
 
-def test_an_administrator_enrols_staff_that_then_signs(harness: Harness) -> None:
+def test_enrolled_staff_can_sign(harness: Harness) -> None:
     assert harness.submit("admin-a", enrollment("doctor-new")) == OK
     entry = queries.principal(harness.state, person("doctor-new"))
     assert entry is not None
@@ -57,21 +57,21 @@ def test_an_administrator_enrols_staff_that_then_signs(harness: Harness) -> None
     assert harness.register("anna", registrar="doctor-new") == OK
 
 
-def test_only_administrators_enrol(harness: Harness) -> None:
+def test_only_administrators_enroll(harness: Harness) -> None:
     for other in ("doctor-a", "gateway-a", "auditor-a", "guardian-a"):
         assert harness.submit(other, enrollment("friend")) == Result(
             "principal.not_administrator", "actions[0].principal"
         )
 
 
-def test_an_id_belongs_to_one_principal(harness: Harness) -> None:
+def test_principal_ids_are_unique(harness: Harness) -> None:
     harness.submit("admin-a", enrollment("doctor-new"))
     for taken in ("doctor-new", "doctor-b", "admin-a"):
         assert harness.submit("admin-a", enrollment(taken)).code == "principal.exists"
     assert harness.register("doctor-b").code == "principal.exists"
 
 
-def test_nobody_takes_the_id_under_which_an_organization_owns_records(harness: Harness) -> None:
+def test_organization_owner_ids_are_reserved(harness: Harness) -> None:
     reserved = organization_owner("hospital-b")
     thief = PrincipalEnroll(reserved, "clinician", key("thief").public, ENCRYPTION)
     assert harness.submit("admin-a", thief) == Result(
@@ -79,7 +79,7 @@ def test_nobody_takes_the_id_under_which_an_organization_owns_records(harness: H
     )
 
 
-def test_a_patient_is_registered_by_a_hospital_and_cosigns(harness: Harness) -> None:
+def test_hospital_registers_a_cosigning_patient(harness: Harness) -> None:
     assert harness.register("anna") == OK
     entry = queries.principal(harness.state, person("anna"))
     assert entry is not None
@@ -91,7 +91,7 @@ def test_a_patient_is_registered_by_a_hospital_and_cosigns(harness: Harness) -> 
     assert queries.category(harness.state, person("anna"), GENERAL, hospital) == opened
 
 
-def test_a_patient_who_does_not_cosign_is_not_registered(harness: Harness) -> None:
+def test_registration_requires_the_patients_cosignature(harness: Harness) -> None:
     missing = Result("approval.missing", "actions[0].signing_key")
     assert harness.submit("doctor-a", registration("anna")) == missing
     another = [("anna", key("another key"))]
@@ -101,7 +101,7 @@ def test_a_patient_who_does_not_cosign_is_not_registered(harness: Harness) -> No
     assert queries.principal(harness.state, person("anna")) is None
 
 
-def test_who_registers_patients_and_who_does_not(harness: Harness) -> None:
+def test_only_hospital_registrars_register_patients(harness: Harness) -> None:
     for registrar in ("doctor-a", "admin-a", "gateway-a"):
         assert harness.register(f"patient of {registrar}", registrar) == OK
     for other in ("sensor-a", "auditor-a", "guardian-a", "gateway-w", "admin-w"):
@@ -111,7 +111,7 @@ def test_who_registers_patients_and_who_does_not(harness: Harness) -> None:
     assert harness.register("ben", "patient of doctor-a").code == "patient.not_registrar"
 
 
-def test_a_category_opens_once_for_each_author(harness: Harness) -> None:
+def test_category_opens_once_per_author(harness: Harness) -> None:
     harness.register("anna")
     assert harness.submit("doctor-a", opening(person("anna"))) == Result(
         "category.already_open", "actions[0].category"
@@ -128,7 +128,7 @@ def test_a_category_opens_once_for_each_author(harness: Harness) -> None:
     assert harness.submit("ben", opening(person("anna"))).code == "owner.foreign"
 
 
-def test_a_new_key_signs_and_the_old_one_ends_after_the_overlap(harness: Harness) -> None:
+def test_old_key_expires_after_the_overlap(harness: Harness) -> None:
     old = key("doctor-a")
     result = harness.submit(
         "doctor-a", rotation("doctor-a", overlap_ms=10_000), approvals=[("doctor-a", NEW)]
@@ -143,19 +143,19 @@ def test_a_new_key_signs_and_the_old_one_ends_after_the_overlap(harness: Harness
     assert admissible(harness.state, harness.next_block, prepared) == (NEW.public,)
 
 
-def test_without_overlap_the_old_key_ends_with_the_block(harness: Harness) -> None:
+def test_old_key_expires_immediately_without_overlap(harness: Harness) -> None:
     harness.submit("doctor-a", rotation("doctor-a"), approvals=[("doctor-a", NEW)])
     assert keys_of(harness, "doctor-a") == (NEW.public,)
 
 
-def test_a_new_signing_key_must_prove_that_it_is_held(harness: Harness) -> None:
+def test_new_signing_key_requires_proof_of_possession(harness: Harness) -> None:
     missing = Result("approval.missing", "actions[0].signing_key")
     assert harness.submit("doctor-a", rotation("doctor-a")) == missing
     wrong = [("doctor-a", key("another"))]
     assert harness.submit("doctor-a", rotation("doctor-a"), approvals=wrong) == missing
 
 
-def test_an_administrator_renews_the_keys_of_its_staff_only(harness: Harness) -> None:
+def test_administrator_rotates_only_their_own_staffs_keys(harness: Harness) -> None:
     harness.register("anna")
     denied = Result("key.not_permitted", "actions[0].principal")
     for sender, target in (
@@ -170,7 +170,7 @@ def test_an_administrator_renews_the_keys_of_its_staff_only(harness: Harness) ->
     assert keys_of(harness, "doctor-a") == (NEW.public,)
 
 
-def test_a_patient_renews_his_own_keys(harness: Harness) -> None:
+def test_patient_rotates_their_own_keys(harness: Harness) -> None:
     harness.register("anna")
     result = harness.submit("anna", rotation("anna", encryption=True), approvals=[("anna", NEW)])
     assert result == OK
@@ -180,7 +180,7 @@ def test_a_patient_renews_his_own_keys(harness: Harness) -> None:
     assert entry.encryption_key == OTHER_ENCRYPTION
 
 
-def test_an_encryption_key_alone_needs_no_cosignature(harness: Harness) -> None:
+def test_new_encryption_key_needs_no_cosignature(harness: Harness) -> None:
     assert harness.submit("doctor-a", rotation("doctor-a", None, encryption=True)) == OK
     entry = queries.principal(harness.state, person("doctor-a"))
     assert entry is not None
@@ -188,14 +188,14 @@ def test_an_encryption_key_alone_needs_no_cosignature(harness: Harness) -> None:
     assert keys_of(harness, "doctor-a") == (key("doctor-a").public,)
 
 
-def test_an_encryption_key_stays_when_the_signing_key_goes(harness: Harness) -> None:
+def test_signing_key_rotation_keeps_the_encryption_key(harness: Harness) -> None:
     harness.submit("doctor-a", rotation("doctor-a"), approvals=[("doctor-a", NEW)])
     entry = queries.principal(harness.state, person("doctor-a"))
     assert entry is not None
     assert entry.encryption_key == ENCRYPTION
 
 
-def test_an_overlap_has_a_limit(harness: Harness) -> None:
+def test_overlap_is_limited(harness: Harness) -> None:
     limit = Parameters().key_overlap_ms_max
     approvals = [("doctor-a", NEW)]
     assert harness.submit(
@@ -207,7 +207,7 @@ def test_an_overlap_has_a_limit(harness: Harness) -> None:
     )
 
 
-def test_a_key_that_the_principal_has_is_not_new(harness: Harness) -> None:
+def test_rejects_rotating_to_an_existing_key(harness: Harness) -> None:
     own = key("doctor-a")
     assert harness.submit(
         "doctor-a", rotation("doctor-a", own), approvals=[("doctor-a", own)]
@@ -219,7 +219,7 @@ def test_a_key_that_the_principal_has_is_not_new(harness: Harness) -> None:
     assert again.code == "key.in_use"
 
 
-def test_overlapping_keys_are_few_and_never_outlast_a_later_overlap(harness: Harness) -> None:
+def test_overlapping_keys_are_bounded_and_capped_by_later_overlaps(harness: Harness) -> None:
     for number in range(3):
         new = key(f"key {number}")
         assert (
@@ -237,7 +237,7 @@ def test_overlapping_keys_are_few_and_never_outlast_a_later_overlap(harness: Har
     assert keys_of(harness, "doctor-a") == (NEW.public,)
 
 
-def test_an_old_keys_end_is_never_moved_later(harness: Harness) -> None:
+def test_old_keys_expiry_is_never_extended(harness: Harness) -> None:
     first, second = key("first"), key("second")
     harness.submit("doctor-a", rotation("doctor-a", first, 5_000), approvals=[("doctor-a", first)])
     harness.submit(
@@ -247,13 +247,13 @@ def test_an_old_keys_end_is_never_moved_later(harness: Harness) -> None:
     assert keys_of(harness, "doctor-a") == (first.public, second.public)
 
 
-def test_nobody_rotates_the_keys_of_nobody(harness: Harness) -> None:
+def test_rejects_rotation_for_an_unknown_principal(harness: Harness) -> None:
     assert harness.submit("admin-a", rotation("nobody"), approvals=[("nobody", NEW)]) == Result(
         "principal.unknown", "actions[0].principal"
     )
 
 
-def test_other_approvals_must_be_their_principals_own(harness: Harness) -> None:
+def test_approvals_must_use_their_principals_keys(harness: Harness) -> None:
     harness.register("anna")
     record = put(record_of("anna", "x"))
     stranger = [("nobody", key("nobody"))]
@@ -268,7 +268,7 @@ def test_other_approvals_must_be_their_principals_own(harness: Harness) -> None:
     assert harness.submit("doctor-a", record, approvals=[("nurse-a", key("nurse-a"))]) == OK
 
 
-def test_an_approval_by_a_key_that_has_ended_does_not_count(harness: Harness) -> None:
+def test_rejects_approval_with_an_expired_key(harness: Harness) -> None:
     harness.register("anna")
     harness.submit("nurse-a", rotation("nurse-a"), approvals=[("nurse-a", NEW)])
     record = put(record_of("anna", "x"))
@@ -288,12 +288,12 @@ def test_keys_resolve_in_the_state_before_the_block(harness: Harness) -> None:
     )
 
 
-def test_an_administrator_replaces_lost_keys_from_a_card_alone(harness: Harness) -> None:
+def test_administrator_replaces_lost_keys_from_a_card(harness: Harness) -> None:
     assert harness.submit("admin-a", rotation("doctor-a")) == OK
 
 
 @pytest.mark.parametrize("sender", ["doctor-a", "admin-a"])
-def test_a_stolen_key_does_not_undo_its_replacement_in_the_same_block(
+def test_stolen_key_cannot_undo_its_replacement_in_the_same_block(
     harness: Harness, sender: str
 ) -> None:
     doctor = person("doctor-a")

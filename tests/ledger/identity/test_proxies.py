@@ -1,5 +1,4 @@
-"""Proxies: appointed by the patient alone, within a scope, for a time (invariant 2 of
-docs/ledger.md)."""
+"""Only patients appoint proxies, for a limited scope and time (invariant 2 of docs/ledger.md)."""
 
 import pytest
 
@@ -27,7 +26,7 @@ COSIGNED = [("carol", key("carol"))]
 
 @pytest.fixture
 def harness() -> Harness:
-    """Anna and Ben are patients; Carol is nobody yet."""
+    """Sets up the patients Anna and Ben. Carol is not on the ledger yet."""
     harness = Harness()
     harness.register("anna")
     harness.register("ben")
@@ -35,7 +34,7 @@ def harness() -> Harness:
     return harness
 
 
-def test_a_new_proxy_grants_reads_and_is_dismissed(harness: Harness) -> None:
+def test_new_proxy_grants_and_reads_until_revoked(harness: Harness) -> None:
     assert harness.submit("anna", appointment("carol", new=True), approvals=COSIGNED) == OK
     entry = principal(harness.state, person("carol"))
     assert entry is not None
@@ -55,11 +54,11 @@ def test_a_new_proxy_grants_reads_and_is_dismissed(harness: Harness) -> None:
     ((proxy, gone),) = APPOINTMENT.page(harness.state, ANNA, limit=9)
     assert (proxy, gone.revoked_ms) == (person("carol"), harness.timestamp_ms - 2_000)
     assert APPOINTMENT.page(harness.state, ANNA, limit=9, after=proxy) == ()
-    # What he granted while he could stays: it is the patient's to revoke.
+    # Consents that the proxy granted stay active until the patient revokes them.
     assert decision(harness, "doctor-b", RECORD).permit
 
 
-def test_another_patient_is_a_proxy_once_he_cosigned(harness: Harness) -> None:
+def test_another_patient_can_be_a_proxy_after_cosigning(harness: Harness) -> None:
     assert harness.submit("anna", appointment("ben")) == Result(
         "approval.missing", "actions[0].proxy"
     )
@@ -69,7 +68,7 @@ def test_another_patient_is_a_proxy_once_he_cosigned(harness: Harness) -> None:
     assert decision(harness, "ben", record_of("anna", "x-ray")).permit
 
 
-def test_a_proxy_cosigns_with_his_own_key(harness: Harness) -> None:
+def test_proxy_must_cosign_with_their_own_key(harness: Harness) -> None:
     stolen = [("ben", key("carol"))]
     assert harness.submit("anna", appointment("ben"), approvals=stolen).code == (
         "approval.key_not_valid"
@@ -79,7 +78,7 @@ def test_a_proxy_cosigns_with_his_own_key(harness: Harness) -> None:
     assert principal(harness.state, person("carol")) is None
 
 
-def test_nobody_appoints_himself_and_nobody_but_a_patient_appoints(harness: Harness) -> None:
+def test_only_patients_appoint_and_never_themselves(harness: Harness) -> None:
     own = [("anna", key("anna"))]
     assert harness.submit("anna", appointment("anna"), approvals=own) == Result(
         "proxy.self_appointed", "actions[0].proxy"
@@ -91,7 +90,7 @@ def test_nobody_appoints_himself_and_nobody_but_a_patient_appoints(harness: Harn
         ).code == ("proxy.not_patient")
 
 
-def test_staff_is_nobodys_proxy(harness: Harness) -> None:
+def test_staff_cannot_be_proxies(harness: Harness) -> None:
     for staff in ("doctor-a", "admin-a", "gateway-b", "nobody"):
         approvals = [(staff, key(staff))]
         assert (
@@ -103,7 +102,7 @@ def test_staff_is_nobodys_proxy(harness: Harness) -> None:
     assert taken.code == "principal.exists"
 
 
-def test_a_proxy_beyond_his_powers_or_categories_is_refused(harness: Harness) -> None:
+def test_rejects_actions_beyond_the_proxys_scope(harness: Harness) -> None:
     scope = appointment("carol", "consent", categories=[IMAGING], new=True)
     harness.submit("anna", scope, approvals=COSIGNED)
     for beyond in (
@@ -127,7 +126,7 @@ def test_a_proxy_beyond_his_powers_or_categories_is_refused(harness: Harness) ->
     assert not decision(harness, "carol", everything()).permit
 
 
-def test_an_appointment_lives_by_block_time(harness: Harness) -> None:
+def test_appointment_validity_follows_block_time(harness: Harness) -> None:
     now_ms = harness.next_block.timestamp_ms
     for wrong, code in (
         (appointment("carol", new=True, start_ms=now_ms - 1), "validity.retroactive"),
@@ -144,7 +143,7 @@ def test_an_appointment_lives_by_block_time(harness: Harness) -> None:
     assert harness.submit("carol", revoke(FOR_B)).code == "proxy.not_appointed"
 
 
-def test_an_appointment_is_ended_by_one_of_the_two(harness: Harness) -> None:
+def test_only_patient_or_proxy_ends_an_appointment(harness: Harness) -> None:
     end = ProxyRevoke(ANNA, person("carol"))
     assert harness.submit("anna", end).code == "proxy.not_appointed"
     harness.submit("anna", appointment("carol", new=True), approvals=COSIGNED)
@@ -154,13 +153,13 @@ def test_an_appointment_is_ended_by_one_of_the_two(harness: Harness) -> None:
     assert harness.submit("carol", end).code == "proxy.not_appointed"
 
 
-def test_a_proxy_writes_no_records_and_opens_no_categories(harness: Harness) -> None:
+def test_proxy_cannot_write_records_or_open_categories(harness: Harness) -> None:
     harness.submit("anna", appointment("carol", new=True), approvals=COSIGNED)
     assert harness.submit("carol", put(record_of("anna", "x"))).code == "record.not_writer"
     assert harness.submit("carol", opening(ANNA, IMAGING)).code == "category.not_author"
 
 
-def test_a_proxys_keys_are_his_own_affair(harness: Harness) -> None:
+def test_only_the_proxy_rotates_their_keys(harness: Harness) -> None:
     harness.submit("anna", appointment("carol", new=True), approvals=COSIGNED)
     rotation = KeyRotate(person("carol"), key("new").public, None, 0)
     approvals = [("carol", key("new"))]

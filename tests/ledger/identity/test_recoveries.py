@@ -1,4 +1,4 @@
-"""A patient's first keys, recoveries, and what follows from a new encryption key."""
+"""A patient's first keys, recoveries, and the effects of a new encryption key."""
 
 import pytest
 from msgspec.structs import replace
@@ -62,7 +62,7 @@ def epoch_ended(harness: Harness, patient: str = "anna") -> bool:
     return code != "ok"
 
 
-def test_a_patient_without_keys_has_records_and_gets_keys_once(harness: Harness) -> None:
+def test_keyless_patient_has_records_and_is_activated_once(harness: Harness) -> None:
     half = replace(KEYLESS, encryption_key=NEXT)
     assert harness.submit("doctor-a", half).code == "patient.incomplete_keys"
     assert harness.submit("doctor-a", KEYLESS).ok
@@ -74,7 +74,7 @@ def test_a_patient_without_keys_has_records_and_gets_keys_once(harness: Harness)
     assert harness.submit("doctor-a", ACTIVATE, approvals=SIGNS).code == "patient.has_keys"
 
 
-def test_a_patient_with_keys_is_not_merged_into_one_without(harness: Harness) -> None:
+def test_rejects_merging_a_patient_with_keys_into_one_without(harness: Harness) -> None:
     harness.register("bert")
     bert, carl, doctor = person("bert"), person("carl"), person("doctor-a")
     assert harness.submit("doctor-a", KEYLESS, replace(KEYLESS, patient=carl)).ok
@@ -85,7 +85,7 @@ def test_a_patient_with_keys_is_not_merged_into_one_without(harness: Harness) ->
 
 
 @pytest.mark.parametrize("sender", ["doctor-b", "admin-r", "auditor-a", "sensor-a", "bert"])
-def test_only_the_patients_hospital_gives_keys(waiting: Harness, sender: str) -> None:
+def test_only_the_patients_hospital_sets_keys(waiting: Harness, sender: str) -> None:
     waiting.register("bert")
     waiting.pass_time(waiting.parameters.recovery_wait_ms)
     for action in (ACTIVATE, OPEN, COMPLETE):
@@ -93,7 +93,7 @@ def test_only_the_patients_hospital_gives_keys(waiting: Harness, sender: str) ->
     assert waiting.submit(sender, CANCEL).code == "recovery.not_party"
 
 
-def test_new_keys_count_after_the_waiting_time_and_not_before(waiting: Harness) -> None:
+def test_new_keys_take_effect_only_after_the_waiting_period(waiting: Harness) -> None:
     waiting.pass_time(waiting.parameters.recovery_wait_ms - 2 * BLOCK_MS)
     assert due(waiting) == 0
     assert waiting.submit("gateway-a", COMPLETE).code == "recovery.not_due"
@@ -102,7 +102,7 @@ def test_new_keys_count_after_the_waiting_time_and_not_before(waiting: Harness) 
     assert (keys(waiting), due(waiting), epoch_ended(waiting)) == ((NEW.public,), 0, True)
 
 
-def test_other_keys_need_their_proof_and_a_waiting_time_of_their_own(waiting: Harness) -> None:
+def test_different_keys_need_new_proof_and_a_new_waiting_period(waiting: Harness) -> None:
     waiting.pass_time(waiting.parameters.recovery_wait_ms)
     other = replace(OPEN, signing_key=key("other").public)
     assert waiting.submit("doctor-a", other, approvals=SIGNS).code == "approval.missing"
@@ -112,14 +112,14 @@ def test_other_keys_need_their_proof_and_a_waiting_time_of_their_own(waiting: Ha
 
 
 @pytest.mark.parametrize("sender", ["anna", "nurse-a"])
-def test_a_cancelled_recovery_never_completes(waiting: Harness, sender: str) -> None:
+def test_canceled_recovery_never_completes(waiting: Harness, sender: str) -> None:
     assert waiting.submit(sender, CANCEL).ok
     waiting.pass_time(waiting.parameters.recovery_wait_ms)
     assert due(waiting) == 0
     assert waiting.submit("gateway-a", COMPLETE).code == "recovery.not_waiting"
 
 
-def test_of_proxies_only_a_present_guardian_objects(waiting: Harness) -> None:
+def test_only_an_active_guardian_proxy_can_object(waiting: Harness) -> None:
     signs, guardian = [("carol", key("carol"))], replace(appointment("carol"), guardian=True)
     assert waiting.submit("anna", appointment("carol", new=True), approvals=signs).ok
     assert waiting.submit("carol", CANCEL).code == "recovery.not_party"
@@ -129,7 +129,7 @@ def test_of_proxies_only_a_present_guardian_objects(waiting: Harness) -> None:
     assert waiting.submit("carol", CANCEL).ok
 
 
-def test_a_thiefs_objection_is_overruled_from_outside(waiting: Harness) -> None:
+def test_outside_auditor_overrules_a_thiefs_objection(waiting: Harness) -> None:
     assert waiting.submit("auditor-b", OVERRULE).code == "recovery.not_objected"
     assert waiting.submit("anna", CANCEL).ok
     waiting.pass_time(waiting.parameters.recovery_wait_ms)
@@ -142,20 +142,20 @@ def test_a_thiefs_objection_is_overruled_from_outside(waiting: Harness) -> None:
     assert waiting.submit("gateway-a", COMPLETE).ok
 
 
-def test_the_hospital_withdraws_an_impostors_keys_after_an_objection(waiting: Harness) -> None:
+def test_hospital_withdraws_an_impostors_keys_after_an_objection(waiting: Harness) -> None:
     assert waiting.submit("anna", CANCEL).ok
     assert waiting.submit("anna", CANCEL).code == "recovery.not_waiting"
     assert waiting.submit("nurse-a", CANCEL).ok
     assert waiting.submit("auditor-b", OVERRULE).code == "recovery.not_objected"
 
 
-def test_an_objection_becomes_final_after_thirty_days(waiting: Harness) -> None:
+def test_objection_is_final_after_thirty_days(waiting: Harness) -> None:
     assert waiting.submit("anna", CANCEL).ok
     waiting.pass_time(30 * 24 * 3_600_000)
     assert waiting.submit("auditor-b", OVERRULE).code == "recovery.objection_final"
 
 
-def test_a_stolen_key_does_not_undo_a_recovery_in_its_block(waiting: Harness) -> None:
+def test_stolen_key_cannot_undo_a_recovery_in_the_same_block(waiting: Harness) -> None:
     waiting.pass_time(waiting.parameters.recovery_wait_ms)
     back = KeyRotate(ANNA, key("thief").public, None, 0)
     stolen = waiting.prepared("anna", back, approvals=[("anna", key("thief"))])
@@ -163,7 +163,7 @@ def test_a_stolen_key_does_not_undo_a_recovery_in_its_block(waiting: Harness) ->
     assert [each.code for each in done.results] == ["ok", "key.just_replaced"]
 
 
-def test_an_epoch_is_resealed_once_for_each_key_and_all_seals_are_erased(harness: Harness) -> None:
+def test_epoch_is_resealed_once_per_key_and_all_seals_are_erased(harness: Harness) -> None:
     harness.register("anna")
     reseal = KeyReseal(ANNA, 0, GENERAL, 0, digest("none"))
     assert harness.submit("gateway-a", reseal).code == "key.not_present"
@@ -183,7 +183,7 @@ def test_an_epoch_is_resealed_once_for_each_key_and_all_seals_are_erased(harness
     assert all(patient_queries.is_erased(harness.state, digest(it)) for it in ("first", "second"))
 
 
-def test_a_proxys_new_key_ends_the_epochs_of_however_many_patients(harness: Harness) -> None:
+def test_proxys_new_key_ends_the_epochs_of_all_their_patients(harness: Harness) -> None:
     patients = [f"patient {number}" for number in range(HELD_PATIENTS_MAX + 1)]
     for patient in patients:
         harness.register(patient)

@@ -1,4 +1,4 @@
-"""Invariant 18 of docs/ledger.md: when a member replaces its key, all earlier epochs end."""
+"""Replacing a member's key ends all earlier epochs (invariant 18 of docs/ledger.md)."""
 
 import pytest
 from msgspec.structs import replace
@@ -38,7 +38,7 @@ ENDED = Result("category.epoch_not_current", "actions[0].epoch")
     ],
     ids=lambda each: each if isinstance(each, str) else "",
 )
-def test_the_epochs_of_every_author_end_at_once(
+def test_epochs_of_every_author_end_immediately(
     harness: Harness, author: str, record: bytes
 ) -> None:
     harness.register("anna")
@@ -52,7 +52,7 @@ def test_the_epochs_of_every_author_end_at_once(
     assert harness.submit(author, rotation, replace(put(record), epoch=1)) == OK
 
 
-def test_the_epochs_of_events_end_too() -> None:
+def test_event_epochs_end_too() -> None:
     chain = SupplyHarness()
     assert chain.commission("manufacturer", pack("1")).ok
     assert chain.submit("hospital-admin", OrganizationRekey(NEW, 0)).ok
@@ -61,7 +61,7 @@ def test_the_epochs_of_events_end_too() -> None:
     )
 
 
-def test_an_epoch_that_was_opened_during_the_overlap_ends_with_it(harness: Harness) -> None:
+def test_epoch_opened_during_the_overlap_ends_with_it(harness: Harness) -> None:
     assert harness.submit("admin-b", OrganizationRekey(NEW, 4 * BLOCK_MS)) == OK
     assert harness.submit("admin-a", OrganizationRekey(NEW, 0)) == OK
     assert harness.register("anna") == OK
@@ -71,7 +71,7 @@ def test_an_epoch_that_was_opened_during_the_overlap_ends_with_it(harness: Harne
     assert harness.submit("doctor-a", put(record_of("bert", "after"))) == OK
 
 
-def test_only_an_administrator_replaces_the_key_and_once_an_hour(harness: Harness) -> None:
+def test_only_an_administrator_rekeys_and_at_most_hourly(harness: Harness) -> None:
     def code(sender: str, key: EncryptionKey, overlap_ms: int = 0) -> str:
         return harness.submit(sender, OrganizationRekey(key, overlap_ms)).code
 

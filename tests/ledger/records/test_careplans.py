@@ -1,4 +1,4 @@
-"""Care plans: proposed by clinicians, answered by the patient, and silent about their content."""
+"""Care plans, which clinicians propose and patients respond to, with no content on the chain."""
 
 import pytest
 
@@ -32,7 +32,7 @@ def report(name: str) -> GoalReport:
     return GoalReport(KNEE, person(name), digest(name))
 
 
-def test_a_plan_is_proposed_asked_about_revised_and_accepted(harness: Harness) -> None:
+def test_plan_is_proposed_questioned_revised_and_accepted(harness: Harness) -> None:
     assert harness.submit("anna", CarePlanRespond(KNEE, 1, "ask", digest("must I?"))) == OK
     assert harness.submit("nurse-a", revision(2)) == OK
     current = queries.care_plan(harness.state, KNEE)
@@ -48,7 +48,7 @@ def test_a_plan_is_proposed_asked_about_revised_and_accepted(harness: Harness) -
     assert queries.care_plan(harness.state, KNEE, 2) == entry
 
 
-def test_an_answer_is_for_the_current_version_and_may_change(harness: Harness) -> None:
+def test_response_applies_to_the_current_version_and_can_change(harness: Harness) -> None:
     harness.submit("doctor-a", revision(2))
     assert harness.submit("anna", answer(1)) == Result(
         "careplan.version_out_of_order", "actions[0].version"
@@ -60,7 +60,7 @@ def test_an_answer_is_for_the_current_version_and_may_change(harness: Harness) -
     assert entry.answer == "decline"
 
 
-def test_who_proposes_revises_and_answers(harness: Harness) -> None:
+def test_checks_who_proposes_revises_and_responds(harness: Harness) -> None:
     for other in ("gateway-a", "admin-a", "anna", "guardian-a"):
         assert harness.submit(other, plan("hip")) == Result(
             "careplan.not_clinician", "actions[0].plan"
@@ -76,7 +76,7 @@ def test_who_proposes_revises_and_answers(harness: Harness) -> None:
         assert harness.submit("doctor-a", revision(wrong)).code == "careplan.version_out_of_order"
 
 
-def test_a_proxy_answers_where_his_appointment_says_care(harness: Harness) -> None:
+def test_proxy_needs_the_care_permission_to_respond(harness: Harness) -> None:
     cosigned = [("carol", key("carol"))]
     harness.submit("anna", appointment("carol", "read", new=True), approvals=cosigned)
     assert harness.submit("carol", answer(1)) == Result("proxy.beyond_scope", "actions[0].plan")
@@ -84,7 +84,7 @@ def test_a_proxy_answers_where_his_appointment_says_care(harness: Harness) -> No
     assert harness.submit("carol", answer(1)) == OK
 
 
-def test_goals_are_reported_on_once_the_patient_has_accepted(harness: Harness) -> None:
+def test_goal_reports_require_an_accepted_plan(harness: Harness) -> None:
     assert harness.submit("anna", report("1")) == Result("careplan.not_accepted", "actions[0].plan")
     harness.submit("anna", answer(1))
     assert harness.submit("anna", report("1")) == OK
@@ -101,7 +101,7 @@ def test_goals_are_reported_on_once_the_patient_has_accepted(harness: Harness) -
     assert GOAL_REPORT.page(harness.state, KNEE, limit=9, after=last) == reports[1:]
 
 
-def test_a_plan_that_never_was_has_no_answer(harness: Harness) -> None:
+def test_rejects_a_response_to_an_unknown_plan(harness: Harness) -> None:
     missing = case_of("anna", "missing")
     assert harness.submit("anna", CarePlanRespond(missing, 1, "accept", None)) == Result(
         "careplan.unknown", "actions[0].plan"

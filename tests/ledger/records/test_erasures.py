@@ -1,5 +1,5 @@
-"""Erasure: refused under a hold or a retention period, final afterwards, attested (invariant 6 of
-docs/ledger.md)."""
+"""Erasure is blocked by legal holds and retention, and is otherwise final and attested (invariant 6
+of docs/ledger.md)."""
 
 from unittest.mock import patch
 
@@ -76,7 +76,7 @@ APPROVAL, ATTESTATION = ErasureApprove(CASE), ErasureAttest(CASE)
 
 @pytest.fixture
 def harness() -> Harness:
-    """Anna has a record of two versions and an image, each in its category."""
+    """Sets up a two-version record and an image of Anna's, in separate categories."""
     harness = Harness()
     harness.register("anna")
     harness.submit("doctor-a", put(RECORD, "x-ray"), amendment(2))
@@ -96,7 +96,7 @@ def erase(harness: Harness, **scope: bytes) -> None:
     assert entry.status == "erased"
 
 
-def test_a_patient_is_refused_under_a_hold_then_erased_and_every_member_attests(
+def test_erasure_is_blocked_by_a_hold_then_completed_and_attested(
     harness: Harness,
 ) -> None:
     assert harness.submit("admin-r", hold()) == OK
@@ -111,7 +111,7 @@ def test_a_patient_is_refused_under_a_hold_then_erased_and_every_member_attests(
     ((_, entry),) = ERASURE.page(harness.state, ANNA, limit=9)
     assert (entry.status, entry.approved_by) == ("erased", "hospital-a")
     hashes = queries.erased_hashes(harness.state, CASE, limit=99)
-    # The hold's sealed reason is among them.
+    # This includes the legal hold's sealed reason.
     expected = ("x-ray", "amended", "scan", "seals anna", "seals", "court order anna hold")
     assert hashes == tuple(sorted(digest(each) for each in expected))
     assert entry.hashes == len(hashes)
@@ -129,7 +129,7 @@ def test_a_patient_is_refused_under_a_hold_then_erased_and_every_member_attests(
     assert all(found for _, found in queries.attestations(harness.state, CASE))
 
 
-def test_nothing_touches_an_erased_patient(harness: Harness) -> None:
+def test_rejects_actions_on_an_erased_patient(harness: Harness) -> None:
     harness.submit("anna", grant(FOR_B))
     claim = access("read", RECORD, cited=FOR_B)
     harness.submit("doctor-b", claim, plan("knee"))
@@ -158,10 +158,10 @@ def test_nothing_touches_an_erased_patient(harness: Harness) -> None:
         assert harness.submit(sender, action).code == "scope.erased", action
     assert decision(harness, "doctor-a", RECORD).why == "scope.erased"
     assert decision(harness, "anna", everything()).why == "scope.erased"
-    assert harness.submit("anna", AccessDispute(at, None)) == OK, "the chain's own log stays"
+    assert harness.submit("anna", AccessDispute(at, None)) == OK, "the access log remains"
 
 
-def test_the_first_erased_hash_of_a_chain_is_refused_in_the_same_block(harness: Harness) -> None:
+def test_first_tombstone_takes_effect_within_its_block(harness: Harness) -> None:
     harness.register("ben")
     assert harness.submit("anna", erasure()) == OK
     again = harness.prepared("doctor-a", put(record_of("ben", "scan"), "scan"))
@@ -171,7 +171,7 @@ def test_the_first_erased_hash_of_a_chain_is_refused_in_the_same_block(harness: 
     )
 
 
-def test_an_erased_hash_is_never_named_again(harness: Harness) -> None:
+def test_erased_hash_cannot_be_referenced_again(harness: Harness) -> None:
     harness.register("ben")
     erase(harness)
     for content in ("x-ray", "amended", "scan"):
@@ -184,7 +184,7 @@ def test_an_erased_hash_is_never_named_again(harness: Harness) -> None:
     assert harness.submit("doctor-a", fine) == OK
 
 
-def test_a_category_is_erased_and_the_others_stay(harness: Harness) -> None:
+def test_erases_one_category_only(harness: Harness) -> None:
     erase(harness, category=IMAGING)
     assert queries.erased_hashes(harness.state, CASE, limit=9) == tuple(
         sorted((digest("scan"), digest("seals")))
@@ -204,7 +204,7 @@ def test_a_category_is_erased_and_the_others_stay(harness: Harness) -> None:
     assert harness.submit("doctor-a", amendment(3, content="newest")) == OK
 
 
-def test_a_record_is_erased_with_all_its_versions_and_the_others_stay(harness: Harness) -> None:
+def test_erases_all_versions_of_one_record_only(harness: Harness) -> None:
     other = record_of("anna", "other")
     harness.submit("doctor-a", put(other, "other"))
     erase(harness, record=RECORD)
@@ -223,7 +223,7 @@ def test_a_record_is_erased_with_all_its_versions_and_the_others_stay(harness: H
     assert harness.submit("doctor-a", put(record_of("anna", "n"), "n")) == OK
 
 
-def test_an_erased_emergency_summary_opens_no_more(harness: Harness) -> None:
+def test_erased_emergency_summary_cannot_be_opened(harness: Harness) -> None:
     harness.submit("doctor-a", opening(ANNA, SUMMARY))
     harness.submit("doctor-b", emergency("crash"))
     erase(harness, category=SUMMARY)
@@ -234,7 +234,7 @@ def test_an_erased_emergency_summary_opens_no_more(harness: Harness) -> None:
     assert harness.submit("doctor-b", emergency("again")).code == "scope.erased"
 
 
-def test_released_and_earlier_sealed_keys_are_erased_too(harness: Harness) -> None:
+def test_erases_key_grants_and_earlier_seals(harness: Harness) -> None:
     harness.submit("anna", grant(FOR_B))
     claim = access("read", RECORD, cited=FOR_B)
     harness.submit("doctor-b", claim)
@@ -247,7 +247,7 @@ def test_released_and_earlier_sealed_keys_are_erased_too(harness: Harness) -> No
     )
 
 
-def test_a_large_scope_takes_several_steps_and_is_closed_from_the_first(harness: Harness) -> None:
+def test_large_scope_closes_first_and_takes_several_steps(harness: Harness) -> None:
     many = [put(record_of("anna", str(number)), str(number)) for number in range(300)]
     harness.submit("doctor-a", *many)
     harness.submit("anna", erasure())
@@ -267,7 +267,7 @@ def test_a_large_scope_takes_several_steps_and_is_closed_from_the_first(harness:
     assert all(queries.is_erased(harness.state, digest(str(number))) for number in range(300))
 
 
-def test_what_the_same_block_still_wrote_is_erased_as_well(harness: Harness) -> None:
+def test_erases_records_written_earlier_in_the_same_block(harness: Harness) -> None:
     harness.submit("anna", erasure())
     results = harness.commit(
         harness.prepared("doctor-a", put(record_of("anna", "late"), "late")),
@@ -278,7 +278,7 @@ def test_what_the_same_block_still_wrote_is_erased_as_well(harness: Harness) -> 
     assert queries.is_erased(harness.state, digest("late"))
 
 
-def test_retention_refuses_what_an_organization_wrote_and_not_self_reports(
+def test_retention_protects_organization_records_but_not_self_reports(
     harness: Harness,
 ) -> None:
     harness.submit("anna", opening(ANNA), put(record_of("anna", "dizzy"), "dizzy"))
@@ -300,7 +300,7 @@ def test_retention_refuses_what_an_organization_wrote_and_not_self_reports(
 
 
 @pytest.mark.parametrize("category", [None, GENERAL])
-def test_retention_found_in_a_later_step_opens_the_scope_again(
+def test_retention_found_in_a_later_step_reopens_the_scope(
     harness: Harness, category: bytes | None
 ) -> None:
     harness.set_policies(Policies(retention_ms=DAY_MS))
@@ -322,7 +322,7 @@ def test_retention_found_in_a_later_step_opens_the_scope_again(
     assert harness.submit("gateway-a", ATTESTATION).code == "erasure.not_erased"
 
 
-def test_who_asks_for_an_erasure(harness: Harness) -> None:
+def test_checks_who_requests_an_erasure(harness: Harness) -> None:
     for stranger in ("doctor-a", "admin-a", "guardian-a"):
         assert harness.submit(stranger, erasure()).code == "patient.not_sender"
     cosigned = [("carol", key("carol"))]
@@ -336,7 +336,7 @@ def test_who_asks_for_an_erasure(harness: Harness) -> None:
     assert harness.submit("anna", missing) == Result("record.unknown", "actions[0].record")
 
 
-def test_who_approves_and_who_attests(harness: Harness) -> None:
+def test_checks_who_approves_and_attests(harness: Harness) -> None:
     assert harness.submit("admin-a", APPROVAL).code == "erasure.unknown"
     assert harness.submit("gateway-a", ATTESTATION).code == "erasure.unknown"
     harness.submit("anna", erasure())
@@ -354,13 +354,15 @@ def test_who_approves_and_who_attests(harness: Harness) -> None:
     assert harness.submit("admin-a", ATTESTATION).code == "erasure.attested_already"
 
 
-def test_holds_stop_what_they_cover(harness: Harness) -> None:
+def test_legal_holds_block_only_their_scope(harness: Harness) -> None:
     assert harness.submit("admin-a", hold(category=IMAGING)) == OK
     for held in (erasure(), erasure(category=IMAGING), erasure(record=SCAN)):
         assert harness.submit("anna", held).code == "erasure.on_hold"
     assert harness.submit("anna", erasure(category=GENERAL)) == OK
     assert harness.submit("auditor-r", hold("second")) == OK
-    assert harness.submit("admin-a", APPROVAL).code == "erasure.on_hold", "also a hold placed since"
+    assert harness.submit("admin-a", APPROVAL).code == "erasure.on_hold", (
+        "a later hold also blocks it"
+    )
     for name in ("hold", "second"):
         assert harness.submit("admin-r", HoldRelease(case_of("anna", name))) == OK
     assert harness.submit("admin-a", APPROVAL) == OK
@@ -368,7 +370,7 @@ def test_holds_stop_what_they_cover(harness: Harness) -> None:
     assert [entry.released_by for entry in listed.values()] == [person("admin-r")] * 2
 
 
-def test_who_places_and_releases_holds(harness: Harness) -> None:
+def test_checks_who_places_and_lifts_legal_holds(harness: Harness) -> None:
     release_it = HoldRelease(case_of("anna", "hold"))
     assert harness.submit("admin-a", release_it).code == "hold.unknown"
     for other in ("admin-b", "doctor-a", "gateway-a", "anna"):
@@ -382,13 +384,13 @@ def test_who_places_and_releases_holds(harness: Harness) -> None:
     assert harness.submit("auditor-r", release_it).code == "hold.released_already"
 
 
-def test_holds_on_a_patient_are_bounded(harness: Harness) -> None:
+def test_legal_holds_per_patient_are_bounded(harness: Harness) -> None:
     holds = [hold(str(number)) for number in range(64)]
     assert harness.submit("admin-a", *holds) == OK
     assert harness.submit("admin-a", hold("one more")).code == "hold.too_many"
 
 
-def test_so_many_erased_categories_that_only_the_whole_is_left(harness: Harness) -> None:
+def test_category_limit_still_allows_a_full_erasure(harness: Harness) -> None:
     state = ScopeEntry(
         0,
         False,
@@ -405,7 +407,7 @@ def test_so_many_erased_categories_that_only_the_whole_is_left(harness: Harness)
     assert harness.submit("admin-a", ErasureApprove(everything_else)) == OK
 
 
-def test_erasing_a_record_whose_id_is_the_hash_of_an_attachment_spares_that(
+def test_erasing_a_record_keeps_an_attachment_with_the_same_hash(
     harness: Harness,
 ) -> None:
     victim = digest("somebody else's")

@@ -1,4 +1,4 @@
-"""Tries to break invariant 6 of docs/ledger.md: erases under a hold, and uses what is erased."""
+"""Model-based test of invariant 6 of docs/ledger.md: erasing held data, and using erased data."""
 
 from dataclasses import dataclass, field
 
@@ -32,7 +32,7 @@ RETENTION_MS = 6 * BLOCK_MS
 
 @dataclass
 class Written:
-    """A record: its category, its hashes, and when its last version was written."""
+    """The model of a record: its category, its hashes and the time of its last version."""
 
     patient: str
     category: bytes
@@ -57,7 +57,7 @@ class Held:
 
 
 class Erasures(RuleBasedStateMachine):
-    """Hospital A writes about two patients, who ask to be forgotten, whole or in part."""
+    """Hospital A writes about two patients, who request full or partial erasure."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -84,7 +84,7 @@ class Erasures(RuleBasedStateMachine):
         return str(self.count)
 
     def gone(self, patient: str, category: bytes | None) -> bool:
-        """True where the scope lies wholly in one that was erased."""
+        """Returns True if the scope is entirely within an erased one."""
         return any(
             each.done
             and each.patient == patient
@@ -187,7 +187,7 @@ class Erasures(RuleBasedStateMachine):
         sender=st.sampled_from((*DATA_CONTROLLERS, *DATA_CONTROLLERS, "admin-b", "anna")),
     )
     def approve(self, data: st.DataObject, sender: str) -> None:
-        """All steps of an erasure in one transaction: it is done, or nothing has happened."""
+        """Runs all steps of an erasure in one transaction, so that it is atomic."""
         now = self.now
         name = data.draw(st.sampled_from(sorted(self.erasures)))
         wanted = self.erasures[name]
@@ -212,7 +212,7 @@ class Erasures(RuleBasedStateMachine):
         held=st.sampled_from(("", "category", "patient")),
     )
     def erase_validly(self, patient: str, category: bytes, held: str) -> None:
-        """What rng alone finds too rarely: asked for, waited for, held up, granted."""
+        """Runs a complete valid erasure, which random inputs produce too rarely."""
         before = set(self.erasures)
         self.ask(patient, patient, category)
         for name in self.erasures.keys() - before:

@@ -1,4 +1,4 @@
-"""Tries to break invariant 1 of docs/ledger.md, and compares the state with a simple model."""
+"""Model-based test of invariant 1 of docs/ledger.md."""
 
 from dataclasses import dataclass
 
@@ -28,14 +28,14 @@ VERSIONS = st.integers(1, 6)
 
 @dataclass
 class Model:
-    """A record: who may write it, and the contents of its versions (None: retracted)."""
+    """The model of a record: its writers and the contents of its versions (None if retracted)."""
 
     author: str
     contents: list[str | None]
 
 
 class Records(RuleBasedStateMachine):
-    """Anyone tries anything on a few records of two patients."""
+    """Random actions by random senders on a few records of two patients."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -84,7 +84,8 @@ class Records(RuleBasedStateMachine):
     @precondition(lambda self: self.model)
     @rule(data=st.data(), retract=st.booleans())
     def follow_validly(self, data: st.DataObject, retract: bool) -> None:
-        """The same with the right author and number, which rng alone finds too rarely."""
+        """Adds a version with the right author and number, which random inputs produce too
+        rarely."""
         record = data.draw(st.sampled_from(sorted(self.model)))
         author = self.model[record].author
         sender = next((who for who, where in WRITERS.items() if where == author), author)

@@ -1,4 +1,4 @@
-"""Versions of a record follow each other; author and owner never change (invariant 1 of
+"""Record versions are consecutive, with a fixed author and owner (invariant 1 of
 docs/ledger.md)."""
 
 from msgspec.structs import replace
@@ -33,7 +33,7 @@ def retract(version: int, record: bytes = X_RAY) -> RecordRetract:
     return RecordRetract(record, version)
 
 
-def test_a_clinician_puts_a_record_of_a_patient(harness: Harness) -> None:
+def test_clinician_writes_a_patient_record(harness: Harness) -> None:
     harness.register("anna")
     prepared = harness.prepared("doctor-a", put(X_RAY, "x-ray"))
     assert harness.commit(prepared).results == (OK,)
@@ -50,7 +50,7 @@ def test_a_clinician_puts_a_record_of_a_patient(harness: Harness) -> None:
     assert not entry.retracted
 
 
-def test_a_record_id_is_taken_once(harness: Harness) -> None:
+def test_record_ids_are_unique(harness: Harness) -> None:
     harness.register("anna")
     harness.submit("doctor-a", put(X_RAY))
     before = dict(harness.state.entries)
@@ -58,7 +58,7 @@ def test_a_record_id_is_taken_once(harness: Harness) -> None:
     assert harness.state.entries == before
 
 
-def test_versions_count_by_one_and_all_of_them_stay(harness: Harness) -> None:
+def test_versions_are_consecutive_and_all_are_kept(harness: Harness) -> None:
     harness.register("anna")
     harness.submit("doctor-a", put(X_RAY, "one"))
     assert harness.submit("nurse-a", amend(2, "two")) == OK
@@ -77,7 +77,7 @@ def test_versions_count_by_one_and_all_of_them_stay(harness: Harness) -> None:
     ]
 
 
-def test_a_version_out_of_order_is_refused(harness: Harness) -> None:
+def test_rejects_a_version_out_of_order(harness: Harness) -> None:
     harness.register("anna")
     harness.submit("doctor-a", put(X_RAY))
     for version in (1, 3, 2**32 - 1):
@@ -101,7 +101,7 @@ def test_only_the_authors_organization_amends_or_retracts(harness: Harness) -> N
         assert harness.submit(stranger, retract(2)).code == "record.not_author"
 
 
-def test_a_self_report_is_the_patients_alone(harness: Harness) -> None:
+def test_only_the_patient_changes_a_self_report(harness: Harness) -> None:
     harness.register("anna")
     assert harness.submit("anna", opening(person("anna")), put(X_RAY, "I feel dizzy")) == OK
     entry = queries.record(harness.state, X_RAY)
@@ -112,13 +112,13 @@ def test_a_self_report_is_the_patients_alone(harness: Harness) -> None:
     assert harness.submit("anna", amend(2)) == OK
 
 
-def test_a_self_report_never_overwrites_a_clinicians_record(harness: Harness) -> None:
+def test_self_report_cannot_overwrite_a_clinicians_record(harness: Harness) -> None:
     harness.register("anna")
     harness.submit("doctor-a", put(X_RAY))
     assert harness.submit("anna", opening(person("anna")), put(X_RAY)).code == "record.exists"
 
 
-def test_a_patient_reports_about_nobody_else(harness: Harness) -> None:
+def test_patient_cannot_write_about_others(harness: Harness) -> None:
     harness.register("anna")
     harness.register("ben")
     assert harness.submit("ben", put(X_RAY)) == Result("owner.foreign", "actions[0].record")
@@ -140,13 +140,13 @@ def test_retraction_is_the_last_version(harness: Harness) -> None:
     assert harness.submit("doctor-a", put(X_RAY)).code == "record.exists"
 
 
-def test_a_record_that_does_not_exist_has_no_next_version(harness: Harness) -> None:
+def test_rejects_amending_an_unknown_record(harness: Harness) -> None:
     harness.register("anna")
     assert harness.submit("doctor-a", amend(2)).code == "record.unknown"
     assert harness.submit("doctor-a", retract(2)).code == "record.unknown"
 
 
-def test_an_organization_owns_records_that_no_other_writes(harness: Harness) -> None:
+def test_only_an_organization_writes_its_own_records(harness: Harness) -> None:
     owned = record_by("hospital-a", "formulary")
     hospital = organization_owner("hospital-a")
     assert harness.submit("doctor-a", opening(hospital), put(owned)) == OK
@@ -155,13 +155,13 @@ def test_an_organization_owns_records_that_no_other_writes(harness: Harness) -> 
     assert harness.submit("doctor-b", put(record_by("hospital-a", "fake"))).code == "owner.foreign"
 
 
-def test_an_owner_must_exist_and_staff_is_none(harness: Harness) -> None:
+def test_owner_must_be_a_known_patient_or_organization(harness: Harness) -> None:
     assert harness.submit("doctor-a", put(record_of("nobody", "x"))).code == "owner.unknown"
     assert harness.submit("doctor-a", put(record_of("nurse-a", "x"))).code == "owner.unknown"
     assert harness.submit("doctor-a", put(record_of("doctor-a", "x"))).code == "owner.unknown"
 
 
-def test_who_writes_records_and_who_does_not(harness: Harness) -> None:
+def test_checks_which_kinds_write_records(harness: Harness) -> None:
     harness.register("anna")
     for writer in ("doctor-a", "gateway-a", "sensor-a"):
         assert harness.submit(writer, put(record_of("anna", writer))) == OK
@@ -172,7 +172,7 @@ def test_who_writes_records_and_who_does_not(harness: Harness) -> None:
         assert harness.submit(other, retract(2)).code == "record.not_writer"
 
 
-def test_content_needs_the_authors_own_category_key_at_its_current_epoch(harness: Harness) -> None:
+def test_content_needs_the_authors_current_epoch(harness: Harness) -> None:
     harness.register("anna")
     assert harness.submit("doctor-b", put(X_RAY)) == Result(
         "category.not_open", "actions[0].category"
@@ -190,7 +190,7 @@ def test_content_needs_the_authors_own_category_key_at_its_current_epoch(harness
     assert harness.submit("doctor-a", opening(person("anna"), other.category), moved) == OK
 
 
-def test_a_record_that_passes_does_not_vouch_for_the_next_in_its_transaction(
+def test_checks_the_epoch_of_each_record_in_a_transaction(
     harness: Harness,
 ) -> None:
     harness.register("anna")
@@ -207,7 +207,7 @@ def test_a_record_that_passes_does_not_vouch_for_the_next_in_its_transaction(
     assert harness.submit("doctor-a", first, second) == OK
 
 
-def test_a_bundle_with_its_new_patient_is_one_transaction(harness: Harness) -> None:
+def test_registers_a_patient_and_writes_a_bundle_atomically(harness: Harness) -> None:
     records = [put(record_of("anna", str(number)), str(number)) for number in range(300)]
     result = harness.submit(
         "doctor-a",
@@ -219,7 +219,7 @@ def test_a_bundle_with_its_new_patient_is_one_transaction(harness: Harness) -> N
     assert len(RECORD.page(harness.state, person("anna"), limit=1_000)) == 300
 
 
-def test_actions_of_one_transaction_build_on_each_other(harness: Harness) -> None:
+def test_actions_see_earlier_actions_of_their_transaction(harness: Harness) -> None:
     harness.register("anna")
     assert harness.submit("doctor-a", put(X_RAY), amend(2), amend(3), retract(4)) == OK
     versions = queries.record_versions(harness.state, X_RAY, limit=9)

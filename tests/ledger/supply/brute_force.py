@@ -1,5 +1,5 @@
-"""What somebody finds who reads all events about goods, from the first to the last, to answer a
-recall. Knows the events as they were captured, and nothing of the ledger's state or indexes."""
+"""A reference implementation of recalls that replays every event from the start. It uses only the
+captured events, and none of the ledger's state or indexes."""
 
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
@@ -16,7 +16,7 @@ Pot = Counter[str]
 
 @dataclass(frozen=True)
 class Captured:
-    """An event that took effect, and who captured it."""
+    """An event that took effect, and the member that captured it."""
 
     who: str
     event: SupplyCapture
@@ -24,7 +24,7 @@ class Captured:
 
 @dataclass(frozen=True)
 class Given:
-    """A patient, known by the tag of the event, got something of these lots from a member."""
+    """A dispensing of these lots by a member to the patient with the event's tag."""
 
     who: str
     tag: bytes
@@ -33,7 +33,7 @@ class Given:
 
 @dataclass
 class Answer:
-    """The patients of a recall by (member, tag), and the sums by (member, unit)."""
+    """A recall's patients by (member, tag), and its totals by (member, unit)."""
 
     patients: set[tuple[str, bytes]]
     held: dict[tuple[str, str], Fraction]
@@ -43,31 +43,31 @@ class Answer:
 
 @dataclass
 class Sheet:
-    """Everything that the events say, on one sheet of paper."""
+    """The state that results from replaying all events."""
 
     lots: dict[str, str] = field(default_factory=dict)
     """The lot of each pack."""
     units: dict[str, str] = field(default_factory=dict)
     holder: dict[str, str] = field(default_factory=dict)
-    """Who has an item, or will have it once it arrives."""
+    """The custodian of each item, or its receiver while in transit."""
     sent: set[str] = field(default_factory=set)
-    """What is on its way."""
+    """The items in transit."""
     box: dict[str, str] = field(default_factory=dict)
-    """In what an item is packed."""
+    """The container of each packed item."""
     ended: dict[str, str] = field(default_factory=dict)
     transferred: defaultdict[str, Pot] = field(default_factory=lambda: defaultdict(Counter))
     """Amounts in boxes."""
     loose: defaultdict[str, Pot] = field(default_factory=lambda: defaultdict(Counter))
-    """Unpacked amounts that a member has."""
+    """Loose amounts in each member's custody."""
     coming: defaultdict[str, Pot] = field(default_factory=lambda: defaultdict(Counter))
-    """Unpacked amounts on their way to a member."""
+    """Loose amounts in transit to each member."""
     handed_out: defaultdict[str, Pot] = field(default_factory=lambda: defaultdict(Counter))
-    """Unpacked amounts that a member gave to patients."""
+    """Loose amounts that each member dispensed."""
     made_from: defaultdict[str, set[str]] = field(default_factory=lambda: defaultdict(set))
     joined: defaultdict[tuple[str, bytes], tuple[set[str], set[str]]] = field(
         default_factory=lambda: defaultdict(lambda: (set(), set()))
     )
-    """Inputs and outputs of transformations that several events describe."""
+    """The inputs and outputs of transformations that span several events."""
     given: list[Given] = field(default_factory=list)
 
     def inside(self, item: str) -> Iterator[str]:
@@ -99,7 +99,7 @@ def amounts(quantities: ClassQuantities) -> Pot:
 
 
 def read(captured: Iterable[Captured]) -> Sheet:
-    """All events; those that were taken back have to be left out."""
+    """Replays the events. The caller must omit reversed ones."""
     sheet = Sheet()
     for each in captured:
         _read(sheet, each.who, each.event)
@@ -161,7 +161,7 @@ def _make(
     items: list[str],
     quantities: ClassQuantities,
 ) -> set[str]:
-    """Things come to be, in a lot each; what has no GTIN in one that the event stands for."""
+    """Commissions items. Those without a GTIN get a lot that stands for the event."""
     for each in items:
         gtin = each[3:17]
         if not each.startswith("01/"):
@@ -195,14 +195,14 @@ def _transform(sheet: Sheet, who: str, event: SupplyCapture) -> None:
 
 
 def named(sheet: Sheet, scope: Iterable[str]) -> set[str]:
-    """The lots in `scope`, which has lots and whole products."""
+    """Expands the lots and products in `scope` to lots."""
     classes = set(scope)
     everything = set(sheet.lots.values()) | set(sheet.units)
     return {lot for lot in everything if {lot, lot.partition("/10/")[0]} & classes}
 
 
 def covered(sheet: Sheet, scope: Iterable[str]) -> set[str]:
-    """The lots in `scope`, and whatever was made from them, however often."""
+    """Returns the lots in `scope` and all lots derived from them."""
     found = named(sheet, scope)
     while True:
         more = {lot for lot, sources in sheet.made_from.items() if sources & found} - found
@@ -212,7 +212,7 @@ def covered(sheet: Sheet, scope: Iterable[str]) -> set[str]:
 
 
 def answer(sheet: Sheet, lots: set[str]) -> Answer:
-    """Who got something of these lots, and how much of it is where."""
+    """Returns the patients who got these lots, and the quantities at each location."""
     held: defaultdict[tuple[str, str], Fraction] = defaultdict(Fraction)
     dispensed: defaultdict[tuple[str, str], Fraction] = defaultdict(Fraction)
     for who, fate, lot, unit, amount in _quantities(sheet):
@@ -231,7 +231,7 @@ def answer(sheet: Sheet, lots: set[str]) -> Answer:
 
 
 def _quantities(sheet: Sheet) -> Iterator[tuple[str, str, str, str, Fraction]]:
-    """Whatever there is or was: who has it, its fate, lot, unit and amount."""
+    """Yields (member, status, lot, unit, amount) for all goods, past and present."""
 
     def place(item: str) -> tuple[str, str]:
         outer = sheet.outermost(item)

@@ -1,4 +1,4 @@
-"""The supply chain of the ledger's tests."""
+"""Fixtures for the supply chain tests."""
 
 import pytest
 

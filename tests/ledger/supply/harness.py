@@ -1,4 +1,4 @@
-"""A supply chain on a plain dict: who makes, ships and dispenses, and short words for events."""
+"""An in-memory supply chain, with helpers to build and capture events."""
 
 from collections.abc import Callable, Sequence
 from itertools import count
@@ -59,7 +59,7 @@ TAG = b"t" * 16
 
 
 def members() -> tuple[Member, ...]:
-    """Of each, a service that signs, and people who do or do not."""
+    """Returns the members, each with one principal of every kind."""
     return tuple(
         member(
             name,
@@ -83,7 +83,7 @@ def lot(name: str = "L1", gtin: str = GTIN) -> str:
 
 
 def groups(items: Sequence[str]) -> tuple[ItemGroup, ...]:
-    """The one spelling of a list of things."""
+    """Returns the canonical groups for a list of items."""
     stems: dict[str, list[str]] = {}
     for item in sorted(set(items)):
         stem, _, name = item.rpartition("/")
@@ -94,12 +94,12 @@ def groups(items: Sequence[str]) -> tuple[ItemGroup, ...]:
 
 
 def quantities(*amounts: tuple[str, int, int, str]) -> tuple[ClassQuantity, ...]:
-    """Of (class, mantissa, exponent, unit)."""
+    """Builds quantities from (class, mantissa, exponent, unit) tuples."""
     return tuple(ClassQuantity(each[0], Amount(*each[1:])) for each in sorted(amounts))
 
 
 class SupplyHarness(Harness):
-    """`Harness` with a supply chain: the maker's two products (one of them cold), the rival's one."""
+    """A `Harness` with two products of the manufacturer (one refrigerated) and one of a rival."""
 
     def __init__(self, parameters: Parameters | None = None) -> None:
         super().__init__(parameters)
@@ -119,7 +119,7 @@ class SupplyHarness(Harness):
             assert self.submit(f"{manufacturer}-service", registered).ok
 
     def capture(self, who: str, event: SupplyCapture) -> Result:
-        """What becomes of an event that the service of `who` captures."""
+        """Captures an event as the service of `who` and returns the result."""
         return self.submit(f"{who}-service", event)
 
     def event(
@@ -130,7 +130,7 @@ class SupplyHarness(Harness):
         items: Sequence[str] = (),
         **fields: Any,
     ) -> SupplyCapture:
-        """An event under a new id; `fields` are any of `SupplyCapture`."""
+        """Builds an event with a new id. `fields` overrides fields of `SupplyCapture`."""
         number = next(self._events)
         values: dict[str, Any] = {
             "event": digest(f"event {number}"),
@@ -192,13 +192,13 @@ class SupplyHarness(Harness):
         return self.observe(who, "dispensing", *items, **{"tag": TAG, **fields})
 
     def custody(self, item: str) -> Custody:
-        """How a thing stands."""
+        """Returns the custody of a known item."""
         found = custody_of(DecodedState(self.state), item)
         assert found is not None
         return found
 
     def change(self, *changes: Callable[[Overlay], None]) -> None:
-        """Changes the state as rules beside capture do."""
+        """Applies `changes` directly to the state."""
         overlay = Overlay(DecodedState(self.state))
         for change in changes:
             change(overlay)
@@ -206,21 +206,21 @@ class SupplyHarness(Harness):
         self.state.apply(overlay.encoded())
 
     def hold(self, item: str, bit: int = HELD_QUARANTINED) -> None:
-        """Holds a thing for its own sake."""
+        """Sets a quality hold bit on an item."""
         self.change(lambda overlay: place_hold(overlay, item, bit))
 
     def lift(self, item: str, bit: int = HELD_QUARANTINED) -> None:
-        """Takes an own hold off."""
+        """Clears a quality hold bit on an item."""
         self.change(lambda overlay: lift_hold(overlay, item, bit))
 
     def recall(self, item_class: str) -> None:
-        """A regulator recalls a lot, or a product by its GTIN."""
+        """Recalls a lot, or a product by its GTIN, as the regulator."""
         name = item_class if "/" in item_class else f"01/{item_class}"
         opened = RecallOpen(digest(f"recall of {name}")[:16], (name,), True, "I", None)
         assert self.submit("regulator-admin", opened).ok
 
     def attach(self, who: str, parent: str, *devices: str, **fields: Any) -> Result:
-        """Devices of these names are from now on at the parent."""
+        """Attaches the named devices to the parent."""
         named = tuple(sorted(person(each) for each in devices))
         event = self.event("association", "ADD", "x", parent=parent, devices=named, **fields)
         return self.capture(who, event)
@@ -231,12 +231,12 @@ class SupplyHarness(Harness):
         return self.capture(who, event)
 
     def declare(self, who: str, event: SupplyCapture) -> Result:
-        """Takes `event` back."""
+        """Reverses `event` with an error declaration."""
         number = next(self._events)
         return self.capture(who, replace(event, declaration=digest(f"declaration {number}")))
 
     def set_supply_policies(self, policies: SupplyPolicies) -> None:
-        """Puts the policies of the supply chain into the state, as a vote would."""
+        """Writes the supply chain policies directly to the state."""
         self.state.entries[SUPPLY_POLICIES.key()] = SUPPLY_POLICIES.encode(policies)
 
 

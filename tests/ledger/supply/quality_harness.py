@@ -1,4 +1,4 @@
-"""Short words for stories about quality: who recalls, holds, doubts, asks and decides."""
+"""Builders for recall, quarantine, suspect and verification actions."""
 
 from chain.types import Hash
 from ledger.schema.quality import (
@@ -85,6 +85,6 @@ def disposal(item: str, what: Disposal = "release") -> ExcursionDispose:
 def sold_to(
     chain: SupplyHarness, buyer: str, *packs: str, manufacturer: str = "manufacturer"
 ) -> None:
-    """The packs of the maker are in the hands of `buyer`."""
+    """Transfers the manufacturer's packs to `buyer`."""
     assert chain.ship(manufacturer, buyer, *packs).ok
     assert chain.receive(buyer, *packs).ok

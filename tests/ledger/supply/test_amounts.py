@@ -1,4 +1,4 @@
-"""Amounts add up exactly, have one spelling, and are rounded once."""
+"""Amounts add up exactly, have one canonical form, and are rounded once."""
 
 import ast
 from collections.abc import Iterator
@@ -20,11 +20,11 @@ PIECES_ALONE: Final = {
     ("ledger/supply/tallies.py", "count"),
     ("node/api/routes/supply_reads.py", "_items_of"),
 }
-"""Functions that add pieces to a sum of both, or name them."""
+"""The functions that may read pieces without amounts, because they only add or name them."""
 
 
 @given(COUNTS)
-def test_every_count_has_one_spelling(count: int) -> None:
+def test_every_count_has_one_canonical_form(count: int) -> None:
     amount = amount_of(count, "KGM")
     assert amount is not None
     assert is_canonical(amount)
@@ -32,7 +32,7 @@ def test_every_count_has_one_spelling(count: int) -> None:
     assert Fraction(amount.mantissa) * Fraction(10) ** amount.exponent == Fraction(count, 10**6)
 
 
-def test_nothing_has_no_spelling_and_zeros_are_too_many() -> None:
+def test_zero_is_none_and_trailing_zeros_are_not_canonical() -> None:
     assert amount_of(0, "") is None
     assert not is_canonical(Amount(10, -1, ""))
     assert is_canonical(Amount(10, 0, ""))
@@ -48,13 +48,13 @@ def test_rounding_is_half_to_even(mantissa: int, exponent: int) -> None:
 
 
 @given(st.lists(st.tuples(st.sampled_from("abc"), st.integers(1, 9), COUNTS), max_size=9))
-def test_what_is_added_and_taken_leaves_nothing(parts: list[tuple[str, int, int]]) -> None:
+def test_adding_and_subtracting_leaves_nothing(parts: list[tuple[str, int, int]]) -> None:
     tally = Tally()
     for item_class, pieces, count in parts:
         amount = amount_of(count, "KGM")
         assert amount is not None
         tally.count(item_class, pieces)
-        tally.pour(item_class, amount)
+        tally.add_amount(item_class, amount)
     contents = tally.contents()
     assert [each.item_class for each in contents] == sorted({part[0] for part in parts})
     tally.add(contents, -1)
@@ -62,9 +62,9 @@ def test_what_is_added_and_taken_leaves_nothing(parts: list[tuple[str, int, int]
     assert Tally(contents).contents() == contents
 
 
-def test_whatever_reads_how_many_pieces_there_are_reads_amounts_as_well() -> None:
-    """Goods are tracked by serial number, or by lot and amount. Code that looks at one of them
-    alone misses the patients, and the stock, of the other."""
+def test_code_that_reads_pieces_also_reads_amounts() -> None:
+    """Goods are tracked either by serial number or by amount. Code that reads only one of them
+    misses the patients and the stock of the other."""
     found = {
         (str(path.relative_to(ROOT)), function)
         for package in ("ledger", "node", "client", "gateway", "cli", "testnet")
@@ -77,7 +77,7 @@ def test_whatever_reads_how_many_pieces_there_are_reads_amounts_as_well() -> Non
 
 
 def _read_in(path: Path) -> Iterator[tuple[str, set[object]]]:
-    """Each function, with the attributes and members that it reads."""
+    """Yields each function with the attributes and keys that it reads."""
     for function in ast.walk(ast.parse(path.read_text())):
         if isinstance(function, ast.FunctionDef | ast.AsyncFunctionDef):
             inside = list(ast.walk(function))

@@ -1,4 +1,4 @@
-"""One pack from its maker to a patient, on a pallet: who has it at every step."""
+"""The custody of one pack at every step from its manufacturer to a patient."""
 
 from chain.block import OK
 from tests.ledger.supply.harness import SupplyHarness, pack
@@ -7,7 +7,7 @@ PACKS = tuple(pack(f"{number:03}") for number in range(20))
 CASE, PALLET = "00/095211410000000010", "00/095211410000000027"
 
 
-def test_a_pack_goes_from_its_maker_to_a_patient_on_a_pallet(chain: SupplyHarness) -> None:
+def test_pack_travels_on_a_pallet_from_manufacturer_to_patient(chain: SupplyHarness) -> None:
     assert chain.commission("manufacturer", *PACKS) == OK
     assert chain.pack("manufacturer", CASE, *PACKS) == OK
     assert chain.pack("manufacturer", PALLET, CASE) == OK

@@ -1,5 +1,4 @@
-"""How the patients of a recall are found: however goods were tracked, page by page, errors left
-out."""
+"""Finding a recall's patients, for every way of tracking goods, excluding reversed events."""
 
 import pytest
 
@@ -40,8 +39,8 @@ SALINE = lot("SALINE")
 
 
 def given(chain: SupplyHarness) -> None:
-    """Lot L1: two packs dispensed and one administered at the pharmacy, where one is left; one
-    dispensed at the hospital. Lot L2: one dispensed at the pharmacy."""
+    """Dispenses from lot L1 (two dispensed and one administered at the pharmacy, which has one
+    left; one dispensed at the hospital) and lot L2 (one dispensed at the pharmacy)."""
     chain.commission("manufacturer", *PACKS[:5])
     chain.commission("manufacturer", PACKS[5], lot="L2")
     sold_to(chain, "pharmacy", *PACKS[:4], PACKS[5])
@@ -64,7 +63,7 @@ def told(chain: SupplyHarness, member: str) -> Progress:
     return own
 
 
-def test_of_a_lot_each_site_finds_its_own_events(chain: SupplyHarness) -> None:
+def test_each_site_finds_its_own_dispensings_of_a_lot(chain: SupplyHarness) -> None:
     given(chain)
     chain.submit("manufacturer-admin", recall(lot()))
     first, second = found(chain, "pharmacy")
@@ -79,7 +78,7 @@ def test_of_a_lot_each_site_finds_its_own_events(chain: SupplyHarness) -> None:
     assert told(chain, "pharmacy") == Progress("pharmacy", pieces(1), pieces(3), 2, None)
 
 
-def test_of_a_product_every_lot_is_looked_at_and_of_several_products_each(
+def test_product_recall_covers_all_lots_of_each_product(
     chain: SupplyHarness,
 ) -> None:
     given(chain)
@@ -91,11 +90,11 @@ def test_of_a_product_every_lot_is_looked_at_and_of_several_products_each(
     assert chain.dispense("pharmacy", cold, foreign).ok
     chain.submit("manufacturer-admin", recall(PRODUCT, lot(), lot(gtin=COLD)))
     lots = [each.lot for each in found(chain, "pharmacy")]
-    assert lots == [lot(), lot(), lot("L2"), lot(gtin=COLD)], "a lot beside its product once"
+    assert lots == [lot(), lot(), lot("L2"), lot(gtin=COLD)], "each lot appears once"
 
 
-def test_who_got_goods_without_serial_numbers_is_found(chain: SupplyHarness) -> None:
-    """Bags by the piece, and half a litre of another lot of the product."""
+def test_finds_patients_of_unserialized_goods(chain: SupplyHarness) -> None:
+    """Dispenses bags by count, and half a liter of another lot of the product."""
     bags, syrup = quantities((SALINE, 100, 0, "")), quantities((lot("SYRUP"), 25, -1, "LTR"))
     for amount in (bags, syrup):
         assert chain.commission("manufacturer", quantities=amount).ok
@@ -119,9 +118,7 @@ def test_who_got_goods_without_serial_numbers_is_found(chain: SupplyHarness) -> 
 
 
 @pytest.mark.parametrize("action", ["ADD", "OBSERVE"])
-def test_who_got_a_pack_on_a_prescription_is_found(
-    chain: SupplyHarness, action: EventAction
-) -> None:
+def test_finds_patients_of_prescription_events(chain: SupplyHarness, action: EventAction) -> None:
     """Pharmacies that link packs to prescriptions send transaction events."""
     chain.commission("manufacturer", PACKS[0])
     sold_to(chain, "pharmacy", PACKS[0])
@@ -132,7 +129,7 @@ def test_who_got_a_pack_on_a_prescription_is_found(
     assert [each.event.tag for each in found(chain, "pharmacy")] == [TAG]
 
 
-def test_who_got_a_whole_container_is_found(chain: SupplyHarness) -> None:
+def test_finds_the_patient_of_a_whole_container(chain: SupplyHarness) -> None:
     tablets = quantities((lot("L2"), 7, 0, ""))
     chain.commission("manufacturer", *PACKS[:2], quantities=tablets)
     sold_to(chain, "hospital", *PACKS[:2])
@@ -147,7 +144,7 @@ def test_who_got_a_whole_container_is_found(chain: SupplyHarness) -> None:
     ]
 
 
-def test_every_patient_of_a_pack_in_use_is_found_wherever_the_rest_went(
+def test_finds_every_patient_of_a_partially_dispensed_pack(
     chain: SupplyHarness,
 ) -> None:
     chain.commission("manufacturer", *PACKS[:2])
@@ -167,7 +164,7 @@ def test_every_patient_of_a_pack_in_use_is_found_wherever_the_rest_went(
 
 @pytest.mark.parametrize("lots_read", [1, 2, 100])
 @pytest.mark.parametrize("limit", [1, 2, 100])
-def test_pages_join_to_the_whole_however_little_each_looks_at(
+def test_pages_add_up_to_the_whole_for_any_read_limit(
     chain: SupplyHarness, monkeypatch: pytest.MonkeyPatch, lots_read: int, limit: int
 ) -> None:
     given(chain)
@@ -183,14 +180,14 @@ def test_pages_join_to_the_whole_however_little_each_looks_at(
     after: DispensingCursor | None = BEGINNING
     while after is not None:
         page = dispensings(chain.state, RECALL, "pharmacy", limit, after)
-        assert page.next is None or page.next > after, "every page goes on"
+        assert page.next is None or page.next > after, "every page makes progress"
         assert len(page.dispensings) <= limit
         joined += page.dispensings
         after = page.next
     assert joined == whole
 
 
-def test_a_dispensing_that_was_an_error_is_none(chain: SupplyHarness) -> None:
+def test_excludes_reversed_dispensings(chain: SupplyHarness) -> None:
     amount = quantities((SALINE, 5, 0, ""))
     chain.commission("manufacturer", *PACKS[:2], quantities=amount)
     sold_to(chain, "pharmacy", *PACKS[:2])
@@ -216,10 +213,10 @@ def test_a_dispensing_that_was_an_error_is_none(chain: SupplyHarness) -> None:
     assert left == []
 
 
-def test_patients_of_a_site_that_only_states_what_it_dispenses_are_found(
+def test_finds_patients_of_non_binding_dispensings(
     chain: SupplyHarness,
 ) -> None:
-    """What the ledger knows of the goods does not change, and may be nothing."""
+    """The ledger's record of the goods does not change, and may not exist."""
     chain.commission("manufacturer", PACKS[0])
     unknown = quantities((SALINE, 2, 0, ""))
     event = chain.event(
@@ -236,7 +233,7 @@ def test_patients_of_a_site_that_only_states_what_it_dispenses_are_found(
     assert found(chain, "hospital") == []
 
 
-def test_a_statement_about_a_container_counts_for_what_is_in_it(chain: SupplyHarness) -> None:
+def test_non_binding_event_on_a_container_covers_its_contents(chain: SupplyHarness) -> None:
     chain.commission("manufacturer", *PACKS[:2])
     assert chain.pack("manufacturer", CASE, PACKS[0]) == OK
     event = chain.event(
@@ -247,8 +244,8 @@ def test_a_statement_about_a_container_counts_for_what_is_in_it(chain: SupplyHar
     assert [(each.lot, each.pieces) for each in found(chain, "hospital")] == [(lot(), 1)]
 
 
-def test_a_statement_has_an_amount_that_can_be_kept(chain: SupplyHarness) -> None:
-    """The most that a lot can have, in a case that is named beside the pallet around it."""
+def test_non_binding_amount_must_be_storable(chain: SupplyHarness) -> None:
+    """Uses a lot's maximum amount, in a case that is listed together with its pallet."""
     most = quantities((SALINE, 10**15 - 1, -6, "KGM"))
     assert chain.commission("manufacturer", quantities=most) == OK
     assert chain.pack("manufacturer", CASE, quantities=most) == OK
@@ -257,7 +254,7 @@ def test_a_statement_has_an_amount_that_can_be_kept(chain: SupplyHarness) -> Non
     assert chain.capture("hospital", event).code == "supply.amount_too_large"
 
 
-def test_the_progress_of_a_recall_names_whoever_is_concerned_or_has_answered(
+def test_progress_lists_members_involved_or_acknowledging(
     chain: SupplyHarness,
 ) -> None:
     given(chain)
@@ -275,7 +272,7 @@ def test_the_progress_of_a_recall_names_whoever_is_concerned_or_has_answered(
     assert progress_of(chain.state, bytes(16)) == ((), False)
 
 
-def test_figures_say_that_not_all_lots_were_read(
+def test_progress_reports_truncated_lots(
     chain: SupplyHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     given(chain)

@@ -1,4 +1,4 @@
-"""Histories: sixteen events at hand, earlier ones in pages, read from either end."""
+"""Histories keep sixteen recent events plus pages, and can be read from either end."""
 
 import pytest
 
@@ -11,7 +11,7 @@ ONE = pack("1")
 
 
 @pytest.mark.parametrize("events", [1, 16, 17, 33, 50])
-def test_all_events_of_a_thing_are_found(chain: SupplyHarness, events: int) -> None:
+def test_finds_all_events_of_an_item(chain: SupplyHarness, events: int) -> None:
     chain.commission("manufacturer", ONE)
     for _ in range(events - 1):
         assert chain.observe("manufacturer", "storing", ONE) == OK
@@ -33,7 +33,7 @@ def test_all_events_of_a_thing_are_found(chain: SupplyHarness, events: int) -> N
             assert items.history(state, ONE, limit, before=edge) == below[:limit]
 
 
-def test_nobody_knows_of_what_was_never_there(chain: SupplyHarness) -> None:
+def test_unknown_item_has_no_history(chain: SupplyHarness) -> None:
     assert items.history(chain.state, ONE, limit=9) == ()
     assert items.item(chain.state, ONE, chain.timestamp_ms) is None
     assert items.event(chain.state, 1) is None

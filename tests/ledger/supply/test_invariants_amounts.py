@@ -1,5 +1,5 @@
-"""Tries to break invariant 10 of docs/ledger.md for amounts without serial numbers: nothing is
-lost, made or moved twice."""
+"""Model-based test of invariant 10 of docs/ledger.md: unserialized amounts are never lost, created
+or moved twice."""
 
 from collections import Counter
 
@@ -32,7 +32,7 @@ def quantities(pot: dict[str, int]) -> ClassQuantities:
 
 
 class Amounts(RuleBasedStateMachine):
-    """Litres of two lots, loose and in two boxes, among three members."""
+    """Liters of two lots, loose and in two boxes, moving among three members."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -43,12 +43,12 @@ class Amounts(RuleBasedStateMachine):
             (sender, receiver): Counter() for sender in MEMBERS for receiver in MEMBERS
         }
         self.held: dict[str, Pot] = {member: Counter() for member in MEMBERS}
-        """The part of `loose` against which its holder says something."""
+        """The part of `loose` that its custodian has put on hold."""
         self.destroyed: dict[str, Pot] = {member: Counter() for member in MEMBERS}
         self.dispensed: Pot = Counter()
         self.boxes: dict[str, Pot] = {}
         self.where: dict[str, tuple[str, str | None]] = {}
-        """The custodian of a box, and to whom it is under way."""
+        """Each box's custodian, and its receiver if it is in transit."""
 
     def known(self, pot: dict[str, int]) -> bool:
         return all(self.made[each] for each in pot)
@@ -58,7 +58,7 @@ class Amounts(RuleBasedStateMachine):
 
     @rule(who=WHO, pot=AMOUNTS, against=st.booleans())
     def report_condition(self, who: str, pot: dict[str, int], against: bool) -> None:
-        """That some of it is damaged, or good after all."""
+        """Reports part of an amount as damaged, or as usable again."""
         there = Counter(self.loose[who])
         for box, inside in self.boxes.items():
             if self.where[box] == (who, None):
@@ -74,7 +74,7 @@ class Amounts(RuleBasedStateMachine):
 
     @rule(who=WHO, pot=AMOUNTS)
     def destroy(self, who: str, pot: dict[str, int]) -> None:
-        """What is held goes first."""
+        """Destroys an amount, starting with the held part."""
         allowed = self.known(pot) and Counter(pot) <= self.loose[who]
         assert self.chain.observe(who, "destroying", quantities=quantities(pot)).ok == allowed
         if allowed:
@@ -100,7 +100,7 @@ class Amounts(RuleBasedStateMachine):
 
     @rule(sender=WHO, who=WHO, share=st.integers(1, 5))
     def receive(self, sender: str, who: str, share: int) -> None:
-        """A part of what one sender sent, or a little more; the oldest comes first."""
+        """Receives part of one sender's shipments, or slightly too much, oldest first."""
         pot = {each: max(1, count * share // 4) for each, count in self.sent[sender, who].items()}
         in_transit: Pot = Counter()
         for member in MEMBERS:
@@ -170,7 +170,7 @@ class Amounts(RuleBasedStateMachine):
             self.dispensed.update(pot)
 
     def holdings(self) -> Counter[tuple[str, str]]:
-        """Millionths by lot and place, as the state has them."""
+        """Returns the stored millionths by lot and location."""
         found: Counter[tuple[str, str]] = Counter()
         for each in LOTS:
             for place, held in items.holders(self.chain.state, each, limit=99):

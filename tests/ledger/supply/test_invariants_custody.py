@@ -1,5 +1,4 @@
-"""Tries to break invariants 7 to 11 and 13 of docs/ledger.md, and compares the state with a dict of
-items."""
+"""Model-based test of invariants 7 to 11 and 13 of docs/ledger.md, against a dict of items."""
 
 from collections import Counter
 from collections.abc import Callable
@@ -26,7 +25,7 @@ LOTS = ("L1", "L2")
 
 @dataclass(frozen=True)
 class ModelItem:
-    """What everybody would write on a sheet of paper about one thing."""
+    """The model of one item."""
 
     custodian: str
     lot: str | None
@@ -38,7 +37,7 @@ class ModelItem:
 
 @dataclass
 class Event:
-    """What happened, to what, and how that had been before."""
+    """A past event, with the previous state of the items that it changed."""
 
     number: int
     who: str
@@ -49,7 +48,7 @@ class Event:
 
 
 class Custody(RuleBasedStateMachine):
-    """Anyone tries anything with a few packs and boxes; most of it by who may."""
+    """Random actions on a few packs and boxes, mostly by authorized members."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -60,7 +59,7 @@ class Custody(RuleBasedStateMachine):
         self.touches: dict[str, list[int]] = {name: [] for name in THINGS}
         self.number = 0
 
-    # What the model knows.
+    # Model queries.
 
     def around(self, name: str) -> list[str]:
         found = []
@@ -99,7 +98,7 @@ class Custody(RuleBasedStateMachine):
     def pick(
         self, data: st.DataObject, fits: Callable[[str, str], bool], most: int = 4
     ) -> tuple[str, list[str]]:
-        """Somebody and some things, mostly such that he may."""
+        """Draws a member and some items, usually a permitted combination."""
         able = {who: [name for name in THINGS if fits(who, name)] for who in MEMBERS}
         likely = [who for who in MEMBERS if able[who]]
         if likely and data.draw(st.integers(0, 4), label="rightly"):
@@ -130,12 +129,12 @@ class Custody(RuleBasedStateMachine):
         return allowed
 
     def free_from(self, parent: str, who: str, names: list[str]) -> dict[str, ModelItem]:
-        """What comes out of a container takes its hold along."""
+        """Returns the unpacked items, which inherit the container's hold."""
         if parent in self.held:
             self.held.update(names)
         return {name: replace(self.items[name], parent=None, custodian=who) for name in names}
 
-    # What anybody tries.
+    # Actions.
 
     @initialize()
     def begin(self) -> None:
@@ -234,7 +233,7 @@ class Custody(RuleBasedStateMachine):
         self.attempt(who, event, allowed, step, here, names)
 
     def has_to_wait(self, who: str, name: str) -> bool:
-        """It is in a container or in transit, so a word against it can only hold it."""
+        """Returns True for a packed or shipped item, which a final event can only put on hold."""
         if not self.there(name) or self.in_hand(who, name):
             return False
         outer = self.outermost(name)
@@ -276,7 +275,7 @@ class Custody(RuleBasedStateMachine):
             if allowed and name not in waiting
         }
         if self.attempt(who, event, allowed, "hold" if waiting else "finish", ended, names):
-            # What is named beside its container ended with it.
+            # Items listed together with their container were finalized with it.
             self.held.update(name for name in waiting if self.outermost(name).status == "active")
 
     @rule(name=st.sampled_from(THINGS), hold=st.booleans())
@@ -338,11 +337,11 @@ class Custody(RuleBasedStateMachine):
                 self.items[name] = before
 
     def is_relabeled(self, name: str) -> bool:
-        """Its label was taken off, and put on again since, be it by an error that was taken back:
-        then it is not given back to whoever had it before."""
+        """Returns True if the item was decommissioned and labeled again, even by a reversed event.
+        It then cannot be restored to its former custodian."""
         return name not in self.items or self.items[name].status == "active"
 
-    # What the state has to say.
+    # Invariants.
 
     @invariant()
     def custody_matches_model(self) -> None:

@@ -1,5 +1,5 @@
-"""Tries to break invariants 11, 12 and 14 of docs/ledger.md: held goods that move on, readings from
-devices that are not attached, patients whom a recall does not reach."""
+"""Model-based test of invariants 11, 12 and 14 of docs/ledger.md. It tries to move held goods,
+report from unattached devices, and hide patients from a recall."""
 
 from dataclasses import dataclass, field
 
@@ -56,7 +56,7 @@ HELD = {
 
 @dataclass
 class ModelItem:
-    """A pack or a case: who has it, where it goes, in which case it lies, what holds it itself."""
+    """The model of a pack or case: its custodian, receiver, container and own holds."""
 
     custodian: str
     receiver: str | None = None
@@ -64,10 +64,9 @@ class ModelItem:
     lot: str | None = None
     status: str = "active"
     bits: set[str] = field(default_factory=set)
-    """"suspect", "excursion", "said" where its custodian says something against it, and the rights
-    by which it is in quarantine."""
+    """The item's holds: "suspect", "excursion", "adverse" (from an event), or a quarantine role."""
     placed: dict[str, str] = field(default_factory=dict)
-    """Quarantines of its own: who placed it, by which right."""
+    """The item's own quarantines, as the role of each organization that placed one."""
     condemned: bool = False
 
 
@@ -75,7 +74,7 @@ RIGHTS = ("custodian", "manufacturer", "regulator")
 
 
 class Quality(RuleBasedStateMachine):
-    """The maker's cold packs of two lots, in hands and cases, between four who hold them."""
+    """Refrigerated packs of two lots, loose and in cases, moving among four members."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -90,7 +89,7 @@ class Quality(RuleBasedStateMachine):
 
     @initialize()
     def begin(self) -> None:
-        """Packs in the pharmacy, a full case with the wholesaler, one with the maker."""
+        """Sets up packs at the pharmacy, and a full case at both wholesaler and manufacturer."""
         self.commission("L1", 3)
         self.commission("L2", 3)
         packs = self.free()
@@ -104,7 +103,7 @@ class Quality(RuleBasedStateMachine):
             assert self.chain.receive(buyer, name).ok
             self.items[name].custodian = buyer
 
-    # What is so.
+    # Model queries.
 
     def name(self) -> str:
         self.count += 1
@@ -114,7 +113,7 @@ class Quality(RuleBasedStateMachine):
         return sorted(name for name, each in self.items.items() if each.case == case)
 
     def of_class(self, item_class: str) -> set[str]:
-        """What holds a lot, from now on."""
+        """Returns the holds on a lot as of the next block."""
         found = set()
         if any({item_class, PRODUCT} & set(scope) for scope in self.recalls.values()):
             found.add("recalled")
@@ -126,11 +125,11 @@ class Quality(RuleBasedStateMachine):
         return found
 
     def own(self, name: str) -> set[str]:
-        quarantined = (*RIGHTS, "said")
+        quarantined = (*RIGHTS, "adverse")
         return {"quarantined" if each in quarantined else each for each in self.items[name].bits}
 
     def holds(self, name: str) -> set[str]:
-        """Why it may not go on, as far as it, its case, its lot and its product know."""
+        """Returns the holds on an item, its case, its lot and its product."""
         model = self.items[name]
         found = self.own(name)
         if model.lot is not None:
@@ -140,7 +139,7 @@ class Quality(RuleBasedStateMachine):
         return found
 
     def stopped(self, name: str) -> bool:
-        """True where it, or anything in it, is held."""
+        """Returns True if the item or any of its contents is held."""
         return bool(self.holds(name)) or any(self.holds(each) for each in self.inside(name))
 
     def custodian(self, name: str) -> str:
@@ -152,7 +151,7 @@ class Quality(RuleBasedStateMachine):
         return (model if model.case is None else self.items[model.case]).receiver is not None
 
     def free(self, *, cases: bool = True) -> list[str]:
-        """What lies in nothing, is in somebody's hands and has not come to its end."""
+        """Returns the active items that are neither packed nor in transit."""
         return sorted(
             name
             for name, each in self.items.items()
@@ -166,7 +165,7 @@ class Quality(RuleBasedStateMachine):
         return sorted(name for name, each in self.items.items() if each.status == "active")
 
     def rights(self, who: str, name: str) -> list[str]:
-        """By which rights somebody may hold a thing, the strongest first."""
+        """Returns the roles in which a member may quarantine an item, strongest first."""
         made = self.items[name].lot is not None or bool(self.inside(name))
         found = ["regulator"] if who == "regulator" else []
         if who == "manufacturer" and made:
@@ -176,14 +175,14 @@ class Quality(RuleBasedStateMachine):
         return found
 
     def attempt(self, who: str, *actions: SupplyCapture) -> Result:
-        """What would become of a transaction in the next block."""
+        """Returns the result that a transaction would have in the next block."""
         prepared = self.chain.prepared(f"{who}-service", *actions)
         return execute(self.chain.state, self.chain.next_block, [prepared]).results[0]
 
     def shipping(self, name: str, to: str) -> SupplyCapture:
         return self.chain.event("object", "OBSERVE", "shipping", [name], receiver=to)
 
-    # What happens.
+    # Actions.
 
     @rule(which=st.sampled_from(LOTS), many=st.integers(1, 3))
     def commission(self, which: str, many: int) -> None:
@@ -259,7 +258,7 @@ class Quality(RuleBasedStateMachine):
         tagged=st.booleans(),
     )
     def give(self, data: st.DataObject, step: str, tagged: bool) -> None:
-        """To a patient: by who may, what is not held, with a tag."""
+        """Dispenses an item, which needs an authorized member, no holds and a tag."""
         name = data.draw(st.sampled_from(self.free(cases=False)))
         model = self.items[name]
         allowed = model.custodian in DISPENSERS and tagged and not self.holds(name)
@@ -312,7 +311,7 @@ class Quality(RuleBasedStateMachine):
         if allowed:
             self.statement[name, who] = held
 
-    # Quarantines, doubts, excursions.
+    # Quarantines, suspect reports and excursions.
 
     @precondition(lambda self: self.active())
     @rule(data=st.data(), who=st.sampled_from(STAFF))
@@ -340,7 +339,7 @@ class Quality(RuleBasedStateMachine):
             rights = set(RIGHTS) if who == "regulator" else set(self.rights(who, name))
             lifted = (rights & model.bits) - set(model.placed.values())
         if who in {"regulator", self.custodian(name)}:
-            lifted |= {"said"} & model.bits
+            lifted |= {"adverse"} & model.bits
         result = self.chain.submit(f"{who}-nurse", quarantine_release(name, who))
         assert result.ok == (placed is not None or bool(lifted)), result
         model.bits -= lifted
@@ -392,7 +391,7 @@ class Quality(RuleBasedStateMachine):
 
     @rule(case=st.sampled_from(CASES))
     def warm(self, case: str) -> None:
-        """The holder's logger is attached, measures too much for too long, and is taken off."""
+        """Attaches the custodian's logger, reports an excursion, and detaches it."""
         known = self.items.get(case)
         if known is None or not self.inside(case) or known.receiver is not None:
             return
@@ -417,8 +416,7 @@ class Quality(RuleBasedStateMachine):
     @precondition(lambda self: self.active())
     @rule(data=st.data(), who=st.sampled_from(HOLDERS), sender=st.sampled_from(HOLDERS))
     def measure_remotely(self, data: st.DataObject, who: str, sender: str) -> None:
-        """No device is attached between two `warm`s: only what custodians say against their own
-        goods counts."""
+        """Reports without an attached device, so only a custodian's adverse reading counts."""
         name = data.draw(st.sampled_from(self.active()))
         now_ms = self.chain.timestamp_ms
         measured = reading(f"{who}-logger", now_ms, now_ms + 1, 90_000, 90_000)
@@ -431,19 +429,19 @@ class Quality(RuleBasedStateMachine):
         allowed = is_cold and sender in {custodian, outer.receiver}
         assert self.chain.submit(f"{sender}-logger", told).ok == allowed
         if allowed and sender == custodian:
-            model.bits.add("said")
+            model.bits.add("adverse")
 
     @precondition(lambda self: self.active())
     @rule(data=st.data(), who=st.sampled_from(HOLDERS), against=st.booleans())
     def report_condition(self, data: st.DataObject, who: str, against: bool) -> None:
-        """An event that says something against its goods, or in their favour."""
+        """Captures an adverse or a favorable event."""
         name = data.draw(st.sampled_from(self.active()))
         word = "damaged" if against else "sellable_accessible"
         allowed = who == self.custodian(name) and (against or not self.in_transit(name))
         assert self.chain.observe(who, "inspecting", name, disposition=word).ok == allowed
         if allowed:
-            self.items[name].bits -= {"said"}
-            self.items[name].bits |= {"said"} if against else set()
+            self.items[name].bits -= {"adverse"}
+            self.items[name].bits |= {"adverse"} if against else set()
 
     @precondition(lambda self: self.active())
     @rule(
@@ -467,7 +465,7 @@ class Quality(RuleBasedStateMachine):
         elif allowed:
             model.bits.discard("excursion")
 
-    # What must be so.
+    # Invariants.
 
     @invariant()
     def only_unheld_items_can_move(self) -> None:

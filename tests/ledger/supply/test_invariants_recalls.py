@@ -1,6 +1,6 @@
-"""Tries to break invariant 14 of docs/ledger.md: a recall of anything finds the patients, and the
-figures, that reading all events finds. Goods have serial numbers or none, are packed, mixed, made
-into others, given away in parts, returned, and declared to have been errors."""
+"""Model-based test of invariant 14 of docs/ledger.md: any recall finds the same patients and
+figures as a replay of all events. Goods are serialized or not, and are packed, transformed,
+partially dispensed, returned and reversed."""
 
 from collections import Counter
 from fractions import Fraction
@@ -27,7 +27,7 @@ MEMBERS = ("manufacturer", "rival", "pharmacy", "hospital")
 SITES = ("pharmacy", "hospital")
 LOTS = ("L1", "L2", None)
 BULK = {gtin: lot("BULK", gtin) for gtin in MANUFACTURERS.values()}
-"""Lots that are measured in litres."""
+"""Lots that are measured in liters."""
 BOXES = ("00/1", "00/2")
 SCOPES = tuple(
     each
@@ -35,23 +35,23 @@ SCOPES = tuple(
     for each in (f"01/{gtin}", *(lot(name, gtin) for name in ("L1", "L2", "BULK")))
 )
 SHARE = st.sampled_from((1_000_000, 500_000, 250_001))
-"""Millionths."""
+"""Amounts in millionths."""
 FEW = st.integers(1, 3)
 
 
 class Recalls(RuleBasedStateMachine):
-    """Two makers and two sites do anything with a few lots."""
+    """Random actions by two manufacturers and two sites on a few lots."""
 
     def __init__(self) -> None:
         super().__init__()
         self.chain = SupplyHarness()
         self.events: list[Captured] = []
         self.open: dict[str, tuple[set[str], set[str]]] = {}
-        """The scope of a recall, and the lots that it covered when it was opened."""
+        """Each recall's scope, and the lots that it covered when it was opened."""
         self.number = count()
         self.turn = count()
 
-    # What the events say, for choosing what may well be possible.
+    # Model queries, used to draw plausible actions.
 
     @property
     def sheet(self) -> Sheet:
@@ -60,7 +60,7 @@ class Recalls(RuleBasedStateMachine):
     def goods(
         self, data: st.DataObject, members: tuple[str, ...] = MEMBERS
     ) -> tuple[str, list[str], ClassQuantities]:
-        """One of `members`, with some of the items and perhaps of an amount that they have."""
+        """Draws one of `members`, with some of its items and possibly an amount."""
         sheet = self.sheet
         busy = set(sheet.box) | set(sheet.ended) | sheet.sent
         free: dict[str, list[str]] = {}
@@ -90,11 +90,11 @@ class Recalls(RuleBasedStateMachine):
     def name(self) -> str:
         return f"{next(self.number):03}"
 
-    # What happens.
+    # Actions.
 
     @initialize()
     def begin(self) -> None:
-        """Everybody has something of both makers."""
+        """Gives every member goods from both manufacturers."""
         for manufacturer, gtin in MANUFACTURERS.items():
             packs = [pack(self.name(), gtin) for _ in range(9)]
             self.make(manufacturer, packs, "L1", 9_000_000)
@@ -156,7 +156,7 @@ class Recalls(RuleBasedStateMachine):
 
     @rule(who=st.sampled_from(MEMBERS))
     def receive(self, who: str) -> None:
-        """All that is on its way to somebody arrives."""
+        """Receives everything that is in transit to a member."""
         sheet = self.sheet
         items = sorted(each for each in sheet.sent if sheet.holder[each] == who)
         pot = {each: amount for each, amount in sheet.coming[who].items() if amount > 0}
@@ -169,7 +169,7 @@ class Recalls(RuleBasedStateMachine):
 
     @rule(data=st.data(), name=st.sampled_from(LOTS), how=st.integers(0, 5))
     def transform(self, data: st.DataObject, name: str | None, how: int) -> None:
-        """Into packs, an amount, or a bag without a GTIN; described by one event, or by two."""
+        """Makes packs, an amount or a bag without a GTIN, in one event or two."""
         who, items, amount = self.goods(data)
         outputs, transferred = [f"urn:bag:{self.name()}"], ()
         if who in MANUFACTURERS and how % 3:
@@ -221,7 +221,7 @@ class Recalls(RuleBasedStateMachine):
 
     @rule(back=st.integers(0, 5))
     def reverse(self, back: int) -> None:
-        """Somebody declares a late event to have been an error."""
+        """Reverses a recent event."""
         if back < len(self.events) - 2:
             wrong = self.events[-1 - back]
             if self.chain.declare(wrong.who, wrong.event).ok:
@@ -229,14 +229,14 @@ class Recalls(RuleBasedStateMachine):
 
     @rule(scope=st.sets(st.sampled_from(SCOPES), min_size=1, max_size=2))
     def issue_recall(self, scope: set[str]) -> None:
-        """A recall that stays, and has to be right whatever happens later."""
+        """Opens a lasting recall, which must stay correct through all later events."""
         if len(self.open) < 2:
             name = f"recall {self.name()}"
             lots = brute_force.covered(self.sheet, scope)
             assert self.chain.submit("regulator-admin", recall(*scope, name=name)).ok
             self.open[name] = scope, lots
 
-    # What must be so.
+    # Invariants.
 
     def check(self, sheet: Sheet, name: str, lots: set[str]) -> None:
         expected, state = brute_force.verification_response(sheet, lots), self.chain.state
@@ -262,7 +262,7 @@ class Recalls(RuleBasedStateMachine):
 
     @invariant()
     def any_recall_would_find_all_patients(self) -> None:
-        """One scope after the other, as each takes as long as several steps."""
+        """Checks one scope per step, because each check is expensive."""
         self.would_find(SCOPES[next(self.turn) % len(SCOPES)])
 
     def teardown(self) -> None:
@@ -270,7 +270,7 @@ class Recalls(RuleBasedStateMachine):
             self.would_find(scope)
 
     def would_find(self, scope: str) -> None:
-        """On a copy, so that goods stay free for what happens next."""
+        """Tries a recall on a copy of the state, so that the goods stay free for later steps."""
         sheet, before = self.sheet, self.chain.state
         self.chain.state = DictState(dict(before.entries))
         assert self.chain.submit("regulator-admin", recall(scope, name=scope)).ok

@@ -1,4 +1,4 @@
-"""Who registers what, once, and to whom a product's key is sealed."""
+"""Registering locations and products, and sharing product keys."""
 
 from chain.block import OK, Result
 from ledger.ids import organization_owner

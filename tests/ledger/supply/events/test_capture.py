@@ -1,4 +1,4 @@
-"""The way of one event: who may say it, that it is new, and what of it stays."""
+"""Capturing an event: authorization, uniqueness and the stored entry."""
 
 from typing import Any
 
@@ -19,7 +19,7 @@ from tests.ledger.supply.harness import SupplyHarness, groups, pack
 ONE = pack("1")
 
 
-def test_an_event_stands_where_it_was_said(chain: SupplyHarness) -> None:
+def test_event_records_its_position_on_the_chain(chain: SupplyHarness) -> None:
     event = chain.event("object", "ADD", "commissioning", [ONE], disposition="active")
     prepared = chain.prepared(
         "manufacturer-service", chain.event("object", "ADD", "commissioning", [pack("2")]), event
@@ -55,7 +55,7 @@ def test_administrators_clinicians_services_and_devices_capture(chain: SupplyHar
     assert chain.submit("anna", event).code == "supply.not_capturer"
 
 
-def test_an_id_names_one_event_of_an_organization_for_ever(chain: SupplyHarness) -> None:
+def test_event_ids_are_unique_per_organization(chain: SupplyHarness) -> None:
     event = chain.event("object", "ADD", "commissioning", [ONE])
     assert chain.capture("manufacturer", event) == OK
     again = replace(event, items=chain.event("object", "ADD", "x", [pack("2")]).items)
@@ -73,17 +73,17 @@ def test_an_id_names_one_event_of_an_organization_for_ever(chain: SupplyHarness)
         ("rival", {"items": groups(["urn:tote"]), "lot": None}),
     ],
 )
-def test_nobody_takes_an_id_from_an_event_that_takes_effect(
+def test_no_one_can_claim_the_id_of_a_binding_event(
     chain: SupplyHarness, member: str, first: dict[str, Any]
 ) -> None:
-    """Neither by recording the event first, nor by capturing something else under its id."""
+    """Neither recording the event first nor capturing another event under its id blocks it."""
     event = chain.event("object", "ADD", "commissioning", [ONE])
     assert chain.capture(member, replace(event, **first)) == OK
     assert chain.capture("manufacturer", event) == OK
     assert chain.ship("manufacturer", "pharmacy", ONE) == OK
 
 
-def test_the_same_event_of_another_member_is_no_attempt(chain: SupplyHarness) -> None:
+def test_duplicate_from_another_member_is_not_evidence(chain: SupplyHarness) -> None:
     event = chain.event("object", "ADD", "commissioning", [ONE])
     early = chain.capture("rival", event)
     assert early.code == "supply.not_manufacturer"
@@ -96,7 +96,7 @@ def test_the_same_event_of_another_member_is_no_attempt(chain: SupplyHarness) ->
     assert list(evidence_in({0: forged}, early))
 
 
-def test_an_event_is_not_of_the_future(chain: SupplyHarness) -> None:
+def test_rejects_a_future_event(chain: SupplyHarness) -> None:
     ahead = chain.next_block.timestamp_ms + 10 * MINUTE_MS
     assert chain.commission("manufacturer", ONE, event_time_ms=ahead + 1) == Result(
         "supply.future_event", "actions[0].event_time_ms"
@@ -105,7 +105,7 @@ def test_an_event_is_not_of_the_future(chain: SupplyHarness) -> None:
     assert chain.commission("manufacturer", ONE, event_time_ms=ahead) == OK
 
 
-def test_policies_of_the_supply_chain_have_a_key_of_their_own(chain: SupplyHarness) -> None:
+def test_supply_policies_have_their_own_key(chain: SupplyHarness) -> None:
     chain.set_supply_policies(SupplyPolicies(future_ms=0))
     now_ms = chain.next_block.timestamp_ms
     assert (
@@ -115,7 +115,7 @@ def test_policies_of_the_supply_chain_have_a_key_of_their_own(chain: SupplyHarne
     assert chain.commission("manufacturer", ONE, event_time_ms=now_ms) == OK
 
 
-def test_the_document_is_under_a_current_key_of_the_organizations_own(chain: SupplyHarness) -> None:
+def test_document_must_use_the_organizations_current_key(chain: SupplyHarness) -> None:
     content = EventContent(b"o" * 16, 0, digest("document"), digest("commitment"))
     assert chain.commission("manufacturer", ONE, content=content) == Result(
         "category.not_open", "actions[0].content.category"
@@ -126,7 +126,7 @@ def test_the_document_is_under_a_current_key_of_the_organizations_own(chain: Sup
     )
 
 
-def test_what_does_not_bind_is_kept_and_moves_nothing(chain: SupplyHarness) -> None:
+def test_non_binding_event_is_recorded_without_effect(chain: SupplyHarness) -> None:
     event = chain.event("object", "OBSERVE", "shipping", [pack("unknown")], binding=False)
     assert chain.capture("pharmacy", event) == OK
     entry = items.event(chain.state, 1)
@@ -136,7 +136,7 @@ def test_what_does_not_bind_is_kept_and_moves_nothing(chain: SupplyHarness) -> N
     assert chain.capture("pharmacy", event).code == "supply.event_exists"
 
 
-def test_a_refused_event_changes_nothing(chain: SupplyHarness) -> None:
+def test_rejected_event_changes_nothing(chain: SupplyHarness) -> None:
     chain.commission("manufacturer", ONE)
     before = dict(chain.state.entries)
     assert chain.ship("rival", "pharmacy", ONE).code == "supply.not_custodian"

@@ -31,13 +31,13 @@ def test_only_the_registered_manufacturer_commissions_a_gtin(chain: SupplyHarnes
     assert chain.commission("manufacturer", unknown) == Result("supply.unknown_product", field)
 
 
-def test_a_hidden_serial_is_a_serial_like_any_other(chain: SupplyHarness) -> None:
+def test_hidden_serial_is_treated_like_any_other(chain: SupplyHarness) -> None:
     hidden = pack("~AAAAAAAAAAAAAAAAAAAAAA")
     assert chain.commission("manufacturer", hidden) == OK
     assert chain.commission("manufacturer", hidden).code == "supply.already_commissioned"
 
 
-def test_a_lot_counts_its_pieces_and_says_when_it_expires(chain: SupplyHarness) -> None:
+def test_lot_records_its_pieces_and_expiry(chain: SupplyHarness) -> None:
     expires_ms = chain.timestamp_ms + 5 * DAY_MS
     assert chain.commission("manufacturer", ONE, expires_ms=expires_ms) == OK
     assert chain.commission("manufacturer", TWO) == OK
@@ -51,7 +51,7 @@ def test_a_lot_counts_its_pieces_and_says_when_it_expires(chain: SupplyHarness) 
     )
 
 
-def test_an_expiry_may_be_told_later(chain: SupplyHarness) -> None:
+def test_expiry_can_be_set_later(chain: SupplyHarness) -> None:
     expires_ms = chain.timestamp_ms + 5 * DAY_MS
     assert chain.commission("manufacturer", ONE) == OK
     assert chain.commission("manufacturer", TWO, expires_ms=expires_ms) == OK
@@ -61,7 +61,7 @@ def test_an_expiry_may_be_told_later(chain: SupplyHarness) -> None:
     )
 
 
-def test_a_lot_does_not_outlive_its_products_shelf_life(chain: SupplyHarness) -> None:
+def test_expiry_cannot_exceed_the_shelf_life(chain: SupplyHarness) -> None:
     made_ms = chain.timestamp_ms
     late = made_ms + 1_000_000_000 + 1
     assert chain.commission("manufacturer", ONE, expires_ms=late, event_time_ms=made_ms) == Result(
@@ -70,7 +70,7 @@ def test_a_lot_does_not_outlive_its_products_shelf_life(chain: SupplyHarness) ->
     assert chain.commission("manufacturer", ONE, expires_ms=late - 1, event_time_ms=made_ms) == OK
 
 
-def test_packs_without_a_lot_are_of_their_product(chain: SupplyHarness) -> None:
+def test_packs_without_a_lot_belong_to_their_product(chain: SupplyHarness) -> None:
     assert chain.commission("manufacturer", ONE, lot=None) == OK
     assert chain.custody(ONE).entry.lot == f"01/{GTIN}"
     entry = items.lot(chain.state, f"01/{GTIN}")
@@ -79,7 +79,7 @@ def test_packs_without_a_lot_are_of_their_product(chain: SupplyHarness) -> None:
 
 
 @pytest.mark.parametrize("by", ["commissioning", "a transformation"])
-def test_packs_of_medicine_have_a_lot_and_an_expiry_date(chain: SupplyHarness, by: str) -> None:
+def test_medicine_packs_need_a_lot_and_an_expiry_date(chain: SupplyHarness, by: str) -> None:
     gtin = "09521141000901"
     medicine = ProductRegister(gtin, None, 0, None, True, None, None)
     assert chain.submit("manufacturer-service", medicine) == OK
@@ -97,7 +97,7 @@ def test_packs_of_medicine_have_a_lot_and_an_expiry_date(chain: SupplyHarness, b
     for facts in (None, LotFacts("L7", None)):
         assert make("1", facts) == Result("supply.no_expiry", "actions[0].lot")
     assert make("1", dated) == OK
-    # The second event of a lot need not repeat its date.
+    # A lot's second event does not have to repeat its expiry date.
     assert by != "commissioning" or make("2", LotFacts("L7", None)) == OK
 
 
@@ -106,7 +106,7 @@ def test_one_event_may_commission_packs_of_several_products(chain: SupplyHarness
     assert chain.custody(pack("1", COLD)).entry.lot == lot(gtin=COLD)
 
 
-def test_anybody_labels_containers_again_once_the_label_is_off(chain: SupplyHarness) -> None:
+def test_any_member_can_relabel_a_decommissioned_container(chain: SupplyHarness) -> None:
     assert chain.commission("wholesaler", TOTE, "urn:tote:1", lot=None) == OK
     assert chain.commission("pharmacy", TOTE).code == "supply.already_commissioned"
     assert chain.observe("wholesaler", "decommissioning", TOTE) == OK
@@ -129,7 +129,7 @@ def test_a_manufacturer_commissions_amounts_without_serials(chain: SupplyHarness
     )
 
 
-def test_a_lot_has_an_end_to_its_amount(chain: SupplyHarness) -> None:
+def test_lot_amount_is_limited(chain: SupplyHarness) -> None:
     most = quantities((lot(), 10**9, 0, ""))
     assert chain.commission("manufacturer", quantities=most) == OK
     assert chain.commission("manufacturer", quantities=quantities((lot(), 1, -6, ""))) == Result(

@@ -1,5 +1,4 @@
-"""Final events (invariant 13 of docs/ledger.md), and who may not reach them (invariants 11 and
-14)."""
+"""Final events and their restrictions (invariants 11, 13 and 14 of docs/ledger.md)."""
 
 import pytest
 
@@ -15,7 +14,7 @@ FIELD = "actions[0].items[0].names[0]"
 
 @pytest.fixture
 def made(chain: SupplyHarness) -> SupplyHarness:
-    """Four packs and ten tablets in the pharmacy, that expire after ten minutes."""
+    """Sets up four packs and ten tablets at the pharmacy, which expire in ten minutes."""
     tablets = quantities((lot(), 10, 0, ""))
     expires_ms = chain.timestamp_ms + 600_000
     assert chain.commission("manufacturer", *PACKS, quantities=tablets, expires_ms=expires_ms) == OK
@@ -38,7 +37,7 @@ def test_dispensed_is_final(made: SupplyHarness) -> None:
     assert places(made) == {"pharmacy": 3, "pharmacy!dispensed": 1}
 
 
-def test_who_cares_for_patients_dispenses_and_leaves_a_tag(made: SupplyHarness) -> None:
+def test_only_care_providers_dispense_and_with_a_tag(made: SupplyHarness) -> None:
     assert made.ship("pharmacy", "wholesaler", PACKS[3]) == OK
     assert made.receive("wholesaler", PACKS[3]) == OK
     for step in ("dispensing", "retail_selling", "administering"):
@@ -51,7 +50,7 @@ def test_who_cares_for_patients_dispenses_and_leaves_a_tag(made: SupplyHarness) 
         )
 
 
-def test_what_was_dispensed_may_be_administered(made: SupplyHarness) -> None:
+def test_dispensed_item_can_be_administered(made: SupplyHarness) -> None:
     made.dispense("pharmacy", PACKS[0])
     assert made.observe("pharmacy", "administering", *PACKS[:2], tag=TAG) == OK
     assert places(made) == {"pharmacy": 2, "pharmacy!administered": 2}
@@ -59,7 +58,7 @@ def test_what_was_dispensed_may_be_administered(made: SupplyHarness) -> None:
     assert made.dispense("pharmacy", PACKS[0]).code == "supply.final"
 
 
-def test_a_pack_serves_several_patients_until_it_is_dispensed(made: SupplyHarness) -> None:
+def test_pack_serves_several_patients_until_dispensed(made: SupplyHarness) -> None:
     part = {"disposition": "partially_dispensed"}
     for uses in (1, 2):
         assert made.dispense("pharmacy", PACKS[0], **part) == OK
@@ -72,7 +71,7 @@ def test_a_pack_serves_several_patients_until_it_is_dispensed(made: SupplyHarnes
     assert made.dispense("pharmacy", PACKS[0], **part) == Result("supply.final", FIELD)
 
 
-def test_a_pack_in_use_is_neither_sold_nor_packed(made: SupplyHarness) -> None:
+def test_partially_dispensed_pack_cannot_be_sold_or_packed(made: SupplyHarness) -> None:
     part = {"disposition": "partially_dispensed"}
     assert made.dispense("pharmacy", *PACKS[:2], **part) == OK
     assert made.ship("pharmacy", "hospital", PACKS[0]) == Result("supply.in_use", FIELD)
@@ -82,14 +81,14 @@ def test_a_pack_in_use_is_neither_sold_nor_packed(made: SupplyHarness) -> None:
     assert made.observe("pharmacy", "destroying", PACKS[1]) == OK
 
 
-def test_expiry_ends_the_use_of_a_pack(made: SupplyHarness) -> None:
+def test_expiry_ends_partial_dispensing(made: SupplyHarness) -> None:
     part = {"disposition": "partially_dispensed"}
     assert made.dispense("pharmacy", PACKS[0], **part) == OK
     made.pass_time(600_000)
     assert made.dispense("pharmacy", PACKS[0], **part) == Result("supply.expired", FIELD)
 
 
-def test_goods_without_serial_numbers_stay_in_use_as_well(made: SupplyHarness) -> None:
+def test_unserialized_goods_can_be_partially_dispensed(made: SupplyHarness) -> None:
     part, ten = {"disposition": "partially_dispensed"}, quantities((lot(), 10, 0, ""))
     for _ in range(2):
         assert made.dispense("pharmacy", quantities=ten, **part) == OK
@@ -100,13 +99,13 @@ def test_goods_without_serial_numbers_stay_in_use_as_well(made: SupplyHarness) -
     assert made.dispense("pharmacy", quantities=ten) == OK
 
 
-def test_a_container_is_unpacked_before_a_patient_gets_a_part_of_it(made: SupplyHarness) -> None:
+def test_partial_dispensing_requires_unpacking_first(made: SupplyHarness) -> None:
     assert made.pack("pharmacy", CASE, PACKS[0]) == OK
     part = made.dispense("pharmacy", CASE, disposition="partially_dispensed")
     assert part == Result("supply.not_empty", FIELD)
 
 
-def test_selling_and_deleting_are_ends_as_well(made: SupplyHarness) -> None:
+def test_selling_and_deleting_are_final(made: SupplyHarness) -> None:
     sold = made.event("object", "DELETE", "retail_selling", [PACKS[0]], tag=TAG)
     assert made.capture("pharmacy", sold) == OK
     gone = made.event("object", "DELETE", "inspecting", [PACKS[1]])
@@ -120,7 +119,7 @@ def test_selling_and_deleting_are_ends_as_well(made: SupplyHarness) -> None:
     }
 
 
-def test_tablets_are_dispensed_by_number(made: SupplyHarness) -> None:
+def test_tablets_are_dispensed_by_count(made: SupplyHarness) -> None:
     seven = quantities((lot(), 7, 0, ""))
     assert made.dispense("pharmacy", quantities=seven) == OK
     assert made.dispense("pharmacy", quantities=seven) == Result(
@@ -128,7 +127,7 @@ def test_tablets_are_dispensed_by_number(made: SupplyHarness) -> None:
     )
 
 
-def test_a_container_ends_with_what_lies_in_it(made: SupplyHarness) -> None:
+def test_final_event_includes_the_containers_contents(made: SupplyHarness) -> None:
     made.pack("pharmacy", CASE, *PACKS[:2])
     assert made.dispense("pharmacy", PACKS[0]) == Result("supply.packed", FIELD)
     assert made.observe("pharmacy", "decommissioning", CASE) == Result("supply.not_empty", FIELD)
@@ -139,7 +138,7 @@ def test_a_container_ends_with_what_lies_in_it(made: SupplyHarness) -> None:
     assert places(made) == {"pharmacy": 2, "pharmacy!destroyed": 2}
 
 
-def test_under_way_nothing_ends(made: SupplyHarness) -> None:
+def test_goods_in_transit_are_not_finalized(made: SupplyHarness) -> None:
     made.ship("pharmacy", "manufacturer", PACKS[0])
     assert made.dispense("pharmacy", PACKS[0]) == Result("supply.in_transit", FIELD)
     assert made.observe("manufacturer", "destroying", PACKS[0]).code == "supply.in_transit"
@@ -154,7 +153,7 @@ def test_under_way_nothing_ends(made: SupplyHarness) -> None:
         (HELD_QUARANTINED | HELD_SUSPECT, "supply.suspect"),
     ],
 )
-def test_what_is_held_goes_nowhere_but_back_or_to_its_end(
+def test_held_goods_can_only_be_returned_or_finalized(
     made: SupplyHarness, bit: int, code: str
 ) -> None:
     made.hold(PACKS[0], bit)
@@ -170,7 +169,7 @@ def test_what_is_held_goes_nowhere_but_back_or_to_its_end(
     assert made.observe("manufacturer", "destroying", PACKS[1]) == OK
 
 
-def test_a_recall_of_a_lot_or_a_product_holds_all_of_it(made: SupplyHarness) -> None:
+def test_recall_holds_the_whole_lot_or_product(made: SupplyHarness) -> None:
     made.recall(lot())
     assert made.dispense("pharmacy", PACKS[0]) == Result("supply.recalled", FIELD)
     assert made.dispense("pharmacy", quantities=quantities((lot(), 1, 0, ""))) == Result(
@@ -194,7 +193,7 @@ def test_a_lot_expires_by_block_time(made: SupplyHarness) -> None:
     assert made.dispense("pharmacy", PACKS[1]).code == "supply.recalled"
 
 
-def test_a_container_does_not_go_on_with_something_held(made: SupplyHarness) -> None:
+def test_container_with_held_contents_cannot_move(made: SupplyHarness) -> None:
     made.pack("pharmacy", CASE, *PACKS)
     made.hold(PACKS[0])
     assert made.ship("pharmacy", "manufacturer", CASE) == Result("supply.held_inside", FIELD)
@@ -204,7 +203,7 @@ def test_a_container_does_not_go_on_with_something_held(made: SupplyHarness) -> 
     assert made.ship("pharmacy", "manufacturer", CASE, disposition="returned") == OK
 
 
-def test_what_comes_out_of_a_held_container_is_held(made: SupplyHarness) -> None:
+def test_items_unpacked_from_a_held_container_are_held(made: SupplyHarness) -> None:
     made.pack("pharmacy", CASE, *PACKS, quantities=quantities((lot(), 5, 0, "")))
     made.hold(CASE)
     view = items.item(made.state, PACKS[0], made.timestamp_ms)

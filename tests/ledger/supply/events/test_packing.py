@@ -1,5 +1,5 @@
-"""Packing (invariant 9 of docs/ledger.md): an item is in one container at a time, moves with it,
-and comes out by name or together with everything else."""
+"""An item is in one container at a time, moves with it, and is unpacked by name or with all other
+contents (invariant 9 of docs/ledger.md)."""
 
 from typing import Any
 
@@ -16,14 +16,14 @@ CASE, PALLET, OTHER = (f"00/09521141000000{number:04}" for number in range(3))
 
 @pytest.fixture
 def packed(chain: SupplyHarness) -> SupplyHarness:
-    """Four packs in a case on a pallet."""
+    """Sets up four packs in a case on a pallet."""
     assert chain.commission("manufacturer", *PACKS) == OK
     assert chain.pack("manufacturer", CASE, *PACKS) == OK
     assert chain.pack("manufacturer", PALLET, CASE) == OK
     return chain
 
 
-def test_what_is_packed_is_touched_with_its_container_only(packed: SupplyHarness) -> None:
+def test_packed_items_move_only_with_their_container(packed: SupplyHarness) -> None:
     field = "actions[0].items[0].names[0]"
     assert packed.ship("manufacturer", "wholesaler", PACKS[0]) == Result("supply.packed", field)
     assert packed.pack("manufacturer", OTHER, PACKS[0]).code == "supply.packed"
@@ -35,7 +35,7 @@ def test_what_is_packed_is_touched_with_its_container_only(packed: SupplyHarness
     assert packed.pack("manufacturer", CASE, pack("9")).code == "supply.packed"
 
 
-def test_packing_knows_its_things_and_who_has_them(packed: SupplyHarness) -> None:
+def test_packing_requires_known_items_in_custody(packed: SupplyHarness) -> None:
     packed.commission("rival", "urn:theirs")
     assert packed.pack("manufacturer", OTHER, pack("nobody")).code == "supply.unknown_item"
     assert packed.pack("manufacturer", pack("nobody"), "urn:theirs") == Result(
@@ -51,14 +51,14 @@ def test_packing_knows_its_things_and_who_has_them(packed: SupplyHarness) -> Non
     assert packed.pack("manufacturer", "urn:gone", "urn:theirs").code == "supply.final"
 
 
-def test_no_cycle_can_be_packed(packed: SupplyHarness) -> None:
+def test_rejects_packing_cycles(packed: SupplyHarness) -> None:
     assert packed.pack("manufacturer", CASE, PALLET).code == "supply.packed"
     assert packed.unpack("manufacturer", PALLET, CASE) == OK
     assert packed.pack("manufacturer", CASE, PALLET) == OK
     assert packed.pack("manufacturer", PALLET, CASE).code == "supply.packed"
 
 
-def test_what_comes_out_must_be_in(packed: SupplyHarness) -> None:
+def test_unpacked_item_must_be_in_the_container(packed: SupplyHarness) -> None:
     assert packed.unpack("manufacturer", PALLET, PACKS[0]).code == "supply.not_in_container"
     assert packed.unpack("manufacturer", PALLET, CASE) == OK
     assert packed.unpack("manufacturer", PALLET, CASE).code == "supply.not_in_container"
@@ -67,7 +67,7 @@ def test_what_comes_out_must_be_in(packed: SupplyHarness) -> None:
     assert packed.custody(PACKS[1]).containers == (CASE,)
 
 
-def test_only_the_custodian_unpacks_and_not_under_way(packed: SupplyHarness) -> None:
+def test_only_the_custodian_unpacks_and_not_in_transit(packed: SupplyHarness) -> None:
     assert packed.unpack("rival", PALLET).code == "supply.not_custodian"
     packed.ship("manufacturer", "wholesaler", PALLET)
     assert packed.unpack("manufacturer", PALLET) == Result("supply.in_transit", "actions[0].parent")
@@ -76,7 +76,7 @@ def test_only_the_custodian_unpacks_and_not_under_way(packed: SupplyHarness) -> 
     assert packed.unpack("wholesaler", PALLET) == OK
 
 
-def test_emptying_at_once_writes_no_child_and_each_goes_on_alone(packed: SupplyHarness) -> None:
+def test_emptying_frees_all_items_without_writing_them(packed: SupplyHarness) -> None:
     assert packed.unpack("manufacturer", PALLET) == OK
     before = dict(packed.state.entries)
     assert packed.unpack("manufacturer", CASE) == OK
@@ -95,7 +95,7 @@ def test_emptying_at_once_writes_no_child_and_each_goes_on_alone(packed: SupplyH
     assert packed.ship("manufacturer", "pharmacy", PACKS[0]) == OK
 
 
-def test_a_refilled_container_is_not_that_of_before(packed: SupplyHarness) -> None:
+def test_refilled_container_excludes_its_former_contents(packed: SupplyHarness) -> None:
     packed.unpack("manufacturer", PALLET)
     packed.unpack("manufacturer", CASE)
     packed.pack("manufacturer", CASE, PACKS[0])
@@ -115,7 +115,7 @@ def test_containers_nest_eight_deep(chain: SupplyHarness) -> None:
     )
 
 
-def test_a_container_holds_so_many_lots_and_no_more(chain: SupplyHarness) -> None:
+def test_lots_per_container_are_limited(chain: SupplyHarness) -> None:
     items = [pack(f"{number:03}") for number in range(65)]
     for number, item in enumerate(items):
         assert chain.commission("manufacturer", item, lot=f"L{number}") == OK
@@ -126,7 +126,7 @@ def test_a_container_holds_so_many_lots_and_no_more(chain: SupplyHarness) -> Non
     assert chain.pack("manufacturer", CASE, items[64]).code == "supply.too_many_lots"
 
 
-def test_a_case_with_a_gtin_of_its_own_is_a_pack_and_a_container(chain: SupplyHarness) -> None:
+def test_case_with_a_gtin_is_both_pack_and_container(chain: SupplyHarness) -> None:
     case = pack("case", COLD)
     chain.commission("manufacturer", *PACKS)
     chain.commission("manufacturer", case)
@@ -134,12 +134,12 @@ def test_a_case_with_a_gtin_of_its_own_is_a_pack_and_a_container(chain: SupplyHa
     assert chain.ship("manufacturer", "wholesaler", case) == OK
     places = [queries.holders(chain.state, each, limit=9) for each in (lot(), lot(gtin=COLD))]
     assert [[(place, held.pieces) for place, held in each] for each in places] == [
-        [("maker>wholesaler", 4)],
-        [("maker>wholesaler", 1)],
+        [("manufacturer>wholesaler", 4)],
+        [("manufacturer>wholesaler", 1)],
     ]
 
 
-def test_amounts_go_in_and_out_of_containers(chain: SupplyHarness) -> None:
+def test_amounts_are_packed_and_unpacked(chain: SupplyHarness) -> None:
     ten, four = (quantities((lot(), each, 0, "")) for each in (10, 4))
     chain.commission("manufacturer", quantities=ten)
     assert chain.pack("manufacturer", CASE, quantities=four) == OK
@@ -162,7 +162,7 @@ def test_amounts_go_in_and_out_of_containers(chain: SupplyHarness) -> None:
     ]
 
 
-def test_amounts_come_out_when_a_container_is_emptied_at_once(chain: SupplyHarness) -> None:
+def test_emptying_a_container_frees_its_amounts(chain: SupplyHarness) -> None:
     ten = quantities((lot(), 10, 0, ""))
     chain.commission("manufacturer", quantities=ten)
     chain.pack("manufacturer", CASE, quantities=ten)
@@ -173,7 +173,7 @@ def test_amounts_come_out_when_a_container_is_emptied_at_once(chain: SupplyHarne
     assert chain.observe("manufacturer", "storing", quantities=ten).code == "supply.not_enough"
 
 
-def test_an_aggregation_that_was_seen_is_as_it_says(packed: SupplyHarness) -> None:
+def test_observed_aggregation_must_match_the_state(packed: SupplyHarness) -> None:
     seen = packed.event("aggregation", "OBSERVE", "storing", PACKS, parent=CASE)
     assert packed.capture("manufacturer", seen) == OK
     assert queries.history(packed.state, PACKS[0], limit=1) == (4,)
@@ -190,10 +190,10 @@ def test_an_aggregation_that_was_seen_is_as_it_says(packed: SupplyHarness) -> No
 
 
 @pytest.mark.parametrize("kind", ["aggregation", "transaction"])
-def test_amounts_beside_a_parent_are_in_it_and_not_loose(
+def test_amounts_listed_with_a_parent_must_be_inside_it(
     chain: SupplyHarness, kind: EventKind
 ) -> None:
-    """An aggregation says what is on a pallet, also where the pallet is shipped or received."""
+    """An aggregation lists a pallet's contents, even when the pallet is shipped or received."""
     ten = quantities((lot(), 10, 0, ""))
     assert chain.commission("manufacturer", quantities=quantities((lot(), 15, 0, ""))) == OK
     assert chain.pack("manufacturer", "00/1", quantities=ten) == OK

@@ -1,5 +1,5 @@
-"""Shipping and receiving (invariant 8 of docs/ledger.md): between two named members, each item
-once, and nothing by time."""
+"""Shipments go between two named members, each item is received once, and custody never passes by
+timeout (invariant 8 of docs/ledger.md)."""
 
 import pytest
 
@@ -14,14 +14,14 @@ FIELD = "actions[0].items[0].names[0]"
 
 @pytest.fixture
 def made(chain: SupplyHarness) -> SupplyHarness:
-    """Four packs and ten tablets with their maker."""
+    """Sets up four packs and ten tablets at their manufacturer."""
     tablets = quantities((lot(), 10, 0, ""))
     assert chain.commission("manufacturer", *PACKS, quantities=tablets) == OK
     return chain
 
 
 def held(chain: SupplyHarness) -> dict[str, tuple[int, int]]:
-    """Of the one lot: pieces and tablets by place."""
+    """Returns the lot's pieces and tablets by location."""
     places = queries.holders(chain.state, lot(), limit=99)
     return {
         place: (each.pieces, 0 if each.amount is None else each.amount.mantissa)
@@ -36,7 +36,7 @@ def test_only_the_custodian_ships(made: SupplyHarness) -> None:
     assert made.ship("wholesaler", "pharmacy", PACKS[0]).code == "supply.in_transit"
 
 
-def test_a_shipment_names_a_member(made: SupplyHarness) -> None:
+def test_receiver_must_be_a_member(made: SupplyHarness) -> None:
     assert made.ship("manufacturer", None, PACKS[0]) == Result(
         "supply.no_receiver", "actions[0].receiver"
     )
@@ -58,7 +58,7 @@ def test_only_the_named_receiver_receives_and_once(made: SupplyHarness) -> None:
 def test_a_partial_receipt_leaves_the_rest_open(made: SupplyHarness) -> None:
     made.ship("manufacturer", "wholesaler", *PACKS, quantities=quantities((lot(), 10, 0, "")))
     assert made.receive("wholesaler", PACKS[0], quantities=quantities((lot(), 3, 0, ""))) == OK
-    assert held(made) == {"maker>wholesaler": (3, 7), "wholesaler": (1, 3)}
+    assert held(made) == {"manufacturer>wholesaler": (3, 7), "wholesaler": (1, 3)}
     ((number, shipment),) = queries.shipments_to(made.state, "wholesaler", limit=9)
     assert (number, shipment.items, shipment.received) == (2, 3, (3,))
     assert [(each.pieces, each.amount and each.amount.mantissa) for each in shipment.open] == [
@@ -72,7 +72,7 @@ def test_a_partial_receipt_leaves_the_rest_open(made: SupplyHarness) -> None:
     assert (closed.items, closed.open, closed.received, closed.void) == (0, (), (3, 4), False)
 
 
-def test_what_is_late_is_overdue_and_moves_nowhere(made: SupplyHarness) -> None:
+def test_late_shipment_is_overdue_and_stays_in_transit(made: SupplyHarness) -> None:
     made.ship("manufacturer", "wholesaler", PACKS[0])
     due_ms = made.timestamp_ms + 7 * DAY_MS
     assert queries.overdue(made.state, due_ms, limit=9) == ()
@@ -100,7 +100,7 @@ def test_amounts_arrive_from_the_oldest_shipment_first(made: SupplyHarness) -> N
     )
 
 
-def test_amounts_are_of_lots_that_are_there(made: SupplyHarness) -> None:
+def test_amounts_must_be_of_known_and_available_lots(made: SupplyHarness) -> None:
     field = "actions[0].quantities[0]"
     for nothing in ("L9", "unknown"):
         assert made.ship(
@@ -111,7 +111,7 @@ def test_amounts_are_of_lots_that_are_there(made: SupplyHarness) -> None:
     ) == Result("supply.unit_differs", f"{field}.amount.unit")
 
 
-def test_a_sender_voids_what_nobody_received(made: SupplyHarness) -> None:
+def test_sender_voids_unreceived_goods(made: SupplyHarness) -> None:
     ten = quantities((lot(), 10, 0, ""))
     made.ship("manufacturer", "wholesaler", *PACKS, quantities=ten)
     made.receive("wholesaler", PACKS[0])
@@ -128,7 +128,11 @@ def test_a_sender_voids_what_nobody_received(made: SupplyHarness) -> None:
         )
         == OK
     )
-    assert held(made) == {"manufacturer": (1, 10), "maker>wholesaler": (2, 0), "wholesaler": (1, 0)}
+    assert held(made) == {
+        "manufacturer": (1, 10),
+        "manufacturer>wholesaler": (2, 0),
+        "wholesaler": (1, 0),
+    }
     assert made.ship("manufacturer", "pharmacy", PACKS[1]) == OK
     assert made.observe("manufacturer", "void_shipping", *PACKS[2:]) == OK
     shipment = queries.shipment(made.state, 2)
@@ -146,7 +150,7 @@ def test_another_senders_loose_amounts_are_not_voided(made: SupplyHarness) -> No
     ) == Result("supply.not_in_transit", "actions[0].quantities[0].amount")
 
 
-def test_accepting_is_receiving_or_seeing(made: SupplyHarness) -> None:
+def test_accepting_receives_or_observes(made: SupplyHarness) -> None:
     five = quantities((lot(), 5, 0, ""))
     made.ship("manufacturer", "wholesaler", PACKS[0], quantities=five)
     assert made.observe("pharmacy", "accepting", PACKS[0]).code == "supply.not_receiver"
@@ -158,7 +162,7 @@ def test_accepting_is_receiving_or_seeing(made: SupplyHarness) -> None:
     assert made.observe("wholesaler", "accepting", *PACKS[:2]).code == "supply.not_in_transit"
 
 
-def test_on_the_way_its_parties_carriers_and_regulators_see_it(made: SupplyHarness) -> None:
+def test_parties_carriers_and_regulators_observe_goods_in_transit(made: SupplyHarness) -> None:
     assert made.observe("carrier", "departing", PACKS[0]) == OK
     assert made.observe("pharmacy", "departing", PACKS[0]).code == "supply.not_custodian"
     made.ship("manufacturer", "wholesaler", PACKS[0])
@@ -170,13 +174,13 @@ def test_on_the_way_its_parties_carriers_and_regulators_see_it(made: SupplyHarne
     assert made.custody(PACKS[0]).shipment == 3
 
 
-def test_elsewhere_its_custodian_sees_it(made: SupplyHarness) -> None:
+def test_only_the_custodian_observes_goods_at_rest(made: SupplyHarness) -> None:
     assert made.observe("manufacturer", "other", PACKS[0]) == OK
     for who in ("rival", "regulator", "carrier"):
         assert made.observe(who, "inspecting", PACKS[0]) == Result("supply.not_custodian", FIELD)
 
 
-def test_transactions_and_aggregations_ship_as_well(made: SupplyHarness) -> None:
+def test_transaction_and_aggregation_events_can_ship(made: SupplyHarness) -> None:
     made.pack("manufacturer", "00/1", *PACKS[:2])
     shipped = made.event("aggregation", "OBSERVE", "shipping", PACKS[:2], parent="00/1")
     assert made.capture("manufacturer", shipped).code == "supply.no_receiver"
@@ -194,23 +198,23 @@ def test_transactions_and_aggregations_ship_as_well(made: SupplyHarness) -> None
     assert made.custody(PACKS[1]).custodian == "wholesaler"
 
 
-def test_one_may_ship_to_oneself(made: SupplyHarness) -> None:
+def test_member_can_ship_to_itself(made: SupplyHarness) -> None:
     assert made.ship("manufacturer", "manufacturer", PACKS[0]) == OK
     assert made.receive("manufacturer", PACKS[0]) == OK
     assert held(made) == {"manufacturer": (4, 10)}
 
 
-def test_what_leaves_the_consortium_is_final(made: SupplyHarness) -> None:
+def test_export_is_final(made: SupplyHarness) -> None:
     ten = quantities((lot(), 10, 0, ""))
     made.pack("manufacturer", "00/1", *PACKS[:2])
     assert made.ship("manufacturer", None, "00/1", disposition="exported", quantities=ten) == OK
-    assert held(made) == {"manufacturer": (2, 0), "maker!exported": (2, 10)}
+    assert held(made) == {"manufacturer": (2, 0), "manufacturer!exported": (2, 10)}
     assert made.custody(PACKS[0]).status == "exported"
     assert made.observe("manufacturer", "storing", PACKS[0]).code == "supply.final"
     assert made.ship("manufacturer", "wholesaler", "00/1").code == "supply.final"
 
 
-def test_one_event_moves_so_many_lots_and_no_more(chain: SupplyHarness) -> None:
+def test_lots_per_event_are_limited(chain: SupplyHarness) -> None:
     items = [pack(f"{number:03}") for number in range(257)]
     for number, item in enumerate(items):
         assert chain.commission("manufacturer", item, lot=f"L{number}") == OK

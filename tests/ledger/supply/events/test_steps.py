@@ -1,4 +1,4 @@
-"""The table of steps: what each kind of event does."""
+"""The mapping from business steps to effects."""
 
 from typing import get_args
 
@@ -38,7 +38,7 @@ from tests.ledger.supply.harness import SupplyHarness
         ("transformation", None, "commissioning", "transform", "custodian"),
     ],
 )
-def test_an_event_does_what_its_row_says(
+def test_event_has_the_effect_of_its_row(
     chain: SupplyHarness,
     kind: EventKind,
     action: EventAction | None,
@@ -51,7 +51,7 @@ def test_an_event_does_what_its_row_says(
 
 
 @pytest.mark.parametrize("step", ["administering", "dispensing", "retail_selling"])
-def test_a_pack_of_which_a_part_was_given_stays_in_use(chain: SupplyHarness, step: str) -> None:
+def test_partially_dispensed_pack_stays_active(chain: SupplyHarness, step: str) -> None:
     for part in (
         chain.event("object", "OBSERVE", step, disposition="partially_dispensed"),
         chain.event("object", "OBSERVE", step, conditions=("partially_dispensed",)),
@@ -64,7 +64,7 @@ def test_a_pack_of_which_a_part_was_given_stays_in_use(chain: SupplyHarness, ste
         assert rule_of(other).effect == "finish"
 
 
-def test_only_what_leads_on_is_closed_to_what_is_held() -> None:
+def test_only_onward_effects_reject_held_goods() -> None:
     closed = {row.rule.effect if not row.rule.held else None for row in TABLE} - {None}
     assert closed == {"finish", "ship", "transform", "use"}
     ends = {row.rule.status for row in TABLE if row.rule.effect == "finish" and not row.rule.held}

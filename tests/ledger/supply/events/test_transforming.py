@@ -1,4 +1,4 @@
-"""Transformations: inputs in full, outputs by their maker, nothing laundered."""
+"""Transformations need all inputs, make only the sender's products, and cannot evade a recall."""
 
 import pytest
 
@@ -36,7 +36,7 @@ def mix(
     return chain.capture(who, event)
 
 
-def test_inputs_are_consumed_and_outputs_come_to_be(made: SupplyHarness) -> None:
+def test_consumes_inputs_and_commissions_outputs(made: SupplyHarness) -> None:
     out = quantities((lot(gtin=COLD), 3, 0, "LTR"))
     used = quantities((lot(), 25, -1, "KGM"))
     facts = LotFacts("L1", None)
@@ -45,14 +45,14 @@ def test_inputs_are_consumed_and_outputs_come_to_be(made: SupplyHarness) -> None
     assert made.custody(MADE).custodian == "manufacturer"
     assert [(place, each.pieces) for place, each in queries.holders(made.state, lot(), 9)] == [
         ("manufacturer", 1),
-        ("maker!consumed", 2),
+        ("manufacturer!consumed", 2),
     ]
     ((place, holder),) = queries.holders(made.state, lot(gtin=COLD), 9)
     assert (place, holder.pieces, holder.amount) == ("manufacturer", 1, out[0].amount)
     assert mix(made, PACKS[0], into=pack("2", COLD)).code == "supply.final"
 
 
-def test_inputs_must_be_there_in_full(made: SupplyHarness) -> None:
+def test_inputs_must_be_fully_available(made: SupplyHarness) -> None:
     six = quantities((lot(), 6, 0, "KGM"))
     assert mix(made, quantities=six) == Result(
         "supply.not_enough", "actions[0].quantities[0].amount"
@@ -62,7 +62,7 @@ def test_inputs_must_be_there_in_full(made: SupplyHarness) -> None:
     assert mix(made, PACKS[0], who="rival", into=pack("1", RIVALS)).code == "supply.not_custodian"
 
 
-def test_outputs_are_their_makers(made: SupplyHarness) -> None:
+def test_outputs_must_be_the_senders_products(made: SupplyHarness) -> None:
     assert mix(made, PACKS[0], into=pack("1", RIVALS)) == Result(
         "supply.not_manufacturer", "actions[0].outputs[0].names[0]"
     )
@@ -73,7 +73,7 @@ def test_outputs_are_their_makers(made: SupplyHarness) -> None:
     assert mix(made, PACKS[0], into=PACKS[1]).code == "supply.already_commissioned"
 
 
-def test_what_is_recalled_is_not_made_into_something_else(made: SupplyHarness) -> None:
+def test_recalled_goods_cannot_be_transformed(made: SupplyHarness) -> None:
     made.hold(PACKS[0])
     assert mix(made, PACKS[0]).code == "supply.quarantined"
     made.recall(lot())

@@ -1,4 +1,4 @@
-"""Errors that are taken back: everything is as before, and both stay in the history."""
+"""Error declarations restore the previous state, and both events stay in the history."""
 
 import pytest
 from msgspec.structs import replace
@@ -39,7 +39,7 @@ def made(chain: SupplyHarness) -> SupplyHarness:
     return chain
 
 
-def test_a_shipment_that_was_an_error_is_void(made: SupplyHarness) -> None:
+def test_reversed_shipment_is_void(made: SupplyHarness) -> None:
     event = made.event("object", "OBSERVE", "shipping", PACKS, receiver="rival", quantities=FIVE)
     assert made.capture("manufacturer", event) == OK
     assert made.declare("manufacturer", event) == OK
@@ -61,7 +61,7 @@ def test_a_shipment_that_was_an_error_is_void(made: SupplyHarness) -> None:
     assert made.ship("manufacturer", "wholesaler", *PACKS, quantities=FIVE) == OK
 
 
-def test_what_was_received_is_no_longer_its_senders_to_take_back(made: SupplyHarness) -> None:
+def test_received_shipment_cannot_be_reversed(made: SupplyHarness) -> None:
     event = made.event("object", "OBSERVE", "shipping", PACKS, receiver="rival", quantities=FIVE)
     made.capture("manufacturer", event)
     made.receive("rival", quantities=FIVE)
@@ -70,19 +70,19 @@ def test_what_was_received_is_no_longer_its_senders_to_take_back(made: SupplyHar
     assert made.declare("manufacturer", event).code == "supply.not_undoable"
 
 
-def test_a_receipt_that_was_an_error_is_under_way_again(made: SupplyHarness) -> None:
+def test_reversed_receipt_is_in_transit_again(made: SupplyHarness) -> None:
     made.ship("manufacturer", "rival", *PACKS, quantities=FIVE)
     event = made.event("object", "OBSERVE", "receiving", PACKS[:3], quantities=FIVE)
     made.capture("rival", event)
     assert made.declare("rival", event) == OK
-    assert held(made) == {"manufacturer": (0, 5), "maker>rival": (4, 5)}
+    assert held(made) == {"manufacturer": (0, 5), "manufacturer>rival": (4, 5)}
     assert made.custody(PACKS[0]).shipment == 2
     ((number, shipment),) = items.shipments_to(made.state, "rival", limit=9)
     assert (number, shipment.items, shipment.open) == (2, 4, shipment.shipped)
     assert made.receive("rival", *PACKS, quantities=FIVE) == OK
 
 
-def test_a_shipment_whose_receipt_was_an_error_is_its_senders_to_take_back(
+def test_shipment_can_be_reversed_after_its_receipt_is(
     made: SupplyHarness,
 ) -> None:
     shipped = made.event("object", "OBSERVE", "shipping", PACKS, receiver="rival", quantities=FIVE)
@@ -97,7 +97,7 @@ def test_a_shipment_whose_receipt_was_an_error_is_its_senders_to_take_back(
     assert made.ship("manufacturer", "wholesaler", *PACKS, quantities=FIVE) == OK
 
 
-def test_a_receipt_that_a_shipment_no_longer_names_still_stands_in_the_way(
+def test_unlisted_old_receipt_still_blocks_a_reversal(
     made: SupplyHarness,
 ) -> None:
     a_tenth = quantities((lot(), 1, -1, ""))
@@ -117,7 +117,7 @@ def test_a_receipt_that_a_shipment_no_longer_names_still_stands_in_the_way(
     assert made.declare("manufacturer", shipped) == OK
 
 
-def test_a_label_that_somebody_else_put_on_by_error_does_not_come_back(
+def test_reversal_does_not_restore_a_label_reused_by_another_member(
     chain: SupplyHarness,
 ) -> None:
     assert chain.commission("manufacturer", "urn:tote", lot=None) == OK
@@ -130,7 +130,7 @@ def test_a_label_that_somebody_else_put_on_by_error_does_not_come_back(
     assert chain.commission("manufacturer", "urn:tote", lot=None) == OK
 
 
-def test_a_receipt_of_two_shipments_is_not_taken_apart(made: SupplyHarness) -> None:
+def test_receipt_of_two_shipments_cannot_be_reversed(made: SupplyHarness) -> None:
     made.ship("manufacturer", "rival", PACKS[0])
     made.ship("manufacturer", "rival", PACKS[1])
     event = made.event("object", "OBSERVE", "receiving", PACKS[:2])
@@ -138,7 +138,7 @@ def test_a_receipt_of_two_shipments_is_not_taken_apart(made: SupplyHarness) -> N
     assert made.declare("rival", event) == Result("supply.not_undoable", "actions[0].event")
 
 
-def test_a_dispense_is_undone_by_its_site_within_the_policys_days(made: SupplyHarness) -> None:
+def test_site_reverses_a_dispensing_within_the_time_limit(made: SupplyHarness) -> None:
     made.ship("manufacturer", "hospital", *PACKS, quantities=FIVE)
     made.receive("hospital", *PACKS, quantities=FIVE)
     event = made.event("object", "OBSERVE", "dispensing", PACKS[:2], tag=TAG, quantities=FIVE)
@@ -159,7 +159,7 @@ def test_a_dispense_is_undone_by_its_site_within_the_policys_days(made: SupplyHa
     assert made.custody(PACKS[2]).status == "dispensed"
 
 
-def test_what_was_administered_goes_back_to_what_it_was(made: SupplyHarness) -> None:
+def test_reversed_administration_restores_the_previous_status(made: SupplyHarness) -> None:
     made.ship("manufacturer", "hospital", *PACKS)
     made.receive("hospital", *PACKS)
     made.dispense("hospital", *PACKS[:2])
@@ -172,7 +172,7 @@ def test_what_was_administered_goes_back_to_what_it_was(made: SupplyHarness) -> 
     assert made.declare("hospital", mixed) == Result("supply.not_undoable", "actions[0].event")
 
 
-def test_a_declaration_says_what_its_event_said(made: SupplyHarness) -> None:
+def test_declaration_must_match_its_event(made: SupplyHarness) -> None:
     event = made.event("object", "OBSERVE", "destroying", PACKS[:2])
     made.capture("manufacturer", event)
     other = replace(event, items=groups(PACKS[:1]))
@@ -191,7 +191,7 @@ def test_a_declaration_says_what_its_event_said(made: SupplyHarness) -> None:
     assert made.capture("manufacturer", event).code == "supply.event_exists"
 
 
-def test_what_came_after_stands_in_the_way_until_it_is_taken_back(made: SupplyHarness) -> None:
+def test_later_events_block_a_reversal_until_reversed(made: SupplyHarness) -> None:
     packing = made.event("aggregation", "ADD", "packing", PACKS, parent=CASE)
     made.capture("manufacturer", packing)
     shipping = made.event("object", "OBSERVE", "shipping", [CASE], receiver="rival")
@@ -203,7 +203,7 @@ def test_what_came_after_stands_in_the_way_until_it_is_taken_back(made: SupplyHa
     assert made.ship("manufacturer", "rival", *PACKS) == OK
 
 
-def test_unpacking_by_name_is_undone_and_emptying_is_not(made: SupplyHarness) -> None:
+def test_unpacking_by_name_is_reversible_but_emptying_is_not(made: SupplyHarness) -> None:
     made.pack("manufacturer", CASE, *PACKS, quantities=FIVE)
     named = made.event("aggregation", "DELETE", "x", PACKS[:2], parent=CASE, quantities=FIVE)
     made.capture("manufacturer", named)
@@ -219,14 +219,14 @@ def test_unpacking_by_name_is_undone_and_emptying_is_not(made: SupplyHarness) ->
     )
 
 
-def test_a_voided_shipment_is_shipped_anew(made: SupplyHarness) -> None:
+def test_voiding_cannot_be_reversed(made: SupplyHarness) -> None:
     made.ship("manufacturer", "rival", *PACKS)
     event = made.event("object", "OBSERVE", "void_shipping", PACKS)
     made.capture("manufacturer", event)
     assert made.declare("manufacturer", event) == Result("supply.not_undoable", "actions[0].event")
 
 
-def test_a_commissioning_that_was_an_error_is_made_good(chain: SupplyHarness) -> None:
+def test_reversed_commissioning_can_be_repeated(chain: SupplyHarness) -> None:
     expires_ms = chain.timestamp_ms + DAY_MS
     event = chain.event(
         "object",
@@ -251,7 +251,7 @@ def test_a_commissioning_that_was_an_error_is_made_good(chain: SupplyHarness) ->
     assert chain.commission("manufacturer", PACKS[0]).code == "supply.already_commissioned"
 
 
-def test_amounts_that_have_gone_on_are_not_uncommissioned(chain: SupplyHarness) -> None:
+def test_moved_amounts_cannot_be_uncommissioned(chain: SupplyHarness) -> None:
     event = chain.event("object", "ADD", "commissioning", quantities=FIVE)
     chain.capture("manufacturer", event)
     chain.ship("manufacturer", "rival", quantities=quantities((lot(), 1, 0, "")))
@@ -260,7 +260,7 @@ def test_amounts_that_have_gone_on_are_not_uncommissioned(chain: SupplyHarness) 
     )
 
 
-def test_a_transformation_is_undone_on_both_sides(made: SupplyHarness) -> None:
+def test_reversal_restores_inputs_and_removes_outputs(made: SupplyHarness) -> None:
     event = made.event(
         "transformation",
         None,
@@ -277,7 +277,7 @@ def test_a_transformation_is_undone_on_both_sides(made: SupplyHarness) -> None:
     assert items.holders(made.state, lot(gtin=COLD), limit=9) == ()
 
 
-def test_an_export_is_undone(made: SupplyHarness) -> None:
+def test_export_can_be_reversed(made: SupplyHarness) -> None:
     event = made.event("object", "OBSERVE", "shipping", PACKS, disposition="exported")
     made.capture("manufacturer", event)
     assert made.declare("manufacturer", event) == OK
@@ -285,7 +285,7 @@ def test_an_export_is_undone(made: SupplyHarness) -> None:
     assert made.ship("manufacturer", "rival", *PACKS) == OK
 
 
-def test_what_was_seen_or_only_said_is_marked(made: SupplyHarness) -> None:
+def test_reversed_observations_and_non_binding_events_are_marked(made: SupplyHarness) -> None:
     seen = made.event("object", "OBSERVE", "storing", PACKS, quantities=FIVE)
     statement = made.event("object", "OBSERVE", "shipping", [pack("unknown")], binding=False)
     accepted = made.event("object", "OBSERVE", "accepting", PACKS)
@@ -302,7 +302,7 @@ def test_what_was_seen_or_only_said_is_marked(made: SupplyHarness) -> None:
     assert made.custody(PACKS[0]).shipment == 5
 
 
-def test_devices_come_off_and_on_again(made: SupplyHarness) -> None:
+def test_attaching_and_detaching_are_reversible(made: SupplyHarness) -> None:
     attached = made.event("association", "ADD", "x", [PACKS[0]], parent=CASE)
     attached = replace(attached, devices=(person("manufacturer-logger"),))
     assert made.capture("manufacturer", attached) == OK

@@ -1,4 +1,4 @@
-"""What no honest client sends: refused before any state is asked."""
+"""Malformed events are rejected without reading the state."""
 
 import pytest
 from msgspec.structs import replace
@@ -38,7 +38,7 @@ def refused(chain: SupplyHarness, event: SupplyCapture) -> tuple[str, str]:
         ((ItemGroup("s" * 64, ("n" * 96,)),), "capture.unclear_item", "items[0].names"),
     ],
 )
-def test_things_have_one_spelling(
+def test_item_names_must_be_canonical(
     chain: SupplyHarness, items: tuple[ItemGroup, ...], code: str, field: str
 ) -> None:
     event = replace(chain.event("object", "OBSERVE", "x"), items=items)
@@ -47,14 +47,14 @@ def test_things_have_one_spelling(
     assert refused(chain, event)[0] == code
 
 
-def test_an_event_names_so_many_things_and_no_more(chain: SupplyHarness) -> None:
+def test_items_per_event_are_limited(chain: SupplyHarness) -> None:
     names = tuple(f"{number:04}" for number in range(NAMES_MAX))
     event = chain.event("transformation", None, "x")
     event = replace(event, items=(ItemGroup(PACKS, names),), outputs=groups([pack("x")]))
     assert refused(chain, event) == ("capture.too_many_items", "actions[0].items")
 
 
-def test_two_thousand_things_fit_a_transaction_and_a_block(chain: SupplyHarness) -> None:
+def test_two_thousand_items_fit_a_transaction_and_a_block(chain: SupplyHarness) -> None:
     event = chain.event("object", "ADD", "x", [pack(f"{n:020}") for n in range(2_000)])
     prepared = chain.prepared("manufacturer-service", event)
     assert prepared.weight <= chain.parameters.block_weight_max
@@ -65,7 +65,7 @@ def test_two_thousand_things_fit_a_transaction_and_a_block(chain: SupplyHarness)
     assert caught.value.code == "transaction.too_heavy"
 
 
-def test_amounts_have_one_spelling(chain: SupplyHarness) -> None:
+def test_amounts_must_be_canonical(chain: SupplyHarness) -> None:
     event = chain.event("object", "OBSERVE", "x", quantities=quantities((lot(), 10, -1, "")))
     assert refused(chain, event) == (
         "capture.not_canonical",
@@ -82,7 +82,7 @@ def test_amounts_have_one_spelling(chain: SupplyHarness) -> None:
         )
 
 
-def test_each_kind_of_event_has_its_fields(chain: SupplyHarness) -> None:
+def test_each_event_type_allows_only_its_fields(chain: SupplyHarness) -> None:
     out = groups([pack("1")])
     for event, code, field in (
         (chain.event("object", None, "x"), "capture.unclear_action", "action"),
@@ -125,7 +125,7 @@ def test_each_kind_of_event_has_its_fields(chain: SupplyHarness) -> None:
     )
 
 
-def test_a_range_of_temperatures_has_an_inside(chain: SupplyHarness) -> None:
+def test_rejects_a_reversed_temperature_range(chain: SupplyHarness) -> None:
     product = ProductRegister("0" * 14, (2, 1), 0, None, True, None, digest("seals"))
     with pytest.raises(InvalidMessage) as caught:
         chain.prepared("manufacturer-service", product)

@@ -11,7 +11,7 @@ ONE, TWO = pack("1", COLD), pack("2", COLD)
 
 
 def warm(chain: SupplyHarness, who: str, item: str, steps: int) -> str:
-    """The logger at `item` measures it too warm for so many steps; the last report's event."""
+    """Reports `item` as too warm for `steps` intervals, and returns the last event's id."""
     result, event = OK, chain.event("object", "OBSERVE", "sensor_reporting", [item])
     for _ in range(steps):
         from_ms = chain.timestamp_ms
@@ -31,7 +31,8 @@ def attach(chain: SupplyHarness, who: str, item: str) -> None:
 
 
 def held_case(chain: SupplyHarness) -> str:
-    """A case of two packs with the wholesaler, too warm for too long; the event that found it."""
+    """Overheats a case of two packs at the wholesaler, and returns the id of the revealing
+    event."""
     chain.commission("manufacturer", ONE, TWO)
     chain.pack("manufacturer", CASE, ONE, TWO)
     sold_to(chain, "wholesaler", CASE)

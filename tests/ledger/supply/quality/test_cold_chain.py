@@ -1,4 +1,4 @@
-"""The cold chain (invariant 12 of docs/ledger.md): whose readings count, and what they hold."""
+"""Device readings and the quality holds that they cause (invariant 12 of docs/ledger.md)."""
 
 import pytest
 from msgspec.structs import replace
@@ -26,7 +26,7 @@ WARM = {"min_mc": 7_000, "max_mc": 9_000}
 
 @pytest.fixture
 def cold(chain: SupplyHarness) -> SupplyHarness:
-    """Three cold packs in a case on a pallet that a logger measures, at `START_MS`."""
+    """Sets up three refrigerated packs in a case on a pallet with a logger, at `START_MS`."""
     assert chain.commission("manufacturer", *PACKS) == OK
     assert chain.pack("manufacturer", CASE, *PACKS) == OK
     assert chain.pack("manufacturer", PALLET, CASE) == OK
@@ -40,7 +40,7 @@ def at(minute: int) -> int:
 
 
 def report(chain: SupplyHarness, first: int, last: int, *items: str, **fields: int) -> Result:
-    """What the logger measured in some minutes, warm where `fields` say so."""
+    """Reports the logger's readings for a range of minutes. `fields` overrides the temperatures."""
     measured = reading(LOGGER, at(first), at(last), **fields)
     return chain.observe(
         "manufacturer", "sensor_reporting", *(items or (PALLET,)), readings=(measured,)
@@ -52,7 +52,7 @@ def excursion(chain: SupplyHarness, item: str) -> ExcursionEntry | None:
     return None if raw is None else EXCURSION.decode(raw)
 
 
-def test_what_is_warm_for_longer_than_its_budget_is_held(cold: SupplyHarness) -> None:
+def test_exposure_over_the_budget_places_a_hold(cold: SupplyHarness) -> None:
     assert report(cold, 0, 20) == OK
     assert report(cold, 20, 80, **WARM) == OK
     assert cold.custody(PACKS[0]).exposure_ms == 60 * MINUTE
@@ -72,14 +72,14 @@ def test_what_is_warm_for_longer_than_its_budget_is_held(cold: SupplyHarness) ->
     assert cold.ship("manufacturer", "wholesaler", PALLET, disposition="destroyed") == OK
 
 
-def test_at_the_edge_of_the_range_it_is_cold_enough(cold: SupplyHarness) -> None:
+def test_range_limits_are_inclusive(cold: SupplyHarness) -> None:
     assert report(cold, 0, 90, min_mc=2_000, max_mc=8_000) == OK
     assert cold.custody(PACKS[0]).exposure_ms == 0
     assert report(cold, 90, 91, min_mc=1_999, max_mc=2_000) == OK
     assert cold.custody(PACKS[0]).exposure_ms == MINUTE
 
 
-def test_unmeasured_for_too_long_is_held_as_well(cold: SupplyHarness) -> None:
+def test_measurement_gap_places_a_hold(cold: SupplyHarness) -> None:
     assert report(cold, 30, 40) == OK
     assert excursion(cold, PALLET) is None
     assert report(cold, 71, 72) == OK
@@ -89,13 +89,13 @@ def test_unmeasured_for_too_long_is_held_as_well(cold: SupplyHarness) -> None:
     assert cold.custody(PACKS[0]).holds == HELD_EXCURSION
 
 
-def test_silence_is_noticed_before_anything_leaves(cold: SupplyHarness) -> None:
+def test_gap_is_detected_before_unpacking(cold: SupplyHarness) -> None:
     assert cold.unpack("manufacturer", PALLET, CASE) == OK
     assert cold.custody(PACKS[0]).holds == HELD_EXCURSION
     assert excursion(cold, CASE) is not None
 
 
-def test_what_comes_out_keeps_exposure_and_hold(cold: SupplyHarness) -> None:
+def test_unpacked_items_keep_exposure_and_hold(cold: SupplyHarness) -> None:
     report(cold, 0, 61, **WARM)
     assert cold.unpack("manufacturer", PALLET) == OK
     assert excursion(cold, PALLET) is None
@@ -109,7 +109,7 @@ def test_what_comes_out_keeps_exposure_and_hold(cold: SupplyHarness) -> None:
     assert cold.ship("manufacturer", "wholesaler", CASE).code == "supply.excursion"
 
 
-def test_a_container_has_no_temperature_of_its_own(cold: SupplyHarness) -> None:
+def test_container_has_no_limits_of_its_own(cold: SupplyHarness) -> None:
     report(cold, 0, 50, **WARM)
     cold.pass_time(-545 * MINUTE)
     cold.unpack("manufacturer", PALLET)
@@ -122,7 +122,7 @@ def test_a_container_has_no_temperature_of_its_own(cold: SupplyHarness) -> None:
     assert cold.custody(PALLET).holds == 0
 
 
-def test_what_a_pack_brought_along_counts_toward_its_budget(cold: SupplyHarness) -> None:
+def test_earlier_exposure_counts_toward_the_budget(cold: SupplyHarness) -> None:
     report(cold, 0, 50, **WARM)
     cold.pass_time(-545 * MINUTE)
     cold.unpack("manufacturer", PALLET)
@@ -137,7 +137,7 @@ def test_what_a_pack_brought_along_counts_toward_its_budget(cold: SupplyHarness)
     assert found.exposure_ms == 61 * MINUTE
 
 
-def test_an_inner_device_tells_the_containers_around(cold: SupplyHarness) -> None:
+def test_inner_device_updates_the_outer_containers(cold: SupplyHarness) -> None:
     cold.commission("manufacturer", pack("own", COLD))
     cold.attach("manufacturer", pack("own", COLD), "rival-logger", event_time_ms=START_MS)
     cold.pack("manufacturer", "00/3", pack("own", COLD))
@@ -151,7 +151,7 @@ def test_an_inner_device_tells_the_containers_around(cold: SupplyHarness) -> Non
     assert cold.custody("00/4").holds == HELD_EXCURSION
 
 
-def test_many_devices_and_repetitions_count_a_time_once(cold: SupplyHarness) -> None:
+def test_overlapping_readings_count_once(cold: SupplyHarness) -> None:
     cold.attach("manufacturer", PALLET, "carrier-logger", event_time_ms=START_MS)
     assert report(cold, 0, 30, **WARM) == OK
     assert report(cold, 0, 30, **WARM) == OK
@@ -160,13 +160,13 @@ def test_many_devices_and_repetitions_count_a_time_once(cold: SupplyHarness) -> 
     assert cold.custody(PACKS[0]).exposure_ms == 40 * MINUTE
 
 
-def test_a_single_point_stands_for_the_time_since_the_last_report(cold: SupplyHarness) -> None:
+def test_instant_reading_covers_the_time_since_the_last_report(cold: SupplyHarness) -> None:
     for minute in (10, 20):
         assert report(cold, minute, minute, **WARM) == OK
     assert cold.custody(PACKS[0]).exposure_ms == 20 * MINUTE
 
 
-def test_a_device_speaks_for_what_it_is_attached_to_only(cold: SupplyHarness) -> None:
+def test_device_reports_only_for_its_attached_item(cold: SupplyHarness) -> None:
     field = "actions[0].readings[0].device"
     assert report(cold, 0, 1, PACKS[0]) == OK
     cold.commission("manufacturer", pack("else", COLD))
@@ -192,7 +192,7 @@ def test_only_the_device_or_its_organizations_service_reports(cold: SupplyHarnes
     assert cold.submit(LOGGER, event) == OK
 
 
-def test_whose_device_it_is_reports_wherever_the_goods_are(cold: SupplyHarness) -> None:
+def test_device_owner_reports_regardless_of_custody(cold: SupplyHarness) -> None:
     report(cold, 0, 5)
     assert cold.ship("manufacturer", "wholesaler", PALLET) == OK
     assert report(cold, 5, 10) == OK
@@ -205,7 +205,7 @@ def test_whose_device_it_is_reports_wherever_the_goods_are(cold: SupplyHarness) 
     assert report(cold, 21, 22).code == "supply.device_not_attached"
 
 
-def test_a_dispense_hears_its_own_readings_first(cold: SupplyHarness) -> None:
+def test_dispensing_applies_its_own_readings_first(cold: SupplyHarness) -> None:
     cold.commission("manufacturer", pack("own", COLD))
     cold.attach("manufacturer", pack("own", COLD), "hospital-logger", event_time_ms=at(600))
     cold.ship("manufacturer", "hospital", pack("own", COLD))
@@ -216,7 +216,7 @@ def test_a_dispense_hears_its_own_readings_first(cold: SupplyHarness) -> None:
     assert result == Result("supply.excursion", "actions[0].items[0].names[0]")
 
 
-def test_devices_are_enrolled_at_one_place_and_few(cold: SupplyHarness) -> None:
+def test_devices_must_be_enrolled_and_attached_only_once(cold: SupplyHarness) -> None:
     field = "actions[0].devices[0]"
     for stranger in ("nobody", "manufacturer-service"):
         assert cold.attach("manufacturer", PALLET, stranger) == Result(
@@ -235,7 +235,7 @@ def test_devices_are_enrolled_at_one_place_and_few(cold: SupplyHarness) -> None:
     assert (attached.container, attached.since_ms) == ("urn:box", at(9))
 
 
-def test_what_was_measured_before_a_device_was_attached_says_nothing(cold: SupplyHarness) -> None:
+def test_ignores_readings_from_before_the_attachment(cold: SupplyHarness) -> None:
     cold.commission("manufacturer", pack("own", COLD))
     cold.attach("manufacturer", pack("own", COLD), "rival-logger", event_time_ms=at(100))
     early = reading("rival-logger", at(0), at(100), **WARM)
@@ -245,7 +245,7 @@ def test_what_was_measured_before_a_device_was_attached_says_nothing(cold: Suppl
         assert cold.custody(pack("own", COLD)).exposure_ms == minutes * MINUTE
 
 
-def test_without_a_range_nothing_is_measured(chain: SupplyHarness) -> None:
+def test_product_without_a_range_has_no_excursions(chain: SupplyHarness) -> None:
     chain.commission("manufacturer", pack("1"), quantities=quantities())
     chain.attach("manufacturer", pack("1"), LOGGER, event_time_ms=START_MS)
     chain.pass_time(100 * MINUTE)
@@ -264,7 +264,7 @@ def test_assets_are_attached_and_behave_as_children(chain: SupplyHarness) -> Non
     assert chain.custody("8004/2").containers == ()
 
 
-def test_too_many_devices_are_refused(chain: SupplyHarness) -> None:
+def test_rejects_too_many_devices(chain: SupplyHarness) -> None:
     names = [f"logger {number}" for number in range(17)]
     for name in names:
         enroll = PrincipalEnroll(person(name), "device", key(name).public, ENCRYPTION)
@@ -276,7 +276,7 @@ def test_too_many_devices_are_refused(chain: SupplyHarness) -> None:
     )
 
 
-def test_times_outside_are_joined() -> None:
+def test_merges_out_of_range_periods() -> None:
     spans: tuple[Span, ...] = ()
     total = 0
     for start, end, more in ((0, 10, 10), (20, 30, 10), (5, 25, 10), (0, 30, 0), (40, 41, 1)):
@@ -290,7 +290,7 @@ def test_times_outside_are_joined() -> None:
 
 
 @pytest.mark.parametrize("device", [None, person("manufacturer-logger"), person("nobody")])
-def test_what_custodians_measure_against_their_goods_needs_no_proof(
+def test_custodians_adverse_reading_needs_no_device(
     chain: SupplyHarness, device: bytes | None
 ) -> None:
     ambient = pack("1")

@@ -1,4 +1,4 @@
-"""What custodians say against their own goods holds them, whatever the event and the word."""
+"""Any adverse term in any event of the custodian puts the goods on quality hold."""
 
 from typing import Any
 
@@ -27,20 +27,20 @@ def made(chain: SupplyHarness) -> SupplyHarness:
 
 
 def is_held(chain: SupplyHarness, item: str = ONE) -> bool:
-    """Whether its custodian could not send the item on."""
+    """Returns True if the custodian cannot ship the item."""
     found = item_summary(chain.state, item, chain.timestamp_ms)
     assert found is not None
     return "quarantined" in found.holds
 
 
-def test_every_word_of_the_standard_is_decided() -> None:
+def test_every_standard_term_is_classified() -> None:
     assert set(conditions.STEPS) == BIZ_STEPS.words
     assert set(conditions.DISPOSITIONS) == DISPOSITIONS.words
     assert set(conditions.ALERTS) == SENSOR_ALERTS.words
 
 
 @pytest.mark.parametrize(
-    "said",
+    "statement",
     [
         *({"disposition": word} for word in AGAINST),
         *({"conditions": (word,)} for word in AGAINST),
@@ -51,7 +51,7 @@ def test_every_word_of_the_standard_is_decided() -> None:
     ],
     ids=str,
 )
-def test_a_word_against_goods_holds_them_until_the_opposite_is_said(
+def test_adverse_term_holds_goods_until_a_favorable_one(
     made: SupplyHarness, statement: dict[str, Any]
 ) -> None:
     step = statement.get("step", "inspecting")
@@ -61,7 +61,7 @@ def test_a_word_against_goods_holds_them_until_the_opposite_is_said(
     assert not is_held(made, TWO)
     assert made.ship("manufacturer", "pharmacy", ONE).code == "supply.quarantined"
     if "disposition" in statement and "conditions" not in statement:
-        # It may go where somebody looks after it, and stays held there.
+        # It can be shipped for inspection, and stays on hold there.
         assert made.ship("manufacturer", "wholesaler", ONE, **rest) == OK
         assert made.receive("wholesaler", ONE) == OK
         assert made.ship("wholesaler", "manufacturer", ONE).code == "supply.quarantined"
@@ -76,9 +76,7 @@ def test_a_word_against_goods_holds_them_until_the_opposite_is_said(
 
 
 @pytest.mark.parametrize("word", AGAINST)
-def test_the_end_of_a_persistent_disposition_says_the_opposite(
-    made: SupplyHarness, word: str
-) -> None:
+def test_unsetting_a_persistent_disposition_inverts_it(made: SupplyHarness, word: str) -> None:
     assert made.observe("manufacturer", "inspecting", ONE, conditions=(word,)) == OK
     assert made.observe("manufacturer", "inspecting", ONE, conditions=(ENDS + word,)) == OK
     assert not is_held(made)
@@ -100,7 +98,7 @@ EVENTS: dict[str, tuple[Any, ...]] = {
 
 
 @pytest.mark.parametrize("name", EVENTS)
-def test_it_holds_goods_in_every_kind_of_event(made: SupplyHarness, name: str) -> None:
+def test_adverse_term_holds_goods_in_every_event_type(made: SupplyHarness, name: str) -> None:
     kind, action, step, items, *parent = EVENTS[name]
     assert made.pack("manufacturer", CASE, TWO) == OK
     more: dict[str, Any] = {"parent": parent[0] if parent else None}
@@ -115,7 +113,7 @@ def test_it_holds_goods_in_every_kind_of_event(made: SupplyHarness, name: str) -
 
 
 @pytest.mark.parametrize("step", ["inspecting", "transporting"])
-def test_goods_that_are_lost_on_their_way_are_held(made: SupplyHarness, step: str) -> None:
+def test_goods_lost_in_transit_are_held(made: SupplyHarness, step: str) -> None:
     assert made.ship("manufacturer", "pharmacy", ONE) == OK
     assert made.observe("manufacturer", "inspecting", ONE).code == "supply.in_transit"
     assert made.observe("manufacturer", step, ONE, disposition="stolen") == OK
@@ -131,7 +129,9 @@ def test_goods_that_are_lost_on_their_way_are_held(made: SupplyHarness, step: st
     [("OBSERVE", "destroying"), ("OBSERVE", "decommissioning"), ("DELETE", "inspecting")],
 )
 @pytest.mark.parametrize("way", ["packed", "in transit", "packed and in transit"])
-def test_what_cannot_end_yet_is_held(made: SupplyHarness, action: str, step: str, way: str) -> None:
+def test_goods_that_cannot_be_finalized_yet_are_held(
+    made: SupplyHarness, action: str, step: str, way: str
+) -> None:
     assert made.commission("manufacturer", pack("loose")) == OK
     if "packed" in way:
         assert made.pack("manufacturer", CASE, ONE, TWO) == OK
@@ -157,7 +157,7 @@ def test_what_cannot_end_yet_is_held(made: SupplyHarness, action: str, step: str
 
 
 @pytest.mark.parametrize("items", [(ONE, CASE), (CASE, ONE)])
-def test_a_container_is_destroyed_with_what_is_named_beside_it(
+def test_container_is_destroyed_with_its_listed_contents(
     made: SupplyHarness, items: tuple[str, ...]
 ) -> None:
     assert made.pack("manufacturer", CASE, ONE) == OK
@@ -165,7 +165,7 @@ def test_a_container_is_destroyed_with_what_is_named_beside_it(
     assert made.custody(ONE).status == "destroyed"
 
 
-def test_only_the_custodian_holds_goods_by_a_word(made: SupplyHarness) -> None:
+def test_only_the_custodians_events_place_holds(made: SupplyHarness) -> None:
     assert made.ship("manufacturer", "pharmacy", ONE) == OK
     assert made.observe("pharmacy", "arriving", ONE, disposition="damaged") == OK
     assert not is_held(made)
@@ -175,7 +175,7 @@ def test_only_the_custodian_holds_goods_by_a_word(made: SupplyHarness) -> None:
     assert made.capture("rival", stated).code == "supply.not_custodian"
 
 
-def test_a_word_ends_no_quarantine_and_a_release_ends_both(made: SupplyHarness) -> None:
+def test_favorable_term_lifts_no_quarantine_but_a_release_lifts_both(made: SupplyHarness) -> None:
     assert made.observe("manufacturer", "inspecting", ONE, disposition="damaged") == OK
     assert made.submit("manufacturer-service", quarantine(ONE)) == OK
     assert made.observe("manufacturer", "inspecting", ONE, disposition="conformant") == OK
@@ -191,7 +191,7 @@ def test_a_word_ends_no_quarantine_and_a_release_ends_both(made: SupplyHarness) 
     assert not is_held(made, TWO)
 
 
-def test_the_reason_names_the_word_and_who_said_it(made: SupplyHarness) -> None:
+def test_hold_reason_names_the_term_and_its_sender(made: SupplyHarness) -> None:
     assert made.observe("manufacturer", "inspecting", ONE, disposition="stolen") == OK
     said_ms = made.timestamp_ms
     assert made.observe("manufacturer", "storing", ONE) == OK
@@ -205,14 +205,14 @@ def test_the_reason_names_the_word_and_who_said_it(made: SupplyHarness) -> None:
     )
 
 
-def test_a_statement_holds_nothing(made: SupplyHarness) -> None:
+def test_non_binding_event_places_no_hold(made: SupplyHarness) -> None:
     assert (
         made.observe("manufacturer", "inspecting", ONE, disposition="stolen", binding=False) == OK
     )
     assert not is_held(made)
 
 
-def test_containers_around_what_is_held_are_limited(
+def test_containers_around_held_items_are_limited(
     made: SupplyHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(verdicts, "EVENT_CONTAINERS_MAX", 1)
@@ -223,7 +223,7 @@ def test_containers_around_what_is_held_are_limited(
     assert made.observe("manufacturer", "inspecting", ONE, disposition="damaged") == OK
 
 
-def test_amounts_are_held_by_a_word_too(made: SupplyHarness) -> None:
+def test_adverse_term_holds_amounts(made: SupplyHarness) -> None:
     def some(count: int) -> ClassQuantities:
         return quantities((lot(), count, 0, ""))
 
@@ -239,7 +239,7 @@ def test_amounts_are_held_by_a_word_too(made: SupplyHarness) -> None:
     assert stock.place.member == "hospital"
     assert (stock.amount, stock.held) == (Amount(10, 0, ""), Amount(4, 0, ""))
     assert made.dispense("hospital", quantities=some(6)) == OK
-    # What goes back stays held where it arrives.
+    # Returned amounts stay on hold at the destination.
     back = {"quantities": some(3), "disposition": "returned"}
     assert made.ship("hospital", "manufacturer", **back) == OK
     assert made.receive("manufacturer", quantities=some(3)) == OK
@@ -251,7 +251,7 @@ def test_amounts_are_held_by_a_word_too(made: SupplyHarness) -> None:
     assert made.ship("manufacturer", "hospital", quantities=some(3)) == OK
 
 
-def test_amounts_come_out_of_a_container_as_it_is_held(made: SupplyHarness) -> None:
+def test_unpacked_amounts_inherit_the_containers_hold(made: SupplyHarness) -> None:
     ten = quantities((lot(), 10, 0, ""))
     assert made.commission("manufacturer", quantities=ten) == OK
     assert made.pack("manufacturer", CASE, quantities=ten) == OK
@@ -261,7 +261,7 @@ def test_amounts_come_out_of_a_container_as_it_is_held(made: SupplyHarness) -> N
     assert made.observe("manufacturer", "destroying", quantities=ten) == OK
 
 
-def test_the_most_serious_hold_is_the_one_that_is_told(made: SupplyHarness) -> None:
+def test_reports_the_most_serious_hold(made: SupplyHarness) -> None:
     assert made.observe("manufacturer", "inspecting", ONE, disposition="damaged") == OK
     made.recall(lot())
     assert made.ship("manufacturer", "pharmacy", ONE).code == "supply.recalled"

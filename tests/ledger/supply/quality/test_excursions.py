@@ -1,4 +1,4 @@
-"""Excursions: who decides about what was too warm, and what a decision does."""
+"""Decisions on temperature excursions: who makes them, and their effects."""
 
 import pytest
 
@@ -28,7 +28,7 @@ from tests.ledger.supply.quality_harness import CASE, PALLET, disposal, sold_to
         "manufacturer-logger",
     ],
 )
-def test_nobody_but_the_makers_quality_unit_decides(chain: SupplyHarness, sender: str) -> None:
+def test_only_the_manufacturers_quality_unit_decides(chain: SupplyHarness, sender: str) -> None:
     held_case(chain)
     result = chain.submit(sender, disposal(CASE))
     assert (result.code, result.field) == ("excursion.not_permitted", "actions[0].item")
@@ -38,7 +38,7 @@ def test_nobody_but_the_makers_quality_unit_decides(chain: SupplyHarness, sender
     assert (found.disposal, found.disposed_ms) == ("release", chain.timestamp_ms)
 
 
-def test_an_event_says_what_it_found(chain: SupplyHarness) -> None:
+def test_lists_the_excursions_an_event_revealed(chain: SupplyHarness) -> None:
     event = held_case(chain)
     assert queries.excursions_of_event(chain.state, bytes.fromhex(event), "wholesaler") == (CASE,)
     assert queries.excursions_of_event(chain.state, bytes.fromhex(event), "manufacturer") == ()
@@ -46,7 +46,7 @@ def test_an_event_says_what_it_found(chain: SupplyHarness) -> None:
     assert (item, found.custodian, found.disposal) == (CASE, "wholesaler", None)
 
 
-def test_released_goods_go_on_with_their_whole_budget(chain: SupplyHarness) -> None:
+def test_cleared_goods_get_their_full_budget_back(chain: SupplyHarness) -> None:
     held_case(chain)
     assert chain.submit("manufacturer-admin", disposal(CASE)) == OK
     warm(chain, "wholesaler", CASE, 2)
@@ -58,7 +58,7 @@ def test_released_goods_go_on_with_their_whole_budget(chain: SupplyHarness) -> N
     assert chain.submit("manufacturer-admin", disposal(CASE)) == OK
 
 
-def test_what_was_not_inside_when_it_was_released_keeps_its_own_time(
+def test_items_outside_a_cleared_container_keep_their_exposure(
     chain: SupplyHarness,
 ) -> None:
     held_case(chain)
@@ -77,7 +77,7 @@ def test_what_was_not_inside_when_it_was_released_keeps_its_own_time(
     assert chain.ship("wholesaler", "pharmacy", CASE).code == "supply.excursion"
 
 
-def test_everything_that_comes_out_at_once_is_released_as_well(chain: SupplyHarness) -> None:
+def test_items_emptied_from_a_cleared_container_are_cleared(chain: SupplyHarness) -> None:
     held_case(chain)
     chain.submit("manufacturer-admin", disposal(CASE))
     assert chain.unpack("wholesaler", CASE) == OK
@@ -85,7 +85,7 @@ def test_everything_that_comes_out_at_once_is_released_as_well(chain: SupplyHarn
     assert chain.ship("wholesaler", "pharmacy", TWO) == OK
 
 
-def test_what_is_condemned_may_only_go_back_or_be_destroyed(chain: SupplyHarness) -> None:
+def test_condemned_goods_can_only_be_returned_or_destroyed(chain: SupplyHarness) -> None:
     held_case(chain)
     assert chain.submit("manufacturer-admin", disposal(CASE, "destroy")) == OK
     assert chain.submit("manufacturer-admin", disposal(CASE)).code == "excursion.decided_already"
@@ -96,7 +96,7 @@ def test_what_is_condemned_may_only_go_back_or_be_destroyed(chain: SupplyHarness
     assert chain.observe("wholesaler", "destroying", TWO) == OK
 
 
-def test_what_is_condemned_stays_so_when_it_is_too_warm_again(chain: SupplyHarness) -> None:
+def test_condemned_goods_stay_condemned_after_another_excursion(chain: SupplyHarness) -> None:
     held_case(chain)
     assert chain.submit("manufacturer-admin", disposal(CASE, "destroy")) == OK
     warm(chain, "wholesaler", CASE, 3)
@@ -104,7 +104,7 @@ def test_what_is_condemned_stays_so_when_it_is_too_warm_again(chain: SupplyHarne
     assert chain.ship("wholesaler", "pharmacy", CASE).code == "supply.excursion"
 
 
-def test_what_is_condemned_stays_so_in_a_case_that_is_not(chain: SupplyHarness) -> None:
+def test_condemned_goods_stay_condemned_in_an_unheld_case(chain: SupplyHarness) -> None:
     held_case(chain)
     assert chain.unpack("wholesaler", CASE, ONE) == OK
     assert chain.submit("manufacturer-admin", disposal(ONE, "destroy")) == OK
@@ -113,7 +113,7 @@ def test_what_is_condemned_stays_so_in_a_case_that_is_not(chain: SupplyHarness) 
     assert chain.submit("manufacturer-admin", disposal(ONE)).code == "excursion.decided_already"
 
 
-def test_a_container_that_was_released_counts_on_under_another_label(chain: SupplyHarness) -> None:
+def test_cleared_container_keeps_its_exposure_when_relabeled(chain: SupplyHarness) -> None:
     held_case(chain)
     assert chain.submit("manufacturer-admin", disposal(CASE)) == OK
     assert chain.unpack("wholesaler", CASE, ONE, TWO) == OK
@@ -126,7 +126,7 @@ def test_a_container_that_was_released_counts_on_under_another_label(chain: Supp
 
 
 @pytest.mark.parametrize("bulk", [False, True])
-def test_what_came_out_of_a_held_case_is_decided_about_by_itself(
+def test_item_unpacked_from_a_held_case_is_decided_separately(
     chain: SupplyHarness, bulk: bool
 ) -> None:
     held_case(chain)
@@ -139,7 +139,7 @@ def test_what_came_out_of_a_held_case_is_decided_about_by_itself(
     assert chain.submit("manufacturer-admin", disposal(TWO)).code == "excursion.decided_already"
 
 
-def test_one_pack_with_its_own_logger_starts_anew(chain: SupplyHarness) -> None:
+def test_cleared_pack_with_its_own_logger_starts_from_zero(chain: SupplyHarness) -> None:
     chain.commission("manufacturer", ONE)
     attach(chain, "manufacturer", ONE)
     warm(chain, "manufacturer", ONE, 3)
@@ -148,7 +148,7 @@ def test_one_pack_with_its_own_logger_starts_anew(chain: SupplyHarness) -> None:
     assert chain.ship("manufacturer", "pharmacy", ONE) == OK
 
 
-def test_what_is_not_held_has_nothing_to_decide(chain: SupplyHarness) -> None:
+def test_rejects_a_decision_without_an_excursion(chain: SupplyHarness) -> None:
     chain.commission("manufacturer", ONE)
     assert chain.submit("manufacturer-admin", disposal(ONE)).code == "excursion.unknown"
     assert chain.submit("manufacturer-admin", disposal(pack("0"))).code == "supply.unknown_item"
@@ -156,7 +156,7 @@ def test_what_is_not_held_has_nothing_to_decide(chain: SupplyHarness) -> None:
     assert chain.submit("manufacturer-admin", disposal(ONE)).code == "supply.final"
 
 
-def test_goods_of_several_makers_are_decided_about_one_by_one(chain: SupplyHarness) -> None:
+def test_goods_of_several_manufacturers_are_decided_separately(chain: SupplyHarness) -> None:
     other = pack("1", RIVALS)
     chain.commission("rival", other)
     sold_to(chain, "wholesaler", other, manufacturer="rival")
@@ -173,7 +173,7 @@ def test_goods_of_several_makers_are_decided_about_one_by_one(chain: SupplyHarne
     assert chain.submit("rival-admin", disposal(other)) == OK
 
 
-def test_a_pallet_is_released_as_a_whole(chain: SupplyHarness) -> None:
+def test_pallet_is_cleared_as_a_whole(chain: SupplyHarness) -> None:
     chain.commission("manufacturer", ONE, TWO)
     chain.pack("manufacturer", CASE, ONE, TWO)
     chain.pack("manufacturer", PALLET, CASE)

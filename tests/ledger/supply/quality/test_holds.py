@@ -1,4 +1,4 @@
-"""Own holds are counted in all containers around, however they come and go."""
+"""Containers keep a correct count of the held items inside them."""
 
 from chain.block import OK
 from ledger.schema.goods import HELD_EXCURSION, HELD_SUSPECT
@@ -15,7 +15,7 @@ def counted(chain: SupplyHarness) -> tuple[int, int]:
     return container_of(state, CASE).held, container_of(state, PALLET).held
 
 
-def test_a_held_thing_counts_in_every_container_around_it(chain: SupplyHarness) -> None:
+def test_held_item_counts_in_every_enclosing_container(chain: SupplyHarness) -> None:
     chain.commission("manufacturer", *PACKS)
     chain.hold(PACKS[0])
     assert chain.pack("manufacturer", CASE, *PACKS[:3]) == OK
@@ -37,7 +37,7 @@ def test_a_held_thing_counts_in_every_container_around_it(chain: SupplyHarness) 
     assert chain.custody(PACKS[0]).entry.holds != 0
 
 
-def test_what_a_container_had_is_held_outside_for_its_own_sake(chain: SupplyHarness) -> None:
+def test_unpacked_item_keeps_the_containers_hold_as_its_own(chain: SupplyHarness) -> None:
     chain.commission("manufacturer", *PACKS)
     chain.pack("manufacturer", CASE, *PACKS)
     chain.hold(CASE)

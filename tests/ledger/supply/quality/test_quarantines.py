@@ -1,4 +1,4 @@
-"""Quarantines: who holds what, who lets go, and that one's release is not another's."""
+"""Placing and lifting quarantines, which are independent for each organization."""
 
 import pytest
 
@@ -25,7 +25,7 @@ def in_pharmacy(chain: SupplyHarness) -> None:
 
 @pytest.mark.parametrize("sender", ["pharmacy-nurse", "pharmacy-service", "manufacturer-admin"])
 @pytest.mark.parametrize("subject", [ONE, lot(), PRODUCT])
-def test_the_custodian_holds_items_and_the_maker_anything_it_made(
+def test_custodian_quarantines_items_and_manufacturer_its_products(
     chain: SupplyHarness, sender: str, subject: str
 ) -> None:
     in_pharmacy(chain)
@@ -36,7 +36,7 @@ def test_the_custodian_holds_items_and_the_maker_anything_it_made(
     assert chain.ship("pharmacy", "hospital", ONE).code == after
 
 
-def test_what_is_held_is_neither_dispensed_nor_administered_but_may_go_back(
+def test_quarantined_goods_can_be_returned_but_not_dispensed(
     chain: SupplyHarness,
 ) -> None:
     in_pharmacy(chain)
@@ -58,19 +58,21 @@ def test_what_is_held_is_neither_dispensed_nor_administered_but_may_go_back(
         ("manufacturer-admin", "01/00000000000000/10/L", "supply.unknown_product"),
     ],
 )
-def test_others_hold_nothing(chain: SupplyHarness, sender: str, subject: str, code: str) -> None:
+def test_others_cannot_quarantine(
+    chain: SupplyHarness, sender: str, subject: str, code: str
+) -> None:
     in_pharmacy(chain)
     result = chain.submit(sender, quarantine(subject))
     assert (result.code, result.field) == (code, "actions[0].subject")
 
 
-def test_what_came_to_its_end_is_not_held(chain: SupplyHarness) -> None:
+def test_finalized_item_cannot_be_quarantined(chain: SupplyHarness) -> None:
     in_pharmacy(chain)
     chain.dispense("pharmacy", ONE)
     assert chain.submit("pharmacy-nurse", quarantine(ONE)).code == "supply.final"
 
 
-def test_everybody_has_a_quarantine_of_his_own(chain: SupplyHarness) -> None:
+def test_each_organization_has_its_own_quarantine(chain: SupplyHarness) -> None:
     in_pharmacy(chain)
     for sender in ("pharmacy-nurse", "manufacturer-admin", "regulator-admin"):
         assert chain.submit(sender, quarantine(ONE)) == OK
@@ -89,7 +91,7 @@ def test_everybody_has_a_quarantine_of_his_own(chain: SupplyHarness) -> None:
 
 
 @pytest.mark.parametrize("subject", [ONE, lot(), PRODUCT])
-def test_a_machine_may_hold_and_a_person_lets_go(chain: SupplyHarness, subject: str) -> None:
+def test_service_can_quarantine_but_only_a_person_lifts(chain: SupplyHarness, subject: str) -> None:
     in_pharmacy(chain)
     chain.submit("manufacturer-service", quarantine(subject))
     for sender in ("manufacturer-service", "pharmacy-admin", "rival-admin", "manufacturer-logger"):
@@ -99,7 +101,7 @@ def test_a_machine_may_hold_and_a_person_lets_go(chain: SupplyHarness, subject: 
     assert chain.dispense("pharmacy", ONE) == OK
 
 
-def test_a_regulator_lifts_anybodys(chain: SupplyHarness) -> None:
+def test_regulator_lifts_any_quarantine(chain: SupplyHarness) -> None:
     in_pharmacy(chain)
     chain.submit("pharmacy-nurse", quarantine(ONE))
     assert chain.submit("regulator-auditor", quarantine_release(ONE, "pharmacy")) == OK
@@ -107,7 +109,7 @@ def test_a_regulator_lifts_anybodys(chain: SupplyHarness) -> None:
 
 
 @pytest.mark.parametrize("subject", [ONE, lot(), pack("unheard-of")])
-def test_what_is_not_held_cannot_be_released(chain: SupplyHarness, subject: str) -> None:
+def test_rejects_lifting_a_nonexistent_quarantine(chain: SupplyHarness, subject: str) -> None:
     in_pharmacy(chain)
     result = chain.submit("pharmacy-admin", quarantine_release(subject, "pharmacy"))
     assert result.code == "quarantine.unknown"
@@ -115,9 +117,7 @@ def test_what_is_not_held_cannot_be_released(chain: SupplyHarness, subject: str)
 
 @pytest.mark.parametrize("sender", ["hospital-admin", "regulator-auditor"])
 @pytest.mark.parametrize("subject", [lot(), PRODUCT])
-def test_an_amount_that_an_event_holds_is_released(
-    chain: SupplyHarness, sender: str, subject: str
-) -> None:
+def test_lifts_an_events_hold_on_an_amount(chain: SupplyHarness, sender: str, subject: str) -> None:
     ten, one = (quantities((subject, count, 0, "")) for count in (10, 1))
     chain.commission("manufacturer", quantities=ten)
     chain.ship("manufacturer", "hospital", quantities=ten)
@@ -134,7 +134,7 @@ def test_an_amount_that_an_event_holds_is_released(
     assert chain.dispense("hospital", quantities=ten) == OK
 
 
-def test_a_release_of_amounts_lifts_no_quarantine_of_others(chain: SupplyHarness) -> None:
+def test_lifting_an_amounts_hold_keeps_other_quarantines(chain: SupplyHarness) -> None:
     ten = quantities((lot(), 10, 0, ""))
     chain.commission("manufacturer", quantities=ten)
     chain.ship("manufacturer", "hospital", quantities=ten)
@@ -146,13 +146,13 @@ def test_a_release_of_amounts_lifts_no_quarantine_of_others(chain: SupplyHarness
     assert chain.dispense("hospital", quantities=ten) == OK
 
 
-def test_a_lot_is_held_before_it_is_there(chain: SupplyHarness) -> None:
+def test_lot_can_be_quarantined_before_commissioning(chain: SupplyHarness) -> None:
     assert chain.submit("manufacturer-admin", quarantine(lot())) == OK
     assert chain.commission("manufacturer", ONE) == OK
     assert chain.ship("manufacturer", "pharmacy", ONE).code == "supply.quarantined"
 
 
-def test_what_is_held_inside_holds_its_container(chain: SupplyHarness) -> None:
+def test_quarantined_contents_block_their_container(chain: SupplyHarness) -> None:
     chain.commission("manufacturer", ONE, TWO)
     chain.pack("manufacturer", CASE, ONE, TWO)
     chain.pack("manufacturer", PALLET, CASE)
@@ -169,7 +169,7 @@ def test_what_is_held_inside_holds_its_container(chain: SupplyHarness) -> None:
     ("held_by", "right"),
     [("wholesaler", "custodian"), ("manufacturer", "manufacturer"), ("regulator", "regulator")],
 )
-def test_what_comes_out_of_a_held_container_is_let_go_by_the_same_right(
+def test_inherited_hold_is_lifted_by_the_same_role(
     chain: SupplyHarness, held_by: str, right: str, bulk: bool
 ) -> None:
     chain.commission("manufacturer", ONE, TWO)
@@ -188,7 +188,7 @@ def test_what_comes_out_of_a_held_container_is_let_go_by_the_same_right(
     assert chain.ship("wholesaler", "pharmacy", TWO) == OK
 
 
-def test_a_container_of_several_makers_is_held_by_none_of_them(chain: SupplyHarness) -> None:
+def test_no_manufacturer_can_quarantine_a_mixed_container(chain: SupplyHarness) -> None:
     chain.commission("manufacturer", ONE)
     chain.commission("rival", pack("1", RIVALS))
     sold_to(chain, "wholesaler", ONE)
@@ -199,7 +199,7 @@ def test_a_container_of_several_makers_is_held_by_none_of_them(chain: SupplyHarn
     assert chain.ship("wholesaler", "pharmacy", CASE).code == "supply.held_inside"
 
 
-def test_a_label_that_is_put_on_again_lifts_no_quarantine(chain: SupplyHarness) -> None:
+def test_relabeling_keeps_a_quarantine(chain: SupplyHarness) -> None:
     chain.commission("wholesaler", CASE, lot=None)
     chain.commission("manufacturer", ONE)
     assert chain.submit("wholesaler-nurse", quarantine(CASE)) == OK
@@ -213,7 +213,7 @@ def test_a_label_that_is_put_on_again_lifts_no_quarantine(chain: SupplyHarness) 
     assert chain.ship("manufacturer", "pharmacy", CASE) == OK
 
 
-def test_a_pack_that_is_commissioned_anew_is_still_in_quarantine(chain: SupplyHarness) -> None:
+def test_recommissioned_pack_stays_in_quarantine(chain: SupplyHarness) -> None:
     event = chain.event("object", "ADD", "commissioning", [ONE], lot=LotFacts("L1", None))
     assert chain.capture("manufacturer", event) == OK
     assert chain.submit("regulator-admin", quarantine(ONE)) == OK

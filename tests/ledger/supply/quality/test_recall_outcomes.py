@@ -1,5 +1,5 @@
-"""Recalls of what goods were made into, however often, by whomever and whatever it is called
-(invariant 14 of docs/ledger.md)."""
+"""Recalls reach derived goods across any number of steps, members and names (invariant 14 of
+docs/ledger.md)."""
 
 import pytest
 
@@ -30,7 +30,7 @@ BAG = "urn:example:bag:1"
 
 @pytest.fixture
 def made(chain: SupplyHarness) -> SupplyHarness:
-    """Five kilograms of an ingredient, with the maker."""
+    """Sets up five kilograms of an ingredient at the manufacturer."""
     assert chain.commission("manufacturer", quantities=quantities((API, 5, 0, "KGM"))) == OK
     return chain
 
@@ -44,7 +44,7 @@ def mix(
     kilograms: int = 0,
     **fields: object,
 ) -> Result:
-    """`inputs`, or some of the ingredient, become one item of the lot `name`."""
+    """Transforms `inputs`, or some of the ingredient, into one item of the lot `name`."""
     used = quantities((API, kilograms, 0, "KGM")) if kilograms else ()
     event = chain.event(
         *("transformation", None, "commissioning", inputs),
@@ -60,10 +60,10 @@ def lots(chain: SupplyHarness) -> set[str]:
     return {each for _, each in covered_lots(chain.state, RECALL)}
 
 
-def test_a_recall_reaches_the_patients_of_what_was_made_by_others_in_several_steps(
+def test_recall_reaches_patients_through_several_transformations(
     made: SupplyHarness,
 ) -> None:
-    """Ingredient, pack, pack of another maker, bag that a hospital mixed."""
+    """The chain is: ingredient, pack, another manufacturer's pack, bag mixed by a hospital."""
     first, second = pack("1", COLD), pack("2", RIVALS)
     assert mix(made, into=first, kilograms=1) == OK
     sold_to(made, "rival", first)
@@ -77,7 +77,7 @@ def test_a_recall_reaches_the_patients_of_what_was_made_by_others_in_several_ste
     assert {API, lot(gtin=COLD), lot(gtin=RIVALS)} < lots(made)
 
 
-def test_what_was_made_from_recalled_goods_is_refused_and_says_from_what(
+def test_derived_goods_are_rejected_with_their_source(
     made: SupplyHarness,
 ) -> None:
     item, other = pack("1", COLD), pack("2", COLD)
@@ -93,7 +93,7 @@ def test_what_was_made_from_recalled_goods_is_refused_and_says_from_what(
     assert (reason.subject, reason.source, reason.recall) == (lot(gtin=COLD), API, RECALL)
 
 
-def test_a_maker_may_recall_the_named_goods_alone(made: SupplyHarness) -> None:
+def test_recall_can_exclude_derived_goods(made: SupplyHarness) -> None:
     item = pack("1", COLD)
     assert mix(made, into=item, kilograms=1) == OK
     assert made.submit("manufacturer-admin", recall(API, outcomes=False)) == OK
@@ -101,7 +101,7 @@ def test_a_maker_may_recall_the_named_goods_alone(made: SupplyHarness) -> None:
     assert made.ship("manufacturer", "pharmacy", item) == OK
 
 
-def test_a_recall_of_a_product_covers_what_any_of_its_lots_became(made: SupplyHarness) -> None:
+def test_product_recall_covers_goods_derived_from_any_lot(made: SupplyHarness) -> None:
     item, later = pack("1", COLD), pack("2", RIVALS)
     assert mix(made, into=item, kilograms=1) == OK
     assert made.submit("manufacturer-admin", recall(PRODUCT)) == OK
@@ -110,7 +110,7 @@ def test_a_recall_of_a_product_covers_what_any_of_its_lots_became(made: SupplyHa
     assert made.ship("rival", "pharmacy", later) == OK
 
 
-def test_a_recall_with_much_to_follow_goes_on_with_the_same_action(
+def test_large_recall_continues_with_the_same_action(
     made: SupplyHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(recalls, "FOLLOWED_MAX", 3)
@@ -121,7 +121,9 @@ def test_a_recall_with_much_to_follow_goes_on_with_the_same_action(
     assert made.submit("manufacturer-admin", action) == OK
     steps = 1
     while (entry := quality.recall(made.state, RECALL)) and entry.ahead is not None:
-        assert made.submit("regulator-admin", action).code == "recall.exists", "not theirs"
+        assert made.submit("regulator-admin", action).code == "recall.exists", (
+            "another organization's recall"
+        )
         assert made.submit("manufacturer-admin", recall(lot())).code == "recall.exists", (
             "another scope"
         )
@@ -132,7 +134,7 @@ def test_a_recall_with_much_to_follow_goes_on_with_the_same_action(
     assert made.submit("manufacturer-admin", action).code == "recall.exists"
 
 
-def test_lifting_a_recall_frees_everything_that_it_covered(made: SupplyHarness) -> None:
+def test_lifting_a_recall_frees_all_covered_goods(made: SupplyHarness) -> None:
     item = pack("1", COLD)
     assert mix(made, into=item, kilograms=1) == OK
     made.submit("manufacturer-admin", recall(API))
@@ -142,7 +144,7 @@ def test_lifting_a_recall_frees_everything_that_it_covered(made: SupplyHarness) 
     assert made.ship("manufacturer", "pharmacy", item) == OK
 
 
-def test_a_transformation_that_was_an_error_leads_nowhere(made: SupplyHarness) -> None:
+def test_reversed_transformation_is_not_followed(made: SupplyHarness) -> None:
     event = made.event(
         *("transformation", None, "commissioning"),
         quantities=quantities((API, 1, 0, "KGM")),
@@ -157,9 +159,7 @@ def test_a_transformation_that_was_an_error_leads_nowhere(made: SupplyHarness) -
 
 
 @pytest.mark.parametrize("inputs_first", [True, False])
-def test_a_transformation_may_be_described_by_several_events(
-    made: SupplyHarness, inputs_first: bool
-) -> None:
+def test_transformation_can_span_several_events(made: SupplyHarness, inputs_first: bool) -> None:
     """EPCIS 2.0, 7.4.6: events with one transformationID."""
     shared = {"transformation": digest("batch 7")}
     item = pack("1", COLD)
@@ -172,7 +172,7 @@ def test_a_transformation_may_be_described_by_several_events(
     assert late == Result("supply.recalled", "actions[0].transformation")
 
 
-def test_a_list_of_what_was_made_ends_where_it_has_to(made: SupplyHarness) -> None:
+def test_list_of_derived_lots_respects_its_limit(made: SupplyHarness) -> None:
     for name in "ABC":
         assert mix(made, into=pack(name, COLD), name=name, kilograms=1) == OK
     state = DecodedState(made.state)
@@ -184,8 +184,8 @@ def test_a_list_of_what_was_made_ends_where_it_has_to(made: SupplyHarness) -> No
     assert all_outcomes(state, lot("A", COLD), 9) == ([], False)
 
 
-def test_one_event_links_so_many_lots_at_most(chain: SupplyHarness) -> None:
-    """From 16 lots and their product to 16 others: more than `LINKS_MAX`."""
+def test_links_per_event_are_limited(chain: SupplyHarness) -> None:
+    """Linking 16 lots and their product to 16 others exceeds `LINKS_MAX`."""
     assert 17 * 16 > LINKS_MAX > 17 * 15
     sources = [(lot(f"S{number}"), 1, 0, "KGM") for number in range(16)]
     assert chain.commission("manufacturer", quantities=quantities(*sources)) == OK
@@ -199,7 +199,7 @@ def test_one_event_links_so_many_lots_at_most(chain: SupplyHarness) -> None:
         assert chain.capture("manufacturer", event).code == result
 
 
-def test_the_covered_goods_of_a_recall_are_read_from_any_position(made: SupplyHarness) -> None:
+def test_covered_goods_can_be_read_from_any_position(made: SupplyHarness) -> None:
     assert mix(made, into=pack("1", COLD), kilograms=1) == OK
     made.submit("manufacturer-admin", recall(API, lot("other")))
     found = list(recalled.covered(made.state, RECALL))

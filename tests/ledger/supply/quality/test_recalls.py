@@ -1,4 +1,4 @@
-"""Recalls: who may, what they catch, wherever it is and whenever it comes to be."""
+"""Recalls: who may issue them, and how they reach goods in any location or made later."""
 
 import pytest
 from msgspec.structs import replace
@@ -24,7 +24,7 @@ from tests.ledger.supply.quality_harness import (
 ONE, TWO, THREE = pack("1"), pack("2"), pack("3")
 
 
-def test_what_is_recalled_goes_nowhere_but_back_or_to_its_end(chain: SupplyHarness) -> None:
+def test_recalled_goods_can_only_be_returned_or_finalized(chain: SupplyHarness) -> None:
     chain.commission("manufacturer", ONE, TWO, THREE)
     sold_to(chain, "pharmacy", ONE, TWO, THREE)
     assert chain.submit("manufacturer-admin", recall(lot(), note=digest("glass in it"))) == OK
@@ -35,7 +35,7 @@ def test_what_is_recalled_goes_nowhere_but_back_or_to_its_end(chain: SupplyHarne
     assert chain.observe("pharmacy", "destroying", TWO) == OK
 
 
-def test_a_recall_catches_what_is_under_way_and_what_is_packed(chain: SupplyHarness) -> None:
+def test_recall_covers_packed_goods_and_goods_in_transit(chain: SupplyHarness) -> None:
     chain.commission("manufacturer", ONE, TWO)
     chain.pack("manufacturer", CASE, TWO)
     chain.ship("manufacturer", "pharmacy", ONE)
@@ -50,13 +50,13 @@ def test_a_recall_catches_what_is_under_way_and_what_is_packed(chain: SupplyHarn
 
 
 @pytest.mark.parametrize("scope", [lot(), PRODUCT])
-def test_a_recall_catches_what_is_commissioned_later(chain: SupplyHarness, scope: str) -> None:
+def test_recall_covers_goods_commissioned_later(chain: SupplyHarness, scope: str) -> None:
     assert chain.submit("manufacturer-admin", recall(scope)) == OK
     assert chain.commission("manufacturer", ONE) == OK
     assert chain.ship("manufacturer", "pharmacy", ONE).code == "supply.recalled"
 
 
-def test_a_lot_that_a_recall_named_first_takes_its_expiry_when_it_comes(
+def test_lot_recalled_before_commissioning_gets_its_expiry(
     chain: SupplyHarness,
 ) -> None:
     chain.submit("manufacturer-admin", recall(lot()))
@@ -67,7 +67,7 @@ def test_a_lot_that_a_recall_named_first_takes_its_expiry_when_it_comes(
     assert chain.ship("manufacturer", "pharmacy", ONE).code == "supply.expired"
 
 
-def test_other_lots_go_on(chain: SupplyHarness) -> None:
+def test_other_lots_are_unaffected(chain: SupplyHarness) -> None:
     chain.commission("manufacturer", ONE)
     chain.commission("manufacturer", TWO, lot="L2")
     chain.submit("manufacturer-admin", recall(lot()))
@@ -100,7 +100,7 @@ def test_other_lots_go_on(chain: SupplyHarness) -> None:
         ("regulator-admin", (f"{PRODUCT}5",), "supply.unknown_product", "actions[0].scope[0]"),
     ],
 )
-def test_whoever_did_not_make_all_of_it_recalls_nothing(
+def test_sender_must_manufacture_the_whole_scope(
     chain: SupplyHarness, sender: str, scope: tuple[str, ...], code: str, field: str
 ) -> None:
     chain.commission("manufacturer", ONE)
@@ -110,19 +110,19 @@ def test_whoever_did_not_make_all_of_it_recalls_nothing(
     assert chain.ship("manufacturer", "pharmacy", ONE) == OK
 
 
-def test_a_regulator_recalls_what_others_made(chain: SupplyHarness) -> None:
+def test_regulator_can_recall_any_goods(chain: SupplyHarness) -> None:
     scope = (lot(), lot(gtin=RIVALS))
     assert chain.submit("regulator-auditor", recall(*scope)) == OK
     assert chain.submit("manufacturer-admin", closing()).code == "recall.not_permitted"
     assert chain.submit("regulator-admin", closing()) == OK
 
 
-def test_an_id_is_used_once(chain: SupplyHarness) -> None:
+def test_recall_ids_are_unique(chain: SupplyHarness) -> None:
     chain.submit("manufacturer-admin", recall(lot()))
     assert chain.submit("rival-admin", recall(lot(gtin=RIVALS))).code == "recall.exists"
 
 
-def test_a_closed_recall_keeps_what_it_caught_until_it_is_lifted(chain: SupplyHarness) -> None:
+def test_closed_recall_holds_goods_until_lifted(chain: SupplyHarness) -> None:
     chain.commission("manufacturer", ONE)
     chain.submit("manufacturer-admin", recall(lot()))
     assert chain.submit("rival-admin", closing()).code == "recall.not_permitted"
@@ -151,8 +151,8 @@ def test_lifting_one_of_two_recalls_leaves_the_other(chain: SupplyHarness) -> No
     assert chain.ship("manufacturer", "pharmacy", ONE) == OK
 
 
-def test_a_lot_is_under_so_many_recalls_at_most(chain: SupplyHarness) -> None:
-    """Of each organization, so that none keeps others from recalling it."""
+def test_recalls_per_lot_are_limited(chain: SupplyHarness) -> None:
+    """The limit is per organization, so that none can block recalls by others."""
     for number in range(RECALLS_PER_MEMBER_MAX):
         assert chain.submit("manufacturer-admin", recall(lot(), name=str(number))) == OK
     assert chain.submit("manufacturer-admin", recall(lot(), name="more")).code == "recall.too_many"
@@ -161,7 +161,7 @@ def test_a_lot_is_under_so_many_recalls_at_most(chain: SupplyHarness) -> None:
     assert chain.submit("manufacturer-admin", recall(lot(), name="more")) == OK
 
 
-def test_any_organization_acknowledges_and_corrects_itself(chain: SupplyHarness) -> None:
+def test_any_organization_acknowledges_and_can_update(chain: SupplyHarness) -> None:
     chain.submit("manufacturer-admin", recall(lot()))
     assert chain.submit("pharmacy-nurse", acknowledgement(5, 3, 1, 0)) == OK
     assert chain.submit("pharmacy-service", acknowledgement(5, 3, 3, 2)) == OK
@@ -174,7 +174,7 @@ def test_any_organization_acknowledges_and_corrects_itself(chain: SupplyHarness)
     assert set(statement.values()) == {None}
 
 
-def test_nobody_acknowledges_what_is_closed_or_was_never_opened(chain: SupplyHarness) -> None:
+def test_rejects_acknowledging_a_closed_or_unknown_recall(chain: SupplyHarness) -> None:
     assert chain.submit("pharmacy-nurse", acknowledgement()).code == "recall.unknown"
     assert chain.submit("manufacturer-admin", closing()).code == "recall.unknown"
     chain.submit("manufacturer-admin", recall(lot()))
@@ -183,7 +183,7 @@ def test_nobody_acknowledges_what_is_closed_or_was_never_opened(chain: SupplyHar
     assert chain.submit("pharmacy-nurse", acknowledgement()).code == "recall.closed"
 
 
-def test_a_scope_is_in_order_and_distinct(chain: SupplyHarness) -> None:
+def test_scope_must_be_sorted_and_distinct(chain: SupplyHarness) -> None:
     chain.commission("manufacturer", ONE)
     for scope in ((lot("L2"), lot("L1")), (lot(), lot())):
         crooked = replace(recall(lot()), scope=scope)
@@ -203,7 +203,7 @@ def test_a_scope_is_in_order_and_distinct(chain: SupplyHarness) -> None:
         ((Amount(10, -1, ""),), "capture.not_canonical", "held[0]"),
     ],
 )
-def test_how_much_is_held_has_one_encoding(
+def test_acknowledged_totals_must_be_canonical(
     chain: SupplyHarness, totals: Totals, code: str, field: str
 ) -> None:
     with pytest.raises(InvalidMessage) as caught:
@@ -211,7 +211,7 @@ def test_how_much_is_held_has_one_encoding(
     assert (caught.value.code, caught.value.field) == (code, f"actions[0].{field}")
 
 
-def test_more_notified_than_resolved_makes_no_sense(chain: SupplyHarness) -> None:
+def test_rejects_more_notified_than_identified_patients(chain: SupplyHarness) -> None:
     with pytest.raises(InvalidMessage) as caught:
         chain.submit("pharmacy-nurse", acknowledgement(5, 5, 1, 2))
     assert caught.value.code == "recall.unclear_counts"

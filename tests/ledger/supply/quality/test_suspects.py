@@ -1,4 +1,4 @@
-"""Suspect items and the questions that clear or condemn them."""
+"""Suspect reports, and the verifications that clear or confirm them."""
 
 import pytest
 
@@ -36,7 +36,7 @@ def in_pharmacy(chain: SupplyHarness) -> None:
         ("rival-admin", False),
     ],
 )
-def test_anybody_reports_and_only_those_concerned_hold(
+def test_anyone_reports_but_only_involved_parties_place_holds(
     chain: SupplyHarness, sender: str, holds: bool
 ) -> None:
     in_pharmacy(chain)
@@ -47,27 +47,27 @@ def test_anybody_reports_and_only_those_concerned_hold(
     assert chain.dispense("pharmacy", ONE).code == ("supply.suspect" if holds else "ok")
 
 
-def test_what_the_ledger_never_saw_is_reported_too(chain: SupplyHarness) -> None:
+def test_unknown_item_can_be_reported(chain: SupplyHarness) -> None:
     assert chain.submit("pharmacy-nurse", suspect_report(FALSE)) == OK
     assert queries.suspect(chain.state, REPORT) is not None
     assert chain.commission("manufacturer", FALSE) == OK
     assert chain.ship("manufacturer", "pharmacy", FALSE) == OK
 
 
-def test_what_came_to_its_end_is_reported_and_stays_as_it_is(chain: SupplyHarness) -> None:
+def test_finalized_item_can_be_reported_without_a_hold(chain: SupplyHarness) -> None:
     in_pharmacy(chain)
     chain.dispense("pharmacy", ONE)
     assert chain.submit("pharmacy-nurse", suspect_report(ONE)) == OK
     assert chain.custody(ONE).status == "dispensed"
 
 
-def test_devices_report_nothing_and_an_id_is_used_once(chain: SupplyHarness) -> None:
+def test_devices_cannot_report_and_ids_are_unique(chain: SupplyHarness) -> None:
     assert chain.submit("pharmacy-logger", suspect_report(ONE)).code == "suspect.not_permitted"
     chain.submit("pharmacy-nurse", suspect_report(ONE))
     assert chain.submit("hospital-nurse", suspect_report(TWO)).code == "suspect.exists"
 
 
-def test_the_makers_quality_unit_ends_all_suspicion_of_an_item(chain: SupplyHarness) -> None:
+def test_quality_unit_closes_all_reports_on_an_item(chain: SupplyHarness) -> None:
     in_pharmacy(chain)
     for number, sender in enumerate(("pharmacy-nurse", "hospital-nurse", "regulator-admin")):
         chain.submit(sender, suspect_report(ONE, str(number)))
@@ -79,7 +79,7 @@ def test_the_makers_quality_unit_ends_all_suspicion_of_an_item(chain: SupplyHarn
     assert chain.dispense("pharmacy", TWO).code == "supply.suspect"
 
 
-def test_who_doubts_again_in_the_same_block_holds_again(chain: SupplyHarness) -> None:
+def test_new_report_in_the_same_block_restores_the_hold(chain: SupplyHarness) -> None:
     in_pharmacy(chain)
     chain.submit("pharmacy-nurse", suspect_report(ONE), verification_request(ONE))
     chain.commit(
@@ -94,7 +94,7 @@ def test_who_doubts_again_in_the_same_block_holds_again(chain: SupplyHarness) ->
     assert chain.dispense("pharmacy", ONE).code == "supply.suspect"
 
 
-def test_a_machine_answers_but_clears_nothing(chain: SupplyHarness) -> None:
+def test_service_can_respond_but_not_clear(chain: SupplyHarness) -> None:
     in_pharmacy(chain)
     chain.submit("hospital-nurse", verification_request(ONE, "first"))
     assert chain.submit("manufacturer-service", verification_response("genuine", "first")) == OK
@@ -133,7 +133,7 @@ def test_a_verdict_takes_effect(chain: SupplyHarness, verdict: Verdict, code: st
     assert chain.dispense("pharmacy", ONE).code == code
 
 
-def test_a_false_pack_is_condemned_without_being_there(chain: SupplyHarness) -> None:
+def test_unknown_pack_can_be_declared_counterfeit(chain: SupplyHarness) -> None:
     assert chain.submit("pharmacy-nurse", verification_request(FALSE)) == OK
     assert chain.submit("manufacturer-service", verification_response("counterfeit")) == OK
     (report,) = queries.suspects(chain.state, 10)
@@ -141,7 +141,7 @@ def test_a_false_pack_is_condemned_without_being_there(chain: SupplyHarness) -> 
     assert report.entry.reason == "counterfeit"
 
 
-def test_questions_wait_for_their_manufacturer_until_they_are_answered(
+def test_requests_stay_pending_until_answered(
     chain: SupplyHarness,
 ) -> None:
     in_pharmacy(chain)
@@ -182,7 +182,7 @@ def test_only_the_manufacturer_answers_and_once(
         )
 
 
-def test_a_question_is_about_one_thing_of_one_known_make(chain: SupplyHarness) -> None:
+def test_request_needs_one_item_of_one_known_manufacturer(chain: SupplyHarness) -> None:
     chain.submit("pharmacy-nurse", verification_request(ONE))
     refused = {
         "verification.exists": verification_request(ONE),
@@ -197,7 +197,7 @@ def test_a_question_is_about_one_thing_of_one_known_make(chain: SupplyHarness) -
     )
 
 
-def test_packs_with_serial_numbers_are_named_by_them(chain: SupplyHarness) -> None:
+def test_serialized_packs_must_be_named_individually(chain: SupplyHarness) -> None:
     in_pharmacy(chain)
     for many in (lot(), PRODUCT):
         for action in (verification_request(many), suspect_report(many)):
@@ -235,7 +235,7 @@ def test_goods_without_serial_numbers_are_reported_by_lot(
 
 
 @pytest.mark.parametrize("subject", [lot(), PRODUCT])
-def test_a_verdict_on_a_lot_holds_all_of_it(chain: SupplyHarness, subject: str) -> None:
+def test_verdict_on_a_lot_holds_the_whole_lot(chain: SupplyHarness, subject: str) -> None:
     one = amounts_at_two_sites(chain, subject)
     assert chain.submit("hospital-nurse", verification_request(subject)) == OK
     assert chain.submit("manufacturer-service", verification_response("counterfeit")) == OK
@@ -244,7 +244,7 @@ def test_a_verdict_on_a_lot_holds_all_of_it(chain: SupplyHarness, subject: str) 
 
 
 def amounts_at_two_sites(chain: SupplyHarness, subject: str) -> ClassQuantities:
-    """Five of a lot are at the hospital, and five at the pharmacy. Returns one of it."""
+    """Puts five units of a lot at the hospital and five at the pharmacy. Returns one unit."""
     ten, five, one = (quantities((subject, count, 0, "")) for count in (10, 5, 1))
     assert chain.commission("manufacturer", quantities=ten) == OK
     for site in ("hospital", "pharmacy"):
@@ -253,7 +253,7 @@ def amounts_at_two_sites(chain: SupplyHarness, subject: str) -> ClassQuantities:
     return one
 
 
-def test_a_container_is_cleared_only_while_all_in_it_is_still_its_makers(
+def test_container_is_cleared_only_if_it_has_one_manufacturer(
     chain: SupplyHarness,
 ) -> None:
     chain.commission("manufacturer", ONE)

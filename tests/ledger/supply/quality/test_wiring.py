@@ -1,4 +1,4 @@
-"""What holds for actions about quality before any state is asked: lanes, weights, notes, shapes."""
+"""Stateless properties of quality actions: lanes, weights, notes and encoding."""
 
 import pytest
 from msgspec.structs import replace
@@ -47,7 +47,7 @@ OTHERS = (
     [recall(lot()), closing(), quarantine(ONE), suspect_report(ONE)],
     ids=lambda each: type(each).__name__,
 )
-def test_what_stops_goods_goes_first(action: Action) -> None:
+def test_actions_that_stop_goods_are_urgent(action: Action) -> None:
     assert lane_of([action]) == Lane.URGENT
 
 
@@ -62,12 +62,12 @@ def test_what_stops_goods_goes_first(action: Action) -> None:
     ],
     ids=lambda each: type(each).__name__,
 )
-def test_what_lets_them_go_waits_its_turn(action: Action) -> None:
+def test_actions_that_free_goods_are_not_urgent(action: Action) -> None:
     assert lane_of([action]) == Lane.NORMAL
     assert lane_of([action, quarantine(ONE)]) == Lane.NORMAL
 
 
-def test_a_recall_of_many_lots_fits_a_transaction_and_weighs_what_it_writes(
+def test_large_recall_fits_a_transaction_and_its_weight(
     chain: SupplyHarness,
 ) -> None:
     many = recall(*(lot(f"L{number}") for number in range(RECALLED_MAX)))
@@ -78,7 +78,7 @@ def test_a_recall_of_many_lots_fits_a_transaction_and_weighs_what_it_writes(
     assert len(execution.writes) <= weight_of(many)
 
 
-def test_a_recall_weighs_what_it_writes_while_it_follows_what_was_made(
+def test_recall_weight_covers_following_derived_lots(
     chain: SupplyHarness,
 ) -> None:
     used = quantities((lot("API"), 1_000, 0, "KGM"))
@@ -98,7 +98,7 @@ def test_a_recall_weighs_what_it_writes_while_it_follows_what_was_made(
     assert weight_of(wide) < Parameters().transaction_weight_max
 
 
-def test_a_recall_of_more_is_malformed() -> None:
+def test_oversized_recall_is_malformed() -> None:
     many = recall(*(lot(f"L{number}") for number in range(RECALLED_MAX + 1)))
     with pytest.raises(InvalidMessage) as caught:
         decode_action(ACTION.encode(many), "actions[0]")
@@ -106,7 +106,7 @@ def test_a_recall_of_more_is_malformed() -> None:
 
 
 @pytest.mark.parametrize("action", NOTED, ids=lambda each: type(each).__name__)
-def test_a_note_is_an_attachment_where_there_is_one(chain: SupplyHarness, action: Action) -> None:
+def test_note_is_listed_as_an_attachment(chain: SupplyHarness, action: Action) -> None:
     assert attachments_of(action) == ()
     noted = replace(action, note=digest("why"))  # type: ignore[type-var]
     assert attachments_of(noted) == (("note", digest("why")),)
@@ -118,11 +118,11 @@ def test_a_note_is_an_attachment_where_there_is_one(chain: SupplyHarness, action
 
 
 @pytest.mark.parametrize("action", OTHERS, ids=lambda each: type(each).__name__)
-def test_others_name_no_attachment(action: Action) -> None:
+def test_other_actions_have_no_attachments(action: Action) -> None:
     assert attachments_of(action) == ()
 
 
-def test_a_kind_is_told_however_many_fields_it_has(chain: SupplyHarness) -> None:
+def test_identifies_action_type_with_any_number_of_fields(chain: SupplyHarness) -> None:
     event = chain.event("object", "OBSERVE", "inspecting", [ONE])
     assert kind_of(ACTION.encode(event)) is SupplyCapture
     assert kind_of(ACTION.encode(recall(lot()))) is RecallOpen

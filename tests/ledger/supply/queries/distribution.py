@@ -7,8 +7,8 @@ PACKS = tuple(pack(str(number)) for number in range(9))
 
 
 def spread(chain: SupplyHarness) -> None:
-    """Lot L1: two packs in the pharmacy, three dispensed, one administered, one on its way, two
-    (in a case) with the maker. Lot L2: one with the wholesaler."""
+    """Distributes lot L1 (two packs at the pharmacy, three dispensed, one administered, one in
+    transit, two in a case at the manufacturer) and lot L2 (one at the wholesaler)."""
     chain.commission("manufacturer", *PACKS)
     sold_to(chain, "pharmacy", *PACKS[:5])
     sold_to(chain, "hospital", PACKS[5])

@@ -1,4 +1,4 @@
-"""What a member should know now: there as long as its cause is, for those whom it concerns."""
+"""Alerts reach the members concerned, and last as long as their cause."""
 
 import pytest
 
@@ -25,7 +25,7 @@ from tests.ledger.supply.queries.distribution import PACKS, spread
 
 
 def alerts_for(chain: SupplyHarness, member: str, later_ms: int = 0) -> list[SupplyAlert]:
-    """Everything, page after page of one alert."""
+    """Returns all of a member's alerts, fetched one per page."""
     at_ms = chain.timestamp_ms + later_ms
     found, after = [], b""
     while True:
@@ -42,7 +42,7 @@ def kinds(chain: SupplyHarness, member: str, later_ms: int = 0) -> list[str]:
     return [each.kind for each in alerts_for(chain, member, later_ms)]
 
 
-def test_a_recall_is_heard_by_all_whom_it_concerns(chain: SupplyHarness) -> None:
+def test_recall_alerts_all_members_concerned(chain: SupplyHarness) -> None:
     spread(chain)
     assert kinds(chain, "pharmacy") == []
     chain.submit("manufacturer-admin", recall(lot("L1")))
@@ -62,7 +62,7 @@ def test_a_recall_is_heard_by_all_whom_it_concerns(chain: SupplyHarness) -> None
     assert kinds(chain, "pharmacy") == []
 
 
-def test_shipments_that_are_overdue_or_incomplete_are_heard_by_both_sides(
+def test_overdue_or_incomplete_shipment_alerts_both_sides(
     chain: SupplyHarness,
 ) -> None:
     chain.commission("manufacturer", *PACKS)
@@ -91,7 +91,9 @@ def test_shipments_that_are_overdue_or_incomplete_are_heard_by_both_sides(
         (-400, ["lot.expired"]),
     ],
 )
-def test_lots_in_hand_are_watched(chain: SupplyHarness, days: int, expected: list[str]) -> None:
+def test_alerts_on_expiring_lots_in_stock(
+    chain: SupplyHarness, days: int, expected: list[str]
+) -> None:
     expires_ms = chain.timestamp_ms + 900_000_000
     chain.commission("manufacturer", pack("1"), expires_ms=expires_ms)
     later_ms = expires_ms - days * DAY_MS - chain.timestamp_ms
@@ -104,9 +106,7 @@ def test_lots_in_hand_are_watched(chain: SupplyHarness, days: int, expected: lis
 
 
 @pytest.mark.parametrize("subject", [pack("1"), lot()])
-def test_quarantines_are_heard_by_who_placed_them_and_who_has_it(
-    chain: SupplyHarness, subject: str
-) -> None:
+def test_quarantine_alerts_its_issuer_and_the_custodian(chain: SupplyHarness, subject: str) -> None:
     chain.commission("manufacturer", pack("1"))
     sold_to(chain, "pharmacy", pack("1"))
     chain.submit("regulator-admin", quarantine(subject))
@@ -118,7 +118,7 @@ def test_quarantines_are_heard_by_who_placed_them_and_who_has_it(
     assert kinds(chain, "pharmacy") == []
 
 
-def test_an_excursion_waits_for_its_maker_and_then_for_its_custodian(chain: SupplyHarness) -> None:
+def test_excursion_alerts_the_manufacturer_then_the_custodian(chain: SupplyHarness) -> None:
     held_case(chain)
     assert kinds(chain, "manufacturer") == kinds(chain, "wholesaler") == ["excursion"]
     assert alerts_for(chain, "manufacturer")[0].subject == CASE
@@ -128,7 +128,7 @@ def test_an_excursion_waits_for_its_maker_and_then_for_its_custodian(chain: Supp
     assert kinds(chain, "wholesaler") == []
 
 
-def test_doubts_and_questions_wait_for_the_maker(chain: SupplyHarness) -> None:
+def test_reports_and_requests_alert_the_manufacturer(chain: SupplyHarness) -> None:
     chain.submit(
         "pharmacy-nurse", suspect_report(pack("false")), verification_request(pack("false"))
     )
@@ -141,7 +141,7 @@ def test_doubts_and_questions_wait_for_the_maker(chain: SupplyHarness) -> None:
     assert kinds(chain, "manufacturer") == kinds(chain, "pharmacy") == []
 
 
-def test_a_doubt_about_a_lot_concerns_whoever_has_some(chain: SupplyHarness) -> None:
+def test_report_on_a_lot_alerts_every_custodian(chain: SupplyHarness) -> None:
     ten = quantities((lot(), 10, 0, ""))
     chain.commission("manufacturer", quantities=ten)
     chain.ship("manufacturer", "hospital", quantities=ten)
@@ -152,7 +152,7 @@ def test_a_doubt_about_a_lot_concerns_whoever_has_some(chain: SupplyHarness) -> 
     assert kinds(chain, "pharmacy") == []
 
 
-def test_a_page_looks_at_so_many_entries_only(
+def test_entries_read_per_page_are_limited(
     chain: SupplyHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(source, "ENTRIES_READ_MAX", 2)
@@ -164,7 +164,7 @@ def test_a_page_looks_at_so_many_entries_only(
     assert alerts(chain.state, "pharmacy", chain.timestamp_ms, 10, page.next).next is None
 
 
-def test_a_recall_too_wide_to_walk_concerns_everybody(
+def test_recall_with_too_many_lots_alerts_everyone(
     chain: SupplyHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(source, "LOTS_READ_MAX", 1)

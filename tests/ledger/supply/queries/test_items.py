@@ -1,4 +1,4 @@
-"""What the state answers about things, lots and shipments, in parts and in order."""
+"""Queries about items, lots and shipments, with their order and pagination."""
 
 from chain.block import OK
 from ledger.schema.goods import HELD_SUSPECT
@@ -10,7 +10,7 @@ PACKS = tuple(pack(str(number)) for number in range(6))
 CASE = "00/1"
 
 
-def test_an_item_says_where_it_is_and_why_it_may_not_go_on(chain: SupplyHarness) -> None:
+def test_item_shows_its_location_and_holds(chain: SupplyHarness) -> None:
     expires_ms = chain.timestamp_ms + DAY_MS
     chain.commission("manufacturer", *PACKS, expires_ms=expires_ms)
     chain.pack("manufacturer", CASE, *PACKS)
@@ -32,7 +32,7 @@ def test_an_item_says_where_it_is_and_why_it_may_not_go_on(chain: SupplyHarness)
     assert view.custody.status == "active"
 
 
-def test_the_holders_of_a_lot_come_in_parts(chain: SupplyHarness) -> None:
+def test_holders_of_a_lot_are_paginated(chain: SupplyHarness) -> None:
     chain.commission("manufacturer", *PACKS, quantities=quantities((lot(), 9, 0, "")))
     chain.commission("manufacturer", pack("other"), lot="L10")
     chain.ship("manufacturer", "pharmacy", *PACKS[:4], quantities=quantities((lot(), 2, 0, "")))
@@ -43,16 +43,16 @@ def test_the_holders_of_a_lot_come_in_parts(chain: SupplyHarness) -> None:
         (place, each.member, each.receiver, each.status, each.pieces) for place, each in everything
     ] == [
         ("manufacturer", "manufacturer", None, "active", 2),
-        ("maker>pharmacy", "manufacturer", "pharmacy", "active", 1),
+        ("manufacturer>pharmacy", "manufacturer", "pharmacy", "active", 1),
         ("pharmacy", "pharmacy", None, "active", 2),
         ("pharmacy!dispensed", "pharmacy", None, "dispensed", 1),
     ]
     assert items.holders(chain.state, lot(), limit=2) == everything[:2]
-    assert items.holders(chain.state, lot(), 9, after="maker>pharmacy") == everything[2:]
+    assert items.holders(chain.state, lot(), 9, after="manufacturer>pharmacy") == everything[2:]
     assert items.holders(chain.state, f"01/{GTIN}", limit=9) == ()
 
 
-def test_shipments_come_by_number_and_by_urgency(chain: SupplyHarness) -> None:
+def test_shipments_are_listed_by_number_and_by_deadline(chain: SupplyHarness) -> None:
     chain.commission("manufacturer", *PACKS)
     for item, receiver in zip(PACKS, ("pharmacy", "rival", "pharmacy"), strict=False):
         assert chain.ship("manufacturer", receiver, item) == OK
@@ -71,7 +71,7 @@ def test_shipments_come_by_number_and_by_urgency(chain: SupplyHarness) -> None:
     assert items.overdue(chain.state, late[2][1].due_ms, limit=9) == late[:2]
 
 
-def test_lots_come_in_the_order_in_which_they_expire(chain: SupplyHarness) -> None:
+def test_lots_are_listed_by_expiry(chain: SupplyHarness) -> None:
     day = chain.timestamp_ms + DAY_MS
     for serial, (name, days) in enumerate((("C", 1), ("A", 3), ("B", 2))):
         chain.commission("manufacturer", pack(str(serial)), lot=name, expires_ms=day + days)

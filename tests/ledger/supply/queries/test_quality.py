@@ -1,4 +1,4 @@
-"""What the state answers about lots, quarantines and reports."""
+"""Queries about lots, quarantines and reports."""
 
 from ledger.supply.queries import quality as queries
 from ledger.supply.queries.inventory import inventory_of, lots_of
@@ -7,7 +7,7 @@ from tests.ledger.supply.quality_harness import PRODUCT, quarantine, suspect_rep
 from tests.ledger.supply.queries.distribution import PACKS, spread
 
 
-def test_amounts_without_serial_numbers_are_found_as_well(chain: SupplyHarness) -> None:
+def test_inventory_includes_unserialized_amounts(chain: SupplyHarness) -> None:
     event = chain.event(
         "object", "ADD", "commissioning", quantities=quantities((lot("L9"), 25, -1, "KGM"))
     )
@@ -18,7 +18,7 @@ def test_amounts_without_serial_numbers_are_found_as_well(chain: SupplyHarness) 
     assert (found.amount.mantissa, found.amount.exponent) == (25, -1)
 
 
-def test_a_scope_walks_each_lot_once_and_from_anywhere(chain: SupplyHarness) -> None:
+def test_scope_yields_each_lot_once_from_any_cursor(chain: SupplyHarness) -> None:
     spread(chain)
     chain.commission("rival", pack("r", RIVALS), lot="R1")
     scope = (PRODUCT, lot("L1"), lot("R1", RIVALS))

@@ -1,4 +1,4 @@
-"""Why something may not go on: every cause, where it stands, the worst first."""
+"""The reasons for an item's quality holds, most serious first."""
 
 from ledger.supply.queries.summaries import item_summary
 from tests.ledger.supply.harness import SupplyHarness, lot, pack
@@ -23,7 +23,7 @@ def why(chain: SupplyHarness, item: str) -> list[tuple[str, str, str | None]]:
     return [(each.hold, each.subject, each.organization) for each in reasons]
 
 
-def test_every_cause_is_told_where_it_stands_the_worst_first(chain: SupplyHarness) -> None:
+def test_lists_every_reason_with_its_subject_by_severity(chain: SupplyHarness) -> None:
     expires_ms = chain.timestamp_ms + 900_000_000
     chain.commission("manufacturer", ONE, expires_ms=expires_ms)
     chain.pack("manufacturer", CASE, ONE)
@@ -47,7 +47,7 @@ def test_every_cause_is_told_where_it_stands_the_worst_first(chain: SupplyHarnes
     assert {hold for hold, _, _ in why(chain, CASE)} == {"quarantined"}
 
 
-def test_what_came_from_a_held_case_is_held_itself(chain: SupplyHarness) -> None:
+def test_item_from_a_held_case_has_its_own_hold(chain: SupplyHarness) -> None:
     held_case(chain)
     assert why(chain, COLD_ONE) == [("excursion", CASE, "wholesaler")]
     chain.submit("wholesaler-nurse", quarantine(CASE))
@@ -58,5 +58,5 @@ def test_what_came_from_a_held_case_is_held_itself(chain: SupplyHarness) -> None
     ]
 
 
-def test_of_what_nobody_knows_nothing_is_told(chain: SupplyHarness) -> None:
+def test_unknown_item_has_no_summary(chain: SupplyHarness) -> None:
     assert why(chain, pack("unheard-of")) == []

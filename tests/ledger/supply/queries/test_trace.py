@@ -1,4 +1,4 @@
-"""The way of a thing, over histories as the ledger keeps them."""
+"""Tracing an item through the ledger's histories."""
 
 from ledger.supply.queries.trace import LEGS_MAX, STEPS_MAX, Trace, trace
 from tests.ledger.supply.queries.trace_state import TraceState
@@ -9,16 +9,16 @@ def numbers(found: Trace) -> list[int]:
 
 
 def tree(found: Trace) -> dict[str, tuple[str, str]]:
-    """Of each leg but the first: which way, on what it hangs."""
+    """Maps each leg but the first to its direction and its parent's subject."""
     return {each.subject: (each.way, found.legs[each.of].subject) for each in found.legs[1:]}
 
 
-def test_nothing_is_told_of_what_nobody_knows() -> None:
+def test_unknown_item_has_no_trace() -> None:
     state = TraceState()
     assert trace(state, "pack", state.action_at) is None
 
 
-def test_a_pack_moves_with_the_pallet_that_its_case_is_on() -> None:
+def test_trace_includes_the_events_of_outer_containers() -> None:
     state = TraceState()
     made = state.add_event("commissioning", "pack", action="ADD")
     boxed = state.pack("case", "pack")
@@ -31,7 +31,7 @@ def test_a_pack_moves_with_the_pallet_that_its_case_is_on() -> None:
     assert steps == [(0, "pack"), (0, "pack"), (1, "case"), (2, "pallet"), (2, "pallet")]
 
 
-def test_what_a_container_went_through_before_and_after_is_no_step_of_its_content() -> None:
+def test_excludes_container_events_outside_the_items_stay() -> None:
     state = TraceState()
     state.add_event("commissioning", "pack", action="ADD")
     state.add_event("inspecting", "case")
@@ -43,7 +43,7 @@ def test_what_a_container_went_through_before_and_after_is_no_step_of_its_conten
     assert numbers(state.trace("pack")) == [1, boxed, seen, out, given]
 
 
-def test_what_came_out_when_all_came_out_is_not_followed_any_more() -> None:
+def test_stops_following_an_emptied_container() -> None:
     state = TraceState()
     boxed = state.pack("case", "pack")
     emptied = state.empty("case")
@@ -56,7 +56,7 @@ def test_what_came_out_when_all_came_out_is_not_followed_any_more() -> None:
     assert numbers(state.trace("pack")) == [boxed, emptied, again, moved]
 
 
-def test_a_case_taken_off_its_pallet_leaves_its_packs_in_it() -> None:
+def test_case_taken_off_a_pallet_keeps_its_packs() -> None:
     state = TraceState()
     boxed = state.pack("case", "pack")
     stacked = state.pack("pallet", "case")
@@ -67,7 +67,7 @@ def test_a_case_taken_off_its_pallet_leaves_its_packs_in_it() -> None:
     assert numbers(state.trace("pack")) == [boxed, stacked, 3, off, carried]
 
 
-def test_other_packs_that_go_into_a_case_are_no_step_unless_it_was_measured_meanwhile() -> None:
+def test_excludes_packing_of_other_items_unless_it_has_readings() -> None:
     state = TraceState()
     boxed = state.pack("case", "pack")
     state.pack("case", "another")
@@ -78,7 +78,7 @@ def test_other_packs_that_go_into_a_case_are_no_step_unless_it_was_measured_mean
     assert numbers(state.trace("pack")) == [boxed, warm]
 
 
-def test_an_event_that_was_taken_back_packs_nothing() -> None:
+def test_reversed_event_packs_nothing() -> None:
     state = TraceState()
     state.add_event("packing", "pack", "case", kind="aggregation", action="ADD", parent="case",
               items=("pack",), error=2)  # fmt: skip
@@ -88,7 +88,7 @@ def test_an_event_that_was_taken_back_packs_nothing() -> None:
     assert numbers(state.trace("pack")) == [1, 2]
 
 
-def test_what_is_only_recorded_moves_nothing() -> None:
+def test_non_binding_event_moves_nothing() -> None:
     state = TraceState()
     state.add_event("packing", "pack", "case", kind="aggregation", action="ADD", parent="case",
               items=("pack",), binding=False)  # fmt: skip
@@ -96,7 +96,7 @@ def test_what_is_only_recorded_moves_nothing() -> None:
     assert numbers(state.trace("pack")) == [1]
 
 
-def test_a_transformation_leads_back_to_what_went_in_and_on_to_what_came_out() -> None:
+def test_follows_transformations_in_both_directions() -> None:
     state = TraceState()
     state.add_event("commissioning", "powder", action="ADD")
     state.transform(("powder", "water"), ("syrup",))
@@ -106,7 +106,7 @@ def test_a_transformation_leads_back_to_what_went_in_and_on_to_what_came_out() -
         "syrup": ("origin", "bottle-1"),
         "powder": ("origin", "syrup"),
         "water": ("origin", "syrup"),
-    }, "what came out beside it is not its way"
+    }, "sibling outputs are not included"
     assert tree(state.trace("powder")) == {
         "syrup": ("outcome", "powder"),
         "bottle-1": ("outcome", "syrup"),
@@ -122,14 +122,14 @@ def test_a_transformation_leads_back_to_what_went_in_and_on_to_what_came_out() -
     assert [each.number for each in bottle.steps] == [3, 4]
 
 
-def test_a_lot_is_traced_like_a_thing() -> None:
+def test_lot_is_traced_like_an_item() -> None:
     state = TraceState()
     state.add_event("commissioning", "01/09521141101018/10/L7", action="ADD")
     state.add_event("shipping", "01/09521141101018/10/L7")
     assert numbers(state.trace("01/09521141101018/10/L7")) == [1, 2]
 
 
-def test_a_chain_of_transformations_is_cut_where_it_goes_too_far() -> None:
+def test_truncates_a_long_chain_of_transformations() -> None:
     state = TraceState()
     for number in range(20):
         state.transform((f"thing-{number}",), (f"thing-{number + 1}",))
@@ -139,21 +139,21 @@ def test_a_chain_of_transformations_is_cut_where_it_goes_too_far() -> None:
     assert [each.cut for each in found.legs] == [False] * 8 + [True]
 
 
-def test_what_has_very_many_ingredients_is_cut_with_a_mark() -> None:
+def test_truncates_and_marks_too_many_inputs() -> None:
     state = TraceState()
     state.transform(tuple(f"part-{number:03}" for number in range(300)), ("machine",))
     found = state.trace("machine")
     assert (len(found.legs), found.cut, found.legs[0].cut) == (LEGS_MAX, True, True)
 
 
-def test_a_ring_of_transformations_ends() -> None:
+def test_transformation_cycle_terminates() -> None:
     state = TraceState()
     state.transform(("a",), ("b",))
     state.transform(("b",), ("a",))
     assert list(tree(state.trace("a"))) == ["b"]
 
 
-def test_a_long_way_is_cut_with_a_mark_and_goes_on_from_there() -> None:
+def test_long_trace_is_truncated_and_can_be_continued() -> None:
     state = TraceState()
     for _ in range(STEPS_MAX + 100):
         state.add_event("inspecting", "pump")
@@ -163,7 +163,7 @@ def test_a_long_way_is_cut_with_a_mark_and_goes_on_from_there() -> None:
     assert (numbers(rest), rest.cut) == (list(range(STEPS_MAX + 1, STEPS_MAX + 101)), False)
 
 
-def test_a_reused_crate_costs_what_the_pack_saw_of_it_and_not_its_whole_life() -> None:
+def test_cost_of_a_reused_crate_depends_only_on_the_items_stay() -> None:
     state = TraceState()
     for _ in range(2_000):
         state.add_event("inspecting", "crate")
@@ -174,4 +174,4 @@ def test_a_reused_crate_costs_what_the_pack_saw_of_it_and_not_its_whole_life() -
         state.add_event("inspecting", "crate")
     state.reads = 0
     assert numbers(state.trace("pack")) == [boxed, moved, out]
-    assert state.reads < 700, "pages are searched, and a bounded number of events looked back at"
+    assert state.reads < 700, "pages use binary search, and the look-back is bounded"

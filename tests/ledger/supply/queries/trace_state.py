@@ -29,7 +29,7 @@ CONTENT = EventContent(bytes(16), 0, bytes(32), bytes(32))
 
 @dataclass
 class TraceState:
-    """A state that is told event by event, and what was said in each."""
+    """A state that is built event by event, with the action of each."""
 
     state: dict[bytes, bytes] = field(default_factory=dict)
     actions: dict[int, SupplyCapture] = field(default_factory=dict)
@@ -59,7 +59,7 @@ class TraceState:
         outputs: tuple[str, ...] = (),
         **more: Any,
     ) -> int:
-        """One event that touches `things`; its number."""
+        """Adds an event that touches `things`, and returns its number."""
         number = len(self.actions) + 1
         named = things if items is None else items
         entry: dict[str, Any] = {
