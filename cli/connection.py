@@ -13,7 +13,7 @@ from typing import Any, Final, Literal, TypeVar
 import aiohttp
 import click
 
-from cli.arguments import Duration, passphrase_option
+from cli.arguments import Duration, passphrase_option, path_option
 from cli.output import print_progress
 from client.api import Client
 from client.errors import WalletError
@@ -24,13 +24,7 @@ from node.operator.config import NodeConfig
 from node.operator.directory import Directory
 from node.operator.errors import InvalidArgument, NoTestnet, OperatorError
 from node.operator.keys import ADMINISTRATOR_WALLET, SERVICE_WALLET, check_wallet_file
-from testnet.state import (
-    DEFAULT_DIRECTORY,
-    PASSPHRASE,
-    Testnet,
-    is_testnet,
-    load_testnet,
-)
+from testnet.state import DEFAULT_DIRECTORY, PASSPHRASE, Testnet, is_testnet, load_testnet
 
 TIMEOUT_S_DEFAULT: Final = 30.0
 R = TypeVar("R")
@@ -117,16 +111,24 @@ class Endpoint:
         return asyncio.run(connected())
 
 
+directory_option = path_option(
+    "--dir",
+    "directory",
+    envvar="MEDLOCK_DIR",
+    help=f"The directory of a node or a test network (default {DEFAULT_DIRECTORY}).",
+)
 _NODE_OPTIONS: Final = (
     click.option("--api", envvar="MEDLOCK_API", help="The node's URL: http(s)://HOST:PORT."),
     click.option("--node", envvar="MEDLOCK_NODE", help="The name of a node in the test network."),
-    click.option(
-        "--dir",
-        "directory",
-        type=click.Path(path_type=Path),
-        envvar="MEDLOCK_DIR",
-        help="The directory of a node or a test network (default .medlock/testnet).",
-    ),
+    directory_option,
+)
+testnet_directory = path_option(
+    "--dir",
+    "path",
+    envvar="MEDLOCK_TESTNET",
+    default=DEFAULT_DIRECTORY,
+    show_default=True,
+    help="The test network's directory.",
 )
 timeout_option = click.option(
     "--timeout", "timeout_s", type=Duration(), default=TIMEOUT_S_DEFAULT, help="Timeout in seconds."

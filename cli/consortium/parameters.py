@@ -19,7 +19,7 @@ _DIGITS_MAX = 18
 
 @click.group()
 def parameters() -> None:
-    """Show the consortium's limits and timeouts, or propose changes."""
+    """Show or change the consortium's limits and timeouts."""
 
 
 @parameters.command()

@@ -15,11 +15,10 @@ from typing import Any, Final
 
 import click
 
-from cli.connection import ConnectionOptions, resolve
+from cli.connection import ConnectionOptions, resolve, testnet_directory
 from cli.dev.demo import run_patient_demo
-from cli.dev.demo_people import HOSPITAL, demo_links, enroll_people, link_as
 from cli.dev.demo_runner import StepResult
-from cli.dev.sample_goods import PACKS, load_goods
+from cli.dev.samples import HOSPITAL, PACKS, demo_links, enroll_people, link_as, load_goods
 from cli.output import (
     Bar,
     json_option,
@@ -53,12 +52,7 @@ from testnet.network import (
 )
 from testnet.network import heal as heal_links
 from testnet.network import partition as cut_links
-from testnet.state import (
-    DEFAULT_DIRECTORY,
-    Testnet,
-    is_testnet,
-    load_testnet,
-)
+from testnet.state import DEFAULT_DIRECTORY, Testnet, is_testnet, load_testnet
 
 SAMPLES: Final = Path(__file__).resolve().parents[2] / "configs" / "samples"
 PATIENT_SAMPLES: Final = SAMPLES / "patient"
@@ -69,15 +63,6 @@ DEMOS: Final = {
 }
 FOLLOW_POLL_S: Final = 0.2
 
-_DIR = click.option(
-    "--dir",
-    "path",
-    type=click.Path(path_type=Path),
-    envvar="MEDLOCK_TESTNET",
-    default=DEFAULT_DIRECTORY,
-    show_default=True,
-    help="The network's directory.",
-)
 _NAME = click.argument("name")
 
 
@@ -86,7 +71,7 @@ testnet = click.Group("testnet")
 
 @testnet.command()
 @click.option("-n", "validators", type=int, help="Number of validators, 1 to 13 (default 4).")
-@_DIR
+@testnet_directory
 @click.option("--seed", type=int, help="Derive all keys from this seed, to reproduce a network.")
 @click.option("--latency", help="Delay every message between nodes, for example by 20ms.")
 @click.option(
@@ -95,10 +80,7 @@ testnet = click.Group("testnet")
     multiple=True,
     help="A node.toml setting, as [NODE:]KEY=VALUE. Repeatable.",
 )
-@click.option(
-    "--launcher",
-    help="Prefix for each node's command, such as 'ip netns exec {node}'.",
-)
+@click.option("--launcher", help="Prefix for each node's command, such as 'ip netns exec {node}'.")
 @click.option("--no-samples", is_flag=True, help="Start with an empty ledger.")
 @click.option("--detach", is_flag=True, help="Exit once the network is up and leave it running.")
 @json_option
@@ -155,7 +137,7 @@ def up(  # noqa: PLR0913 - one parameter per option
 
 
 @testnet.command()
-@_DIR
+@testnet_directory
 @json_option
 def ps(path: Path) -> None:
     """List the nodes with their PID, state, address, height and block hash."""
@@ -165,7 +147,7 @@ def ps(path: Path) -> None:
 
 @testnet.command()
 @click.argument("wallet")
-@_DIR
+@testnet_directory
 @json_option
 def link(wallet: str, path: Path) -> None:
     """Print a link that opens the web app signed in with the demo wallet WALLET."""
@@ -181,7 +163,7 @@ def link(wallet: str, path: Path) -> None:
 
 @testnet.command()
 @_NAME
-@_DIR
+@testnet_directory
 @click.option("-f", "--follow", is_flag=True, help="Print new lines as they are written.")
 @click.option(
     "-n",
@@ -206,7 +188,7 @@ def logs(name: str, path: Path, follow: bool, count: int) -> None:  # noqa: FBT0
 
 @testnet.command()
 @_NAME
-@_DIR
+@testnet_directory
 @json_option
 def kill(name: str, path: Path) -> None:
     """Kill a node (SIGKILL)."""
@@ -215,7 +197,7 @@ def kill(name: str, path: Path) -> None:
 
 @testnet.command()
 @_NAME
-@_DIR
+@testnet_directory
 @json_option
 def pause(name: str, path: Path) -> None:
     """Pause a node (SIGSTOP)."""
@@ -224,7 +206,7 @@ def pause(name: str, path: Path) -> None:
 
 @testnet.command()
 @_NAME
-@_DIR
+@testnet_directory
 @json_option
 def resume(name: str, path: Path) -> None:
     """Resume a paused node (SIGCONT)."""
@@ -233,7 +215,7 @@ def resume(name: str, path: Path) -> None:
 
 @testnet.command("restart")
 @_NAME
-@_DIR
+@testnet_directory
 @json_option
 def restart_command(name: str, path: Path) -> None:
     """Restart a node, or start it if it is stopped."""
@@ -245,7 +227,7 @@ def restart_command(name: str, path: Path) -> None:
 
 @testnet.command()
 @click.argument("groups")
-@_DIR
+@testnet_directory
 @json_option
 def partition(groups: str, path: Path) -> None:
     """Cut all links between groups of nodes, given as A,B/C,D."""
@@ -255,7 +237,7 @@ def partition(groups: str, path: Path) -> None:
 
 
 @testnet.command()
-@_DIR
+@testnet_directory
 @json_option
 def heal(path: Path) -> None:
     """Restore all links that were cut."""
@@ -264,7 +246,7 @@ def heal(path: Path) -> None:
 
 
 @testnet.command()
-@_DIR
+@testnet_directory
 @click.option("--purge", "delete", is_flag=True, help="Also delete the network's directory.")
 @json_option
 def down(path: Path, delete: bool) -> None:  # noqa: FBT001 - click's
@@ -279,7 +261,7 @@ def down(path: Path, delete: bool) -> None:  # noqa: FBT001 - click's
 
 @testnet.command()
 @click.argument("name", type=click.Choice(tuple(DEMOS)), default="patient")
-@_DIR
+@testnet_directory
 @json_option
 def demo(name: str, path: Path) -> None:
     """Run a step-by-step demo on the running network.
@@ -417,7 +399,7 @@ def _wait_for_api(network: Testnet, name: str, process: "subprocess.Popen[bytes]
         if process.poll() is not None:
             raise NetworkNotReady(
                 f"{name} exited with code {process.returncode} and printed:\n"
-                + processes.console_tail(network.directory(name)),
+                + processes.console_tail(network.directory(name))
             )
         return any(each.height is not None for each in asyncio.run(node_statuses(network, [name])))
 
@@ -458,10 +440,8 @@ def _check_same(
     )
     if not same:
         raise TestnetExists(
-            (
-                f"{network.path} has {len(network.nodes)} validators, seed {network.seed}, "
-                f"latency {network.latency_ms} ms, launcher {network.launcher or 'none'}"
-            ),
+            f"{network.path} has {len(network.nodes)} validators, seed {network.seed}, "
+            f"latency {network.latency_ms} ms, launcher {network.launcher or 'none'}"
         )
 
 

@@ -28,12 +28,7 @@ from client.wallets.key_replacement import (
 )
 from client.wallets.wallet import Wallet, update_wallet
 from ledger.schema.identity import KeyRotate, OrganizationRekey
-from node.operator.errors import (
-    CommitTimeout,
-    InvalidArgument,
-    MalformedFile,
-    NotAuthorized,
-)
+from node.operator.errors import CommitTimeout, InvalidArgument, MalformedFile, NotAuthorized
 
 GATEWAY_KEYS: Final = "/v1/gateway/keys"
 OVERLAP_S_MAX: Final = 366 * 86_400

@@ -12,10 +12,9 @@ import click
 from chain.document import to_document
 from chain.genesis import GenesisPrincipal
 from cli.arguments import FILE, PRINCIPAL_ID, passphrase_option
-from cli.connection import ConnectionOptions, unlock_wallet
+from cli.connection import ConnectionOptions, directory_option, unlock_wallet
 from cli.error_mapping import rejection_error
 from cli.keys.invitations import fingerprint_option, submit_cosigned
-from cli.keys.wallet import directory_option
 from cli.options import patient_option
 from cli.output import format_time, json_option, print_document, print_progress
 from cli.session import Session, member_command, personal_command

@@ -1,5 +1,6 @@
 """`medlock wallet`: manages wallets, the passphrase-encrypted files with a principal's keys."""
 
+import asyncio
 import functools
 import os
 from collections.abc import Callable
@@ -12,13 +13,19 @@ import msgspec
 from chain.document import to_document
 from chain.keys import Suite
 from chain.types import PrincipalKind
-from cli.arguments import PRINCIPAL_ID, hex_id, output_option, passphrase_option, path_option
-from cli.connection import ConnectionOptions, unlock_wallet
+from cli.arguments import PRINCIPAL_ID, hex_id, output_option, passphrase_option
+from cli.connection import (
+    ConnectionOptions,
+    connection_options,
+    directory_option,
+    resolve,
+    unlock_wallet,
+)
 from cli.keys.cosign import cosign
-from cli.keys.token import token
 from cli.output import json_option, print_document, print_progress
 from cli.supply.formatting import as_item
 from client.files import write_atomically
+from client.transport import Token
 from client.wallets.encrypted_file import MODERATE
 from client.wallets.passphrase import read_passphrase
 from client.wallets.wallet import (
@@ -54,15 +61,7 @@ def _wallet(command: Callable[..., R]) -> Callable[..., R]:
     return wrapped
 
 
-directory_option = path_option(
-    "--dir",
-    "directory",
-    envvar="MEDLOCK_DIR",
-    help=f"The directory of a node or a test network (default {DEFAULT_DIRECTORY}).",
-)
-
-
-wallet = click.Group("wallet", [cosign, token])
+wallet = click.Group("wallet", [cosign])
 
 
 @wallet.command()
@@ -232,6 +231,34 @@ def forget(
         {"patient": patient.hex(), "file": str(unlocked.path)},
         f"deleted the patient's keys from {unlocked.path}",
     )
+
+
+@wallet.command()
+@click.option(
+    "--scope",
+    "scopes",
+    multiple=True,
+    help="Request only this scope, such as system/*.read. Repeatable (default: all scopes).",
+)
+@connection_options
+@json_option
+def token(options: ConnectionOptions, scopes: tuple[str, ...]) -> None:
+    """Print a short-lived bearer token for a node's API.
+
+    curl -H "Authorization: Bearer $(medlock wallet token --as WALLET)" URL
+    """
+
+    async def sign_in() -> Token:
+        async with resolve(options).connect() as (_, transport):
+            return await transport.token(" ".join(scopes) or None)
+
+    made = asyncio.run(sign_in())
+    document = {
+        "token": made.text,
+        "scopes": made.scopes,
+        "expires_ms": int(made.expires_s * 1_000),
+    }
+    print_document(document, made.text)
 
 
 def _unlock(named: str | None, directory: Path | None, passphrase_fd: int | None) -> Wallet:

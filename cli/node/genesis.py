@@ -23,12 +23,7 @@ genesis = click.Group("genesis")
 @genesis.command()
 @click.argument("cards", nargs=-1, required=True, type=click.Path(path_type=Path))
 @output_option
-@click.option(
-    "--chain-id",
-    default="medlock",
-    show_default=True,
-    help="The name of the network.",
-)
+@click.option("--chain-id", default="medlock", show_default=True, help="The name of the network.")
 @click.option(
     "--first-proposer", help="The primary for the first block (default: the first member by ID)."
 )

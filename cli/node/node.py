@@ -12,12 +12,7 @@ import click
 from chain.document import to_document
 from chain.genesis import NodeEntry
 from chain.readiness import Readiness, SignedReadiness, sign_readiness
-from cli.arguments import (
-    EXISTING_FILE,
-    check_peer_address,
-    node_directory,
-    passphrase_option,
-)
+from cli.arguments import EXISTING_FILE, check_peer_address, node_directory, passphrase_option
 from cli.connection import (
     ConnectionOptions,
     Endpoint,
@@ -232,8 +227,7 @@ class _Announcer:
             addresses = known.addresses if known is not None else ()
         if not addresses:
             raise InvalidArgument(
-                "the node's peer address is not known",
-                fix="pass --address HOST:PORT",
+                "the node's peer address is not known", fix="pass --address HOST:PORT"
             )
         return node_entry(keys, addresses)
 

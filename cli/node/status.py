@@ -83,13 +83,13 @@ async def _await_ready(address: Address) -> None:
 async def _public_status(address: Address) -> dict[str, Any]:
     async with address.connect() as (_, transport):
         about = await transport.call(Request("GET", "/v1/network"))
-        answer = await transport.call(
+        response = await transport.call(
             Request("GET", _READY, expected=(HTTPStatus.SERVICE_UNAVAILABLE,))
         )
-    is_ready = answer.status == HTTPStatus.OK
+    is_ready = response.status == HTTPStatus.OK
     try:
         network = msgspec.convert(about.document(), _Network)
-        reasons = [] if is_ready else msgspec.convert(answer.document(), _NotReady).reasons
+        reasons = [] if is_ready else msgspec.convert(response.document(), _NotReady).reasons
     except msgspec.ValidationError:
         raise unusable("the response does not include the node's readiness") from None
     return {

@@ -4,9 +4,7 @@ A plan is an ordinary record in a separate category. A second transaction refere
 hash, so only those who can decrypt the record know which one it is.
 """
 
-import asyncio
 import json
-import os
 from pathlib import Path
 from typing import Any, Final
 
@@ -27,7 +25,6 @@ from cli.records.bundle_submission import EPOCH_CODES
 from cli.records.record_opening import KEY_GRANT_S, Claim, open_record
 from cli.session import Session, member_command, personal_command
 from client import endpoints
-from client.builder import TransactionBuilder
 from client.bundle import read_bundle
 from client.crypto.content import content_id_of, reference_of
 from client.errors import ApiError, NotARecipient
@@ -35,7 +32,6 @@ from client.fhir_json import DOCUMENT_BYTES_MAX
 from client.files import read_bounded
 from client.models.patients import ListedRecord
 from client.reading import RecordReader, category_name
-from client.wallets.wallet import update_wallet
 from client.writing import category_target
 from ledger.ids import emergency_summary, owner_of
 from ledger.schema.care import CarePlanEntry, CarePlanRespond, CarePlanRevise
@@ -182,19 +178,12 @@ async def _put(
 async def _put_in(
     session: Session, patient: bytes, content: bytes, category: bytes | None
 ) -> tuple[bytes, bytes]:
-    unlocked, reader = session.endpoint.unlocked, session.reader()
-    target = await category_target(session.api, reader, patient, category)
-    builder: TransactionBuilder = session.builder()
+    target = await category_target(session.api, session.reader(), patient, category)
+    builder = session.builder()
     key = target.write_key(builder)
     record = builder.put(content, key)
     await session.commit(builder)
-    await asyncio.to_thread(
-        update_wallet,
-        unlocked.path,
-        unlocked.passphrase,
-        os.urandom,
-        lambda kept: kept.with_category_key(key),
-    )
+    await session.save_key(key)
     return record, builder.reference(record)
 
 

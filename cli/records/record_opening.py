@@ -143,10 +143,8 @@ async def _await_key(reader: RecordReader, listed: ListedRecord, wait_s: float) 
         except NotARecipient:
             if time.monotonic() + pause_s > deadline_s:
                 raise KeyGrantTimeout(
-                    (
-                        f"the record's author, {listed.entry.organization or 'the patient'}, did "
-                        f"not grant the key within {wait_s:g} s"
-                    ),
+                    f"the record's author, {listed.entry.organization or 'the patient'}, did "
+                    f"not grant the key within {wait_s:g} s"
                 ) from None
             await asyncio.sleep(pause_s)
             pause_s = min(2 * pause_s, POLL_S_MAX)

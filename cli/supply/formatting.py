@@ -83,8 +83,7 @@ def as_class(text: str) -> str:
     found = scanned(text, "LOT_OR_PRODUCT")
     if not found.identifier.is_class:
         raise InvalidArgument(
-            "invalid LOT_OR_PRODUCT: it identifies a single item",
-            fix="omit the serial number",
+            "invalid LOT_OR_PRODUCT: it identifies a single item", fix="omit the serial number"
         )
     return found.name
 

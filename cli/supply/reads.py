@@ -1,4 +1,4 @@
-"""`medlock supply locate`, `trace` and `alerts`: query the location, history and state of goods."""
+"""`medlock supply locate`, `trace`, `verify` and `alerts`: report on goods."""
 
 from collections.abc import Awaitable, Iterator
 from typing import Any, Final
@@ -15,7 +15,7 @@ from client import endpoints
 from client.errors import ApiError
 from client.scanned import Scanned
 from client.supply_text import HOLDS, format_expiry
-from node.operator.errors import NotFound
+from node.operator.errors import Exit, NotFound
 
 ALERTS: Final = {
     "recall.held": "you have recalled goods",
@@ -102,6 +102,32 @@ async def alerts(session: Session, since: int | None, organization: str | None) 
         await session.organization(organization, former_too=True)
     result = to_document(await session.api.supply_alerts(since, organization))
     print_document(result, "\n".join(_alert_lines(result)))
+
+
+@click.command()
+@click.argument("item", type=as_subject)
+@member_command
+async def verify(session: Session, item: Scanned) -> int:
+    """Check whether a pack, or unserialized goods from a lot, may be dispensed.
+
+    Exits with code 1 if not.
+    """
+    name = await ledger_name(session, item)
+    verdict = await session.api.get(
+        endpoints.VERDICT, code=name, lot=item.lot, expires_ms=item.expires_ms
+    )
+    result = revealed(to_document(verdict), name, item.name)
+    lines = [f"{result['item']} {'may' if result['dispensable'] else 'must NOT'} be dispensed"]
+    lines += [f"  {each['message']} ({each['code']})" for each in result["findings"]]
+    if not result["dispensable"]:
+        lines.append(f"  next: {result['next_step']['message']}")
+    elif result["not_compared"]:
+        missing = " and ".join(result["not_compared"])
+        lines.append(f"  not compared with the label: {missing}; scan the full barcode to compare")
+    if not result["current"]:
+        lines.append("  this node is disconnected or catching up, so it may miss a recent recall")
+    print_document(result, "\n".join(lines))
+    return Exit.OK if result["dispensable"] else Exit.CHECK_FAILED
 
 
 async def known(query: Awaitable[Record], name: str) -> dict[str, Any]:
@@ -212,7 +238,7 @@ def _format_content(each: dict[str, Any]) -> str:
 def _trace_lines(found: dict[str, Any], number: int, indent: str) -> Iterator[str]:
     """Yields one item's history, with its ingredients before it and its products after it."""
     leg = found["legs"][number]
-    yield f"{indent}{leg['thing']}"
+    yield f"{indent}{leg['subject']}"
     yield from _branch_lines(found, number, "origin", f"{indent}├ made of", indent)
     for step in leg["steps"]:
         yield from _step_lines(step, indent)
@@ -233,7 +259,7 @@ def _branch_lines(
 
 def _step_lines(step: dict[str, Any], indent: str) -> Iterator[str]:
     event = step["event"]
-    inside = "" if step["level"] == 0 else f"  [{step['thing']}]"
+    inside = "" if step["level"] == 0 else f"  [{step['subject']}]"
     yield f"{indent}├ {step['number']:>4}  {_format_event(step)}{_measured(event)}{inside}"
     yield f"{indent}│       receipt {event['transaction']}"
     if "document" in step:
@@ -275,7 +301,7 @@ def _alert_lines(result: dict[str, Any]) -> Iterator[str]:
         yield "the list of alerts is truncated"
 
 
-def _format_items(things: list[str]) -> str:
-    shown = ", ".join(things[:ITEMS_SHOWN_MAX]) or "-"
-    more = len(things) - ITEMS_SHOWN_MAX
+def _format_items(items: list[str]) -> str:
+    shown = ", ".join(items[:ITEMS_SHOWN_MAX]) or "-"
+    more = len(items) - ITEMS_SHOWN_MAX
     return f"{shown} and {more} more" if more > 0 else shown

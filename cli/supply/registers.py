@@ -80,9 +80,7 @@ def product() -> None:
     help="Total hours that an item may spend outside the range.",
 )
 @click.option(
-    "--gap-hours",
-    type=click.FloatRange(0, 8_760),
-    help="Maximum hours between two measurements.",
+    "--gap-hours", type=click.FloatRange(0, 8_760), help="Maximum hours between two measurements."
 )
 @click.option(
     "--shelf-life-days",

@@ -4,7 +4,7 @@ import asyncio
 import os
 import time
 from collections.abc import AsyncIterator, Awaitable
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final
@@ -12,24 +12,20 @@ from typing import Any, Final
 import click
 import msgspec
 
-from cli.connection import ConnectionOptions, Endpoint, resolve
-from cli.error_mapping import rejection_error
+from cli.connection import ConnectionOptions, resolve, testnet_directory
 from cli.output import Bar, json_option, print_document
-from cli.records.bundle_submission import now_ms, validity_end_ms
+from cli.records.bundle_submission import now_ms
+from cli.session import Invocation, Session
 from cli.supply.capture import CaptureOptions, EventKeys, LedgerContext, add_capture, load_context
 from client import endpoints
-from client.api import Client
-from client.builder import Network, TransactionBuilder
 from client.crypto.category import CategoryKey
 from client.epcis.document import parse_document
 from client.errors import ApiError
-from client.wallets.wallet import Wallet, update_wallet
 from ledger.schema.goods import PartyRegister, ProductRegister
-from node.operator.errors import CommitTimeout
 from testnet.creation import ADMINISTRATOR
 from testnet.goods import events, names
 from testnet.goods.volumes import Capture, Round, Route, Volumes, rounds
-from testnet.state import DEFAULT_DIRECTORY, Testnet, load_testnet
+from testnet.state import Testnet, load_testnet
 
 PRODUCT_NUMBER: Final = 20_000
 """The item reference of the fictitious product."""
@@ -60,29 +56,12 @@ class Tally:
 class Member:
     """An organization's connection to its node, with the key that encrypts its events."""
 
-    endpoint: Endpoint
-    api: Client
-    network: Network
+    session: Session
     key: CategoryKey
-
-    @property
-    def wallet(self) -> Wallet:
-        return self.endpoint.unlocked.wallet
-
-    def builder(self) -> TransactionBuilder:
-        return TransactionBuilder(self.network, self.wallet, os.urandom)
 
 
 @click.command()
-@click.option(
-    "--dir",
-    "path",
-    type=click.Path(path_type=Path),
-    envvar="MEDLOCK_TESTNET",
-    default=DEFAULT_DIRECTORY,
-    show_default=True,
-    help="The running test network.",
-)
+@testnet_directory
 @click.option(
     "--lots", type=click.IntRange(1, 10_000), default=1, show_default=True, help="Number of lots."
 )
@@ -157,7 +136,7 @@ async def run_simulation(
     tallies: dict[str, Tally] = {}
     transactions = 0
     async with AsyncExitStack() as stack:
-        context = await _registered(testnet, product, route, stack)
+        context = await _register(testnet, product, route)
         members = {
             each: await stack.enter_async_context(_member(testnet, each, context))
             for each in (route.manufacturer, route.wholesaler, route.hospital)
@@ -199,45 +178,27 @@ async def _run_round(
 
 
 async def _perform(member: Member, capture: Capture, context: LedgerContext) -> None:
-    builder = member.builder()
+    builder = member.session.builder()
     capture_options = CaptureOptions(
         patient="simulated" if capture.events[0]["bizStep"] == "dispensing" else None
     )
     raw = msgspec.json.encode(events.document(capture.events, now_ms()))
     for event in parse_document(raw).events:
         add_capture(builder, event, member.key, capture_options, context)
-    await _commit(member.api, builder)
+    await member.session.commit(builder)
 
 
-async def _commit(api: Client, builder: TransactionBuilder) -> None:
-    built = builder.sign(await validity_end_ms(api))
-    submitted = await api.submit(built.raw, built.attachments)
-    if submitted.result is None:
-        raise CommitTimeout(f"timed out waiting for transaction {built.id.hex()}")
-    if not submitted.result.ok:
-        raise rejection_error(submitted.result.code, submitted.result.field)
-
-
-async def _registered(
-    testnet: Testnet, product: str, route: Route, stack: AsyncExitStack
-) -> LedgerContext:
+async def _register(testnet: Testnet, product: str, route: Route) -> LedgerContext:
     """Registers the parties and the product if they are not registered yet."""
     members = (route.manufacturer, route.wholesaler, route.hospital)
     for member in members:
-        endpoint = _endpoint(testnet, member + ADMINISTRATOR)
-        api, _ = await stack.enter_async_context(endpoint.connect())
-        builder = TransactionBuilder(_network(testnet), endpoint.unlocked.wallet, os.urandom)
-        if not await _is_known(api.get(endpoints.PARTY, names.gln(member))):
-            builder.add(PartyRegister(names.gln(member)))
-            await _commit(api, builder)
-        if member == route.manufacturer and not await _is_known(
-            api.get(endpoints.PRODUCT, product)
-        ):
-            builder = TransactionBuilder(_network(testnet), endpoint.unlocked.wallet, os.urandom)
-            builder.add(ProductRegister(product, None, 0, None, True, None, None))
-            await _commit(api, builder)
-    async with _endpoint(testnet, route.manufacturer).connect() as (api, _):
-        context = await load_context(api, ())
+        async with _session(testnet, member + ADMINISTRATOR) as session:
+            if not await _is_known(session.api.get(endpoints.PARTY, names.gln(member))):
+                await session.submit(PartyRegister(names.gln(member)))
+    async with _session(testnet, route.manufacturer + ADMINISTRATOR) as session:
+        if not await _is_known(session.api.get(endpoints.PRODUCT, product)):
+            await session.submit(ProductRegister(product, None, 0, None, True, None, None))
+        context = await load_context(session.api, ())
     return replace(context, parties={names.gln(each): each for each in members})
 
 
@@ -254,27 +215,16 @@ async def _is_known(query: Awaitable[object]) -> bool:
 @asynccontextmanager
 async def _member(testnet: Testnet, member: str, context: LedgerContext) -> AsyncIterator[Member]:
     """Connects a member to its own node, and finds or creates the key for its events."""
-    endpoint = _endpoint(testnet, member)
-    network = _network(testnet)
-    async with endpoint.connect() as (api, _):
-        builder = TransactionBuilder(network, endpoint.unlocked.wallet, os.urandom)
-        keys = EventKeys(api, endpoint.unlocked.wallet, network, "consortium", context)
+    async with _session(testnet, member) as session:
+        builder = session.builder()
+        keys = EventKeys(session.api, session.wallet, session.network, "consortium", context)
         key, opened = await keys.shared_key(builder)
         if opened:
-            await _commit(api, builder)
-        await asyncio.to_thread(
-            update_wallet,
-            endpoint.unlocked.path,
-            endpoint.unlocked.passphrase,
-            os.urandom,
-            lambda kept: kept.with_category_key(key),
-        )
-        yield Member(endpoint, api, network, key)
+            await session.commit(builder)
+        await session.save_key(key)
+        yield Member(session, key)
 
 
-def _endpoint(testnet: Testnet, wallet: str) -> Endpoint:
-    return resolve(ConnectionOptions(None, None, testnet.path, wallet, None, TIMEOUT_S))
-
-
-def _network(testnet: Testnet) -> Network:
-    return Network(testnet.chain_id, bytes.fromhex(testnet.genesis_hash))
+def _session(testnet: Testnet, wallet: str) -> AbstractAsyncContextManager[Session]:
+    options = ConnectionOptions(directory=testnet.path, wallet=wallet, timeout_s=TIMEOUT_S)
+    return Invocation(options).session(resolve(options))

@@ -5,10 +5,9 @@ import click
 from cli.supply.capture import capture
 from cli.supply.patients import patients
 from cli.supply.quality import excursion, quarantine, recall, suspect, verification
-from cli.supply.reads import alerts, locate, trace
+from cli.supply.reads import alerts, locate, trace, verify
 from cli.supply.registers import party, product
 from cli.supply.simulate import simulate
-from cli.supply.verify import verify
 
 supply = click.Group(
     "supply",

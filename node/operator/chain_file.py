@@ -117,10 +117,7 @@ def verify_chain(
 
 
 def _replay(
-    frames: Iterator[bytes],
-    genesis: Genesis,
-    store: LedgerStore,
-    trusted: tuple[int, bytes] | None,
+    frames: Iterator[bytes], genesis: Genesis, store: LedgerStore, trusted: tuple[int, bytes] | None
 ) -> VerifiedChain:
     executor = Executor(genesis, store)
     transactions = rejected = 0

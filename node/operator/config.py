@@ -301,8 +301,7 @@ class NodeConfig:
         Setting("p2p.latency_ms", _integer(0, 60_000), "delay added to every outgoing frame", True),
     ] = 0
     dial_cap_s: Annotated[
-        float,
-        Setting("p2p.dial_cap_s", _seconds(0.05, 3_600), "maximum delay between reconnects"),
+        float, Setting("p2p.dial_cap_s", _seconds(0.05, 3_600), "maximum delay between reconnects")
     ] = 30.0
     peers: Annotated[
         dict[str, str],
@@ -411,11 +410,7 @@ class NodeConfig:
     ] = "consortium"
     gateway_epcis_hosts: Annotated[
         tuple[str, ...],
-        Setting(
-            "gateway.epcis_hosts",
-            _hosts,
-            "the hosts to which subscriptions may send events",
-        ),
+        Setting("gateway.epcis_hosts", _hosts, "the hosts to which subscriptions may send events"),
     ] = ()
     oidc_issuer: Annotated[
         str | None, Setting("oidc.issuer", _issuer, "OpenID Connect provider for staff")
@@ -447,8 +442,7 @@ class NodeConfig:
         Setting("oidc.administrator_roles", _texts, "roles that map to administrators"),
     ] = ()
     keys_passphrase_file: Annotated[
-        Path | None,
-        Setting("keys.passphrase_file", _path, "file with the passphrase for keys/"),
+        Path | None, Setting("keys.passphrase_file", _path, "file with the passphrase for keys/")
     ] = None
     log_level: Annotated[
         str,

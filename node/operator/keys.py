@@ -29,11 +29,7 @@ from client.redacted import Redacted
 from client.wallets.encrypted_file import MODERATE, KdfLimits
 from client.wallets.passphrase import PASSPHRASE_BYTES_MAX
 from client.wallets.wallet import Wallet, card, load_wallet, new_wallet, save_wallet
-from node.operator.errors import (
-    InsecurePermissions,
-    KeysUnavailable,
-    NotANodeDirectory,
-)
+from node.operator.errors import InsecurePermissions, KeysUnavailable, NotANodeDirectory
 from p2p.tls import Identity
 
 NODE_KEYS: Final = "node.keys"

@@ -58,9 +58,7 @@ def medlock(
 
 @pytest.fixture
 def patient_cli(
-    staffed_consortium: StaffedConsortium,
-    capsys: pytest.CaptureFixture[str],
-    tmp_path: Path,
+    staffed_consortium: StaffedConsortium, capsys: pytest.CaptureFixture[str], tmp_path: Path
 ) -> Iterator[PatientCommands]:
     save_wallets(tmp_path, staffed_consortium)
     with (

@@ -61,9 +61,7 @@ def test_record_on_a_terminal_is_escaped_but_equivalent(monkeypatch: pytest.Monk
     assert json.loads(shown) == {"note": HOSTILE}
 
 
-def test_record_in_a_file_is_byte_exact(
-    capfdbinary: pytest.CaptureFixture[bytes],
-) -> None:
+def test_record_in_a_file_is_byte_exact(capfdbinary: pytest.CaptureFixture[bytes]) -> None:
     content = json.dumps({"note": HOSTILE}, ensure_ascii=False).encode()
     print_content(content)
     assert capfdbinary.readouterr().out == content

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from playwright.sync_api import Browser
 
-from cli.dev.sample_goods import PRODUCT, SamplePack
+from cli.dev.samples import PRODUCT, SamplePack
 from tests.web.harness import ROOT
 
 ZXING = ROOT / "web" / "node_modules" / "zxing-wasm" / "dist"

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Page, expect
 
-from cli.dev.sample_goods import PACKS
+from cli.dev.samples import PACKS
 from tests.web.checks import check, loaded
 from tests.web.every_page import every_page
 from tests.web.harness import ROOT, Consortium, Devices

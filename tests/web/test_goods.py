@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Browser, Page, Playwright, expect
 
-from cli.dev.sample_goods import PACKS, PATIENT, PRODUCT
+from cli.dev.samples import PACKS, PATIENT, PRODUCT
 from gateway.http.recalls import CANDIDATES_MAX
 from tests.web.checks import check, loaded
 from tests.web.harness import ROOT, Consortium, Devices, launch, wait

@@ -140,9 +140,7 @@ def fake_node(document: dict[str, Any]) -> Iterator[str]:
 
 @pytest.fixture
 def cli(
-    staffed_consortium: StaffedConsortium,
-    capsys: pytest.CaptureFixture[str],
-    tmp_path: Path,
+    staffed_consortium: StaffedConsortium, capsys: pytest.CaptureFixture[str], tmp_path: Path
 ) -> Iterator[GovernanceCommands]:
     save_wallets(tmp_path, staffed_consortium)
     with (

@@ -215,9 +215,7 @@ async def test_expiry_follows_the_chain_time_when_it_is_ahead(
     assert signed.transaction.valid_until_ms == ledger.tip_ms + bundle_submission.VALIDITY_MS
 
 
-async def test_shortens_an_expiry_signed_against_a_false_chain_time(
-    clinic: Clinic,
-) -> None:
+async def test_shortens_an_expiry_signed_against_a_false_chain_time(clinic: Clinic) -> None:
     ledger = clinic.node.ledger
     before_ms, ledger.tip_ms = ledger.tip_ms, ledger.now_ms + 6_000_000
     raw = await stall(clinic)

@@ -14,10 +14,7 @@ from client.genesis_file import save_genesis
 from client.wallets.wallet import load_wallet, recipient
 from ledger.codes import REJECTIONS
 from ledger.schema.consent import ReaderIntroduce
-from tests.cli.member_commands import (
-    SAMPLES,
-    PatientCommands,
-)
+from tests.cli.member_commands import SAMPLES, PatientCommands
 from tests.gateway.unusual_blocks import set_encryption_key
 from tests.support.randomness import random_bytes
 
@@ -176,8 +173,7 @@ def test_explain_lists_every_applicable_consent(cli: PatientCommands) -> None:
     found = cli.ok(*explain)
     assert (found["permit"], found["basis"], found["cited"]) == (True, "consent", permit)
     deny = cli.ok(
-        *("consent", "grant", "hospital-b", "--deny", "--purpose", "TREAT"),
-        *("--as", cli.patient),
+        *("consent", "grant", "hospital-b", "--deny", "--purpose", "TREAT"), *("--as", cli.patient)
     )["consent"]
     found = cli.ok(*explain)
     assert (found["permit"], found["why"]) == (False, "consent.contradicted")
@@ -202,9 +198,7 @@ def test_explain_lists_every_applicable_consent(cli: PatientCommands) -> None:
     assert json.loads(opened.out)["resourceType"] == "Observation"
 
 
-def test_denial_applies_to_the_home_hospital_and_lists_exemptions(
-    cli: PatientCommands,
-) -> None:
+def test_denial_applies_to_the_home_hospital_and_lists_exemptions(cli: PatientCommands) -> None:
     doctor = cli.id_of("hospital-a-doctor")
     deny = ("--deny", "--as", cli.patient)
     whole = cli.output("consent", "grant", "hospital-a", *deny)
@@ -220,9 +214,7 @@ def test_denial_applies_to_the_home_hospital_and_lists_exemptions(
     assert not cli.ok(*explain)["permit"]
 
 
-def test_emergency_access_covers_only_the_summary_and_is_reviewed(
-    cli: PatientCommands,
-) -> None:
+def test_emergency_access_covers_only_the_summary_and_is_reviewed(cli: PatientCommands) -> None:
     put = cli.ok(
         *("record", "put", SAMPLES / "emergency-summary.json", "--patient", cli.pseudonym),
         *("--category", "emergency-summary", "--as", "hospital-a"),
@@ -414,10 +406,7 @@ def test_access_is_disputed_and_resolved(cli: PatientCommands) -> None:
     assert seen["accesses"][0]["dispute"]["note"] == CANARY
     cli.ok(*resolve, "hospital-a-auditor", "--note-file", note)
     (access,) = cli.ok("access", "log", "--as", cli.patient)["accesses"]
-    assert (access["dispute"]["status"], access["dispute"]["resolution"]) == (
-        "unjustified",
-        CANARY,
-    )
+    assert (access["dispute"]["status"], access["dispute"]["resolution"]) == ("unjustified", CANARY)
     assert "unjustified" in cli.output("access", "log", "--as", cli.patient)
 
 
@@ -725,7 +714,4 @@ def test_status_lists_actions_that_the_gateway_failed_to_process(
     monkeypatch.setattr(cli.command_node, "status", lambda: known | {"gateway": gateway})
     lines = [each.strip() for each in cli.output("status", "--as", "hospital-a").splitlines()]
     at = lines.index("rotation at height 7, transaction 0, action 3: ValueError, attempts: 2")
-    assert lines[at + 1 : at + 3] == [
-        "expiry at height 8: ValueError, attempts: 2",
-        "and 3 more",
-    ]
+    assert lines[at + 1 : at + 3] == ["expiry at height 8: ValueError, attempts: 2", "and 3 more"]

@@ -38,9 +38,7 @@ def test_event_without_an_id_is_identified_by_its_hash(cli: SupplyCommands) -> N
     assert again["events"] == [{**done["events"][0], "captured": False}]
 
 
-def test_events_already_on_the_chain_are_skipped(
-    cli: SupplyCommands,
-) -> None:
+def test_events_already_on_the_chain_are_skipped(cli: SupplyCommands) -> None:
     one, two = (
         events.commissioning("manufacturer", cli.fresh(1), LOT, EXPIRY, AT_MS) for _ in range(2)
     )
@@ -74,9 +72,7 @@ def test_equivalent_identifier_forms_are_the_same_event(cli: SupplyCommands) -> 
     assert not result["captured"]
 
 
-def test_reused_event_id_is_rejected_with_its_position(
-    cli: SupplyCommands,
-) -> None:
+def test_reused_event_id_is_rejected_with_its_position(cli: SupplyCommands) -> None:
     ours = "urn:uuid:33333333-aaaa-4000-8000-1"
     one, two, other = (
         events.commissioning("manufacturer", cli.fresh(1), LOT, EXPIRY, AT_MS) for _ in range(3)
@@ -101,9 +97,7 @@ def test_reused_event_id_is_rejected_with_its_position(
     assert cli.ok("status", "--as", "regulator")["height"] == height, "nothing was sent"
 
 
-def test_repeated_dispensing_must_name_the_same_patient(
-    cli: SupplyCommands,
-) -> None:
+def test_repeated_dispensing_must_name_the_same_patient(cli: SupplyCommands) -> None:
     (pack,) = cli.delivered()
     file = cli.document(events.dispensing("hospital-a", [pack], AT_MS))
     cli.ok("supply", "capture", file, "--patient", "a", "--as", "hospital-a")
@@ -122,9 +116,7 @@ def test_parties_only_event_is_recognized_when_repeated(cli: SupplyCommands) -> 
         assert again["transaction"] is None, visibility
 
 
-def test_error_declaration_is_a_separate_event(
-    cli: SupplyCommands,
-) -> None:
+def test_error_declaration_is_a_separate_event(cli: SupplyCommands) -> None:
     made = {
         **events.commissioning("manufacturer", cli.fresh(1), LOT, EXPIRY, AT_MS),
         "eventID": "urn:uuid:44444444-aaaa-4000-8000-1",
@@ -198,9 +190,7 @@ def test_recorded_event_does_not_change_custody(cli: SupplyCommands) -> None:
     assert (found["custodian"], found["shipment"]) == ("manufacturer", None)
 
 
-def test_pack_reported_as_stolen_cannot_be_dispensed(
-    cli: SupplyCommands,
-) -> None:
+def test_pack_reported_as_stolen_cannot_be_dispensed(cli: SupplyCommands) -> None:
     (pack,) = cli.delivered()
     assert cli.ok("supply", "verify", pack, "--as", "hospital-a")["dispensable"]
     seen = {**events.receiving("hospital-a", [pack], AT_MS), "bizStep": "inspecting"}

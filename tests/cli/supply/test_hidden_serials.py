@@ -51,9 +51,7 @@ def test_product_shows_who_has_the_key(cli: SupplyCommands) -> None:
     assert (plain["product"]["seals"], plain["shares"]) == (None, [])
 
 
-def test_pack_is_tracked_without_its_serial_number_on_the_chain(
-    cli: SupplyCommands,
-) -> None:
+def test_pack_is_tracked_without_its_serial_number_on_the_chain(cli: SupplyCommands) -> None:
     (pack,) = hidden_packs(cli, 1)
     sent = events.shipping("manufacturer", [pack], "wholesaler", AT_MS)
     cli.capture("manufacturer", sent, more=("--visibility", "parties"))

@@ -70,9 +70,7 @@ def test_site_finds_its_patients_and_the_counts_to_acknowledge(cli: SupplyComman
     )
 
 
-def test_finds_patients_and_counts_for_unserialized_goods(
-    cli: SupplyCommands,
-) -> None:
+def test_finds_patients_and_counts_for_unserialized_goods(cli: SupplyCommands) -> None:
     """Of 100.5 bags, one patient receives two and another receives half a bag."""
     lot = f"01/{PRODUCT}/10/SALINE"
     made = events.making("manufacturer", lot, "100.5", "EA", "2031-06-30", AT_MS)

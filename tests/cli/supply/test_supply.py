@@ -142,9 +142,7 @@ def test_parties_only_document_is_readable_only_by_the_parties(cli: SupplyComman
     assert guessed != sha256(done["events"][0]["id"].encode()).hexdigest()
 
 
-def test_trace_shows_locations_measurements_and_certificates(
-    cli: SupplyCommands,
-) -> None:
+def test_trace_shows_locations_measurements_and_certificates(cli: SupplyCommands) -> None:
     (pack,) = cli.fresh(1)
     made = {
         **events.commissioning("manufacturer", [pack], LOT, EXPIRY, AT_MS),
@@ -180,11 +178,7 @@ def test_trace_shows_locations_measurements_and_certificates(
 
 @pytest.mark.parametrize(
     ("change", "code"),
-    [
-        ({}, None),
-        ({"lot": "OTHER"}, "lot_differs"),
-        ({"expiry": "310629"}, "expiry_differs"),
-    ],
+    [({}, None), ({"lot": "OTHER"}, "lot_differs"), ({"expiry": "310629"}, "expiry_differs")],
 )
 def test_verify_compares_the_label_with_the_ledger(
     cli: SupplyCommands, change: dict[str, str], code: str | None
@@ -295,9 +289,7 @@ def test_verify_explains_how_the_label_differs(
     assert ("may be dispensed" in reply) if words is None else (words in reply), reply
 
 
-def test_verify_detects_a_missing_separator_after_the_serial_number(
-    cli: SupplyCommands,
-) -> None:
+def test_verify_detects_a_missing_separator_after_the_serial_number(cli: SupplyCommands) -> None:
     (pack,) = cli.commission()
     serial = pack.rpartition("/")[2]
     for after, is_explained in ((f"10{LOT}", True), ("17310630", True), ("10OTHER", False)):
@@ -322,9 +314,7 @@ def test_verify_shows_when_and_where_a_pack_was_dispensed(cli: SupplyCommands) -
     cli.ok("supply", "capture", file, "--patient", "x", "--as", "hospital-a")
 
 
-def test_verify_handles_goods_without_serial_numbers(
-    cli: SupplyCommands,
-) -> None:
+def test_verify_handles_goods_without_serial_numbers(cli: SupplyCommands) -> None:
     lot = f"01/{PRODUCT}/10/BAGS"
     label = f"(01){PRODUCT}(17)310630(10)BAGS"
 
@@ -371,9 +361,7 @@ def test_compounded_item_is_verified_like_a_pack(cli: SupplyCommands) -> None:
     assert "may be dispensed" in cli.output("supply", "verify", bag, "--as", "hospital-a")
 
 
-def test_dispensing_requires_a_patient_and_a_service_wallet(
-    cli: SupplyCommands,
-) -> None:
+def test_dispensing_requires_a_patient_and_a_service_wallet(cli: SupplyCommands) -> None:
     (pack,) = cli.delivered()
     file = cli.document(events.dispensing("hospital-a", [pack], AT_MS))
     error = cli.fails("supply", "capture", file, "--as", "hospital-a")
@@ -433,11 +421,7 @@ def test_recall_is_opened_acknowledged_closed_and_lifted(cli: SupplyCommands) ->
     ("answer", "option", "code"), [("y\n", None, 1), ("n\n", None, 0), ("", "--outcomes", 1)]
 )
 def test_recall_author_decides_about_derived_lots(
-    cli: SupplyCommands,
-    monkeypatch: pytest.MonkeyPatch,
-    answer: str,
-    option: str | None,
-    code: int,
+    cli: SupplyCommands, monkeypatch: pytest.MonkeyPatch, answer: str, option: str | None, code: int
 ) -> None:
     """`code` is the exit code of `supply verify` for a pack made from the recalled substance."""
     run = cli.unit()[-6:]
@@ -532,9 +516,7 @@ def test_unserialized_goods_are_reported_and_released_by_lot(cli: SupplyCommands
     assert held() == [None]
 
 
-def test_alerts_list_rejected_attempts_and_open_issues(
-    cli: SupplyCommands,
-) -> None:
+def test_alerts_list_rejected_attempts_and_open_issues(cli: SupplyCommands) -> None:
     (pack,) = cli.delivered()
     stolen = cli.document(events.shipping("hospital-b", [pack], "wholesaler", AT_MS))
     cli.fails("supply", "capture", stolen, "--as", "hospital-b")

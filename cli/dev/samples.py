@@ -1,4 +1,4 @@
-"""The sample packs that a new test network starts with, for scanning at hospital A."""
+"""The demo users and sample packs that a new test network starts with, all at hospital A."""
 
 import asyncio
 import datetime as dt
@@ -8,17 +8,21 @@ import time
 from dataclasses import dataclass
 from typing import Final
 
+from chain.types import PrincipalKind
 from cli.connection import ConnectionOptions, resolve
 from cli.session import Invocation, Session
 from cli.supply.capture import CaptureOptions, capture_file
+from client.wallets.wallet import card, new_wallet, save_wallet
 from ledger.actions import Action
 from ledger.ids import RANDOM_BYTES
 from ledger.schema.goods import PartyRegister, ProductRegister
 from ledger.schema.policies import DAY_MS
 from ledger.schema.quality import RecallOpen, SuspectReport
+from node.operator.keys import RANDOM_PASSPHRASE
 from testnet.creation import ADMINISTRATOR
 from testnet.goods import events, names
-from testnet.state import Testnet
+from testnet.links import link
+from testnet.state import PASSPHRASE, Testnet
 
 MANUFACTURER: Final = "manufacturer"
 HOSPITAL: Final = "hospital-a"
@@ -26,6 +30,14 @@ PRODUCT: Final = names.gtin(10_200)
 """A product that no demo or documentation page uses, so they cannot interfere."""
 PATIENT: Final = "bed 7"
 """Hospital A's own identifier for the patient who received a pack of the recalled lot."""
+_STAFF: Final[dict[str, tuple[str, PrincipalKind, str]]] = {
+    "goods/scan": ("demo-pharmacist", "clinician", "Sam Okafor"),
+    "privacy/todo": ("demo-privacy-officer", "auditor", "Robin Weber"),
+    "clinician/find": ("demo-doctor", "clinician", "Dr Alex Moreau"),
+}
+"""The wallet name, kind and display name of each staff user, by start page."""
+_PATIENT_FILE: Final = "demo-patient"
+"""The file that stores the sample patient's pseudonym."""
 _DISTANT_EXPIRY: Final = dt.date(2039, 12, 31)
 
 
@@ -92,6 +104,53 @@ def load_goods(network: Testnet) -> int:
         RecallOpen(os.urandom(RANDOM_BYTES), (lot,), outcomes=True, recall_class="II", note=None),
         SuspectReport(os.urandom(RANDOM_BYTES), PACKS["stolen"].name, "stolen", None),
     )
+
+
+def enroll_people(network: Testnet, patient: str) -> None:
+    """Enrolls the demo staff at hospital A and saves the demo patient's pseudonym."""
+    from gateway.records.staff_names import STAFF_FILE  # noqa: PLC0415 - slow, and seldom needed
+
+    passphrase = (network.wallets / PASSPHRASE).read_bytes().strip()
+
+    async def enroll(session: Session) -> None:
+        builder, lines = session.builder(), []
+        for file, kind, name in _STAFF.values():
+            wallet = new_wallet(kind, HOSPITAL, os.urandom)
+            save_wallet(
+                network.wallets / f"{file}.wallet",
+                wallet,
+                passphrase,
+                os.urandom,
+                RANDOM_PASSPHRASE,
+            )
+            builder.enroll(card(wallet))
+            lines.append(f'{wallet.principal.hex()} = "{name}"\n')
+        (network.directory(HOSPITAL).path / STAFF_FILE).write_text("".join(lines), "utf-8")
+        await session.commit(builder)
+
+    Invocation(_options(network, HOSPITAL + ADMINISTRATOR)).run(enroll)
+    (network.path / _PATIENT_FILE).write_text(patient, "utf-8")
+
+
+def demo_links(network: Testnet) -> dict[str, str]:
+    """Returns a sign-in link for each section of the web app that has a demo user."""
+    wallets = {}
+    if (file := network.path / _PATIENT_FILE).exists():
+        wallets["patient/home"] = f"patient-{file.read_text('utf-8')}"
+    wallets["network/now"] = HOSPITAL + ADMINISTRATOR
+    wallets |= {page: name for page, (name, _, _) in _STAFF.items()}
+    return {
+        page.partition("/")[0]: link_as(network, name, page)
+        for page, name in wallets.items()
+        if network.wallet(name) is not None
+    }
+
+
+def link_as(network: Testnet, name: str, page: str = "") -> str:
+    """Returns a link to `page` as demo wallet `name`, on its member's node or else hospital A's."""
+    wallet = resolve(_options(network, name)).unlocked.wallet
+    own = [node for node in network.nodes if node.org == wallet.organization]
+    return link((own[0] if own else network.node(HOSPITAL)).api, wallet, page)
 
 
 def _options(network: Testnet, wallet: str) -> ConnectionOptions:

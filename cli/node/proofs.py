@@ -1,4 +1,4 @@
-"""`medlock chain`: exports the whole chain to a file and verifies it offline."""
+"""`medlock chain` and `medlock receipt`: download proofs and verify them offline."""
 
 import asyncio
 from collections.abc import Callable
@@ -8,13 +8,16 @@ from typing import BinaryIO, Final
 import click
 
 from chain.block import Block
-from chain.document import from_document
+from chain.document import from_document, to_document
+from chain.receipt import RECEIPT_BYTES_MAX
 from chain.transaction import SIGNED
-from cli.arguments import output_option, proof_file
+from cli.arguments import hex_id, output_option, proof_file
 from cli.connection import ConnectionOptions, connection_options, resolve
 from cli.output import Bar, json_option, print_document
+from client.files import read_bounded, write_atomically
 from client.models.blocks import BlockDetails
 from client.transport import Request, Transport
+from client.verifier import statement, verify_receipt
 from node.operator.chain_file import CHECKED, ChainEntry, ChainWriter, verify_chain
 from node.operator.directory import read_genesis
 from node.operator.errors import UnexpectedResponse
@@ -92,8 +95,8 @@ async def _export(
 
 
 async def _fetch(transport: Transport, height: int) -> ChainEntry:
-    answer = await transport.call(Request("GET", f"/v1/blocks/{height}"))
-    found = from_document(BlockDetails, answer.document())
+    response = await transport.call(Request("GET", f"/v1/blocks/{height}"))
+    found = from_document(BlockDetails, response.document())
     if found.certificate is None:
         raise UnexpectedResponse(f"the node has no certificate for block {height}")
     return ChainEntry(
@@ -102,3 +105,31 @@ async def _fetch(transport: Transport, height: int) -> ChainEntry:
         tuple(each.result for each in found.transactions),
         found.next_validators,
     )
+
+
+receipt = click.Group("receipt")
+
+
+@receipt.command()
+@click.argument("transaction", type=hex_id(32))
+@output_option
+@connection_options
+@json_option
+def get(options: ConnectionOptions, transaction: bytes, output: Path) -> None:
+    """Download a transaction's receipt to a file."""
+    raw = resolve(options).call(lambda api: api.receipt(transaction))
+    write_atomically(output, raw, 0o644)
+    document = {"transaction": transaction.hex(), "file": str(output), "bytes": len(raw)}
+    print_document(document, f"{output}: {len(raw)} bytes")
+
+
+@receipt.command("verify")
+@proof_file
+@json_option
+def verify_receipt_command(file: Path, genesis: Path, trusted: tuple[int, bytes] | None) -> None:
+    """Verify a receipt offline against the genesis file.
+
+    Exits with code 7 if the receipt is invalid.
+    """
+    found = verify_receipt(read_bounded(file, RECEIPT_BYTES_MAX), read_genesis(genesis), trusted)
+    print_document({"valid": True, **to_document(found)}, statement(found))
