@@ -1,4 +1,4 @@
-"""A hospital's wallet, a small consortium, and the sample FHIR bundles."""
+"""Fixtures for the client tests: a small consortium, its ledger, and a minimal node."""
 
 import random
 

@@ -1,6 +1,6 @@
-"""Two hospitals and a wholesaler, their ledger in a dict, and a node that serves it.
+"""A test consortium of two hospitals and a wholesaler, with an in-memory ledger and a fake node.
 
-The node is minimal: one process, one block per transaction, but the real rules.
+The node commits one block per transaction, using the real ledger rules.
 """
 
 import asyncio
@@ -48,7 +48,7 @@ ROLES = (("hospital-a", "hospital"), ("hospital-b", "hospital"), ("wholesaler", 
 
 @dataclass(frozen=True)
 class Consortium:
-    """Every member has a service wallet, which can decrypt what is sealed to the organization."""
+    """The genesis and each member's service wallet, which has the organization's key."""
 
     wallets: dict[str, Wallet]
     genesis: Genesis
@@ -82,7 +82,7 @@ def _member(name: str, role: str, key: PrivateKey, wallets: list[Wallet], seed: 
 
 
 class Ledger(DictState):
-    """The real rules on a dict: a state reader with attachments."""
+    """An in-memory state and attachment store that applies the real ledger rules."""
 
     def __init__(self, genesis: Genesis) -> None:
         super().__init__(genesis_writes(genesis))
@@ -117,19 +117,19 @@ Interruption = Callable[[web.Request], web.StreamResponse | None]
 
 @dataclass
 class Node:
-    """Serves a ledger as `/v1`. `interruptions` replace the responses to the next requests, in
-    order."""
+    """A fake node that serves a ledger under `/v1`. Each of the `interruptions` replaces the
+    response to one request, in order."""
 
     ledger: Ledger
     requests: list[str] = field(default_factory=list)
     bodies: list[bytes] = field(default_factory=list)
     interruptions: list[Interruption] = field(default_factory=list)
     silence: asyncio.Event | None = None
-    """If set, requests after the interruptions get no response until the event."""
+    """If set, requests after the interruptions hang until this event fires."""
     page_max: int = 200
     token_life_s: int = 300
     recognise: Callable[[], bytes | None] | None = None
-    """Which patient the hospital's gateway recognises; without it the node has no gateway."""
+    """Returns the patient that the gateway recognizes. None if the node has no gateway."""
     tokens: dict[str, bytes] = field(default_factory=dict)
     seen_jti: set[str] = field(default_factory=set)
     now_s: int | None = None
@@ -151,7 +151,7 @@ class Node:
             await server.close()
 
     async def _answer(self, request: web.Request) -> web.StreamResponse:
-        if request.path == DISCOVERY_PATH:  # every client begins with it, so no test lists it
+        if request.path == DISCOVERY_PATH:  # Every client sends this first, so it is not recorded.
             return web.json_response({"token_endpoint": self.token_endpoint})
         self.requests.append(f"{request.method} {request.path_qs}")
         self.bodies.append(await request.read())
@@ -309,7 +309,7 @@ class Node:
 
 
 def named(names: tuple[str, ...], values: Any) -> dict[str, Any]:
-    """One entry of a listing."""
+    """Converts a row to the JSON of a list item."""
     return {
         name: value.hex() if isinstance(value, bytes) else to_document(value)
         for name, value in zip(names, values, strict=True)
@@ -317,7 +317,7 @@ def named(names: tuple[str, ...], values: Any) -> dict[str, Any]:
 
 
 def listing(items: list[dict[str, Any]]) -> web.StreamResponse:
-    """A listing that fits on one page."""
+    """Returns a list that fits on one page."""
     return web.json_response({"items": items, "next": None})
 
 
@@ -328,7 +328,7 @@ def documented(entry: Record | None, name: str, place: dict[str, Any]) -> web.St
 
 
 def problem(status: int, code: str, **headers: str) -> web.StreamResponse:
-    """A refusal in the form that a node uses."""
+    """Returns an error response in a node's format."""
     document = {"type": "about:blank", "title": "T", "status": status, "code": code}
     return web.json_response(
         document | {"detail": "the cause", "field": "body", "fix": "the fix"},

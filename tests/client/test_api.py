@@ -1,5 +1,4 @@
-"""The client retries with the same transaction id, reports what the node said, and verifies all
-content."""
+"""The client's retries, sign-in, error reporting, pagination and response validation."""
 
 import asyncio
 import traceback
@@ -12,6 +11,7 @@ import aiohttp
 import pytest
 from aiohttp import web
 
+from chain.document import to_document
 from chain.keys import SigningKey
 from client import endpoints
 from client.api import AHEAD_MS_MAX, Client, connect
@@ -34,7 +34,7 @@ from tests.client.harness import (
 
 QUICK = RetryPolicy(deadline_s=8.0, attempt_s=8.0, backoff_base_s=0.0, backoff_s_max=0.0)
 ONCE = RetryPolicy(deadline_s=5.0, attempt_s=5.0, backoff_base_s=60.0, backoff_s_max=60.0)
-"""The first pause would exceed the deadline, so there is only one attempt."""
+"""A policy that allows only one attempt, because the first backoff would exceed the deadline."""
 
 
 @pytest.fixture
@@ -74,13 +74,13 @@ def answering(status: int, code: str = "node.busy", **headers: str) -> Interrupt
 
 
 def hang_up(request: web.Request) -> None:
-    """The connection ends before the response."""
+    """Closes the connection without responding."""
     assert request.transport is not None
     request.transport.abort()
 
 
 def commit_and_hang_up(node: Node) -> Interruption:
-    """The transaction is committed, but the response is lost."""
+    """Commits the transaction, then closes the connection without responding."""
 
     def interrupt(request: web.Request) -> None:
         node._submit(node.bodies[-1])
@@ -89,7 +89,7 @@ def commit_and_hang_up(node: Node) -> Interruption:
     return interrupt
 
 
-async def refused(awaited: object) -> ApiError:
+async def failure_of(awaited: object) -> ApiError:
     with pytest.raises(ApiError) as caught:
         await awaited  # type: ignore[misc]
     return caught.value
@@ -99,7 +99,7 @@ def posts(node: Node) -> int:
     return sum(each.startswith("POST /v1/transactions") for each in node.requests)
 
 
-async def test_a_transaction_is_submitted_with_its_attachments(
+async def test_submits_transaction_with_its_attachments(
     api: Client, node: Node, built: BuiltTransaction
 ) -> None:
     submitted = await api.submit(built.raw, built.attachments)
@@ -111,7 +111,7 @@ async def test_a_transaction_is_submitted_with_its_attachments(
     assert node.requests == ["POST /auth/token", "POST /v1/transactions?wait=committed"]
 
 
-async def test_large_attachments_go_ahead(
+async def test_uploads_large_attachments_first(
     node: Node, identity: tuple[bytes, SigningKey], built: BuiltTransaction
 ) -> None:
     async with connect(node.base, identity, QUICK, inline_bytes_max=100) as api:
@@ -120,7 +120,7 @@ async def test_large_attachments_go_ahead(
     assert uploads == [f"PUT /v1/attachments/{sha256(a).hexdigest()}" for a in built.attachments]
 
 
-async def test_attachments_go_ahead_if_the_consortium_has_lowered_the_limit(
+async def test_uploads_attachments_first_if_the_inline_limit_was_lowered(
     api: Client, node: Node, built: BuiltTransaction
 ) -> None:
     node.interruptions.append(answering(400, "transaction.attachments_too_large"))
@@ -131,7 +131,7 @@ async def test_attachments_go_ahead_if_the_consortium_has_lowered_the_limit(
 
 
 @pytest.mark.parametrize("status", [429, 502, 503, 504])
-async def test_a_busy_node_is_asked_again(
+async def test_retries_when_the_node_is_busy(
     api: Client, node: Node, built: BuiltTransaction, status: int
 ) -> None:
     node.interruptions += [answering(status), answering(status)]
@@ -141,7 +141,7 @@ async def test_a_busy_node_is_asked_again(
     assert len(set(sent)) == 1
 
 
-async def test_a_lost_answer_does_not_submit_twice(
+async def test_lost_response_does_not_submit_twice(
     api: Client, node: Node, built: BuiltTransaction
 ) -> None:
     node.interruptions.append(commit_and_hang_up(node))
@@ -151,7 +151,7 @@ async def test_a_lost_answer_does_not_submit_twice(
     assert len(node.ledger.committed) == 1
 
 
-async def test_a_refusal_after_a_lost_answer_is_looked_into(
+async def test_checks_status_when_a_retry_fails_after_a_lost_response(
     api: Client, node: Node, built: BuiltTransaction
 ) -> None:
     """The node may call the transaction expired or repeated although the first attempt committed
@@ -161,25 +161,27 @@ async def test_a_refusal_after_a_lost_answer_is_looked_into(
     assert (submitted.status, submitted.receipt) == ("committed", b"receipt")
 
 
-async def test_a_refusal_stays_one_where_nothing_was_committed(
+async def test_raises_the_error_if_nothing_was_committed(
     api: Client, node: Node, built: BuiltTransaction
 ) -> None:
     node.interruptions += [answering(503), answering(400, "transaction.expired")]
-    error = await refused(api.submit(built.raw, built.attachments))
+    error = await failure_of(api.submit(built.raw, built.attachments))
     assert error.code == "transaction.expired"
 
 
-async def test_a_known_commit_is_no_error(api: Client, node: Node, built: BuiltTransaction) -> None:
+async def test_already_committed_transaction_is_not_an_error(
+    api: Client, node: Node, built: BuiltTransaction
+) -> None:
     await api.submit(built.raw, built.attachments)
     node.interruptions.append(answering(409, "transaction.committed"))
     assert (await api.submit(built.raw, built.attachments)).status == "committed"
 
 
-async def test_a_refusal_has_the_nodes_message_and_is_not_retried(
+async def test_error_has_the_nodes_message_and_is_not_retried(
     api: Client, node: Node, built: BuiltTransaction
 ) -> None:
     node.interruptions.append(answering(422, "record.exists"))
-    error = await refused(api.submit(built.raw, built.attachments))
+    error = await failure_of(api.submit(built.raw, built.attachments))
     assert (error.code, error.cause, error.fix, error.field, error.status) == (
         "record.exists",
         "the cause",
@@ -190,44 +192,43 @@ async def test_a_refusal_has_the_nodes_message_and_is_not_retried(
     assert posts(node) == 1
 
 
-async def test_patience_ends(
+async def test_stops_retrying_at_the_deadline(
     node: Node, identity: tuple[bytes, SigningKey], built: BuiltTransaction
 ) -> None:
     node.interruptions += [answering(503, "node.no_quorum")] * 1_000
     retry_policy = RetryPolicy(deadline_s=1.5, attempt_s=1.5, backoff_base_s=0.2, backoff_s_max=0.2)
     async with connect(node.base, identity, retry_policy) as api:
-        error = await refused(api.submit(built.raw, built.attachments))
+        error = await failure_of(api.submit(built.raw, built.attachments))
     assert (error.code, error.status) == ("node.no_quorum", 503)
     assert 1 < error.attempts < 60
 
 
-async def test_a_node_that_falls_silent_is_remembered_by_its_last_words(
+async def test_timeout_reports_the_previous_error(
     node: Node, identity: tuple[bytes, SigningKey]
 ) -> None:
-    """The deadline ends the last attempt. The useful error is the earlier one: the node had no
-    quorum."""
+    """The deadline cuts off the last attempt; the earlier "no quorum" error is more useful."""
     silent = asyncio.Event()
     node.interruptions.append(answering(503, "node.no_quorum"))
     node.silence = silent
     retry_policy = RetryPolicy(deadline_s=1.0, attempt_s=5.0, backoff_base_s=0.0, backoff_s_max=0.0)
     async with connect(node.base, identity, retry_policy) as api:
-        error = await refused(api.members())
+        error = await failure_of(api.members())
     silent.set()
     assert (error.code, error.attempts) == ("node.no_quorum", 2)
 
 
-async def test_a_retry_after_beyond_the_deadline_ends_it_at_once(
+async def test_gives_up_if_retry_after_exceeds_the_deadline(
     node: Node, identity: tuple[bytes, SigningKey]
 ) -> None:
     node.interruptions.append(answering(503, **{"Retry-After": "9"}))
     async with connect(node.base, identity, QUICK) as api:
-        error = await refused(api.members())
+        error = await failure_of(api.members())
     assert error.attempts == 1
 
 
-async def test_no_node_and_a_silent_node_are_told_apart(unused_port: int) -> None:
+async def test_distinguishes_unreachable_from_unresponsive_node(unused_port: int) -> None:
     async with connect(f"http://127.0.0.1:{unused_port}", None, ONCE) as api:
-        assert (await refused(api.members())).code == "api.unreachable"
+        assert (await failure_of(api.members())).code == "api.unreachable"
 
     silences: list[asyncio.Task[None] | None] = []
 
@@ -240,7 +241,7 @@ async def test_no_node_and_a_silent_node_are_told_apart(unused_port: int) -> Non
     server = await asyncio.start_server(silence, "127.0.0.1", 0)
     port = server.sockets[0].getsockname()[1]
     async with connect(f"http://127.0.0.1:{port}", None, replace(ONCE, attempt_s=0.1)) as api:
-        assert (await refused(api.members())).code == "api.timeout"
+        assert (await failure_of(api.members())).code == "api.timeout"
     await asyncio.gather(*(each for each in silences if each is not None))
     server.close()
     await server.wait_closed()
@@ -280,19 +281,19 @@ async def test_a_token_is_renewed_before_it_expires(
     assert node.requests.count("POST /auth/token") == 2
 
 
-async def test_a_token_that_the_node_forgot_is_replaced_once(api: Client, node: Node) -> None:
+async def test_replaces_a_forgotten_token_once(api: Client, node: Node) -> None:
     await api.members()
     node.tokens.clear()
     await api.members()
     assert node.requests.count("POST /auth/token") == 2
     node.interruptions += [answering(401, "auth.ended")] * 2
-    assert (await refused(api.members())).code == "auth.ended"
+    assert (await failure_of(api.members())).code == "auth.ended"
 
 
 async def test_an_unknown_principal_gets_no_token(node: Node, rng: Random) -> None:
     outsider = new_wallet("clinician", "hospital-a", rng)
     async with connect(node.base, (outsider.principal, outsider.signing_key), QUICK) as api:
-        error = await refused(api.members())
+        error = await failure_of(api.members())
     assert (error.code, error.status) == ("auth.not_verified", 401)
 
 
@@ -311,7 +312,7 @@ async def test_an_unknown_principal_gets_no_token(node: Node, rng: Random) -> No
         "http://127.0.0.1:99999",
     ],
 )
-async def test_a_token_never_travels_in_clear_between_machines(url: str) -> None:
+async def test_requires_tls_for_remote_nodes(url: str) -> None:
     with pytest.raises(ApiError) as caught:
         async with connect(url):
             pass
@@ -319,13 +320,13 @@ async def test_a_token_never_travels_in_clear_between_machines(url: str) -> None
     assert "secret" not in "".join(traceback.format_exception(caught.value))
 
 
-async def test_loopback_and_tls_are_spoken_to() -> None:
+async def test_accepts_loopback_and_tls_addresses() -> None:
     for url in ("http://localhost:1/", "http://[::1]:1", "https://node.example/base/"):
         async with connect(url):
             pass
 
 
-async def test_an_attachment_with_other_bytes_is_refused(api: Client, node: Node) -> None:
+async def test_detects_attachment_with_wrong_hash(api: Client, node: Node) -> None:
     digest = await api.put_attachment(b"ciphertext")
     assert await api.attachment(digest) == b"ciphertext"
     node.ledger.attachments[digest] = b"other bytes"
@@ -333,7 +334,7 @@ async def test_an_attachment_with_other_bytes_is_refused(api: Client, node: Node
         await api.attachment(digest)
     with pytest.raises(Tampered):
         [piece async for piece in api.attachment_chunks(digest)]
-    assert (await refused(api.attachment(bytes(32)))).code == "attachment.unknown"
+    assert (await failure_of(api.attachment(bytes(32)))).code == "attachment.unknown"
 
 
 async def test_large_attachments_are_streamed_both_ways(
@@ -354,7 +355,7 @@ async def test_a_redirect_is_not_followed(api: Client, node: Node) -> None:
         return web.Response(status=307, headers={"Location": f"{node.base}/v1/other"})
 
     node.interruptions.append(elsewhere)
-    assert (await refused(api.members())).status == 307
+    assert (await failure_of(api.members())).status == 307
     assert not any("other" in each for each in node.requests)
 
 
@@ -371,39 +372,35 @@ async def test_a_redirect_is_not_followed(api: Client, node: Node) -> None:
         b'{"other": []}',
     ],
 )
-async def test_answers_that_make_no_sense_are_the_nodes_fault(
-    api: Client, node: Node, body: bytes
-) -> None:
+async def test_malformed_response_raises_api_error(api: Client, node: Node, body: bytes) -> None:
     node.interruptions.append(lambda request: web.Response(body=body))
-    assert (await refused(api.members())).code == "api.unusable"
+    assert (await failure_of(api.members())).code == "api.unusable"
 
 
-async def test_an_endless_answer_is_broken_off(
+async def test_aborts_oversize_response(
     api: Client, node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("client.transport.RESPONSE_BYTES_MAX", 1_000)
     node.interruptions.append(lambda request: web.Response(body=b" " * 1_001))
-    assert (await refused(api.members())).code == "api.unusable"
+    assert (await failure_of(api.members())).code == "api.unusable"
 
 
 @pytest.mark.parametrize("body", [b"", b"[]", b'{"code": 7, "detail": ["x"]}', b"\xff" * 70_000])
-async def test_refusals_without_words_keep_their_status(
-    api: Client, node: Node, body: bytes
-) -> None:
+async def test_error_without_details_keeps_its_status(api: Client, node: Node, body: bytes) -> None:
     node.interruptions.append(lambda request: web.Response(status=400, body=body))
-    error = await refused(api.members())
+    error = await failure_of(api.members())
     assert (error.code, error.status) == ("http.400", 400)
 
 
-async def test_a_refusals_words_are_short_and_printable(api: Client, node: Node) -> None:
+async def test_error_text_is_shortened_and_printable(api: Client, node: Node) -> None:
     words = {"code": "c", "detail": "\x1b[2J" + "d" * 10_000}
     node.interruptions.append(lambda request: web.json_response(words, status=400))
-    error = await refused(api.members())
+    error = await failure_of(api.members())
     assert "\x1b" not in error.cause
     assert len(error.cause) < 600
 
 
-async def test_listings_go_through_all_pages(
+async def test_items_follows_all_pages(
     api: Client, node: Node, built: BuiltTransaction, consortium: Consortium, rng: Random
 ) -> None:
     await api.submit(built.raw, built.attachments)
@@ -420,7 +417,7 @@ async def test_listings_go_through_all_pages(
     assert [each async for each in api.items(endpoints.RECORDS, bytes(16))] == []
 
 
-async def test_a_listing_that_leads_in_circles_ends(api: Client, node: Node) -> None:
+async def test_items_stops_if_the_cursor_does_not_advance(api: Client, node: Node) -> None:
     page = {"items": [], "next": "00" * 32}
     node.interruptions += [lambda request: web.json_response(page)] * 3
     with pytest.raises(ApiError):
@@ -435,16 +432,16 @@ async def test_members_and_principals_are_typed(
     assert members[0].encryption_key == consortium.members[0].encryption_key
     entry = await api.principal(identity[0])
     assert entry.organization == "hospital-a"
-    assert (await refused(api.principal(bytes(16)))).status == 404
+    assert (await failure_of(api.principal(bytes(16)))).status == 404
 
 
-async def test_no_error_and_no_representation_shows_a_token(
+async def test_errors_and_reprs_do_not_show_the_token(
     api: Client, node: Node, built: BuiltTransaction
 ) -> None:
     await api.members()
     token = next(iter(node.tokens))
     node.interruptions.append(answering(422, "record.exists"))
-    error = await refused(api.submit(built.raw, built.attachments))
+    error = await failure_of(api.submit(built.raw, built.attachments))
     shown = "".join(traceback.format_exception(error)) + repr(api._transport._token)
     assert token not in shown
 
@@ -459,18 +456,25 @@ async def test_no_error_and_no_representation_shows_a_token(
         (AHEAD_MS_MAX + 1, AHEAD_MS_MAX),
     ],
 )
-async def test_validity_counts_from_the_chains_time_where_that_is_ahead_and_believable(
+async def test_validity_counts_from_chain_time_up_to_a_limit(
     api: Client, node: Node, ahead_ms: int, counts_from_ms: int
 ) -> None:
     node.ledger.tip_ms = VALID_UNTIL_MS + ahead_ms
     assert await api.signing_ms(VALID_UNTIL_MS) == VALID_UNTIL_MS + counts_from_ms
 
 
-@pytest.mark.parametrize("said", ["1", -1, None, 1.5, True])
-async def test_a_time_that_is_none_is_the_nodes_fault(
-    api: Client, node: Node, said: object
+@pytest.mark.parametrize("claimed", ["1", -1, None, 1.5, True])
+async def test_invalid_chain_time_raises_api_error(
+    api: Client, node: Node, claimed: object
 ) -> None:
-    node.ledger.tip_ms = said  # type: ignore[assignment]
+    node.ledger.tip_ms = claimed  # type: ignore[assignment]
     with pytest.raises(ApiError) as caught:
         await api.signing_ms(0)
     assert caught.value.code == "api.unusable"
+
+
+async def test_ignores_fields_that_a_newer_node_adds(api: Client, node: Node) -> None:
+    members = [to_document(each) | {"motto": "new"} for each in await api.members()]
+    newer = {"members": members, "suspended": [], "validators": [], "quorum": 3}
+    node.interruptions.append(lambda request: web.json_response(newer))
+    assert await api.members() == await api.members()

@@ -1,5 +1,4 @@
-"""Transactions that the ledger accepts, whole bundles in one transaction, and wallets that store
-keys."""
+"""Building transactions for bundles, record versions and key rotation, against the real ledger."""
 
 import json
 from pathlib import Path
@@ -54,7 +53,7 @@ def kinds(submission: BundleSubmission) -> list[type]:
     return [type(ACTION.decode(each)) for each in body.actions]
 
 
-def test_a_new_patient_is_registered_and_put_in_one_transaction(
+def test_registers_and_writes_a_new_patient_in_one_transaction(
     consortium: Consortium, ledger: Ledger, rng: Random
 ) -> None:
     submission = prepare(PATIENT, consortium.wallets["hospital-a"], consortium, rng)
@@ -67,9 +66,7 @@ def test_a_new_patient_is_registered_and_put_in_one_transaction(
     assert put.type == "Patient"
 
 
-def test_a_patient_who_is_neither_known_nor_there_is_refused(
-    consortium: Consortium, rng: Random
-) -> None:
+def test_rejects_bundle_about_an_unknown_patient(consortium: Consortium, rng: Random) -> None:
     with pytest.raises(InvalidMessage) as caught:
         prepare(LATER, consortium.wallets["hospital-a"], consortium, rng)
     assert caught.value.code == "bundle.unknown_patient"
@@ -104,7 +101,7 @@ def test_an_organizations_own_records_are_sealed_to_all_members(
     assert commit(again, ledger) == "ok"
 
 
-def test_a_patients_key_is_sealed_to_him_and_to_the_author_only(
+def test_patients_key_is_sealed_only_to_patient_and_author(
     consortium: Consortium, ledger: Ledger, rng: Random
 ) -> None:
     submission = prepare(PATIENT, consortium.wallets["hospital-a"], consortium, rng)
@@ -122,7 +119,7 @@ def test_a_patients_key_is_sealed_to_him_and_to_the_author_only(
             open_category_key(seals, name, "net", consortium.wallets[outsider].keyring())
 
 
-def test_nothing_of_the_content_leaves_in_clear(consortium: Consortium, rng: Random) -> None:
+def test_transaction_contains_no_plaintext_content(consortium: Consortium, rng: Random) -> None:
     submission = prepare(PATIENT, consortium.wallets["hospital-a"], consortium, rng)
     sent = submission.transaction.raw + b"".join(submission.transaction.attachments)
     assert b"CANARY" not in sent
@@ -131,7 +128,7 @@ def test_nothing_of_the_content_leaves_in_clear(consortium: Consortium, rng: Ran
     assert submission.wallet.signing_seed.hex() not in repr(submission)
 
 
-def test_one_nonce_one_id(consortium: Consortium, rng: Random) -> None:
+def test_same_nonce_gives_same_id(consortium: Consortium, rng: Random) -> None:
     builder = TransactionBuilder(consortium.network, consortium.wallets["hospital-a"], rng)
     builder.retract(b"r" * 32, 2)
     first, second = (builder.sign(VALID_UNTIL_MS, b"n" * 16) for _ in range(2))
@@ -139,7 +136,7 @@ def test_one_nonce_one_id(consortium: Consortium, rng: Random) -> None:
     assert builder.sign(VALID_UNTIL_MS).id != first.id
 
 
-def test_versions_follow_and_a_retraction_ends_them(
+def test_versions_increase_until_a_retraction(
     consortium: Consortium, ledger: Ledger, rng: Random
 ) -> None:
     first = prepare(PATIENT, consortium.wallets["hospital-a"], consortium, rng)
@@ -159,7 +156,7 @@ def test_versions_follow_and_a_retraction_ends_them(
         assert ledger.commit(built.raw, built.attachments).code == code
 
 
-def test_a_second_hospital_writes_under_a_key_of_its_own(
+def test_second_hospital_writes_under_its_own_key(
     consortium: Consortium, ledger: Ledger, rng: Random
 ) -> None:
     first = prepare(PATIENT, consortium.wallets["hospital-a"], consortium, rng)
@@ -195,14 +192,14 @@ def test_keys_rotate_with_proof_of_possession(
     assert entry.encryption_key == encryption.public
 
 
-def test_only_staff_is_enrolled(consortium: Consortium, rng: Random) -> None:
+def test_only_staff_can_be_enrolled(consortium: Consortium, rng: Random) -> None:
     builder = TransactionBuilder(consortium.network, consortium.wallets["hospital-a"], rng)
     builder.enroll(card(new_wallet("clinician", "hospital-a", rng)))
     with pytest.raises(InvalidMessage):
         builder.enroll(card(new_wallet("patient", None, rng)))
 
 
-def test_real_bundles_commit_whole(
+def test_real_bundles_commit_in_full(
     fhir: Path, consortium: Consortium, ledger: Ledger, rng: Random
 ) -> None:
     wallet = consortium.wallets["hospital-a"]
@@ -220,9 +217,7 @@ def test_real_bundles_commit_whole(
         assert inline <= consortium.genesis.parameters.inline_attachment_bytes_max
 
 
-def test_a_bent_approval_is_worth_nothing(
-    consortium: Consortium, ledger: Ledger, rng: Random
-) -> None:
+def test_rejects_altered_cosignature(consortium: Consortium, ledger: Ledger, rng: Random) -> None:
     """The patient's co-signature covers the sender and the content, and is valid once."""
     submission = prepare(PATIENT, consortium.wallets["hospital-a"], consortium, rng)
     body = BODY.decode(SIGNED.decode(submission.transaction.raw).body)

@@ -1,5 +1,5 @@
-"""Encrypting and capturing events: who can decrypt which, one canonical form per event, and
-documents that contradict the chain."""
+"""Capturing events: who can decrypt them, their canonical form, and documents that contradict the
+chain."""
 
 import json
 from collections.abc import AsyncIterator
@@ -44,7 +44,7 @@ CRATE = "https://id.gs1.org/8003/09521141012345CRATE1"
 
 
 def observed(**changed: Any) -> Event:
-    """Hospital A commissions a crate of its own."""
+    """Returns an event in which hospital A commissions one of its crates."""
     made = {
         "@context": [CONTEXT],
         "type": "ObjectEvent",
@@ -61,7 +61,7 @@ def observed(**changed: Any) -> Event:
 
 @dataclass
 class Harness:
-    """Hospital A captures events, one block each."""
+    """Captures events as hospital A, one per block."""
 
     consortium: Consortium
     ledger: Ledger
@@ -130,16 +130,18 @@ async def harness(consortium: Consortium, ledger: Ledger, rng: Random) -> AsyncI
 ALL = ("hospital-a", "hospital-b", "wholesaler")
 
 
-async def test_all_members_open_what_is_for_the_consortium(harness: Harness) -> None:
+async def test_all_members_can_decrypt_consortium_events(harness: Harness) -> None:
     event = observed()
     done, _ = await harness.captured(event, "consortium", *ALL)
-    assert done.key == sha256(done.id.encode()).digest(), "whoever knows the id recognises it"
+    assert done.key == sha256(done.id.encode()).digest(), (
+        "anyone with the ID can compute the event key"
+    )
     for member in ALL:
         document, differs = await harness.opened(1, member)
         assert (document, differs) == (standalone(event)[1], ())
 
 
-async def test_the_parties_open_what_is_for_them_and_nobody_recognises_it(harness: Harness) -> None:
+async def test_only_parties_can_decrypt_and_recognize_private_events(harness: Harness) -> None:
     done, key = await harness.captured(observed(), "parties", "hospital-a", "wholesaler")
     assert (await harness.opened(1, "wholesaler"))[1] == ()
     with pytest.raises(NotARecipient):
@@ -147,16 +149,16 @@ async def test_the_parties_open_what_is_for_them_and_nobody_recognises_it(harnes
     assert done.key == event_key(done.id, key)
     assert done.key != sha256(done.id.encode()).digest()
     other = replace(key, secret=bytes(32))
-    assert event_key(done.id, other) != done.key, "only who holds the key makes the same"
+    assert event_key(done.id, other) != done.key, "the event key depends on the category key"
 
 
 def test_the_manufacturer_is_a_party_to_events_about_its_products() -> None:
     event = observed(epcList=["https://id.gs1.org/01/09521141012345/21/1"])
-    makers = {"09521141012345": "manufacturer", "04012345666663": "competitor"}
-    assert readers_of(event, "hospital-a", {}, makers) == ("hospital-a", "manufacturer")
+    manufacturers = {"09521141012345": "manufacturer", "04012345666663": "competitor"}
+    assert readers_of(event, "hospital-a", {}, manufacturers) == ("hospital-a", "manufacturer")
 
 
-async def test_the_facts_and_the_readers_of_an_event_are_open_whoever_it_is_for(
+async def test_facts_and_readers_are_public_for_every_visibility(
     harness: Harness,
 ) -> None:
     await harness.captured(observed(), "parties", "hospital-a", "wholesaler")
@@ -168,10 +170,12 @@ async def test_the_facts_and_the_readers_of_an_event_are_open_whoever_it_is_for(
         "hospital-a",
         "wholesaler",
     }
-    assert b"9521141000038" not in stored + EVENT.encode(entry), "the place is in the document only"
+    assert b"9521141000038" not in stored + EVENT.encode(entry), (
+        "the location is only in the document"
+    )
 
 
-async def test_a_category_is_opened_once_and_its_next_epoch_where_somebody_joins(
+async def test_category_opens_once_and_rotates_when_a_member_joins(
     harness: Harness,
 ) -> None:
     _, first = await harness.captured(observed(), "consortium", "hospital-a", "hospital-b")
@@ -185,7 +189,7 @@ async def test_a_category_is_opened_once_and_its_next_epoch_where_somebody_joins
         await harness.opened(1, "wholesaler")
 
 
-async def test_a_colleague_without_the_organizations_key_opens_an_epoch_for_himself_too(
+async def test_staff_without_the_organization_key_opens_an_epoch_they_can_read(
     harness: Harness, rng: Random
 ) -> None:
     await harness.captured(observed(), "consortium", *ALL)
@@ -211,14 +215,14 @@ async def test_a_colleague_without_the_organizations_key_opens_an_epoch_for_hims
         ({"items": (ItemGroup("8003", ("09521141012345CRATE9",)),)}, (REST,)),
     ],
 )
-async def test_a_document_that_says_otherwise_than_the_chain_is_found_out(
+async def test_detects_document_that_contradicts_the_chain(
     harness: Harness, lie: dict[str, Any], differs: tuple[str, ...]
 ) -> None:
     await harness.captured(observed(), "consortium", *ALL, lie=lie)
     assert (await harness.opened(1, "hospital-b"))[1] == differs
 
 
-async def test_other_bytes_than_the_chains_do_not_open(harness: Harness) -> None:
+async def test_detects_attachment_that_does_not_match_the_chain(harness: Harness) -> None:
     _, key = await harness.captured(observed(), "consortium", *ALL)
     entry = harness.entry(1)
     raw = harness.ledger.attachments[entry.content.ciphertext]
@@ -228,17 +232,19 @@ async def test_other_bytes_than_the_chains_do_not_open(harness: Harness) -> None
         open_document(raw, entry, key, "another net")
 
 
-def test_one_event_has_one_id_and_one_document_however_it_is_spelled() -> None:
+def test_equivalent_events_have_the_same_id_and_document() -> None:
     spelled = observed(bizStep="urn:epcglobal:cbv:bizstep:commissioning")
     assert standalone(spelled)[0] == standalone(observed())[0]
     named = observed(eventID="urn:uuid:00000000-0000-4000-8000-000000000001")
     assert standalone(named)[0] == "urn:uuid:00000000-0000-4000-8000-000000000001"
     assert standalone(named) == standalone(named)
     (again,) = parse_document(standalone(observed())[1]).events
-    assert standalone(again) == standalone(observed()), "what was opened is what was sealed"
+    assert standalone(again) == standalone(observed()), (
+        "the decrypted document equals the sealed one"
+    )
 
 
-def test_a_key_of_events_is_never_taken_for_that_of_records(rng: Random) -> None:
+def test_event_keys_are_not_used_for_records(rng: Random) -> None:
     wallet = new_wallet("service", "hospital-a", rng)
     owner = wallet.author
 
@@ -253,7 +259,7 @@ def test_a_key_of_events_is_never_taken_for_that_of_records(rng: Random) -> None
     assert wallet.current_key(owner, event_category()) == events
 
 
-def test_sets_of_readers_have_categories_of_their_own() -> None:
+def test_each_set_of_readers_has_its_own_category() -> None:
     both = readers_category("parties", ["a", "b"])
     assert both == readers_category("parties", ["b", "a"])
     assert len({both, readers_category("parties", ["a"]), readers_category("consortium", ALL)}) == 3

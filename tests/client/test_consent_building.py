@@ -1,4 +1,4 @@
-"""Consents, accesses and keys as a member's software builds them, against the real rules."""
+"""Building consents, accesses, key grants and notes, against the real ledger rules."""
 
 import random
 from dataclasses import dataclass
@@ -29,7 +29,7 @@ TEXT = b"CANARY allergic to penicillin"
 
 @dataclass
 class Harness:
-    """Hospital A has registered a patient and written one record about her."""
+    """A ledger on which hospital A has registered a patient and written one record."""
 
     consortium: Consortium
     ledger: Ledger
@@ -87,7 +87,7 @@ def claim(harness: Harness, consent: bytes) -> AccessClaim:
     )
 
 
-def test_a_key_reaches_its_reader_after_the_log_and_not_after_the_revocation(
+def test_key_is_granted_after_the_access_log_but_not_after_revocation(
     harness: Harness,
 ) -> None:
     b = harness.consortium.wallets["hospital-b"]
@@ -156,7 +156,7 @@ def seals_of(harness: Harness) -> bytes:
     return entry.seals
 
 
-def test_lists_that_mean_sets_are_put_in_order(harness: Harness) -> None:
+def test_builder_sorts_and_deduplicates_sets(harness: Harness) -> None:
     patient = harness.builder(harness.patient)
     categories = (b"b" * 16, b"a" * 16, b"b" * 16)
     consent = patient.grant_consent(
@@ -181,9 +181,9 @@ def test_a_new_proxy_cosigns_and_grants(harness: Harness) -> None:
     assert (found, entry.powers) == (proxy.principal, ("consent", "read"))
 
 
-def test_a_care_plan_names_its_record_for_readers_only(harness: Harness) -> None:
+def test_care_plan_reference_is_known_only_to_readers(harness: Harness) -> None:
     doctor = new_wallet("clinician", "hospital-a", harness.rng)
-    enrol(harness, doctor)
+    enroll(harness, doctor)
     writing = harness.builder(harness.consortium.wallets["hospital-a"])
     record = writing.put(b"a care plan", harness.key)
     harness.commit(writing)
@@ -208,8 +208,8 @@ def test_a_care_plan_names_its_record_for_readers_only(harness: Harness) -> None
         reference_of(attachment[:10], content_id_of(harness.key, "net", record, 1), harness.key)
 
 
-def enrol(harness: Harness, wallet: Wallet) -> None:
-    """Signed by hospital A's administrator, whose wallet this consortium does not keep."""
+def enroll(harness: Harness, wallet: Wallet) -> None:
+    """Enrolls a principal as hospital A's administrator, whose wallet the consortium lacks."""
     entry = card(wallet)
     harness.ledger.entries[PRINCIPAL.key(entry.id)] = PRINCIPAL.encode(
         PrincipalEntry(
@@ -218,9 +218,9 @@ def enrol(harness: Harness, wallet: Wallet) -> None:
     )
 
 
-def test_the_reason_of_an_emergency_is_for_those_whom_it_concerns(harness: Harness) -> None:
+def test_emergency_reason_is_sealed_to_those_concerned(harness: Harness) -> None:
     doctor = new_wallet("clinician", "hospital-a", harness.rng)
-    enrol(harness, doctor)
+    enroll(harness, doctor)
     opening = harness.builder(doctor)
     case = opening.new_case(harness.patient.principal)
     words = "CANARY found unconscious"
@@ -238,7 +238,7 @@ def test_the_reason_of_an_emergency_is_for_those_whom_it_concerns(harness: Harne
     assert b"CANARY" not in built.raw + b"".join(built.attachments)
 
 
-def test_an_erasure_is_asked_for(harness: Harness) -> None:
+def test_requests_an_erasure(harness: Harness) -> None:
     asking = harness.builder(harness.patient)
     asking.add(ErasureRequest(asking.new_case(harness.patient.principal), None, None))
     harness.commit(asking)
@@ -264,30 +264,30 @@ PATIENT = b"p" * 16
 
 
 @pytest.mark.parametrize("words", ["x", "ünïcödé", "x" * NOTE_BYTES_MAX])
-def test_a_note_is_read_by_each_of_its_readers(keys: dict[bytes, PrivateKey], words: str) -> None:
+def test_every_recipient_can_read_a_note(keys: dict[bytes, PrivateKey], words: str) -> None:
     note = sealed(keys, words)
     for each in keys.items():
         assert open_note(note, "net", PATIENT, [each]) == words
 
 
-def test_a_notes_size_tells_little(keys: dict[bytes, PrivateKey]) -> None:
+def test_note_size_is_padded(keys: dict[bytes, PrivateKey]) -> None:
     assert len(sealed(keys, "no")) == len(sealed(keys, "x" * 200))
 
 
-def test_a_note_opens_in_its_own_place_only(keys: dict[bytes, PrivateKey]) -> None:
+def test_note_opens_only_in_its_own_context(keys: dict[bytes, PrivateKey]) -> None:
     note, keyring = sealed(keys, "words"), list(keys.items())
     for chain_id, patient in (("other", PATIENT), ("net", b"q" * 16)):
         with pytest.raises(Tampered):
             open_note(note, chain_id, patient, keyring)
 
 
-def test_a_changed_note_does_not_open(keys: dict[bytes, PrivateKey]) -> None:
+def test_altered_note_does_not_open(keys: dict[bytes, PrivateKey]) -> None:
     note, keyring = sealed(keys, "words"), list(keys.items())
     for index in range(0, len(note), 7):
-        bent = bytearray(note)
-        bent[index] ^= 1
-        # A reader whose own seal is whole still reads, but never other words.
-        assert {opens(bytes(bent), each) for each in keyring} in ({None}, {None, "words"})
+        leaf_paths = bytearray(note)
+        leaf_paths[index] ^= 1
+        # A reader whose own seal is intact can still read, but never gets altered text.
+        assert {opens(bytes(leaf_paths), each) for each in keyring} in ({None}, {None, "words"})
 
 
 def opens(note: bytes, reader: tuple[bytes, PrivateKey]) -> str | None:
@@ -298,13 +298,13 @@ def opens(note: bytes, reader: tuple[bytes, PrivateKey]) -> str | None:
 
 
 @pytest.mark.parametrize("words", ["", "x" * (NOTE_BYTES_MAX + 1)])
-def test_a_note_says_something_and_not_too_much(keys: dict[bytes, PrivateKey], words: str) -> None:
+def test_note_must_not_be_empty_or_too_long(keys: dict[bytes, PrivateKey], words: str) -> None:
     with pytest.raises(InvalidMessage) as caught:
         sealed(keys, words)
     assert caught.value.code == "note.size"
 
 
-def test_a_note_has_readers_each_once(keys: dict[bytes, PrivateKey]) -> None:
+def test_note_needs_distinct_recipients(keys: dict[bytes, PrivateKey]) -> None:
     reader = Recipient(min(keys), keys[min(keys)].public)
     for recipients in ([], [reader, reader], [reader] * 33):
         with pytest.raises(InvalidMessage):

@@ -1,44 +1,43 @@
 """The tag on a dispensed pack identifies the patient to the dispensing site, and to nobody else."""
 
-import os
-
 from chain.keys import Suite
 from client.crypto.sealing import new_private_key
 from client.dispensing import TAG_BYTES, patient_of, tag_keys, tag_of
 from client.wallets.wallet import new_wallet
+from tests.support.randomness import random_bytes
 
 PATIENTS = [f"patient {number}" for number in range(50)]
 
 
 def site(*keys: bytes) -> tuple[bytes, ...]:
     made = tuple(new_private_key(Suite.X25519, lambda size, key=key: key[:size]) for key in keys)
-    return tag_keys(new_wallet("service", "pharmacy", os.urandom, organization_keys=made))
+    return tag_keys(new_wallet("service", "pharmacy", random_bytes, organization_keys=made))
 
 
-def test_a_site_finds_its_patient_again_also_after_its_keys_were_replaced() -> None:
+def test_site_finds_its_patient_even_after_key_replacement() -> None:
     (old,) = site(b"o" * 32)
     tag = tag_of(old, "patient 7", "urn:uuid:1")
     assert patient_of(site(b"n" * 32, b"o" * 32), tag, "urn:uuid:1", PATIENTS) == "patient 7"
 
 
-def test_nobody_else_does() -> None:
+def test_other_sites_cannot_resolve_a_tag() -> None:
     (ours,), theirs = site(b"o" * 32), site(b"t" * 32)
     tag = tag_of(ours, "patient 7", "urn:uuid:1")
     assert patient_of(theirs, tag, "urn:uuid:1", PATIENTS) is None
     assert patient_of((ours,), tag, "urn:uuid:1", PATIENTS[:7]) is None
 
 
-def test_two_tags_of_one_patient_have_nothing_in_common() -> None:
+def test_tags_of_one_patient_are_unlinkable() -> None:
     (key,) = site(b"o" * 32)
     first, second = (tag_of(key, "patient 7", each) for each in ("urn:uuid:1", "urn:uuid:2"))
     assert first != second
     assert len(first) == len(second) == TAG_BYTES
 
 
-def test_a_name_and_an_event_cannot_pass_for_another_pair() -> None:
+def test_name_and_event_id_cannot_collide_with_another_pair() -> None:
     (key,) = site(b"o" * 32)
     assert tag_of(key, "a", "bc") != tag_of(key, "ab", "c")
 
 
-def test_who_does_not_speak_for_an_organization_has_no_key() -> None:
-    assert tag_keys(new_wallet("clinician", "pharmacy", os.urandom)) == ()
+def test_wallet_without_organization_keys_has_no_tag_key() -> None:
+    assert tag_keys(new_wallet("clinician", "pharmacy", random_bytes)) == ()

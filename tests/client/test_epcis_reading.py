@@ -15,20 +15,20 @@ from tests.client.epcis.event_harness import AGGREGATION, OBJECT, OTHER_PACK, PA
 
 GTIN = "09521141012345"
 SECRET = b"k" * 32
-OWNER = organization_owner("maker")
+OWNER = organization_owner("manufacturer")
 KEY = CategoryKey(CategoryName(OWNER, event_category(), OWNER, 0), b"c" * 32)
 CONTENT = EventContent(KEY.name.category, 0, bytes(32), bytes(32))
 
 
-def told(event: dict[str, Any], hidden: dict[str, bytes]) -> EventEntry:
-    """The chain's data about `event`, captured by someone with the keys `hidden`."""
+def reported(event: dict[str, Any], hidden: dict[str, bytes]) -> EventEntry:
+    """Returns the ledger entry for `event` when captured with the keys in `hidden`."""
     parsed = read(event)
     named = event_key(standalone(parsed)[0], KEY)
     facts = capture_of(parsed, named, CONTENT, {}, binding=True, hidden=hidden)
     return EventEntry(
         transaction=bytes(32),
         action_index=0,
-        organization="maker",
+        organization="manufacturer",
         recorded_ms=1,
         event=named,
         kind=facts.kind,
@@ -63,33 +63,33 @@ def opened(
 def test_serial_numbers_are_verified_only_with_the_key(
     event: dict[str, Any], key: bytes | None, unverifiable: tuple[str, ...]
 ) -> None:
-    found = opened(event, told(event, {GTIN: SECRET}), {GTIN: key})
+    found = opened(event, reported(event, {GTIN: SECRET}), {GTIN: key})
     assert (found.differs, found.unverifiable) == ((), unverifiable)
 
 
-def test_another_pack_is_noticed_by_who_has_the_key_alone() -> None:
-    said = modified(OBJECT, epcList=[OTHER_PACK], eventID="urn:uuid:1")
-    entry = told(modified(OBJECT, eventID="urn:uuid:1"), {GTIN: SECRET})
-    assert opened(said, entry, {GTIN: SECRET}).differs == (REST,)
-    assert opened(said, entry, {GTIN: b"l" * 32}).differs == (REST,), "another key"
-    found = opened(said, entry, {GTIN: None})
+def test_substituted_pack_is_detected_only_with_the_key() -> None:
+    claimed = modified(OBJECT, epcList=[OTHER_PACK], eventID="urn:uuid:1")
+    entry = reported(modified(OBJECT, eventID="urn:uuid:1"), {GTIN: SECRET})
+    assert opened(claimed, entry, {GTIN: SECRET}).differs == (REST,)
+    assert opened(claimed, entry, {GTIN: b"l" * 32}).differs == (REST,), "another key"
+    found = opened(claimed, entry, {GTIN: None})
     assert (found.differs, found.unverifiable) == ((), (GTIN,))
 
 
 @pytest.mark.parametrize("key", [SECRET, None])
-def test_everything_else_is_compared_all_the_same(key: bytes | None) -> None:
-    entry = told(modified(OBJECT, eventID="urn:uuid:1", bizStep="storing"), {GTIN: SECRET})
-    said = modified(OBJECT, eventID="urn:uuid:1", bizStep="inspecting")
-    assert opened(said, entry, {GTIN: key}).differs == ("step",)
+def test_other_facts_are_compared_with_or_without_the_key(key: bytes | None) -> None:
+    entry = reported(modified(OBJECT, eventID="urn:uuid:1", bizStep="storing"), {GTIN: SECRET})
+    claimed = modified(OBJECT, eventID="urn:uuid:1", bizStep="inspecting")
+    assert opened(claimed, entry, {GTIN: key}).differs == ("step",)
     other = modified(OBJECT, eventID="urn:uuid:2", bizStep="storing")
     assert opened(other, entry, {GTIN: key}).differs == ("eventID",)
 
 
 @pytest.mark.parametrize("key", [SECRET, None])
-def test_what_was_captured_before_its_product_was_registered_agrees(key: bytes | None) -> None:
-    found = opened(OBJECT, told(OBJECT, {}), {GTIN: key})
+def test_event_captured_before_product_registration_matches(key: bytes | None) -> None:
+    found = opened(OBJECT, reported(OBJECT, {}), {GTIN: key})
     assert (found.differs, found.unverifiable) == ((), ())
 
 
-def test_a_tag_where_nothing_is_hidden_differs() -> None:
-    assert opened(OBJECT, told(OBJECT, {GTIN: SECRET}), {}).differs == (REST,)
+def test_hidden_serial_for_a_public_product_is_a_difference() -> None:
+    assert opened(OBJECT, reported(OBJECT, {GTIN: SECRET}), {}).differs == (REST,)

@@ -1,4 +1,4 @@
-"""Genesis files and cards are read back as written, and invalid ones are refused with a pointer."""
+"""Genesis files and cards round-trip, and errors in invalid ones name the field."""
 
 import json
 import stat
@@ -21,7 +21,7 @@ from tests.client.harness import Consortium
 from tests.ledger.governance_harness import card_of
 
 
-def refused(path: Path) -> tuple[str, str]:
+def failure_of(path: Path) -> tuple[str, str]:
     with pytest.raises(InvalidMessage) as caught:
         load_genesis(path)
     return caught.value.code, caught.value.field
@@ -40,26 +40,26 @@ def test_round_trips(tmp_path: Path, consortium: Consortium) -> None:
     assert load_principal(path) == shown
 
 
-def test_bad_files_are_refused_with_a_pointer(tmp_path: Path, consortium: Consortium) -> None:
+def test_invalid_file_error_names_the_field(tmp_path: Path, consortium: Consortium) -> None:
     path = tmp_path / "genesis.json"
     save_genesis(path, consortium.genesis)
     document = json.loads(path.read_bytes())
 
     document["members"][0]["principals"][0]["signing_key"] = "00" * 32
     path.write_text(json.dumps(document))
-    assert refused(path) == ("key.invalid_point", "members[0].principals[0].signing_key")
+    assert failure_of(path) == ("key.invalid_point", "members[0].principals[0].signing_key")
 
     document["members"][0]["nickname"] = "A"
     path.write_text(json.dumps(document))
-    assert refused(path)[0] == "document.unknown_field"
+    assert failure_of(path)[0] == "document.unknown_field"
 
     for raw in (b"", b"[" * 50_000, b"\xff", b"{"):
         path.write_bytes(raw)
-        assert refused(path)[0] == "document.malformed"
+        assert failure_of(path)[0] == "document.malformed"
     path.write_bytes(b" " * ((8 << 20) + 1))
-    assert refused(path)[0] == "document.too_large"
+    assert failure_of(path)[0] == "document.too_large"
 
 
-def test_a_missing_file_is_the_callers_to_explain(tmp_path: Path) -> None:
+def test_missing_file_raises_os_error(tmp_path: Path) -> None:
     with pytest.raises(FileNotFoundError):
         load_genesis(tmp_path / "none.json")

@@ -65,7 +65,7 @@ def without_keys(wallet: Wallet) -> Wallet:
     return msgspec.structs.replace(wallet, category_keys=())
 
 
-async def test_real_bundles_open_byte_for_byte_for_their_patient_only(
+async def test_only_the_patient_can_decrypt_real_bundles_byte_for_byte(
     fhir: Path, api: Client, consortium: Consortium, ledger: Ledger, rng: Random
 ) -> None:
     for name in ("Buster_Hoeger.json", "Clemente_Kreiger.json", "Liz_Conn.json"):
@@ -84,7 +84,7 @@ async def test_real_bundles_open_byte_for_byte_for_their_patient_only(
                 )
 
 
-async def test_all_members_open_what_belongs_to_an_organization(
+async def test_all_members_can_decrypt_an_organizations_own_records(
     fhir: Path, api: Client, consortium: Consortium, ledger: Ledger, rng: Random
 ) -> None:
     raw = (fhir / "practitionerInformation.json").read_bytes()
@@ -95,14 +95,14 @@ async def test_all_members_open_what_belongs_to_an_organization(
         assert opened.content == read_bundle(raw).resources[-1].content
 
 
-async def test_the_author_organization_opens_it_from_its_organization_key(
+async def test_author_decrypts_with_its_organization_key(
     api: Client, consortium: Consortium, submission: BundleSubmission
 ) -> None:
     reader = RecordReader(api, consortium.wallets["hospital-a"], "net")
     assert (await reader.open(submission.records[0].id)).content == CONTENT
 
 
-async def test_a_key_once_unsealed_is_kept(
+async def test_unsealed_key_is_cached(
     api: Client, node: Node, submission: BundleSubmission
 ) -> None:
     assert submission.patient_wallet is not None
@@ -114,7 +114,7 @@ async def test_a_key_once_unsealed_is_kept(
     assert not any("categories" in each for each in node.requests)
 
 
-async def test_versions_open_each_and_a_retraction_has_none(
+async def test_each_version_opens_except_a_retraction(
     api: Client,
     consortium: Consortium,
     ledger: Ledger,
@@ -140,7 +140,7 @@ async def test_versions_open_each_and_a_retraction_has_none(
     assert caught.value.code == "record.unknown_version"
 
 
-async def test_a_node_cannot_pass_off_other_bytes(
+async def test_detects_substituted_ciphertext(
     api: Client, ledger: Ledger, submission: BundleSubmission
 ) -> None:
     reader = RecordReader(api, submission.wallet, "net")
@@ -151,7 +151,7 @@ async def test_a_node_cannot_pass_off_other_bytes(
     assert caught.value.code == "attachment.other_bytes"
 
 
-def test_an_attachment_from_anywhere_must_have_the_hash_of_the_chain(
+def test_attachment_must_match_the_hash_on_the_chain(
     ledger: Ledger, submission: BundleSubmission
 ) -> None:
     record = submission.records[0].id
@@ -173,7 +173,7 @@ def test_an_attachment_from_anywhere_must_have_the_hash_of_the_chain(
         ("category", b"x" * 16, "category.unknown"),
     ],
 )
-async def test_a_node_cannot_pass_off_another_entry(
+async def test_detects_substituted_entry(
     api: Client,
     ledger: Ledger,
     submission: BundleSubmission,
@@ -184,16 +184,16 @@ async def test_a_node_cannot_pass_off_another_entry(
     record = submission.records[0].id
     entry = RECORD.decode(ledger.entries[RECORD.key(record)])
     assert entry.content is not None
-    bent = msgspec.structs.replace(
+    leaf_paths = msgspec.structs.replace(
         entry, content=msgspec.structs.replace(entry.content, **{field: value})
     )
-    ledger.entries[RECORD.key(record)] = RECORD.encode(bent)
+    ledger.entries[RECORD.key(record)] = RECORD.encode(leaf_paths)
     with pytest.raises((Tampered, NotARecipient, ApiError)) as caught:
         await RecordReader(api, submission.wallet, "net").open(record)
     assert caught.value.code == code or caught.value.status == 404
 
 
-async def test_a_record_under_another_records_entry_does_not_open(
+async def test_record_does_not_open_with_another_records_entry(
     api: Client, ledger: Ledger, consortium: Consortium, rng: Random
 ) -> None:
     entries = [{"resource": each} for each in (PATIENT, {"resourceType": "Observation"})]
@@ -206,7 +206,7 @@ async def test_a_record_under_another_records_entry_does_not_open(
     assert caught.value.code == "content.wrong_place"
 
 
-async def test_content_never_shows_itself(api: Client, submission: BundleSubmission) -> None:
+async def test_repr_does_not_show_content(api: Client, submission: BundleSubmission) -> None:
     opened = await RecordReader(api, submission.wallet, "net").open(submission.records[0].id)
     assert b"CANARY" in opened.content
     assert "CANARY" not in repr(opened)

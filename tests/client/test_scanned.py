@@ -1,4 +1,4 @@
-"""Every form that a scanner or a person enters is normalised to one identifier."""
+"""Every typed or scanned form of an identifier is normalized to the same name."""
 
 import pytest
 
@@ -22,23 +22,23 @@ JUNE_30_2027_ENDS_MS = 1_814_400_000_000
         " (01)09521141012345(21)2017 ",
     ],
 )
-def test_all_spellings_name_one_pack(text: str) -> None:
+def test_all_forms_name_the_same_pack(text: str) -> None:
     assert scan(text, 2026).name == PACK
 
 
 @pytest.mark.parametrize(
     "name", ["8004/9521141LOGGER1", "00/395211410001100011", "414/9521141000014"]
 )
-def test_the_ledgers_own_spelling_stays(name: str) -> None:
+def test_ledger_name_is_unchanged(name: str) -> None:
     assert scan(name, 2026).name == name
 
 
-def test_a_barcode_says_lot_and_expiry_too() -> None:
+def test_barcode_includes_lot_and_expiry() -> None:
     found = scan("(01)09521141012345(21)2017(17)270630(10)L7", 2026)
     assert (found.name, found.lot, found.expires_ms) == (PACK, "L7", JUNE_30_2027_ENDS_MS)
 
 
-def test_what_says_no_expiry_has_none() -> None:
+def test_code_without_expiry_has_none() -> None:
     found = scan("0109521141012345212017\x1d10L7", 2026)
     assert (found.lot, found.expires_ms) == ("L7", None)
 
@@ -63,17 +63,17 @@ def test_a_lot_and_a_product_are_classes() -> None:
         ("x:" + "y" * 600, "identifier.too_long"),
     ],
 )
-def test_what_names_nothing_is_refused_with_its_code(text: str, code: str) -> None:
-    with pytest.raises(InvalidMessage) as refusal:
+def test_invalid_identifier_raises_its_error_code(text: str, code: str) -> None:
+    with pytest.raises(InvalidMessage) as raised:
         scan(text, 2026, "path.epc")
-    assert refusal.value.code == code
-    assert refusal.value.field.startswith("path.epc")
+    assert raised.value.code == code
+    assert raised.value.field.startswith("path.epc")
 
 
 TAG = "01/09521141012345/21/~" + "aB3_-" * 4 + "xy"
 
 
-def test_a_tag_in_place_of_a_serial_number_names_a_pack() -> None:
+def test_hidden_serial_number_names_a_pack() -> None:
     found = scan(TAG, 2026)
     assert (found.name, found.identifier.gtin) == (TAG, "09521141012345")
     assert not found.shows_serial
@@ -92,7 +92,7 @@ def test_a_tag_in_place_of_a_serial_number_names_a_pack() -> None:
         TAG + "/10/L7",
     ],
 )
-def test_what_is_no_tag_is_refused(text: str) -> None:
+def test_rejects_malformed_hidden_serial_number(text: str) -> None:
     with pytest.raises(InvalidMessage):
         scan(text, 2026)
 
@@ -108,5 +108,5 @@ def test_what_is_no_tag_is_refused(text: str) -> None:
         ("00/395211410001100011", False),
     ],
 )
-def test_what_shows_the_serial_number_of_a_trade_item(text: str, shows: bool) -> None:
+def test_shows_serial_only_for_plaintext_trade_items(text: str, shows: bool) -> None:
     assert scan(text, 2026).shows_serial == shows

@@ -25,7 +25,7 @@ KEY, VALUE = b"a key", b"its value"
 
 
 class StateProofs:
-    """A node's proofs about `KEY` at height 7, where the fourth member left after block 3."""
+    """A node's proofs for `KEY` at height 7, on a chain whose fourth member left after block 3."""
 
     def __init__(self) -> None:
         self.harness = Harness()
@@ -91,7 +91,7 @@ def saying(node: Node, document: Any) -> None:
     node.interruptions.append(lambda request: web.json_response(document))
 
 
-async def refusal(node: Node, api: Client, proofs: StateProofs, document: Any) -> str:
+async def raised(node: Node, api: Client, proofs: StateProofs, document: Any) -> str:
     saying(node, document)
     with pytest.raises(NotVerified) as caught:
         await api.state(KEY, proofs.harness.genesis)
@@ -110,53 +110,49 @@ async def test_presence_and_absence_are_proven(
     assert node.requests[-1] == f"GET /v1/state/{b'nothing'.hex()}?proof=1"
 
 
-async def test_a_made_up_value_or_absence_is_refused(
+async def test_rejects_forged_value_or_absence(
     node: Node, api: Client, proofs: StateProofs
 ) -> None:
     for value in (b"another", b"", None):
-        code = await refusal(node, api, proofs, proofs.document(value=value))
+        code = await raised(node, api, proofs, proofs.document(value=value))
         assert code == "state_proof.other_value"
 
 
-async def test_the_proof_of_another_key_is_refused(
-    node: Node, api: Client, proofs: StateProofs
-) -> None:
+async def test_rejects_proof_of_another_key(node: Node, api: Client, proofs: StateProofs) -> None:
     for number in range(40):
         other = b"key %d" % number
-        code = await refusal(node, api, proofs, proofs.document(other, b"%d" % number))
+        code = await raised(node, api, proofs, proofs.document(other, b"%d" % number))
         assert code.startswith("state_proof.")
 
 
-async def test_a_root_that_no_quorum_signed_is_refused(
-    node: Node, api: Client, proofs: StateProofs
-) -> None:
+async def test_rejects_root_without_a_quorum(node: Node, api: Client, proofs: StateProofs) -> None:
     document = proofs.document()
     document["header"] = proofs.document(root=bytes(32))["header"]
-    assert await refusal(node, api, proofs, document) == "lineage.other_block"
+    assert await raised(node, api, proofs, document) == "lineage.other_block"
     few = proofs.document(signers=NAMES[:1])
-    assert await refusal(node, api, proofs, few) == "certificate.no_quorum"
+    assert await raised(node, api, proofs, few) == "certificate.no_quorum"
     left = proofs.document(signers=(NAMES[0], NAMES[1], NAMES[3]))
-    assert await refusal(node, api, proofs, left) == "certificate.unknown_validator"
+    assert await raised(node, api, proofs, left) == "certificate.unknown_validator"
 
 
-async def test_validators_out_of_nowhere_are_refused(
+async def test_rejects_validators_without_lineage(
     node: Node, api: Client, proofs: StateProofs
 ) -> None:
-    code = await refusal(node, api, proofs, proofs.document(lineage=()))
+    code = await raised(node, api, proofs, proofs.document(lineage=()))
     assert code == "lineage.other_validators"
     (step,) = proofs.lineage()
     forged = LineageStep(
         step.header, proofs.harness.certify(step.header, NAMES[:2]), step.validators
     )
-    code = await refusal(node, api, proofs, proofs.document(lineage=(forged,)))
+    code = await raised(node, api, proofs, proofs.document(lineage=(forged,)))
     assert code == "certificate.no_quorum"
     other = proofs.harness.genesis.validators.encode()
     swapped = LineageStep(step.header, step.certificate, other)
-    code = await refusal(node, api, proofs, proofs.document(lineage=(swapped,)))
+    code = await raised(node, api, proofs, proofs.document(lineage=(swapped,)))
     assert code == "lineage.validators"
 
 
-async def test_another_networks_word_is_refused(node: Node, api: Client) -> None:
+async def test_rejects_proof_from_another_network(node: Node, api: Client) -> None:
     elsewhere = StateProofs()
     saying(node, elsewhere.document())
     harness = Harness()
@@ -168,28 +164,28 @@ async def test_another_networks_word_is_refused(node: Node, api: Client) -> None
     assert caught.value.code == "certificate.wrong_signature"
 
 
-async def test_before_the_first_block_nothing_is_proven(
+async def test_nothing_is_proven_before_the_first_block(
     node: Node, api: Client, proofs: StateProofs
 ) -> None:
     document = proofs.document() | {"certificate": None}
-    assert await refusal(node, api, proofs, document) == "state_proof.no_certificate"
+    assert await raised(node, api, proofs, document) == "state_proof.no_certificate"
 
 
-def bent(document: Any, path: tuple[Any, ...] = ()) -> Iterator[tuple[Any, ...]]:
-    """The paths of all strings and numbers."""
+def leaf_paths(document: Any, path: tuple[Any, ...] = ()) -> Iterator[tuple[Any, ...]]:
+    """Yields the paths of all strings and numbers."""
     if isinstance(document, dict | list):
         items = document.items() if isinstance(document, dict) else enumerate(document)
         for name, each in items:
-            yield from bent(each, (*path, name))
+            yield from leaf_paths(each, (*path, name))
     elif document is not None:
         yield path
 
 
-async def test_no_part_of_the_answer_can_be_another(
+async def test_rejects_any_altered_field_of_the_response(
     node: Node, api: Client, proofs: StateProofs
 ) -> None:
     honest = proofs.document()
-    places = [path for path in bent(honest) if path != ("key",)]
+    places = [path for path in leaf_paths(honest) if path != ("key",)]
     assert len(places) > 30
     for path in places:
         document = copy.deepcopy(honest)

@@ -1,4 +1,4 @@
-"""`receipt verify` needs only the genesis file, and refuses every altered receipt."""
+"""Receipt verification needs only the genesis file, and rejects every altered receipt."""
 
 import pytest
 
@@ -13,31 +13,31 @@ def harness() -> Harness:
     return Harness()
 
 
-def test_a_receipt_is_stated_in_one_line(harness: Harness) -> None:
+def test_summarizes_a_receipt_in_one_line(harness: Harness) -> None:
     accepted = verify_receipt(RECEIPT.encode(harness.receipt(0)), harness.genesis)
     assert statement(accepted) == "VALID height 7, 3 of 4 signatures, result ok"
-    refused = verify_receipt(RECEIPT.encode(harness.receipt(1)), harness.genesis)
-    assert statement(refused).endswith("result rejected record.exists")
+    failure_of = verify_receipt(RECEIPT.encode(harness.receipt(1)), harness.genesis)
+    assert statement(failure_of).endswith("result rejected record.exists")
 
 
-def test_no_flipped_byte_is_valid(harness: Harness) -> None:
+def test_rejects_every_flipped_byte(harness: Harness) -> None:
     raw = RECEIPT.encode(harness.receipt(3))
     for place in range(len(raw)):
-        bent = bytearray(raw)
-        bent[place] ^= 0xFF
+        leaf_paths = bytearray(raw)
+        leaf_paths[place] ^= 0xFF
         with pytest.raises(NotVerified):
-            verify_receipt(bytes(bent), harness.genesis)
+            verify_receipt(bytes(leaf_paths), harness.genesis)
 
 
 @pytest.mark.parametrize("raw", [b"", b"\x01", b"VALID", bytes(1_000)])
-def test_what_is_no_receipt_is_refused(harness: Harness, raw: bytes) -> None:
+def test_rejects_malformed_receipt(harness: Harness, raw: bytes) -> None:
     with pytest.raises(NotVerified) as caught:
         verify_receipt(raw, harness.genesis)
     assert caught.value.code.startswith("codec.")
     assert caught.value.fix
 
 
-def test_bytes_after_the_end_are_refused(harness: Harness) -> None:
+def test_rejects_trailing_bytes(harness: Harness) -> None:
     with pytest.raises(NotVerified):
         verify_receipt(RECEIPT.encode(harness.receipt()) + b"\0", harness.genesis)
 
@@ -55,6 +55,6 @@ def test_a_trusted_block_is_compared(harness: Harness) -> None:
 @pytest.mark.parametrize(
     "text", ["", "7", "7:", ":00", "7:zz", "-1:" + "00" * 32, "7:" + "00" * 31]
 )
-def test_trusted_points_have_one_spelling(text: str) -> None:
+def test_rejects_malformed_trusted_block(text: str) -> None:
     with pytest.raises(InvalidMessage):
         parse_trusted(text)

@@ -1,5 +1,5 @@
-"""Which key encrypts new records about a patient, before and after a revocation; and how a reader
-finds the keys of earlier epochs and those released to them."""
+"""Choosing the key for new records before and after a revocation, and reading with earlier epochs
+and granted keys."""
 
 import json
 from collections.abc import AsyncIterator
@@ -31,7 +31,7 @@ HOSPITAL_B = organization_owner("hospital-b")
 
 @dataclass
 class Harness:
-    """Hospital A has registered a patient; one block per second."""
+    """A ledger with one patient registered by hospital A, and one block per second."""
 
     consortium: Consortium
     ledger: Ledger
@@ -106,7 +106,7 @@ async def harness(consortium: Consortium, ledger: Ledger, rng: Random) -> AsyncI
         yield made
 
 
-async def test_the_current_epoch_is_written_under_while_nothing_was_revoked(
+async def test_uses_current_epoch_until_a_revocation(
     harness: Harness,
 ) -> None:
     place = await harness.place()
@@ -116,7 +116,7 @@ async def test_the_current_epoch_is_written_under_while_nothing_was_revoked(
     assert (await harness.reader(harness.patient).open(record)).content == b"content"
 
 
-async def test_after_a_revocation_the_next_epoch_is_opened_with_the_next_record(
+async def test_next_record_after_a_revocation_opens_a_new_epoch(
     harness: Harness,
 ) -> None:
     harness.revoke(harness.granted(standing=True))
@@ -130,12 +130,12 @@ async def test_after_a_revocation_the_next_epoch_is_opened_with_the_next_record(
     opened = await harness.reader(without_keys(harness.patient)).open(record)
     assert opened.key.name.epoch == 1
     again = await harness.place()
-    assert again.key == opened.key, "fresh: nothing was revoked since"
+    assert again.key == opened.key, "nothing was revoked since the epoch opened"
     with pytest.raises(NotARecipient):
         await harness.reader(harness.consortium.wallets["hospital-b"]).open(record)
 
 
-async def test_whose_standing_consent_remains_is_given_the_next_epoch(harness: Harness) -> None:
+async def test_remaining_standing_readers_get_the_next_epoch(harness: Harness) -> None:
     harness.granted(standing=True)
     builder = harness.builder(harness.patient)
     other = builder.grant_consent(
@@ -148,7 +148,7 @@ async def test_whose_standing_consent_remains_is_given_the_next_epoch(harness: H
     assert (await reader.open(record)).key.name.epoch == 1
 
 
-async def test_a_category_that_the_author_has_not_is_opened_under_its_id(harness: Harness) -> None:
+async def test_new_author_opens_an_existing_category_under_its_id(harness: Harness) -> None:
     summary = emergency_summary(harness.patient.principal)
     place = await harness.place(category=summary)
     assert (place.current, place.key) == (None, None)
@@ -163,7 +163,7 @@ async def test_a_category_that_the_author_has_not_is_opened_under_its_id(harness
     assert theirs.current is None
 
 
-async def test_a_clinician_writes_under_a_key_that_was_sealed_to_him_or_opens_the_next(
+async def test_clinician_uses_a_key_sealed_to_them_or_opens_the_next_epoch(
     harness: Harness,
 ) -> None:
     doctor = enrolled(harness)
@@ -176,13 +176,13 @@ async def test_a_clinician_writes_under_a_key_that_was_sealed_to_him_or_opens_th
     assert (await harness.place(doctor)).key is not None
 
 
-async def test_about_nobody_nothing_is_written(harness: Harness) -> None:
+async def test_cannot_write_for_an_unknown_patient(harness: Harness) -> None:
     with pytest.raises(ApiError) as caught:
         await category_target(harness.api, harness.reader(), b"x" * 16, None)
     assert caught.value.status == 404
 
 
-async def test_a_patient_opens_what_was_written_under_an_earlier_epoch(harness: Harness) -> None:
+async def test_patient_reads_records_of_an_earlier_epoch(harness: Harness) -> None:
     record = await harness.put()
     harness.revoke(harness.granted())
     await harness.put()
@@ -190,7 +190,7 @@ async def test_a_patient_opens_what_was_written_under_an_earlier_epoch(harness: 
     assert (opened.content, opened.key.name.epoch) == (b"content", 0)
 
 
-async def test_a_released_key_opens_and_only_for_whom_it_was_released(harness: Harness) -> None:
+async def test_granted_key_works_only_for_its_reader(harness: Harness) -> None:
     record = await harness.put()
     consent = harness.granted()
     reader = harness.consortium.wallets["hospital-b"]
@@ -215,7 +215,7 @@ async def test_a_released_key_opens_and_only_for_whom_it_was_released(harness: H
         await harness.reader(harness.consortium.wallets["wholesaler"]).open(record)
 
 
-async def test_a_bundle_is_put_where_it_is_told(harness: Harness) -> None:
+async def test_bundle_is_written_to_the_given_target(harness: Harness) -> None:
     place = await harness.place()
     numbered = NOTE | {"subject": {"reference": "Patient?identifier=urn:hospital|4711"}}
     bundle = read_bundle(json.dumps(numbered).encode())
@@ -232,7 +232,7 @@ async def test_a_bundle_is_put_where_it_is_told(harness: Harness) -> None:
 
 
 def enrolled(harness: Harness) -> Wallet:
-    """A clinician of hospital A, enrolled on the ledger."""
+    """Enrolls a clinician of hospital A and returns their wallet."""
     doctor = new_wallet("clinician", "hospital-a", harness.rng)
     entry = PrincipalEntry(
         "hospital-a",

@@ -554,7 +554,7 @@ def test_alerts_list_rejected_attempts_and_open_issues(cli: SupplyCommands) -> N
         (("excursion", "dispose", f"01/{PRODUCT}/10/L1", "release"), "identifies a lot"),
         (("recall", "open", f"01/{PRODUCT}/21/1", "--class", "I"), "identifies a single item"),
         (("recall", "show", "12"), "32 hex digits"),
-        (("recall", "close", "x" * 32), "hex expected"),
+        (("recall", "close", "x" * 32), "expected hex digits"),
         (("product", "register", "123"), "invalid GTIN"),
         (("product", "register", PRODUCT, "--temperature", "8", "2"), "--temperature"),
         (("party", "register", "00/395211410001100011"), "invalid GLN"),

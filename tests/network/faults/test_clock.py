@@ -15,7 +15,7 @@ from client.transport import RetryPolicy
 from node.operator.directory import Directory
 from testnet import processes
 from tests.network.harness import Testnet, running
-from tests.node.api.test_listener import certificate_for
+from tests.support.certificates import certificate_for
 from tests.support.waiting import async_until
 
 pytestmark = pytest.mark.long

@@ -23,7 +23,7 @@ from node.operator.directory import Directory
 from testnet import creation
 from tests.network.harness import NODES, Testnet, load, medlock, running
 from tests.network.reconfigured import AT, log, reconfigured, restart, write
-from tests.node.api.test_listener import certificate_for
+from tests.support.certificates import certificate_for
 from tests.support.waiting import TIMEOUT_S, async_until, until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]

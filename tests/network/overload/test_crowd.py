@@ -18,7 +18,7 @@ from tests.network.delays import AT, DELAY_MAX, Meter, health
 from tests.network.harness import Testnet
 from tests.network.overload.crowd import FORWARDED, STATES, get, start_tls
 from tests.network.reconfigured import reconfigured
-from tests.node.api.test_listener import certificate_for
+from tests.support.certificates import certificate_for
 from tests.support.waiting import TIMEOUT_S
 
 pytestmark = [pytest.mark.network, pytest.mark.long]

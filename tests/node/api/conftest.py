@@ -1,8 +1,7 @@
-"""A served node, and a client that calls it over a real socket."""
+"""Fixtures that serve a node's API and call it over a real socket."""
 
 import asyncio
 import json
-import secrets
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
@@ -24,6 +23,7 @@ from node.api.server.calls import CHAIN_BYTES
 from node.api.server.limits import CONNECTIONS_MAX
 from node.api.server.listener import Runner, TlsFiles, serve
 from tests.node.api.solo import Clock, Consortium, Solo, TransactionFactory
+from tests.support.randomness import random_bytes
 
 
 @dataclass
@@ -44,7 +44,7 @@ class Reply:
 
 @dataclass
 class Node:
-    """The node under test, and a client of it."""
+    """The node under test, with an HTTP client for it."""
 
     solo: Solo
     transactions: TransactionFactory
@@ -101,7 +101,7 @@ class Node:
             key or wallet.signing_key,
             changed.get("audience", self.audience),
             changed.get("now_s", self.clock()),
-            changed.get("jti", secrets.token_hex(16)),
+            changed.get("jti", random_bytes(16).hex()),
         )
 
     async def sign_in(self, assertion: str, **changed: str) -> Reply:
@@ -128,7 +128,7 @@ async def open_port(
 
 
 def pytest_asyncio_loop_factories() -> dict[str, Callable[[], asyncio.AbstractEventLoop]]:
-    """The event loop that a node uses; its transports differ from those of asyncio's own loop."""
+    """Selects uvloop, as a node does, because its transports differ from those of asyncio."""
     return {"uvloop": uvloop.new_event_loop}
 
 
@@ -143,7 +143,7 @@ async def node(consortium: Consortium, tmp_path: Path) -> AsyncIterator[Node]:
     solo = Solo(consortium, tmp_path, clock)
     registered = RegisteredKeys(tmp_path / "clients")
     app = make_app(solo, development=True, clock=clock, registered=registered)
-    patience = aiohttp.ClientTimeout(total=60)
-    async with open_port(app) as runner, aiohttp.ClientSession(timeout=patience) as session:
+    timeout = aiohttp.ClientTimeout(total=60)
+    async with open_port(app) as runner, aiohttp.ClientSession(timeout=timeout) as session:
         yield Node(solo, TransactionFactory(consortium, clock), runner, session)
     solo.close()

@@ -1,5 +1,5 @@
-"""A node that is the only validator of its consortium: real admission, ledger, store and receipts,
-and blocks only when a test commits one."""
+"""A single-validator node with real admission, ledger, store and receipts. It creates a block only
+when a test commits one."""
 
 import asyncio
 import random
@@ -47,7 +47,7 @@ QUOTA_BYTES = 2 << 20
 
 
 class Clock:
-    """A wall clock that tests move."""
+    """A wall clock controlled by the test."""
 
     def __init__(self) -> None:
         self.now_s = START_MS / 1_000
@@ -62,7 +62,7 @@ class Clock:
 
 @dataclass
 class Cast:
-    """The principals. All wallets are seeded, so that runs are identical."""
+    """The test principals. All wallets are seeded, so that runs are identical."""
 
     administrator: Wallet
     clinician: Wallet
@@ -70,19 +70,19 @@ class Cast:
     auditor: Wallet
     device: Wallet
     unenrolled: Wallet
-    """Not on the ledger."""
+    """An administrator who is not on the ledger."""
     other_administrator: Wallet
     """The administrator of another member."""
     patient: Wallet
     other_patient: Wallet
     proxy: Wallet
-    """Not on the ledger until a patient appoints it."""
+    """A proxy who is not on the ledger until a patient appoints them."""
     wholesaler: Wallet
-    """The administrator of a member that treats nobody."""
+    """The administrator of a member that treats no patients."""
 
 
 class Consortium:
-    """Genesis with three members, of which only `ME` is a validator."""
+    """A genesis with three members, of which only `ME` is a validator."""
 
     def __init__(self) -> None:
         rng = random.Random(1)
@@ -172,7 +172,7 @@ class Solo:
         self._pool: dict[bytes, Entry] = {}
         self.autocommit = False
 
-    # What a test does.
+    # Methods for tests.
 
     def commit(self) -> int:
         """Commits a block of all waiting transactions; returns its height."""
@@ -219,7 +219,7 @@ class Solo:
         assert results is not None
         return results[-1]
 
-    # `Backend`.
+    # Methods of `Backend`.
 
     async def submit(self, raw: bytes, attachments: Sequence[bytes]) -> bytes:
         outcome = (await self.submit_many([(raw, attachments)]))[0]
@@ -328,7 +328,7 @@ class Solo:
 
 @dataclass
 class TransactionFactory:
-    """Builds transactions as a member's software does."""
+    """Builds transactions the way a member's software does."""
 
     consortium: Consortium
     clock: Clock

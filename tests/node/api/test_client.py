@@ -1,4 +1,4 @@
-"""Medlock's own client against a served node."""
+"""The client library against a served node."""
 
 import time
 
@@ -48,7 +48,7 @@ async def use_every_call(node: Node, api: Client) -> None:
 
 
 async def use_every_call_about_a_patient(node: Node, api: Client, record: bytes) -> None:
-    """One entry of each kind is returned as the chain has it."""
+    """Checks that one entry of each kind is returned as the chain has it."""
     patient, clinician = node.cast.patient.principal, node.cast.clinician.principal
     builder = node.transactions.builder(node.cast.clinician)
     note = builder.note("why", patient, (node.transactions.author(),))
@@ -71,9 +71,9 @@ async def use_every_call_about_a_patient(node: Node, api: Client, record: bytes)
     )
     erasure = own.request_erasure(patient, record=record)
     await submit(node, api, own)
-    steward = node.transactions.builder(node.cast.administrator)
-    hold = steward.place_hold(patient)
-    await submit(node, api, steward)
+    controller = node.transactions.builder(node.cast.administrator)
+    hold = controller.place_hold(patient)
+    await submit(node, api, controller)
 
     assert [each.id async for each in api.items(endpoints.REQUESTS, patient)] == [request]
     assert [each.id async for each in api.items(endpoints.EMERGENCIES, patient)] == [emergency]
@@ -120,7 +120,7 @@ async def submit(node: Node, api: Client, builder: TransactionBuilder) -> None:
     assert submitted.result.ok, submitted.result
 
 
-async def test_every_call_about_a_patient_is_understood(node: Node) -> None:
+async def test_client_decodes_every_patient_endpoint(node: Node) -> None:
     node.solo.autocommit = True
     node.clock.now_s = time.time()
     clinician = node.cast.clinician
@@ -130,7 +130,7 @@ async def test_every_call_about_a_patient_is_understood(node: Node) -> None:
         await use_every_call_about_a_patient(node, api, record)
 
 
-async def test_every_call_of_the_client_is_understood(node: Node) -> None:
+async def test_client_decodes_the_general_endpoints(node: Node) -> None:
     node.solo.autocommit = True
     node.clock.now_s = time.time()
     clinician = node.cast.clinician
@@ -149,7 +149,7 @@ async def test_a_patients_wallet_opens_its_record_through_the_api(node: Node) ->
         assert (await reader.open(record)).content == b'{"resourceType":"Basic"}'
 
 
-async def test_a_refusal_reaches_the_caller_with_code_and_field(node: Node) -> None:
+async def test_client_error_has_code_and_field(node: Node) -> None:
     node.clock.now_s = time.time()
     clinician = node.cast.clinician
     async with connect(node.runner.url, (clinician.principal, clinician.signing_key)) as api:

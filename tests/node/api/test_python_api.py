@@ -25,7 +25,7 @@ ROOT = Path(__file__).parents[3]
 def test_every_exported_name_is_the_one_that_type_checkers_see() -> None:
     source = Path(medlock.__file__).read_text("utf-8")
     typed: dict[str, object] = {}
-    exec("\n".join(re.findall(r"^    (from .*)$", source, re.MULTILINE)), {}, typed)  # noqa: S102
+    exec("\n".join(re.findall(r"^    (from .*)$", source, re.MULTILINE)), {}, typed)
     assert {name: getattr(medlock, name) for name in medlock.__all__} == typed
     assert set(medlock.__all__) <= set(dir(medlock))
     assert not hasattr(medlock, "Transport")

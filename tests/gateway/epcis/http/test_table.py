@@ -4,7 +4,7 @@ from gateway.epcis.http.routes import EPCIS_ROUTES
 from node.api.auth.access import Scope
 from node.api.server.limits import URL_BYTES_MAX
 from tests.gateway.epcis.epcis_client import EpcisClient, Harness, members_in, problem
-from tests.node.api.test_openapi import KEYWORDS, TYPES, schemas_in
+from tests.support.openapi import KEYWORDS, TYPES, schemas_in
 
 CAPTURE = {"captureEvents", "listCaptureJobs", "getCaptureJob", "captureEvent"}
 ROOT = {"getEpcisRoot", "getEpcisRootSlash", "releasePageToken"}

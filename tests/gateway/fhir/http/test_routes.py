@@ -2,7 +2,7 @@
 
 from gateway.fhir.http.routes import FHIR_ROUTES
 from tests.gateway.http.harness import Harness
-from tests.node.api.test_openapi import KEYWORDS, TYPES, schemas_in
+from tests.support.openapi import KEYWORDS, TYPES, schemas_in
 
 NEEDS = {
     "getCapabilities": None,

@@ -1,15 +1,15 @@
-"""The header with which a proxy names its caller before the TLS handshake."""
+"""Parsing of the PROXY protocol header, which names the client before the TLS handshake."""
 
 from ipaddress import ip_address
 
 import pytest
 
 from node.api.server.addresses import read_proxy_header
+from tests.node.api.helpers import PROXY_HEADER
 
 SIGNATURE = b"\r\n\r\n\x00\r\nQUIT\n"
-TEXT = b"PROXY TCP4 192.0.2.1 192.0.2.2 56324 443\r\n"
 HEADERS = {
-    TEXT: "192.0.2.1",
+    PROXY_HEADER: "192.0.2.1",
     b"PROXY TCP6 2001:db8::1 ::1 56324 443\r\n": "2001:db8::1",
     b"PROXY UNKNOWN\r\n": None,
     SIGNATURE + b"\x21\x11\x00\x0c" + ip_address("192.0.2.1").packed + bytes(8): "192.0.2.1",
@@ -19,7 +19,7 @@ HEADERS = {
 
 
 @pytest.mark.parametrize(("header", "source"), HEADERS.items())
-def test_only_a_whole_header_is_read(header: bytes, source: str | None) -> None:
+def test_parses_only_complete_headers(header: bytes, source: str | None) -> None:
     assert read_proxy_header(header + b"\x16\x03\r\n") == (len(header), source)
     assert {read_proxy_header(header[:size]) for size in range(len(header))} == {(0, None)}
 
@@ -27,11 +27,11 @@ def test_only_a_whole_header_is_read(header: bytes, source: str | None) -> None:
 @pytest.mark.parametrize(
     "received",
     [
-        b"\x16" + TEXT,
+        b"\x16" + PROXY_HEADER,
         b"PROXY TCP4 \xff ::1 1 1\r\n",
         SIGNATURE + b"\x21\x11\x00\x01a",
         SIGNATURE + b"\x31\x11\x00\x0c" + bytes(12),
     ],
 )
-def test_anything_else_names_nobody(received: bytes) -> None:
+def test_other_data_has_no_source(received: bytes) -> None:
     assert read_proxy_header(received) == (0, None)

@@ -1,4 +1,4 @@
-"""Whom a request counts for: the address that connects, or what a trusted proxy says."""
+"""The source of a request: the connecting address, or the one that a trusted proxy reports."""
 
 from ipaddress import ip_network
 
@@ -11,7 +11,7 @@ PROXIES = [ip_network("10.0.0.0/24"), ip_network("fd00::1")]
 
 
 class FromAddress:
-    """A transport whose other end has an address."""
+    """A fake transport with a peer address."""
 
     def __init__(self, address: str) -> None:
         self.address = address
@@ -39,7 +39,7 @@ class FromAddress:
         ("::ffff:10.0.0.1", {"X-Forwarded-For": "192.0.2.9"}, "192.0.2.9"),
     ],
 )
-def test_only_what_a_trusted_proxy_has_added_is_believed(
+def test_uses_only_addresses_added_by_trusted_proxies(
     nearest: str, headers: dict[str, str], expected: str
 ) -> None:
     transport = FromAddress(nearest)
@@ -51,14 +51,14 @@ def test_only_what_a_trusted_proxy_has_added_is_believed(
         assert forwarded_party(received, nearest, PROXIES).removesuffix("/64") == expected
 
 
-def test_headers_are_believed_only_when_all_have_arrived() -> None:
+def test_uses_forwarding_headers_only_when_complete() -> None:
     forged = b"GET / HTTP/1.1\r\nX-Forwarded-For: 1.1.1.1\r\n"
     assert forwarded_party(forged, "10.0.0.1", PROXIES) == "10.0.0.1"
     whole = forged + b"x-forwarded-for: 192.0.2.9\r\n\r\n"
     assert forwarded_party(whole, "10.0.0.1", PROXIES) == "192.0.2.9"
 
 
-def test_one_party_has_a_whole_network_of_ipv6() -> None:
+def test_ipv6_network_counts_as_one_party() -> None:
     assert party_of("2001:db8:0:7::1") == party_of("2001:db8:0:7:ffff::2") == "2001:db8:0:7::/64"
     assert party_of("2001:db8:0:7::1") != party_of("2001:db8:0:8::1")
     assert party_of("fe80::1%eth0") == party_of("fe80::2")

@@ -1,5 +1,5 @@
-"""Requests, openings, proposals, erasures and releases that concern a patient, over HTTP; and what
-a proxy sees of them."""
+"""A patient's requests, emergencies, care plans, erasures, legal holds and key grants over HTTP,
+and which of them a proxy can see."""
 
 from typing import Any
 
@@ -31,15 +31,14 @@ from ledger.schema.consent import (
 from ledger.schema.fields import Permission
 from ledger.schema.record import ReleaseEntry
 from tests.node.api.conftest import Node
-from tests.node.api.test_consent_reading import HOSPITAL_B, with_a_record
-from tests.node.api.test_reading import pages
+from tests.node.api.helpers import HOSPITAL_B, committed, pages, with_a_record
 
 NOTE = b"a sealed note"
 LISTINGS = (
     *("records", "categories", "consents", "accesses", "requests", "releases", "proxies"),
     *("emergencies", "careplans", "erasures", "holds"),
 )
-OF_POWER: dict[str, Permission] = {
+PERMISSION_BY_LIST: dict[str, Permission] = {
     "consents": "consent",
     "accesses": "consent",
     "requests": "consent",
@@ -50,19 +49,14 @@ OF_POWER: dict[str, Permission] = {
     "erasures": "erasure",
     "holds": "erasure",
 }
-"""The power, besides reading, that lets a proxy see a listing."""
-
-
-async def committed(node: Node, builder: TransactionBuilder) -> None:
-    result = await node.solo.committed_now(node.transactions.finish(builder))
-    assert result.ok, result
+"""The permission, other than reading, that lets a proxy see each list."""
 
 
 def patients(node: Node) -> TransactionBuilder:
     return node.transactions.builder(node.cast.patient)
 
 
-async def test_requests_page_by_page_with_the_patients_answer(node: Node) -> None:
+async def test_lists_requests_with_the_patients_response(node: Node) -> None:
     owner, _ = await with_a_record(node)
     asked = []
     for _ in range(3):
@@ -75,7 +69,7 @@ async def test_requests_page_by_page_with_the_patients_answer(node: Node) -> Non
     assert (entry.organization, entry.purposes, entry.effect) == ("hospital-a", ("TREAT",), None)
 
 
-async def test_emergencies_page_by_page(node: Node) -> None:
+async def test_lists_emergencies(node: Node) -> None:
     owner, _ = await with_a_record(node)
     builder = node.transactions.builder(node.cast.clinician)
     patient = node.cast.patient
@@ -121,9 +115,9 @@ async def test_care_plans_with_their_versions_and_goal_reports(node: Node) -> No
     assert (await node.solo.committed_now(other)).ok
     for path in (f"/v1/careplans/{plan.hex()}/versions", f"/v1/careplans/{plan.hex()}/goals"):
         assert (await node.get(path, node.cast.patient)).status == 200
-        refused = await node.get(path, node.cast.other_patient)
+        failure_of = await node.get(path, node.cast.other_patient)
         unknown = await node.get(path.replace(plan.hex(), "0" * 64), node.cast.other_patient)
-        assert (refused.status, refused.body) == (404, unknown.body)
+        assert (failure_of.status, failure_of.body) == (404, unknown.body)
 
 
 async def test_erasures_name_every_member_that_owes_an_attestation(node: Node) -> None:
@@ -137,11 +131,11 @@ async def test_erasures_name_every_member_that_owes_an_attestation(node: Node) -
     (found,) = await pages(node, f"/v1/patients/{owner}/erasures")
     entry = from_document(ErasureEntry, found["erasure"])
     assert (found["id"], entry.record, entry.status) == (asked.hex(), record, "erased")
-    # Of the three members one has a node.
+    # Only one of the three members has a node.
     assert found["attestations"] == [{"organization": "hospital-a", "attestation": None}]
 
 
-async def test_holds_those_that_were_released_too(node: Node) -> None:
+async def test_lists_legal_holds_including_lifted_ones(node: Node) -> None:
     owner, _ = await with_a_record(node)
     builder = node.transactions.builder(node.cast.administrator)
     first = builder.place_hold(node.cast.patient.principal)
@@ -157,7 +151,7 @@ async def test_holds_those_that_were_released_too(node: Node) -> None:
     assert entries[second].released_ms is None
 
 
-async def test_releases_page_by_page(node: Node) -> None:
+async def test_lists_key_grants(node: Node) -> None:
     owner, _ = await with_a_record(node)
     patient, author = node.cast.patient.principal, organization_owner("hospital-a")
     builder = node.transactions.builder(node.cast.clinician)
@@ -175,7 +169,7 @@ async def test_releases_page_by_page(node: Node) -> None:
     assert from_document(ReleaseEntry, found[0]["release"]).access is None
 
 
-async def test_an_access_is_listed_with_what_the_patient_doubts_about_it(node: Node) -> None:
+async def test_lists_access_with_its_dispute(node: Node) -> None:
     owner, record = await with_a_record(node)
     builder = node.transactions.builder(node.cast.clinician)
     claim = AccessClaim(
@@ -196,11 +190,11 @@ async def test_an_access_is_listed_with_what_the_patient_doubts_about_it(node: N
     builder.add(AccessDispute(access_id(logged, tip.header.timestamp_ms), None))
     await committed(node, builder)
     (after,) = await pages(node, path)
-    doubt = from_document(DisputeEntry, after["dispute"])
-    assert (doubt.disputed_by, doubt.outcome) == (node.cast.patient.principal, None)
+    dispute = from_document(DisputeEntry, after["dispute"])
+    assert (dispute.disputed_by, dispute.outcome) == (node.cast.patient.principal, None)
 
 
-async def test_an_earlier_epoch_of_a_key_is_told_by_its_number(node: Node) -> None:
+async def test_returns_an_earlier_epoch_by_number(node: Node) -> None:
     await with_a_record(node)
     patient = node.cast.patient.principal
     ours = (node.transactions.author(),)
@@ -229,13 +223,13 @@ async def appointed(node: Node, scope: ProxyScope, proxy: Wallet, *, new: bool =
 
 
 async def seen_by(node: Node, proxy: Wallet, owner: str) -> set[str]:
-    """The listings that are open to the proxy."""
+    """Returns the names of the lists that the proxy can read."""
     replies = {what: await node.get(f"/v1/patients/{owner}/{what}", proxy) for what in LISTINGS}
     assert {reply.status for reply in replies.values()} <= {200, 404}
     return {what for what, reply in replies.items() if reply.status == 200}
 
 
-async def test_a_proxy_sees_what_his_powers_are_about(node: Node) -> None:
+async def test_proxy_sees_the_lists_that_their_permissions_cover(node: Node) -> None:
     owner, record = await with_a_record(node)
     proxy = node.cast.proxy
     await appointed(node, ProxyScope(("read",)), proxy)
@@ -247,12 +241,12 @@ async def test_a_proxy_sees_what_his_powers_are_about(node: Node) -> None:
 
     for power in ("consent", "care", "erasure"):
         await appointed(node, ProxyScope((power,)), proxy, new=False)  # type: ignore[arg-type]
-        about = {what for what, needed in OF_POWER.items() if needed == power}
+        about = {what for what, needed in PERMISSION_BY_LIST.items() if needed == power}
         assert await seen_by(node, proxy, owner) == about
         assert (await node.get(f"/v1/records/{record.hex()}", proxy)).status == 404
 
 
-async def test_a_proxy_for_one_category_sees_what_stands_in_it_and_no_listing(node: Node) -> None:
+async def test_proxy_for_one_category_sees_its_entries_but_no_full_lists(node: Node) -> None:
     owner, record = await with_a_record(node)
     entry = (await node.get(f"/v1/records/{record.hex()}", node.cast.patient)).document["record"]
     category = bytes.fromhex(entry["content"]["category"])

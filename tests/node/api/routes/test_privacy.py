@@ -1,4 +1,4 @@
-"""What a privacy officer has to do, over HTTP and without naming a patient."""
+"""The task lists of privacy officers, over HTTP."""
 
 from typing import Any
 
@@ -12,7 +12,7 @@ from ledger.schema.consent import AccessDispute
 from ledger.schema.policies import DAY_MS
 from node.api.routes.privacy import ROUTES as PRIVACY_ROUTES
 from tests.node.api.conftest import Node
-from tests.node.api.test_consent_reading import with_a_record
+from tests.node.api.helpers import with_a_record
 
 OWN = "/v1/organizations/hospital-a"
 OTHER = "/v1/organizations/hospital-b"
@@ -24,7 +24,7 @@ async def committed(node: Node, builder: TransactionBuilder) -> None:
 
 
 async def listed(node: Node, path: str, query: str = "") -> list[Any]:
-    """Every entry, from pages of one."""
+    """Returns every item of a list, fetched one per page."""
     found: list[Any] = []
     after = ""
     while True:
@@ -42,7 +42,7 @@ def opening(node: Node, patient: Wallet, clinician: Wallet | None = None) -> Tra
     return builder
 
 
-async def test_an_auditor_lists_what_the_own_staff_has_read_by_person_and_time(node: Node) -> None:
+async def test_auditor_lists_staff_accesses_by_person_and_time(node: Node) -> None:
     _, record = await with_a_record(node)
     patient, reader = node.cast.patient.principal, node.cast.clinician.principal
     times = []
@@ -69,10 +69,10 @@ async def test_an_auditor_lists_what_the_own_staff_has_read_by_person_and_time(n
     builder = node.transactions.builder(node.cast.patient)
     builder.add(AccessDispute(bytes.fromhex(found[0]["id"]), None))
     await committed(node, builder)
-    assert await listed(node, f"{OWN}/disputes") == [], "somebody else has to judge"
+    assert await listed(node, f"{OWN}/disputes") == [], "another organization must resolve it"
 
 
-async def test_emergencies_are_listed_for_who_opened_them(node: Node) -> None:
+async def test_emergencies_are_listed_for_the_organization_that_opened_them(node: Node) -> None:
     await with_a_record(node)
     await committed(node, opening(node, node.cast.patient))
     (opened,) = await listed(node, f"{OWN}/emergencies")
@@ -80,7 +80,7 @@ async def test_emergencies_are_listed_for_who_opened_them(node: Node) -> None:
     assert await listed(node, f"{OWN}/reviews") == []
 
 
-async def test_a_refusal_for_an_overdue_review_names_the_emergency(node: Node) -> None:
+async def test_overdue_review_error_names_the_emergency(node: Node) -> None:
     await with_a_record(node)
     rng = node.solo.consortium.random
     stranger = new_wallet("clinician", "hospital-b", rng, suite=Suite.X25519)
@@ -99,7 +99,7 @@ async def test_a_refusal_for_an_overdue_review_names_the_emergency(node: Node) -
     assert due["id"] in reply.document["detail"]
 
 
-async def test_nobody_sees_the_duties_of_another_organization(node: Node) -> None:
+async def test_another_organizations_tasks_are_denied(node: Node) -> None:
     for name in (route.path.rpartition("/")[2] for route in PRIVACY_ROUTES):
         reply = await node.get(f"{OTHER}/{name}", node.cast.auditor)
         assert (reply.status, reply.code) == (403, "auth.organization")

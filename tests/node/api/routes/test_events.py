@@ -1,13 +1,7 @@
 """The event stream: in order, resumable after any event, without loss or repetition."""
 
 import asyncio
-import json
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
-from dataclasses import dataclass
-from typing import Any
 
-import aiohttp
 import pytest
 
 from chain.keys import SigningKey
@@ -19,52 +13,8 @@ from ledger.schema.recovery import RecoveryComplete, RecoveryOpen
 from node.api.routes import events
 from node.api.server.limits import EVENT_STREAMS_CALLER_MAX
 from tests.node.api.conftest import Node
-
-
-@dataclass
-class Event:
-    id: str
-    kind: str
-    document: Any
-
-
-class Stream:
-    def __init__(self, response: aiohttp.ClientResponse) -> None:
-        self.response = response
-
-    async def next(self) -> Event | None:
-        """The next event; None at the end of the stream."""
-        async with asyncio.timeout(5):
-            return await self._next()
-
-    async def _next(self) -> Event | None:
-        fields: dict[str, str] = {}
-        while True:
-            line = (await self.response.content.readline()).decode()
-            if not line:
-                return None
-            name, _, value = line.rstrip("\n").partition(": ")
-            if name:
-                fields[name] = value
-            elif "event" in fields:
-                return Event(fields.get("id", ""), fields["event"], json.loads(fields["data"]))
-
-    async def take(self, count: int) -> list[Event]:
-        found = [await self.next() for _ in range(count)]
-        return [each for each in found if each is not None]
-
-
-@asynccontextmanager
-async def listening(
-    node: Node, query: str = "", last_event_id: str | None = None, wallet: Wallet | None = None
-) -> AsyncIterator[Stream]:
-    headers = {"Authorization": f"Bearer {await node.token(wallet or node.cast.administrator)}"}
-    if last_event_id is not None:
-        headers["Last-Event-ID"] = last_event_id
-    async with node.session.get(node.runner.url + "/v1/events" + query, headers=headers) as found:
-        assert found.status == 200, await found.read()
-        assert found.headers["Content-Type"] == "text/event-stream"
-        yield Stream(found)
+from tests.node.api.helpers import listening
+from tests.support.waiting import TIMEOUT_S
 
 
 async def block_of(node: Node, count: int) -> list[str]:
@@ -78,7 +28,7 @@ async def block_of(node: Node, count: int) -> list[str]:
     return ids
 
 
-async def test_a_listener_gets_what_is_committed_from_now_on(node: Node) -> None:
+async def test_listener_receives_new_commits(node: Node) -> None:
     await block_of(node, 1)
     async with listening(node) as stream:
         ids = await block_of(node, 2)
@@ -91,9 +41,7 @@ async def test_a_listener_gets_what_is_committed_from_now_on(node: Node) -> None
 
 
 @pytest.mark.parametrize("seen", range(8))
-async def test_whoever_comes_back_misses_nothing_and_hears_nothing_twice(
-    node: Node, seen: int
-) -> None:
+async def test_resumes_without_gaps_or_duplicates(node: Node, seen: int) -> None:
     for count in (2, 0, 3):
         await block_of(node, count)
     async with listening(node, "?after=0") as stream:
@@ -106,17 +54,17 @@ async def test_whoever_comes_back_misses_nothing_and_hears_nothing_twice(
 
 
 @pytest.mark.parametrize("event_id", ["x", "-1", "1.x", "01", "1.", "0.0", "9" * 40, "1\u0661"])
-async def test_ids_of_no_event_are_refused(node: Node, event_id: str) -> None:
+async def test_rejects_malformed_event_id(node: Node, event_id: str) -> None:
     reply = await node.get("/v1/events", node.cast.auditor, headers={"Last-Event-ID": event_id})
     assert (reply.status, reply.code) == (400, "events.wrong_id")
 
 
-async def test_a_node_that_is_behind_says_so(node: Node) -> None:
+async def test_lagging_node_reports_that_the_event_is_ahead(node: Node) -> None:
     reply = await node.get("/v1/events", node.cast.auditor, headers={"Last-Event-ID": "5"})
     assert (reply.status, reply.code) == (409, "events.ahead")
 
 
-async def test_streams_of_one_caller_are_bounded_and_given_back(node: Node) -> None:
+async def test_streams_per_caller_are_limited_and_freed(node: Node) -> None:
     for _ in range(EVENT_STREAMS_CALLER_MAX):
         context = listening(node)
         await context.__aenter__()
@@ -134,7 +82,7 @@ async def test_a_stream_ends_with_the_token_that_opened_it(
         assert await stream.next() is None
 
 
-async def test_a_stream_ends_with_the_key_before_the_next_block_is_told(node: Node) -> None:
+async def test_stream_ends_before_the_next_block_when_its_key_is_revoked(node: Node) -> None:
     auditor = node.cast.auditor
     async with listening(node, wallet=auditor) as stream:
         builder = node.transactions.builder(auditor)
@@ -143,11 +91,12 @@ async def test_a_stream_ends_with_the_key_before_the_next_block_is_told(node: No
         assert await stream.next() is None
 
 
-async def test_a_node_that_stops_ends_its_streams_at_once(node: Node) -> None:
+async def test_stopping_node_ends_its_streams_immediately(node: Node) -> None:
+    node.runner._web_runner._shutdown_timeout = 3_600  # The grace period must not be what ends it.
     async with listening(node) as stream:
         stopping = asyncio.ensure_future(node.runner.cleanup())
         assert await stream.next() is None
-        await asyncio.wait_for(stopping, 3)
+        await asyncio.wait_for(stopping, TIMEOUT_S)
 
 
 async def break_the_glass(node: Node, patient: Wallet, times: int = 1) -> str:
@@ -167,7 +116,7 @@ async def break_the_glass(node: Node, patient: Wallet, times: int = 1) -> str:
     return cases[0].hex()
 
 
-async def test_a_patient_hears_at_once_of_broken_glass_and_of_nobody_elses(node: Node) -> None:
+async def test_patient_is_alerted_only_to_their_own_break_glass_access(node: Node) -> None:
     cast = node.cast
     case = await break_the_glass(node, cast.patient)
     other = await break_the_glass(node, cast.other_patient)
@@ -182,11 +131,11 @@ async def test_a_patient_hears_at_once_of_broken_glass_and_of_nobody_elses(node:
     }
     assert heard[2].document == {"height": 2}
     async with listening(node, "?after=0") as stream:
-        told = [each for each in await stream.take(10) if each.kind == "alert"]
-    assert [each.document["subject"] for each in told] == [case, other]
+        reported = [each for each in await stream.take(10) if each.kind == "alert"]
+    assert [each.document["subject"] for each in reported] == [case, other]
 
 
-async def test_a_patient_hears_at_once_of_a_read_and_of_new_keys(node: Node) -> None:
+async def test_patient_is_alerted_to_reads_and_key_changes(node: Node) -> None:
     patient, clinician = node.cast.patient, node.cast.clinician
     registered, (record,) = node.transactions.register(patient, b"content")
     assert (await node.solo.committed_now(registered)).ok
@@ -203,7 +152,7 @@ async def test_a_patient_hears_at_once_of_a_read_and_of_new_keys(node: Node) -> 
         heard = await stream.take(2)
     assert [each.document.get("kind") for each in heard] == ["access.log", "recovery.open"]
 
-    # This ends the old key's streams. The hospital's software hears of it, to pass it on.
+    # This ends the old key's streams. The hospital's service gets the alert and passes it on.
     builder = node.transactions.builder(patient)
     builder.add(RecoveryComplete(patient.principal, keys.signing_key))
     async with listening(node, wallet=node.cast.service) as stream:
@@ -222,7 +171,7 @@ async def test_an_alert_is_repeated_if_its_transaction_event_was_not_received(no
     assert (alert.id, alert.document["subject"]) == ("", case)
 
 
-async def test_what_the_ledger_rejected_alerts_nobody(node: Node) -> None:
+async def test_rejected_transaction_causes_no_alert(node: Node) -> None:
     await break_the_glass(node, node.cast.patient, times=2)
     async with listening(node, last_event_id="1") as stream:
         heard = await stream.take(4)
@@ -230,7 +179,7 @@ async def test_what_the_ledger_rejected_alerts_nobody(node: Node) -> None:
     assert heard[2].document["result"]["code"] == "emergency.open_already"
 
 
-async def test_unusually_many_emergencies_are_an_alert_of_their_own(node: Node) -> None:
+async def test_emergency_surge_causes_its_own_alert(node: Node) -> None:
     registered, _ = node.transactions.register(node.cast.patient, b"content")
     assert (await node.solo.committed_now(registered)).ok
     surge = Policies().emergency_surge

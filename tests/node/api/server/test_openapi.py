@@ -2,45 +2,15 @@
 
 import json
 import re
-from collections.abc import Iterator
 from typing import Any
 
+from client import endpoints
 from node.api.server.app import ROUTES
 from tests.node.api.conftest import Node
-
-KEYWORDS = {
-    "$ref", "additionalProperties", "anyOf", "const", "contentEncoding", "contentMediaType",
-    "default", "description", "enum", "items", "maxItems", "maxLength", "maximum", "minItems",
-    "minLength", "minimum", "pattern", "properties", "required", "title", "type",
-}  # fmt: skip
-TYPES = {"object", "array", "string", "integer", "number", "boolean", "null"}
+from tests.support.openapi import KEYWORDS, TYPES, nested, schemas_in
 
 
-def schemas_in(document: Any) -> Iterator[dict[str, Any]]:
-    """Every schema of the document, including nested ones."""
-    if isinstance(document, list):
-        for each in document:
-            yield from schemas_in(each)
-    elif isinstance(document, dict):
-        for name, value in document.items():
-            if name == "schema":
-                yield from nested(value)
-            else:
-                yield from schemas_in(value)
-
-
-def nested(schema: dict[str, Any]) -> Iterator[dict[str, Any]]:
-    yield schema
-    for each in schema.get("properties", {}).values():
-        yield from nested(each)
-    for each in schema.get("anyOf", []):
-        yield from nested(each)
-    for name in ("items", "additionalProperties"):
-        if isinstance(schema.get(name), dict):
-            yield from nested(schema[name])
-
-
-async def test_the_description_is_openapi_3_1(node: Node) -> None:
+async def test_document_is_openapi_3_1(node: Node) -> None:
     reply = await node.get("/openapi.json")
     document = reply.document
     assert document["openapi"].startswith("3.1.")
@@ -62,7 +32,7 @@ async def test_the_description_is_openapi_3_1(node: Node) -> None:
             assert all(answer["description"] for answer in operation["responses"].values())
 
 
-async def test_schemas_are_json_schema_and_references_lead_somewhere(node: Node) -> None:
+async def test_schemas_are_valid_and_references_resolve(node: Node) -> None:
     document = (await node.get("/openapi.json")).document
     found = list(schemas_in(document["paths"]))
     found += [it for each in document["components"]["schemas"].values() for it in nested(each)]
@@ -78,7 +48,7 @@ async def test_schemas_are_json_schema_and_references_lead_somewhere(node: Node)
                 target = target[step]
 
 
-async def test_security_says_what_the_table_says(node: Node) -> None:
+async def test_security_matches_the_access_rules(node: Node) -> None:
     document = (await node.get("/openapi.json")).document
     flows = document["components"]["securitySchemes"]["smart"]["flows"]
     scopes = set(flows["clientCredentials"]["scopes"])
@@ -90,7 +60,7 @@ async def test_security_says_what_the_table_says(node: Node) -> None:
         assert listed <= scopes
 
 
-async def test_the_page_loads_nothing_and_runs_nothing(node: Node) -> None:
+async def test_reference_page_has_no_scripts_or_external_resources(node: Node) -> None:
     reply = await node.get("/docs")
     page = reply.body.decode()
     assert "<script" not in page
@@ -103,7 +73,16 @@ async def test_the_page_loads_nothing_and_runs_nothing(node: Node) -> None:
     assert "unsafe" not in policy
 
 
-async def test_the_description_is_the_same_bytes_each_time(node: Node) -> None:
+async def test_document_is_deterministic(node: Node) -> None:
     first, second = [await node.get("/openapi.json") for _ in range(2)]
     assert first.body == second.body
     assert json.loads(first.body)
+
+
+async def test_every_endpoint_refers_to_its_response_type(node: Node) -> None:
+    paths = (await node.get("/openapi.json")).document["paths"]
+    declared = [each for each in vars(endpoints).values() if isinstance(each, endpoints.Endpoint)]
+    assert len(declared) > 50
+    for endpoint in declared:
+        content = paths[endpoint.path]["get"]["responses"]["200"]["content"]
+        assert set(content["application/json"]["schema"]) == {"$ref"}, endpoint.path

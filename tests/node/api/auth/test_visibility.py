@@ -1,8 +1,8 @@
-"""Every route about a patient gives the same people the same answer as the ledger's decision: who
-could read nothing of a patient gets the answer for a patient who does not exist.
+"""Every route about a patient agrees with the ledger's access decision: a caller who could read
+nothing of a patient gets the same response as for a patient who does not exist.
 
-The routes come from the table. One whose path begins with a word that this test does not know makes
-it fail, until somebody has said whether it is about patients.
+The test covers all declared routes. A route with a new first path segment makes it fail until that
+segment is classified as about patients or not.
 """
 
 from typing import Any, get_args
@@ -21,8 +21,7 @@ from ledger.schema.record import RECORD, SCOPE
 from node.api.server.app import ROUTES
 from node.api.server.routing import Route
 from tests.node.api.conftest import Node, Reply
-from tests.node.api.test_care_reading import committed
-from tests.node.api.test_consent_reading import with_a_record
+from tests.node.api.helpers import committed, with_a_record
 
 ABOUT_PATIENTS = {"patients", "records", "consents", "careplans"}
 ABOUT_OTHER_THINGS = {
@@ -34,8 +33,8 @@ ABOUT_OTHER_THINGS = {
     *("gateway", "dev", "organizations", "items", "products", "parties"),
     *("shipments", "recalls", "lots", "verifications", "alerts", "supply"),
 }
-"""`state`, `events` and `receipts` have tests of their own below; `organizations` is for privacy
-officers (`test_duty_reading`)."""
+"""`state`, `events` and `receipts` have their own tests below. `organizations` is for privacy
+officers (`test_privacy`)."""
 TABLE = [
     route
     for route in ROUTES
@@ -44,7 +43,7 @@ TABLE = [
 UNRESTRICTED = {"administrator", "service"}
 
 
-def test_every_route_is_known_to_be_about_patients_or_not() -> None:
+def test_every_route_is_classified_as_about_patients_or_not() -> None:
     words = {route.path.split("/")[2] for route in ROUTES if route.path.startswith("/v1/")}
     assert words - ABOUT_PATIENTS - ABOUT_OTHER_THINGS == set()
     assert all(
@@ -82,7 +81,7 @@ async def people(node: Node) -> dict[str, Wallet]:
 
 
 def is_permitted(node: Node, wallet: Wallet, record: bytes) -> bool:
-    """Whether the ledger's decision lets somebody read the patient's only record."""
+    """Returns whether the ledger's decision lets `wallet` read the patient's only record."""
     with node.solo.store.snapshot() as state:
         target = patient_queries.target(state, record)
         assert target is not None
@@ -93,7 +92,7 @@ def is_permitted(node: Node, wallet: Wallet, record: bytes) -> bool:
         )
 
 
-async def test_who_could_read_nothing_of_a_patient_does_not_learn_that_there_is_anything(
+async def test_caller_without_access_cannot_detect_the_patient(
     node: Node, people: dict[str, Wallet]
 ) -> None:
     owner, record = await with_a_record(node)
@@ -141,7 +140,7 @@ async def test_who_could_read_nothing_of_a_patient_does_not_learn_that_there_is_
             assert (reply.status, reply.body) == (404, nobody.body), (name, route.name)
 
 
-async def test_the_raw_state_tells_staff_no_more_than_the_routes_do(
+async def test_raw_state_reveals_no_more_than_the_routes(
     node: Node, people: dict[str, Wallet]
 ) -> None:
     owner, record = await with_a_record(node)

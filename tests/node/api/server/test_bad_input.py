@@ -98,7 +98,7 @@ PATHS = [
 
 @pytest.mark.parametrize(("path", "field"), PATHS)
 @pytest.mark.long
-async def test_paths_and_queries(node: Node, path: str, field: str) -> None:
+async def test_invalid_path_or_query_names_the_field(node: Node, path: str, field: str) -> None:
     reply = await node.get(path, node.cast.administrator)
     assert reply.status == 400
     assert reply.document["field"] == field
@@ -106,8 +106,8 @@ async def test_paths_and_queries(node: Node, path: str, field: str) -> None:
     assert MARK not in reply.body.decode()
 
 
-def test_every_parameter_refuses_what_has_another_form() -> None:
-    """Else a slip is answered with "there is none"."""
+def test_every_parameter_rejects_malformed_values() -> None:
+    """Otherwise a typo would get a misleading "not found" response."""
     asked = [route for route in ROUTES if route.path.startswith("/v1/")]
     parameters = [(route.path, each) for route in asked for each in route.parameters]
     assert len(parameters) > 50
@@ -150,7 +150,7 @@ NOT_FOUND = [
 
 
 @pytest.mark.parametrize("path", NOT_FOUND)
-async def test_what_is_not_there(node: Node, path: str) -> None:
+async def test_unknown_resource_is_404(node: Node, path: str) -> None:
     reply = await node.get(path, node.cast.administrator)
     assert reply.status == 404
     assert reply.code
@@ -158,7 +158,7 @@ async def test_what_is_not_there(node: Node, path: str) -> None:
 
 
 @pytest.mark.parametrize("method", ["POST", "PATCH", "DELETE", "OPTIONS", "HEAD", "TRACE"])
-async def test_methods_that_a_path_has_not(node: Node, method: str) -> None:
+async def test_unsupported_method_is_405(node: Node, method: str) -> None:
     reply = await node.ask(method, "/v1/status", wallet=node.cast.clinician)
     assert (reply.status, reply.headers["Allow"]) == (405, "GET")
 
@@ -206,7 +206,7 @@ BODIES: list[tuple[str, bytes, dict[str, str], int, str]] = [
     [each[1:] for each in BODIES],
     ids=[each[0] for each in BODIES],
 )
-async def test_bodies(
+async def test_rejects_malformed_bodies(
     node: Node, body: bytes, headers: dict[str, str], status: int, code: str
 ) -> None:
     root = node.solo.store.tip()
@@ -246,7 +246,7 @@ async def transaction_cases(node: Node) -> list[tuple[str, bytes, tuple[bytes, .
     ]
 
 
-async def test_transactions_that_no_honest_sender_makes(node: Node) -> None:
+async def test_rejects_invalid_transactions(node: Node) -> None:
     for name, raw, attachments, code in await transaction_cases(node):
         reply = await node.submit(raw, attachments)
         assert 400 <= reply.status < 500, name
@@ -267,12 +267,12 @@ async def test_values_that_msgspec_would_quote_are_not_echoed(node: Node) -> Non
     assert MARK not in reply.body.decode()
 
 
-async def test_a_body_where_none_belongs(node: Node) -> None:
+async def test_rejects_unexpected_body(node: Node) -> None:
     reply = await node.get("/v1/status", node.cast.clinician, data=b"x")
     assert (reply.status, reply.code) == (400, "http.unexpected_body")
 
 
-async def test_wait_and_timeout_have_their_words_and_ranges(node: Node) -> None:
+async def test_validates_wait_and_timeout(node: Node) -> None:
     raw = SUBMISSION.encode(Submission(b"", ()))
     for query in ("wait=forever", "wait=committed&timeout_ms=-1", "timeout_ms=99999999", "now=1"):
         reply: Any = await node.ask(
@@ -286,7 +286,7 @@ async def test_wait_and_timeout_have_their_words_and_ranges(node: Node) -> None:
         assert reply.document["field"].startswith("query")
 
 
-async def test_what_nobody_foresaw_is_an_incident_without_a_word_of_the_request(
+async def test_unexpected_error_is_an_incident_without_request_data(
     node: Node, caplog: pytest.LogCaptureFixture
 ) -> None:
     node.solo.failure = RuntimeError(MARK)
@@ -299,7 +299,7 @@ async def test_what_nobody_foresaw_is_an_incident_without_a_word_of_the_request(
     assert MARK not in str(vars(record))
 
 
-async def test_every_answer_carries_the_security_headers(node: Node) -> None:
+async def test_every_response_has_the_security_headers(node: Node) -> None:
     for path in ("/healthz", "/v1/status", "/nowhere", "/docs"):
         headers = (await node.get(path)).headers
         assert headers["X-Content-Type-Options"] == "nosniff"

@@ -1,7 +1,6 @@
-"""Blocks, state proofs, records, members; in JSON and in MessagePack."""
+"""Routes for blocks, state proofs, records and members, in JSON and MessagePack."""
 
 import base64
-from typing import Any
 
 import msgspec
 
@@ -16,6 +15,7 @@ from consensus.messages import MESSAGE, Prepare
 from ledger.schema.identity import PRINCIPAL, OrganizationEntry, PrincipalEntry
 from ledger.schema.record import CategoryEntry, RecordEntry
 from tests.node.api.conftest import Node
+from tests.node.api.helpers import pages
 from tests.node.api.solo import digest_of
 
 
@@ -23,7 +23,7 @@ def unbase64url(text: str) -> bytes:
     return base64.urlsafe_b64decode(text + "=" * (-len(text) % 4))
 
 
-async def test_a_block_by_height_by_hash_and_the_latest_is_one_block(node: Node) -> None:
+async def test_height_hash_and_latest_return_the_same_block(node: Node) -> None:
     built = node.transactions.enroll(node.transactions.newcomer())
     await node.solo.committed_now(built)
     reader = node.cast.administrator
@@ -39,7 +39,7 @@ async def test_a_block_by_height_by_hash_and_the_latest_is_one_block(node: Node)
     assert (genesis["certificate"], genesis["transactions"]) == (None, [])
 
 
-async def test_pages_of_blocks_meet_without_gap_or_overlap(node: Node) -> None:
+async def test_block_pages_have_no_gaps_or_overlaps(node: Node) -> None:
     for _ in range(4):
         await node.solo.committed_now(node.transactions.enroll(node.transactions.newcomer()))
     heights: list[int] = []
@@ -91,7 +91,7 @@ async def test_a_state_value_comes_with_a_proof_against_a_certified_header(node:
             assert found["value"] is None
 
 
-async def test_messagepack_is_the_same_document(node: Node) -> None:
+async def test_messagepack_response_equals_json(node: Node) -> None:
     as_json = await node.get("/v1/blocks/0", node.cast.administrator)
     packed = await node.get(
         "/v1/blocks/0",
@@ -102,19 +102,7 @@ async def test_messagepack_is_the_same_document(node: Node) -> None:
     assert msgspec.msgpack.decode(packed.body) == as_json.document
 
 
-async def pages(node: Node, path: str) -> list[Any]:
-    items: list[Any] = []
-    query = "?limit=1"
-    while True:
-        page = (await node.get(path + query, node.cast.clinician)).document
-        assert len(page["items"]) <= 1
-        items += page["items"]
-        if page["next"] is None:
-            return items
-        query = f"?limit=1&after={page['next']}"
-
-
-async def test_records_of_a_patient_page_by_page(node: Node) -> None:
+async def test_lists_a_patients_records(node: Node) -> None:
     registration, records = node.transactions.register(node.cast.patient, b"1", b"2", b"3")
     assert (await node.solo.committed_now(registration)).ok
     owner = node.cast.patient.principal.hex()
@@ -131,7 +119,7 @@ async def test_an_owner_without_records_has_an_empty_page(node: Node) -> None:
     assert reply.document == {"items": [], "next": None}
 
 
-async def test_versions_of_a_record_oldest_first(node: Node) -> None:
+async def test_lists_record_versions_oldest_first(node: Node) -> None:
     opening, key = node.transactions.open_category()
     await node.solo.committed_now(opening)
     builder = node.transactions.builder(node.cast.clinician)
@@ -145,7 +133,7 @@ async def test_versions_of_a_record_oldest_first(node: Node) -> None:
     assert [from_document(RecordEntry, each).version for each in found] == [1, 2, 3]
 
 
-async def test_category_keys_of_an_owner(node: Node) -> None:
+async def test_lists_an_owners_category_keys(node: Node) -> None:
     registration, _ = node.transactions.register(node.cast.patient, b"1")
     await node.solo.committed_now(registration)
     owner = node.cast.patient.principal.hex()
@@ -158,7 +146,7 @@ async def test_category_keys_of_an_owner(node: Node) -> None:
     assert (sealed.status, digest_of(sealed.body)) == (200, seals)
 
 
-async def test_members_and_principals(node: Node) -> None:
+async def test_returns_members_and_principals(node: Node) -> None:
     members = (await node.get("/v1/members", node.cast.device)).document["members"]
     names = [from_document(OrganizationEntry, each).id for each in members]
     assert names == ["hospital-a", "hospital-b", "wholesaler"]
@@ -167,15 +155,15 @@ async def test_members_and_principals(node: Node) -> None:
     assert from_document(PrincipalEntry, own["principal"]).kind == "device"
 
 
-async def test_the_time_of_the_chain_is_that_of_its_newest_block(node: Node) -> None:
+async def test_chain_time_is_the_latest_blocks_timestamp(node: Node) -> None:
     registration, _ = node.transactions.register(node.cast.patient)
     await node.solo.committed_now(registration)
-    told = (await node.get("/v1/time", node.cast.patient)).document
+    reported = (await node.get("/v1/time", node.cast.patient)).document
     block = (await node.get("/v1/blocks/1", node.cast.administrator)).document
-    assert told == {"height": 1, "timestamp_ms": block["header"]["timestamp_ms"]}
+    assert reported == {"height": 1, "timestamp_ms": block["header"]["timestamp_ms"]}
 
 
-async def test_the_node_about_itself(node: Node) -> None:
+async def test_reports_status_health_and_metrics(node: Node) -> None:
     operator = node.cast.administrator
     assert (await node.get("/v1/status", operator)).document["node"] == "hospital-a"
     assert (await node.get("/v1/peers", operator)).document == {"peers": []}
@@ -191,7 +179,7 @@ async def test_the_node_about_itself(node: Node) -> None:
     assert (await node.get("/healthz")).status == 200
 
 
-async def test_evidence_can_be_checked_with_what_the_answer_has(node: Node) -> None:
+async def test_evidence_is_verifiable_from_the_response_alone(node: Node) -> None:
     key, genesis_hash = SigningKey(b"k" * 32), node.solo.genesis.hash
     votes = []
     for block_hash in (b"x" * 32, b"y" * 32):

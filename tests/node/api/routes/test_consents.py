@@ -1,41 +1,15 @@
 """A patient's consents, accesses to their data, and current access decisions, over HTTP."""
 
 from chain.document import from_document
-from chain.keys import Suite
 from client.builder import AccessClaim, Provision
 from client.models.patients import ExplainedDecision
-from client.wallets.wallet import card, new_wallet, recipient
+from client.wallets.wallet import recipient
 from ledger.ids import access_id, logged_ms, organization_owner
 from ledger.schema.consent import AccessEntry, ConsentEntry, ConsentRevoke, ReaderIntroduce
 from tests.node.api.conftest import Node
-from tests.node.api.test_reading import pages
+from tests.node.api.helpers import HOSPITAL_B, enrolled_at_b, granted, pages, with_a_record
 
-HOSPITAL_B = organization_owner("hospital-b")
 HOUR_MS = 3_600_000
-
-
-async def with_a_record(node: Node) -> tuple[str, bytes]:
-    """Registers the patient; returns their id in hex, and one of their records."""
-    registration, (record,) = node.transactions.register(node.cast.patient, b"1")
-    assert (await node.solo.committed_now(registration)).ok
-    return node.cast.patient.principal.hex(), record
-
-
-async def granted(node: Node, grantee: bytes, provision: Provision) -> bytes:
-    builder = node.transactions.builder(node.cast.patient)
-    consent = builder.grant_consent(node.cast.patient.principal, grantee, provision)
-    assert (await node.solo.committed_now(node.transactions.finish(builder))).ok
-    return consent
-
-
-async def enrolled_at_b(node: Node) -> bytes:
-    """Enrols a clinician of hospital B; returns their id."""
-    rng = node.solo.consortium.random
-    clinician = new_wallet("clinician", "hospital-b", rng, suite=Suite.X25519)
-    builder = node.transactions.builder(node.cast.other_administrator)
-    builder.enroll(card(clinician))
-    assert (await node.solo.committed_now(node.transactions.finish(builder))).ok
-    return clinician.principal
 
 
 async def decision(node: Node, path: str) -> ExplainedDecision:
@@ -44,7 +18,7 @@ async def decision(node: Node, path: str) -> ExplainedDecision:
     return from_document(ExplainedDecision, reply.document)
 
 
-async def test_a_patients_consents_page_by_page_also_those_that_have_ended(node: Node) -> None:
+async def test_lists_consents_including_ended_ones(node: Node) -> None:
     owner, _ = await with_a_record(node)
     consents = [await granted(node, HOSPITAL_B, Provision(purposes=("TREAT",))) for _ in range(3)]
     builder = node.transactions.builder(node.cast.patient)
@@ -58,7 +32,7 @@ async def test_a_patients_consents_page_by_page_also_those_that_have_ended(node:
     assert own["items"] == found
 
 
-async def test_a_denial_says_what_it_does_not_stop_to_its_patient_and_to_no_other(
+async def test_only_the_patient_sees_the_exemptions_of_a_denial(
     node: Node,
 ) -> None:
     await with_a_record(node)
@@ -69,12 +43,14 @@ async def test_a_denial_says_what_it_does_not_stop_to_its_patient_and_to_no_othe
     builder.grant_consent(node.cast.patient.principal, HOSPITAL_B, Provision("deny"))
     built = node.transactions.finish(builder)
     node.solo.autocommit = True
-    told = (await node.submit(built.raw, query="?wait=committed")).document
+    reported = (await node.submit(built.raw, query="?wait=committed")).document
     node.solo.autocommit = False
     path = f"/v1/consents/{denial.hex()}"
     own = (await node.get(path, node.cast.patient)).document
     assert [each["code"] for each in own["exemptions"]] == ["author.duty_to_treat", "emergency"]
-    assert told["exemptions"] == own["exemptions"], "who denies hears it at once"
+    assert reported["exemptions"] == own["exemptions"], (
+        "the submission's response lists the exemptions"
+    )
     foreign = await node.get(path, node.cast.other_patient)
     unknown = await node.get(f"/v1/consents/{'0' * 96}", node.cast.other_patient)
     assert (foreign.status, foreign.body) == (404, unknown.body)
@@ -83,7 +59,7 @@ async def test_a_denial_says_what_it_does_not_stop_to_its_patient_and_to_no_othe
     assert document["exemptions"] == []
 
 
-async def test_accesses_page_by_page_in_the_order_of_time(node: Node) -> None:
+async def test_lists_accesses_in_time_order(node: Node) -> None:
     owner, record = await with_a_record(node)
     ids = []
     for _ in range(3):
@@ -108,8 +84,8 @@ async def test_accesses_page_by_page_in_the_order_of_time(node: Node) -> None:
     assert (entry.purpose, entry.records) == ("TREAT", (record,))
 
 
-async def test_a_patient_learns_who_looked(node: Node) -> None:
-    """Role, organization and time at least; the name if the reader's organization has sealed it."""
+async def test_patient_sees_who_read_their_record(node: Node) -> None:
+    """The log has the role, organization and time, and the name if the organization sealed it."""
     owner, record = await with_a_record(node)
     patient, reader = node.cast.patient.principal, node.cast.clinician.principal
     logged = []
@@ -138,7 +114,7 @@ async def test_a_patient_learns_who_looked(node: Node) -> None:
     assert found.document["principal"]["organization"] == "hospital-a"
 
 
-async def test_a_decision_explains_itself(node: Node) -> None:
+async def test_decision_includes_an_explanation(node: Node) -> None:
     _, record = await with_a_record(node)
     clinician_b = node.cast.other_administrator.principal
     path = f"/v1/records/{record.hex()}/decision"
@@ -160,7 +136,7 @@ async def test_a_decision_explains_itself(node: Node) -> None:
     assert (own.permit, own.basis) == (True, "patient")
 
 
-async def test_a_decision_names_the_consents_and_lives_by_the_time_of_the_next_block(
+async def test_decision_lists_consents_and_uses_the_next_blocks_time(
     node: Node,
 ) -> None:
     """The reader is an enrolled clinician of a second hospital."""
@@ -179,5 +155,5 @@ async def test_a_decision_names_the_consents_and_lives_by_the_time_of_the_next_b
     assert [each.consent for each in found.considered] == [no, yes]
     assert (await decision(node, query + "&purpose=HRESCH")).permit
     node.clock.now_s += HOUR_MS / 1_000
-    node.tokens.clear()  # they lived five minutes
+    node.tokens.clear()  # They expired after five minutes.
     assert (await decision(node, query + "&purpose=HRESCH")).why == "nothing_permits"

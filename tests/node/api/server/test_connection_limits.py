@@ -1,11 +1,13 @@
-"""Who keeps a slot at a crowded port: who connects seldom, and who has shown a token."""
+"""Under a flood of connections, infrequent and authenticated clients keep their slots."""
 
 import asyncio
+from unittest.mock import Mock
 
 import pytest
 
 from node.api.server.connection_limits import RecentConnections
 from tests.node.api.conftest import Node
+from tests.support.waiting import async_until
 
 
 def test_connections_are_counted_for_one_to_two_windows() -> None:
@@ -19,24 +21,25 @@ def test_connections_are_counted_for_one_to_two_windows() -> None:
     assert recent.of("a") == 0
 
 
-def test_many_parties_cost_no_more_memory_than_twice_the_limit() -> None:
+def test_memory_is_bounded_by_twice_the_party_limit() -> None:
     recent = RecentConnections(10.0, 100)
     for number in range(1_000):
         recent.add(str(number), 0.0)
     assert len(recent._now) + len(recent._before) <= 200
 
 
-async def test_strangers_who_ask_without_a_pause_take_turns(
+async def test_throttles_anonymous_clients_but_not_authenticated_ones(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("node.api.server.connection_limits.ANONYMOUS_REQUESTS_S", 20)
-    loop = asyncio.get_running_loop()
-    began_s = loop.time()
+    limiter = node.runner._limiter
     waiting = asyncio.create_task(several(node, 100))
-    await asyncio.sleep(0.2)
-    waiting.cancel()  # whoever leaves while it waits keeps nobody from their turn
+    await async_until(lambda: limiter._waiting, poll_s=0.001)
+    waiting.cancel()  # A client that leaves while waiting must not block the others.
+    scheduled = Mock(wraps=limiter._schedule_turn)
+    monkeypatch.setattr(limiter, "_schedule_turn", scheduled)
     await several(node, 10)
-    assert loop.time() - began_s > 0.5
+    assert scheduled.called, "responses beyond the free ones wait for a timer"
     await node.token(node.cast.clinician)
     assert (await node.get("/v1/members", node.cast.clinician)).status == 200
     monkeypatch.setattr("node.api.server.connection_limits.ANONYMOUS_REQUESTS_S", 1 / 3_600)

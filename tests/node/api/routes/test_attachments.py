@@ -1,4 +1,4 @@
-"""Uploads and downloads: streamed, checked, within the quota."""
+"""Attachment uploads and downloads: streaming, hash checks and quotas."""
 
 from collections.abc import AsyncIterator
 
@@ -22,7 +22,7 @@ async def upload(node: Node, raw: bytes, digest: str | None = None) -> Reply:
 
 
 @pytest.mark.parametrize("size", [0, 1, 1_000, 1 << 18, (1 << 19)])
-async def test_what_was_uploaded_comes_back_byte_for_byte(node: Node, size: int) -> None:
+async def test_download_returns_the_uploaded_bytes(node: Node, size: int) -> None:
     raw = b"\x07" * size
     assert (await upload(node, raw)).status == 201
     assert (await upload(node, raw)).status == 200
@@ -31,27 +31,27 @@ async def test_what_was_uploaded_comes_back_byte_for_byte(node: Node, size: int)
     assert reply.headers["Content-Type"] == "application/octet-stream"
 
 
-async def test_other_bytes_than_the_hash_names_are_not_kept(node: Node) -> None:
+async def test_upload_with_wrong_hash_is_not_stored(node: Node) -> None:
     reply = await upload(node, b"these", digest_of(b"those"))
     assert (reply.status, reply.code) == (422, "attachment.mismatch")
     assert node.solo.attachments.pending() == []
     assert node.solo.attachments.pending_bytes == 0
 
 
-async def test_more_than_the_consortium_allows_is_413(node: Node) -> None:
+async def test_oversize_upload_is_413(node: Node) -> None:
     assert (await upload(node, bytes((1 << 19) + 1))).status == 413
 
 
-async def test_where_the_quota_is_full_the_node_is_busy(node: Node) -> None:
+async def test_node_is_busy_when_the_quota_is_full(node: Node) -> None:
     for number in range(4):
-        filler = bytes([number]) * (QUOTA_BYTES // 4)
-        node.solo.attachments.put(bytes.fromhex(digest_of(filler)), filler)
+        content = bytes([number]) * (QUOTA_BYTES // 4)
+        node.solo.attachments.put(bytes.fromhex(digest_of(content)), content)
     reply = await upload(node, b"one more")
     assert (reply.status, reply.code) == (503, "attachment.quota")
     assert int(reply.headers["Retry-After"]) > 0
 
 
-async def test_one_principal_does_not_fill_the_room_for_all(node: Node) -> None:
+async def test_one_principal_cannot_use_the_whole_quota(node: Node) -> None:
     greedy = node.cast.clinician
     assert (await upload(node, bytes(QUOTA_BYTES // 4))).status == 201
     reply = await upload(node, b"one more")
@@ -67,14 +67,14 @@ async def test_one_principal_does_not_fill_the_room_for_all(node: Node) -> None:
         assert reply.status == status
 
 
-async def test_an_upload_is_offered_to_other_nodes_once_it_is_whole(node: Node) -> None:
+async def test_complete_upload_is_offered_to_other_nodes(node: Node) -> None:
     await upload(node, b"these", digest_of(b"those"))
     assert node.solo.offers == []
     await upload(node, b"those")
     assert node.solo.offers == [(bytes.fromhex(digest_of(b"those")), 5)]
 
 
-async def test_the_size_must_be_known_before(node: Node) -> None:
+async def test_upload_requires_content_length(node: Node) -> None:
     async def pieces() -> AsyncIterator[bytes]:
         yield b"piece"
 
@@ -88,7 +88,7 @@ async def test_the_size_must_be_known_before(node: Node) -> None:
     assert (reply.status, reply.code) == (411, "http.length_required")
 
 
-async def test_a_client_that_leaves_half_way_leaves_nothing_behind(node: Node) -> None:
+async def test_aborted_upload_leaves_nothing_behind(node: Node) -> None:
     async def broken() -> AsyncIterator[bytes]:
         yield b"half"
         raise OSError("gone")
@@ -106,7 +106,7 @@ async def test_a_client_that_leaves_half_way_leaves_nothing_behind(node: Node) -
     assert not node.solo.attachments.has(bytes.fromhex(digest_of(b"halfhalf")))
 
 
-async def test_what_was_erased_is_neither_given_nor_taken(node: Node) -> None:
+async def test_erased_attachment_cannot_be_downloaded_or_uploaded(node: Node) -> None:
     raw = b"erase me"
     await upload(node, raw)
     node.solo.attachments.erase([bytes.fromhex(digest_of(raw))])
@@ -114,7 +114,7 @@ async def test_what_was_erased_is_neither_given_nor_taken(node: Node) -> None:
     assert (await upload(node, raw)).code == "attachment.erased"
 
 
-async def test_an_uploaded_attachment_need_not_travel_with_its_transaction(node: Node) -> None:
+async def test_transaction_can_refer_to_an_uploaded_attachment(node: Node) -> None:
     built, _ = node.transactions.register(node.cast.patient, b"{}")
     assert (await node.submit(built.raw)).code == "transaction.attachment_missing"
     for each in built.attachments:

@@ -1,4 +1,4 @@
-"""Alerts to organizations about goods: events, and rejected attempts that are evidence."""
+"""Alerts about goods, for successful actions and for rejected attempts that count as evidence."""
 
 from typing import Any
 
@@ -32,7 +32,7 @@ from tests.ledger.supply.quality_harness import (
     verification_response,
 )
 from tests.node.api.conftest import Node
-from tests.node.api.test_events import listening
+from tests.node.api.helpers import listening
 
 ONE, TWO = pack("1"), pack("2")
 
@@ -43,7 +43,7 @@ def chain() -> SupplyHarness:
 
 
 def result_and_alerts(chain: SupplyHarness, who: str, *actions: Action) -> tuple[Result, list[Any]]:
-    """The result of a transaction, and the alerts that it causes."""
+    """Executes a transaction and returns its result and alerts."""
     prepared = chain.prepared(who, *actions)
     (result,) = chain.commit(prepared).results
     return result, list(alerts_of(prepared.raw, result, chain.timestamp_ms, chain.state))
@@ -64,7 +64,7 @@ def shipping(chain: SupplyHarness, *items: str, receiver: str = "pharmacy") -> A
     return chain.event("object", "OBSERVE", "shipping", items, receiver=receiver)
 
 
-def test_alerts_about_goods_name_what_they_concern(chain: SupplyHarness) -> None:
+def test_alerts_name_the_affected_goods(chain: SupplyHarness) -> None:
     chain.commission("manufacturer", ONE)
     scope = (lot("L1"), lot("L2"))
     expected = {
@@ -120,7 +120,7 @@ def test_an_excursion_alert_names_its_event(chain: SupplyHarness) -> None:
     assert person("manufacturer-logger") == alerts[0].sender
 
 
-def test_a_second_commissioning_is_a_counterfeit_and_says_which(chain: SupplyHarness) -> None:
+def test_second_commissioning_alerts_to_a_counterfeit(chain: SupplyHarness) -> None:
     packs = [pack(str(number)) for number in range(5)]
     chain.commission("manufacturer", packs[3])
     event = chain.event("object", "ADD", "commissioning", packs)
@@ -155,8 +155,8 @@ def test_dispensing_held_packed_ended_or_unknown_items_causes_an_alert(
     chain.commission("manufacturer", ONE, TWO)
     sold_to(chain, "pharmacy", ONE, TWO)
     chain.submit("manufacturer-admin", recall(lot()))
-    refused = {"supply.recalled": ("rejected.held", ONE)}
-    for code, (kind, thing) in refused.items():
+    failure_of = {"supply.recalled": ("rejected.held", ONE)}
+    for code, (kind, thing) in failure_of.items():
         _, alerts = result_and_alerts(chain, "pharmacy-service", dispensing(chain, thing))
         assert alerts == [goods(kind, "pharmacy-service", thing, code=code)]
     chain.submit("manufacturer-admin", closing(lift=True))
@@ -189,7 +189,7 @@ def test_quantities_without_a_source_cause_an_alert(chain: SupplyHarness) -> Non
     ]
 
 
-def test_honest_mistakes_alert_nobody(chain: SupplyHarness) -> None:
+def test_honest_mistakes_cause_no_alert(chain: SupplyHarness) -> None:
     chain.commission("manufacturer", ONE)
     watching = chain.event("object", "OBSERVE", "inspecting", [ONE])
     result, alerts = result_and_alerts(chain, "pharmacy-service", watching)
@@ -203,18 +203,18 @@ def test_honest_mistakes_alert_nobody(chain: SupplyHarness) -> None:
     "field",
     ["", "actions", "actions[7].items[0].names[0]", "approvals[0]", "actions[0].devices[0]"],
 )
-def test_a_refusal_that_points_at_no_thing_names_none(chain: SupplyHarness, field: str) -> None:
+def test_rejection_without_an_item_pointer_names_no_goods(chain: SupplyHarness, field: str) -> None:
     prepared = chain.prepared("pharmacy-service", dispensing(chain, ONE))
-    refused = Result("supply.recalled", field)
-    alerts = list(alerts_of(prepared.raw, refused, chain.timestamp_ms, chain.state))
+    failure_of = Result("supply.recalled", field)
+    alerts = list(alerts_of(prepared.raw, failure_of, chain.timestamp_ms, chain.state))
     assert all(each.things == () for each in alerts if isinstance(each, GoodsAlert))
 
 
-def test_every_kind_of_evidence_is_a_code_of_the_ledger() -> None:
+def test_every_evidence_code_is_a_ledger_code() -> None:
     assert set(EVIDENCE) <= set(REJECTIONS)
 
 
-async def test_the_description_has_both_shapes_of_alerts(node: Node) -> None:
+async def test_openapi_describes_both_alert_types(node: Node) -> None:
     described = (await node.get("/openapi.json")).document["components"]["schemas"]
     assert set(described["PatientAlertEvent"]["properties"]) == {
         "kind",
@@ -225,7 +225,7 @@ async def test_the_description_has_both_shapes_of_alerts(node: Node) -> None:
     assert {"code", "things", "organization"} <= set(described["GoodsAlertEvent"]["properties"])
 
 
-async def test_goods_are_for_organizations_and_not_for_patients(node: Node) -> None:
+async def test_goods_alerts_go_to_organizations_but_not_patients(node: Node) -> None:
     cast = node.cast
     registered, _ = node.transactions.register(cast.patient, b"content")
     assert (await node.solo.committed_now(registered)).ok

@@ -1,4 +1,4 @@
-"""How a node serves the files of the pages."""
+"""Serving the web app's files."""
 
 from hashlib import sha256
 from pathlib import Path
@@ -10,13 +10,13 @@ from tests.node.api.conftest import Node
 from web.libraries import STATIC
 
 
-async def test_anybody_learns_which_network_it_is(node: Node) -> None:
+async def test_network_information_is_public(node: Node) -> None:
     network = (await node.get("/v1/network")).document
     assert network["genesis_hash"] == node.solo.genesis.hash.hex()
     assert (network["member"], network["token_endpoint"]) == (node.solo.me, node.audience)
 
 
-async def test_files_are_served_as_they_are_written(node: Node) -> None:
+async def test_files_are_served_unchanged(node: Node) -> None:
     assert (await node.get("/app")).body == (STATIC / "index.html").read_bytes()
     digests = (await node.get("/app/files.json")).document
     for path in filter(Path.is_file, STATIC.rglob("*")):
@@ -25,7 +25,7 @@ async def test_files_are_served_as_they_are_written(node: Node) -> None:
         assert digests[name] == sha256(path.read_bytes()).hexdigest()
 
 
-async def test_files_are_compressed_on_request_and_sent_once(node: Node) -> None:
+async def test_files_are_compressed_on_request_and_cacheable(node: Node) -> None:
     assert (await node.get("/app/app.js")).headers["Content-Encoding"] == "gzip"
     plain = await node.get("/app/app.js", headers={"Accept-Encoding": "identity"})
     assert "Content-Encoding" not in plain.headers
@@ -33,7 +33,7 @@ async def test_files_are_compressed_on_request_and_sent_once(node: Node) -> None
         assert (await node.get("/app/app.js", headers={"If-None-Match": tag})).status == status
 
 
-async def test_scripts_run_in_the_pages_only(node: Node) -> None:
+async def test_only_the_web_app_may_run_scripts(node: Node) -> None:
     pages = (await node.get("/app/")).headers["Content-Security-Policy"]
     assert pages.startswith("default-src 'none'; script-src 'self' ")
     assert "'unsafe-" not in pages
@@ -41,6 +41,6 @@ async def test_scripts_run_in_the_pages_only(node: Node) -> None:
 
 
 @pytest.mark.parametrize("path", ["../files.py", "%2e%2e%2ffiles.py", "/etc/passwd", "lib", "%00"])
-async def test_nothing_else_is_served(node: Node, path: str) -> None:
+async def test_other_paths_are_not_served(node: Node, path: str) -> None:
     async with node.session.get(URL(f"{node.runner.url}/app/{path}", encoded=True)) as response:
         assert response.status == 404

@@ -1,4 +1,4 @@
-"""What a patient's own software needs of the lists: order, periods, contents, names, proxies."""
+"""The list features that a patient's app needs: ordering, periods, inline content and proxies."""
 
 import re
 from contextlib import AsyncExitStack
@@ -17,8 +17,7 @@ from ledger.schema.consent import ProxyRevoke
 from node.api.routes import records as record_routes
 from node.api.server.limits import EVENT_STREAMS_MAX, INLINE_BYTES_MAX
 from tests.node.api.conftest import Node
-from tests.node.api.test_consent_reading import HOSPITAL_B, enrolled_at_b, granted, with_a_record
-from tests.node.api.test_events import listening
+from tests.node.api.helpers import HOSPITAL_B, enrolled_at_b, granted, listening, with_a_record
 
 
 async def commit(node: Node, builder: TransactionBuilder) -> None:
@@ -26,7 +25,7 @@ async def commit(node: Node, builder: TransactionBuilder) -> None:
 
 
 async def listed(node: Node, name: str, query: str = "", wallet: Wallet | None = None) -> list[Any]:
-    """All of one of the patient's lists, in pages of two."""
+    """Returns every item of one of the patient's lists, fetched two per page."""
     path = f"/v1/patients/{node.cast.patient.principal.hex()}/{name}?limit=2&{query}"
     found, after = [], ""
     while True:
@@ -75,7 +74,7 @@ async def test_a_consent_names_its_grantee(node: Node) -> None:
     }
 
 
-async def test_small_contents_come_with_the_list_until_they_are_erased(node: Node) -> None:
+async def test_small_contents_are_inline_until_erased(node: Node) -> None:
     async def records(content: str) -> dict[bytes, RecordPreview]:
         found = await listed(node, "records", f"content={content}")
         return {bytes.fromhex(it["id"]): from_document(RecordPreview, it) for it in found}
@@ -104,7 +103,7 @@ async def test_small_contents_come_with_the_list_until_they_are_erased(node: Nod
 
 
 @pytest.mark.parametrize("scanned", [1, 100])
-async def test_a_proxy_for_one_category_lists_that_and_no_other(
+async def test_proxy_for_one_category_lists_only_that_category(
     node: Node, monkeypatch: pytest.MonkeyPatch, scanned: int
 ) -> None:
     monkeypatch.setattr(record_routes, "RECORDS_SCAN_MAX", scanned)
@@ -123,7 +122,7 @@ async def test_a_proxy_for_one_category_lists_that_and_no_other(
             assert (await node.get(f"/v1/patients/{owner}/{name}{beyond}", proxy)).status == 404
 
 
-async def test_a_proxy_finds_whom_they_act_for_and_others_do_not(node: Node) -> None:
+async def test_only_the_proxy_can_list_their_appointments(node: Node) -> None:
     owner, _ = await with_a_record(node)
     proxy = await appointed(node, ProxyScope(("care",)))
     path = f"/v1/principals/{proxy.principal.hex()}/appointments"
@@ -134,7 +133,7 @@ async def test_a_proxy_finds_whom_they_act_for_and_others_do_not(node: Node) -> 
         assert (await node.get(path, other)).status == 404
 
 
-async def test_a_proxy_hears_alerts_while_appointed(node: Node) -> None:
+async def test_proxy_receives_alerts_while_appointed(node: Node) -> None:
     await with_a_record(node)
     proxy = await appointed(node, ProxyScope(("consent",)))
     async with listening(node, wallet=proxy) as stream:
@@ -147,7 +146,7 @@ async def test_a_proxy_hears_alerts_while_appointed(node: Node) -> None:
         assert [each.kind for each in await stream.take(2)] == ["block", "block"]
 
 
-async def test_the_code_of_a_card_names_the_patient_and_their_key(node: Node) -> None:
+async def test_card_code_identifies_the_patient_and_their_key(node: Node) -> None:
     owner, _ = await with_a_record(node)
     code = (await node.get(f"/v1/principals/{owner}", node.cast.clinician)).document["card_code"]
     assert re.fullmatch(f"MEDLOCK:{owner.upper()}:[0-9A-F]{{32}}", code)

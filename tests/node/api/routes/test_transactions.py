@@ -7,7 +7,7 @@ from node.backend import Busy
 from tests.node.api.conftest import Node
 
 
-async def test_a_committed_transaction_answers_with_a_receipt_that_verifies_offline(
+async def test_commit_returns_a_receipt_that_verifies_offline(
     node: Node,
 ) -> None:
     node.solo.autocommit = True
@@ -55,14 +55,14 @@ async def test_a_transaction_goes_from_unknown_to_pending_to_committed(node: Nod
     assert document["result"]["code"] == "ok"
 
 
-async def test_not_committed_in_time_is_504_and_names_where_to_ask(node: Node) -> None:
+async def test_commit_timeout_is_504_with_the_status_url(node: Node) -> None:
     built = node.transactions.enroll(node.transactions.newcomer())
     reply = await node.submit(built.raw, query="?wait=committed&timeout_ms=1")
     assert (reply.status, reply.code) == (504, "transaction.timeout")
     assert built.id.hex() in reply.document["fix"]
 
 
-async def test_a_rule_of_the_ledger_is_422_with_its_sentence(node: Node) -> None:
+async def test_ledger_rejection_is_422_with_its_explanation(node: Node) -> None:
     newcomer = node.transactions.newcomer()
     await node.solo.committed_now(node.transactions.enroll(newcomer))
     reply = await node.submit(node.transactions.enroll(newcomer).raw)
@@ -72,14 +72,14 @@ async def test_a_rule_of_the_ledger_is_422_with_its_sentence(node: Node) -> None
     assert reply.document["fix"]
 
 
-async def test_a_busy_node_is_503_and_says_when_to_come_again(node: Node) -> None:
+async def test_busy_node_is_503_with_retry_after(node: Node) -> None:
     node.solo.busy = Busy("mempool.full", "the mempool is full", 7)
     reply = await node.submit(node.transactions.enroll(node.transactions.newcomer()).raw)
     assert (reply.status, reply.code) == (503, "mempool.full")
     assert reply.headers["Retry-After"] == "7"
 
 
-async def test_the_same_transaction_three_times_has_one_receipt(node: Node) -> None:
+async def test_resubmitting_returns_the_same_receipt(node: Node) -> None:
     node.solo.autocommit = True
     built = node.transactions.enroll(node.transactions.newcomer())
     replies = [await node.submit(built.raw, query="?wait=committed") for _ in range(3)]
@@ -87,7 +87,7 @@ async def test_the_same_transaction_three_times_has_one_receipt(node: Node) -> N
     assert len({reply.document["receipt"] for reply in replies}) == 1
 
 
-async def test_a_receipt_comes_raw_where_messagepack_is_accepted(node: Node) -> None:
+async def test_messagepack_receipt_is_raw_bytes(node: Node) -> None:
     built = node.transactions.enroll(node.transactions.newcomer())
     await node.solo.committed_now(built)
     path = f"/v1/receipts/{built.id.hex()}"
@@ -96,7 +96,7 @@ async def test_a_receipt_comes_raw_where_messagepack_is_accepted(node: Node) -> 
     assert verify_receipt(RECEIPT.decode(raw.body), node.solo.genesis).transaction_id == built.id
 
 
-async def test_who_only_submits_sees_what_it_sent_and_nothing_else(node: Node) -> None:
+async def test_submit_only_caller_sees_only_its_own_transactions(node: Node) -> None:
     registration, _ = node.transactions.register(node.cast.patient)
     await node.solo.committed_now(registration)
     builder = node.transactions.builder(node.cast.patient)

@@ -1,5 +1,5 @@
-"""Every route without a token, with the wrong scope, and with the right one: access is denied
-unless the table of routes allows it."""
+"""Calls every route without a token, with the wrong scope and with the right one. Access is denied
+unless the route's rule allows it."""
 
 from pathlib import Path
 
@@ -111,7 +111,7 @@ ALLOWED = {
     "cutLinks": OPERATORS,
     "healLinks": OPERATORS,
 }
-"""Written by hand on purpose: a change of the table of routes must be repeated here."""
+"""Written by hand on purpose, so that every change to an access rule is made twice."""
 
 GUARDED = [route for route in ROUTES if not (route.access and route.access.public)]
 
@@ -128,37 +128,35 @@ def path_of(route: Route) -> str:
     return path
 
 
-def test_public_routes_are_those_that_the_interfaces_list() -> None:
+def test_only_the_listed_routes_are_public() -> None:
     public = {route.path for route in ROUTES if route.access and route.access.public}
     assert public == PUBLIC
     assert {route.name for route in GUARDED} == set(ALLOWED)
 
 
 @pytest.mark.parametrize("route", GUARDED, ids=lambda route: route.name)
-async def test_without_a_token_or_with_a_made_up_one_nothing_is_open(
-    node: Node, route: Route
-) -> None:
+async def test_protected_routes_deny_missing_and_invalid_tokens(node: Node, route: Route) -> None:
     for headers in ({}, {"Authorization": "Bearer x"}, {"Authorization": "Basic eDp4"}):
         reply = await node.ask(route.method, path_of(route), headers=headers)
         assert reply.status == 401
         assert reply.headers["WWW-Authenticate"].startswith("Bearer")
 
 
-async def test_every_route_is_open_to_whom_it_names_and_to_nobody_else(node: Node) -> None:
+async def test_every_route_admits_exactly_the_expected_callers(node: Node) -> None:
     registration, _ = node.transactions.register(node.cast.patient)
     await node.solo.committed_now(registration)
     for name in EVERYONE:
         wallet: Wallet = getattr(node.cast, name)
         for route in GUARDED:
             if route.name == "streamEvents" and name in ALLOWED[route.name]:
-                continue  # endless; test_events opens it
+                continue  # An endless stream, covered by test_events.
             reply = await node.ask(route.method, path_of(route), wallet=wallet)
             denied = reply.status == 403
             assert denied is (name not in ALLOWED[route.name]), (name, route.name, reply.body)
             assert reply.status < 500
 
 
-async def test_a_patient_sees_its_own_records_and_of_others_not_even_that_they_are(
+async def test_patient_sees_own_records_and_cannot_detect_others(
     node: Node,
 ) -> None:
     mine, my_records = node.transactions.register(node.cast.patient, b'{"a":1}')
@@ -217,14 +215,14 @@ async def test_a_patient_sees_its_own_records_and_of_others_not_even_that_they_a
         (f"/v1/principals/{own}", f"/v1/principals/{other}", "/v1/principals/{}"),
     ):
         assert (await node.get(path, node.cast.patient)).status == 200
-        refused = await node.get(foreign, node.cast.patient)
+        failure_of = await node.get(foreign, node.cast.patient)
         unknown = await node.get(nowhere.format("0" * 32), node.cast.patient)
-        assert refused.status == 404
-        assert refused.body == unknown.body
+        assert failure_of.status == 404
+        assert failure_of.body == unknown.body
         assert (await node.get(foreign, node.cast.clinician)).status == 200
 
 
-async def test_a_token_has_no_more_scopes_than_were_asked_for(node: Node) -> None:
+async def test_token_has_only_the_requested_scopes(node: Node) -> None:
     reply = await node.sign_in(node.assertion(node.cast.administrator), scope="ledger.read")
     assert reply.document["scope"] == "ledger.read"
     headers = {"Authorization": f"Bearer {reply.document['access_token']}"}
@@ -232,14 +230,14 @@ async def test_a_token_has_no_more_scopes_than_were_asked_for(node: Node) -> Non
     assert (await node.get("/v1/peers", headers=headers)).status == 403
 
 
-async def test_the_administrator_of_another_member_does_not_operate_this_node(node: Node) -> None:
+async def test_another_members_administrator_cannot_operate_this_node(node: Node) -> None:
     reply = await node.sign_in(node.assertion(node.cast.other_administrator))
     assert reply.document["scope"] == "ledger.common ledger.read ledger.submit"
     reply = await node.sign_in(node.assertion(node.cast.other_administrator), scope="node.operate")
     assert (reply.status, reply.document["error"]) == (400, "invalid_scope")
 
 
-def test_a_route_that_does_not_say_who_may_call_it_refuses_to_start(
+def test_route_without_an_access_rule_prevents_startup(
     consortium: Consortium, tmp_path: Path
 ) -> None:
     clock = Clock()
@@ -256,7 +254,7 @@ def test_a_route_that_does_not_say_who_may_call_it_refuses_to_start(
     solo.close()
 
 
-def test_a_route_declared_twice_or_contradicting_itself_refuses_to_start() -> None:
+def test_duplicate_or_contradictory_route_prevents_startup() -> None:
     check_table(ROUTES)
     with pytest.raises(InvalidRouteError, match="twice"):
         check_table([*ROUTES, ROUTES[0]])

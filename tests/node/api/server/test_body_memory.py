@@ -8,11 +8,12 @@ from node.api.server.body_memory import BodyMemory
 from node.api.server.dispatch import API
 from node.backend import Busy
 from tests.node.api.conftest import Node
+from tests.support.waiting import async_until
 
 MSGPACK = {"Content-Type": "application/msgpack"}
 
 
-def test_a_client_holds_as_much_as_is_free_besides() -> None:
+def test_client_may_use_only_as_much_as_remains_free() -> None:
     memory = BodyMemory(900)
     with memory.request_of("a") as first, memory.request_of("a") as second:
         first.hold(300)
@@ -28,7 +29,7 @@ def test_a_client_holds_as_much_as_is_free_besides() -> None:
     assert (memory.budget.used, memory.budget._used) == (0, {})
 
 
-async def test_bodies_that_come_at_the_same_time_are_limited_together(node: Node) -> None:
+async def test_concurrent_bodies_share_one_limit(node: Node) -> None:
     memory = node.runner._web_runner.app[API].body_memory = BodyMemory(3 << 20)
     slow = asyncio.Event()
 
@@ -45,8 +46,7 @@ async def test_bodies_that_come_at_the_same_time_are_limited_together(node: Node
 
     await node.token(node.cast.clinician)
     first = asyncio.create_task(send(half()))
-    while memory.budget.used < 1 << 20:  # noqa: ASYNC110 - the node reads it meanwhile
-        await asyncio.sleep(0.01)
+    await async_until(lambda: memory.budget.used >= 1 << 20)
     assert await send(bytes(1 << 20)) == (503, "http.body_memory")
     slow.set()
     assert (await first)[0] == 400
@@ -54,7 +54,7 @@ async def test_bodies_that_come_at_the_same_time_are_limited_together(node: Node
     assert memory.budget.used == 0
 
 
-async def test_values_of_json_take_their_share(node: Node) -> None:
+async def test_parsed_json_values_count_against_the_limit(node: Node) -> None:
     node.runner._web_runner.app[API].body_memory = BodyMemory(1 << 20)
     body = b'{"transaction":"","attachments":[' + b'"",' * 9_000 + b'""]}'
     reply = await node.ask(

@@ -1,11 +1,10 @@
-"""Keys that an operator registers for staff: what they allow, for whom, and until when."""
+"""Keys that an operator registers for staff: what they allow, for whom, and for how long."""
 
 import hashlib
 import hmac
 import json
 import logging
 import os
-import secrets
 from pathlib import Path
 from typing import Any
 
@@ -25,6 +24,7 @@ from node.api.auth.registered_keys import RegisteredKeys, read_key_set
 from node.api.server.limits import KEY_SET_BYTES_MAX, KEY_SETS_MAX, REGISTERED_KEYS_MAX
 from node.operator.errors import OperatorError
 from tests.node.api.conftest import Node, Reply
+from tests.support.randomness import random_bytes
 
 EC_KEY = ec.derive_private_key(7**90, ec.SECP384R1())
 OTHER_EC_KEY = ec.derive_private_key(7**91, ec.SECP384R1())
@@ -49,8 +49,7 @@ def rsa_jwk(kid: str = "rsa", key: rsa.RSAPrivateKey = RSA_KEY, **changed: Any) 
 
 
 class Registry:
-    """The key directory of the node under test, and a hospital's integration engine that signs with
-    its own keys."""
+    """The node's key directory, and a client that signs assertions with its own keys."""
 
     def __init__(self, node: Node) -> None:
         self.node = node
@@ -67,7 +66,7 @@ class Registry:
         me, now = wallet.principal.hex(), int(self.node.clock())
         claims = {"iss": me, "sub": me, "aud": self.node.audience, "exp": now + 60}
         return jwt.encode(
-            claims | {"iat": now, "jti": secrets.token_hex(8)},
+            claims | {"iat": now, "jti": random_bytes(8).hex()},
             key,
             algorithm,
             headers=None if kid is None else {"kid": kid},
@@ -94,7 +93,7 @@ def registry(node: Node) -> Registry:
     return Registry(node)
 
 
-async def test_both_algorithms_open_the_api_with_the_scopes_of_the_principal(
+async def test_both_algorithms_grant_the_principals_scopes(
     registry: Registry,
 ) -> None:
     clinician = registry.node.cast.clinician
@@ -107,7 +106,7 @@ async def test_both_algorithms_open_the_api_with_the_scopes_of_the_principal(
         assert await registry.opens(await registry.token(clinician, *signer))
 
 
-async def test_such_an_assertion_is_good_once_as_well(registry: Registry) -> None:
+async def test_assertion_with_a_registered_key_works_only_once(registry: Registry) -> None:
     clinician = registry.node.cast.clinician
     registry.put(clinician, ec_jwk())
     assertion = registry.assertion(clinician, EC_KEY, "ES384", "ec")
@@ -115,7 +114,7 @@ async def test_such_an_assertion_is_good_once_as_well(registry: Registry) -> Non
     assert (await registry.node.sign_in(assertion)).code == "auth.assertion_used"
 
 
-async def test_wrong_key_unknown_kid_and_wrong_algorithm_get_the_same_answer_as_unknown_callers(
+async def test_wrong_key_kid_or_algorithm_looks_like_an_unknown_caller(
     registry: Registry,
 ) -> None:
     cast = registry.node.cast
@@ -133,7 +132,7 @@ async def test_wrong_key_unknown_kid_and_wrong_algorithm_get_the_same_answer_as_
     assert len({each.body for each in answers}) == 1
 
 
-async def test_a_header_without_the_name_of_a_key_is_told_so(registry: Registry) -> None:
+async def test_reports_missing_kid(registry: Registry) -> None:
     clinician = registry.node.cast.clinician
     registry.put(clinician, ec_jwk())
     for kid in (None, "", "k" * 129):
@@ -143,7 +142,7 @@ async def test_a_header_without_the_name_of_a_key_is_told_so(registry: Registry)
 
 @pytest.mark.parametrize("algorithm", ["ES256", "ES512", "RS256", "RS512", "PS384", "HS384"])
 async def test_a_key_verifies_by_one_algorithm_only(registry: Registry, algorithm: str) -> None:
-    """Signed with the registered key where possible, so that only the algorithm is wrong."""
+    """Signs with the registered key where possible, so that only the algorithm is wrong."""
     clinician = registry.node.cast.clinician
     registry.put(clinician, ec_jwk(), rsa_jwk())
     key: Any = {"ES256": P256_KEY, "ES512": ec.derive_private_key(5**90, ec.SECP521R1())}.get(
@@ -161,7 +160,7 @@ async def test_a_key_verifies_by_one_algorithm_only(registry: Registry, algorith
     assert (reply.status, reply.code) == (401, "auth.algorithm")
 
 
-async def test_the_ledgers_key_needs_no_name_and_no_registered_one_takes_its_place(
+async def test_ledger_key_needs_no_kid_and_cannot_be_replaced_by_a_registered_one(
     registry: Registry,
 ) -> None:
     clinician = registry.node.cast.clinician
@@ -175,7 +174,7 @@ async def test_the_ledgers_key_needs_no_name_and_no_registered_one_takes_its_pla
         assert reply.status == status
 
 
-async def test_only_staff_of_the_nodes_own_organization_can_have_one(registry: Registry) -> None:
+async def test_only_the_nodes_own_staff_can_have_registered_keys(registry: Registry) -> None:
     node, cast = registry.node, registry.node.cast
     built, _ = node.transactions.register(cast.patient)
     assert (await node.solo.committed_now(built)).ok
@@ -196,7 +195,7 @@ async def test_the_principal_has_to_be_on_the_ledger(registry: Registry) -> None
     assert await registry.opens(await registry.token(newcomer))
 
 
-async def test_a_principal_that_ends_takes_the_registered_keys_tokens_along(
+async def test_disabling_a_principal_invalidates_its_registered_keys_tokens(
     registry: Registry, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     clinician = registry.node.cast.clinician
@@ -208,7 +207,7 @@ async def test_a_principal_that_ends_takes_the_registered_keys_tokens_along(
     assert (await registry.sign_in(clinician)).code == "auth.not_verified"
 
 
-async def test_a_key_that_is_removed_takes_its_tokens_along(registry: Registry) -> None:
+async def test_removing_a_key_invalidates_its_tokens(registry: Registry) -> None:
     clinician = registry.node.cast.clinician
     registry.put(clinician, ec_jwk(), rsa_jwk())
     by_ec = await registry.token(clinician)
@@ -234,7 +233,7 @@ async def test_another_key_of_the_same_name_does_not_inherit_tokens(registry: Re
     assert (await registry.sign_in(clinician, OTHER_EC_KEY)).status == 200
 
 
-async def test_a_file_that_goes_bad_while_the_node_runs_closes_and_is_logged_once(
+async def test_file_corrupted_at_runtime_disables_its_keys_and_logs_once(
     registry: Registry, caplog: pytest.LogCaptureFixture
 ) -> None:
     clinician = registry.node.cast.clinician
@@ -246,7 +245,7 @@ async def test_a_file_that_goes_bad_while_the_node_runs_closes_and_is_logged_onc
         assert not await registry.opens(token)
     lines = [line for line in caplog.messages if "refused" in line]
     assert len(lines) == 1
-    assert f"{registry.path(clinician)} is refused" in lines[0]
+    assert f"ignoring all keys in {registry.path(clinician)}" in lines[0]
     assert "keys[0].d" in lines[0]
     assert "c2VjcmV0" not in caplog.text
     registry.put(clinician, ec_jwk())
@@ -270,8 +269,8 @@ async def test_a_transaction_is_still_signed_with_the_ledgers_key(registry: Regi
             data=SUBMISSION.encode(Submission(transaction, built.attachments)),
         )
 
-    refused = await submitted(other)
-    assert (refused.status, refused.code) == (400, "transaction.wrong_signature")
+    failure_of = await submitted(other)
+    assert (failure_of.status, failure_of.code) == (400, "transaction.wrong_signature")
     assert (await submitted(built.raw)).status == 202
 
 
@@ -313,37 +312,35 @@ def point_off_the_curve() -> Any:
         ({"keys": [rsa_jwk(e=to_base64url(b"\xff" * 32))]}, "jwks.e", "keys[0].e"),
     ],
 )
-def test_a_key_set_that_is_not_as_it_should_be_names_its_field(
-    document: Any, code: str, field: str | None
-) -> None:
-    with pytest.raises(InvalidMessage) as refusal:
+def test_invalid_key_set_names_the_field(document: Any, code: str, field: str | None) -> None:
+    with pytest.raises(InvalidMessage) as raised:
         read_key_set(json.dumps(document).encode())
-    assert refusal.value.code == code
-    assert field is None or refusal.value.field == field
+    assert raised.value.code == code
+    assert field is None or raised.value.field == field
 
 
 @pytest.mark.parametrize("name", ["d", "p", "q", "dp", "dq", "qi", "oth", "k"])
-def test_a_private_key_is_refused_wherever_it_is_put(name: str) -> None:
+def test_rejects_private_key_material_anywhere(name: str) -> None:
     for document, field in (
         ({"keys": [ec_jwk(), rsa_jwk(**{name: "c2VjcmV0"})]}, f"keys[1].{name}"),
         (rsa_jwk(**{name: None}), name),
         ({"keys": [{name: 1}]}, f"keys[0].{name}"),
     ):
-        with pytest.raises(InvalidMessage) as refusal:
+        with pytest.raises(InvalidMessage) as raised:
             read_key_set(json.dumps(document).encode())
-        assert (refusal.value.code, refusal.value.field) == ("jwks.private_key", field)
-        assert "generate a new key pair" in refusal.value.cause
-        assert "c2VjcmV0" not in str(refusal.value)
+        assert (raised.value.code, raised.value.field) == ("jwks.private_key", field)
+        assert "generate a new key pair" in raised.value.cause
+        assert "c2VjcmV0" not in str(raised.value)
 
 
 @pytest.mark.parametrize("raw", [b"", b"x", b"\xff", b'{"keys": [', b"[" * 50_000, b'"\\ud800"'])
-def test_what_is_no_json_is_refused(raw: bytes) -> None:
-    with pytest.raises(InvalidMessage) as refusal:
+def test_rejects_malformed_json(raw: bytes) -> None:
+    with pytest.raises(InvalidMessage) as raised:
         read_key_set(raw)
-    assert refusal.value.code == "jwks.malformed"
+    assert raised.value.code == "jwks.malformed"
 
 
-def test_a_key_set_has_a_size_and_what_says_nothing_about_keys_is_passed_over() -> None:
+def test_limits_key_set_size_and_ignores_unrelated_members() -> None:
     raw = json.dumps({"keys": [ec_jwk(x5u="https://a.example"), rsa_jwk()], "more": 1}).encode()
     assert [(key.kid, key.algorithm) for key in read_key_set(raw)] == [
         ("ec", "ES384"),
@@ -357,14 +354,14 @@ def test_a_key_set_has_a_size_and_what_says_nothing_about_keys_is_passed_over() 
 NAME = f"{'ab' * 16}.jwks.json"
 
 
-def refused_at_start(folder: Path) -> OperatorError:
-    with pytest.raises(OperatorError) as refusal:
+def startup_error(folder: Path) -> OperatorError:
+    with pytest.raises(OperatorError) as raised:
         RegisteredKeys(folder).check()
-    assert refusal.value.code == "E025"
-    return refusal.value
+    assert raised.value.code == "E025"
+    return raised.value
 
 
-def test_at_start_every_file_counts_or_is_an_error(tmp_path: Path) -> None:
+def test_invalid_file_prevents_startup(tmp_path: Path) -> None:
     folder = tmp_path / "clients"
     RegisteredKeys(folder).check()
     folder.mkdir()
@@ -372,46 +369,46 @@ def test_at_start_every_file_counts_or_is_an_error(tmp_path: Path) -> None:
     (folder / ".swap").write_text("x")
     RegisteredKeys(folder).check()
     (folder / NAME).write_text(json.dumps({"keys": [ec_jwk(crv="P-521")]}))
-    assert f"{folder / NAME}: jwks.crv at keys[0].crv" in refused_at_start(folder).cause
+    assert f"{folder / NAME}: jwks.crv at keys[0].crv" in startup_error(folder).cause
     (folder / NAME).write_bytes(b" " * (KEY_SET_BYTES_MAX + 1))
-    assert "jwks.too_large" in refused_at_start(folder).cause
+    assert "jwks.too_large" in startup_error(folder).cause
 
 
 @pytest.mark.parametrize("name", ["clinic.jwks.json", NAME.upper(), f"{NAME}~", "ab.json"])
-def test_a_file_that_would_be_passed_over_is_an_error(tmp_path: Path, name: str) -> None:
+def test_misnamed_file_is_an_error(tmp_path: Path, name: str) -> None:
     (tmp_path / name).write_text(json.dumps({"keys": [ec_jwk()]}))
-    assert name in refused_at_start(tmp_path).cause
+    assert name in startup_error(tmp_path).cause
 
 
-def test_a_folder_or_file_that_others_could_change_is_an_error(tmp_path: Path) -> None:
+def test_folder_or_file_writable_by_others_is_an_error(tmp_path: Path) -> None:
     folder = tmp_path / "clients"
     folder.mkdir()
     path = folder / NAME
     path.write_text(json.dumps({"keys": [ec_jwk()]}))
     for mode in (0o620, 0o602):
         path.chmod(mode)
-        assert "jwks.writable" in refused_at_start(folder).cause
+        assert "jwks.writable" in startup_error(folder).cause
         assert RegisteredKeys(folder).of(bytes.fromhex("ab" * 16)) == ()
     path.chmod(0o644)
     RegisteredKeys(folder).check()
     folder.chmod(0o777)
-    assert "writable by other users" in refused_at_start(folder).cause
+    assert "writable by other users" in startup_error(folder).cause
 
 
-def test_what_is_no_file_does_not_keep_the_node_waiting(tmp_path: Path) -> None:
+def test_special_file_does_not_block_the_node(tmp_path: Path) -> None:
     os.mkfifo(tmp_path / NAME)
-    assert "jwks.no_file" in refused_at_start(tmp_path).cause
+    assert "jwks.no_file" in startup_error(tmp_path).cause
     (tmp_path / NAME).unlink()
     (tmp_path / NAME).mkdir()
-    assert "jwks.no_file" in refused_at_start(tmp_path).cause
+    assert "jwks.no_file" in startup_error(tmp_path).cause
     (tmp_path / "clients").write_text("x")
-    assert "clients" in refused_at_start(tmp_path / "clients").cause
+    assert "clients" in startup_error(tmp_path / "clients").cause
 
 
-def test_there_is_a_limit_on_files(tmp_path: Path) -> None:
+def test_limits_the_number_of_files(tmp_path: Path) -> None:
     for number in range(KEY_SETS_MAX + 1):
         (tmp_path / f"{number:032x}.jwks.json").write_text('{"keys": []}')
-    assert "more than" in refused_at_start(tmp_path).cause
+    assert "more than" in startup_error(tmp_path).cause
     registered = RegisteredKeys(tmp_path)
     for number in range(KEY_SETS_MAX + 1):
         registered.of(number.to_bytes(16))

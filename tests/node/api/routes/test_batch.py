@@ -1,5 +1,5 @@
-"""The batch stream: one response line each, in order, whatever the frames contain; verified in
-groups."""
+"""Batch submission: transactions are verified in groups, and each gets one response line, in
+order."""
 
 import asyncio
 import json
@@ -40,7 +40,7 @@ def lines(reply: Reply) -> list[dict[str, Any]]:
     return [json.loads(line) for line in reply.body.splitlines()]
 
 
-async def test_many_transactions_are_checked_in_groups_and_answered_in_order(node: Node) -> None:
+async def test_verifies_in_groups_and_responds_in_order(node: Node) -> None:
     transactions = built(node, 300)
     reply = await stream(node, b"".join(frame(each.raw) for each in transactions))
     assert reply.status == 200
@@ -49,7 +49,7 @@ async def test_many_transactions_are_checked_in_groups_and_answered_in_order(nod
     assert max(node.solo.groups) <= BATCH_GROUP_MAX
 
 
-async def test_a_bad_transaction_among_good_ones_is_told_and_the_others_go_on(node: Node) -> None:
+async def test_bad_transaction_is_reported_and_the_others_continue(node: Node) -> None:
     first, second, third = built(node, 3)
     forged = SIGNED.encode(SignedTransaction(second.signed.body, bytes(64)))
     noise = b"\x00\x00\x00\x03\xc1bc"
@@ -64,7 +64,7 @@ async def test_a_bad_transaction_among_good_ones_is_told_and_the_others_go_on(no
     assert answers[2]["field"] == "signature"
 
 
-async def test_a_busy_node_says_so_for_each_and_when_to_come_again(node: Node) -> None:
+async def test_busy_node_returns_a_retry_delay_for_each_transaction(node: Node) -> None:
     node.solo.busy = Busy("mempool.full", "the mempool is full", 3)
     (transaction,) = built(node, 1)
     (answer,) = lines(await stream(node, frame(transaction.raw)))
@@ -72,12 +72,12 @@ async def test_a_busy_node_says_so_for_each_and_when_to_come_again(node: Node) -
     assert answer["retry_after_s"] == 3
 
 
-async def test_nothing_at_all_is_an_empty_answer(node: Node) -> None:
+async def test_empty_batch_has_an_empty_response(node: Node) -> None:
     reply = await stream(node, b"")
     assert (reply.status, lines(reply)) == (200, [])
 
 
-async def test_a_stream_that_begins_badly_is_a_plain_refusal(node: Node) -> None:
+async def test_bad_first_frame_is_a_plain_error(node: Node) -> None:
     for body, code in (
         (b"\xff\xff\xff\xff" + bytes(100), "batch.frame_too_large"),
         (b"\x00\x00\x00\x10abc", "batch.cut_off"),
@@ -87,7 +87,7 @@ async def test_a_stream_that_begins_badly_is_a_plain_refusal(node: Node) -> None
         assert (reply.status, reply.code) == (400, code)
 
 
-async def test_a_stream_that_turns_bad_keeps_its_answers_and_ends_with_the_reason(
+async def test_bad_later_frame_keeps_earlier_lines_and_ends_with_the_error(
     node: Node,
 ) -> None:
     (transaction,) = built(node, 1)
@@ -97,7 +97,7 @@ async def test_a_stream_that_turns_bad_keeps_its_answers_and_ends_with_the_reaso
     assert node.solo.pending(transaction.id)
 
 
-async def test_answers_come_while_the_sender_is_still_sending(node: Node) -> None:
+async def test_responses_arrive_while_the_client_is_still_sending(node: Node) -> None:
     transactions = built(node, 3)
     answered: list[str] = []
 
@@ -121,7 +121,7 @@ async def test_answers_come_while_the_sender_is_still_sending(node: Node) -> Non
     assert [json.loads(line)["id"] for line in rest] == [each.id.hex() for each in transactions[1:]]
 
 
-def test_frames_are_found_however_the_stream_is_cut() -> None:
+def test_frames_are_parsed_at_any_chunk_boundary() -> None:
     bodies = [b"", b"a", b"bc" * 500, b"d" * 70_000]
     whole = b"".join(len(each).to_bytes(4, "big") + each for each in bodies)
     digest = sha256(b"".join(bodies)).digest()

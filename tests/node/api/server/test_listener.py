@@ -1,20 +1,14 @@
-"""The listening port: loopback or TLS, and input that no HTTP client would send."""
+"""The HTTP listener: loopback or TLS, connection limits, and malformed or slow input."""
 
 import asyncio
-import datetime as dt
 import socket
 import ssl
 from collections.abc import AsyncIterator
 from dataclasses import replace
-from ipaddress import ip_address
 from pathlib import Path
 
 import aiohttp
 import pytest
-from cryptography import x509
-from cryptography.hazmat.primitives import hashes, serialization
-from cryptography.hazmat.primitives.asymmetric import ec
-from cryptography.x509.oid import NameOID
 from prometheus_client import CollectorRegistry
 
 from node.api.server import dispatch, listener
@@ -22,8 +16,10 @@ from node.api.server.app import make_app
 from node.api.server.listener import Runner, TlsFiles, serve
 from node.operator.errors import OperatorError
 from tests.node.api.conftest import Node, open_port
+from tests.node.api.helpers import PROXY_HEADER
 from tests.node.api.solo import Clock, Consortium, Solo
-from tests.node.api.test_proxy_protocol import TEXT
+from tests.support.certificates import certificate_for
+from tests.support.waiting import TIMEOUT_S
 
 
 @pytest.fixture
@@ -33,74 +29,40 @@ async def solo(consortium: Consortium, tmp_path: Path) -> AsyncIterator[Solo]:
     solo.close()
 
 
-def certificate_for(directory: Path, *names: str, days: tuple[int, int] = (-1, 1)) -> TlsFiles:
-    """A self-signed certificate for `names`; its validity is given in days from today."""
-    key = ec.generate_private_key(ec.SECP256R1())
-    subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "node")])
-    now = dt.datetime.now(dt.UTC)
-    alternatives = [
-        x509.IPAddress(ip_address(name)) if name[0].isdigit() else x509.DNSName(name)
-        for name in names
-    ]
-    certificate = (
-        x509.CertificateBuilder()
-        .subject_name(subject)
-        .issuer_name(subject)
-        .public_key(key.public_key())
-        .serial_number(1)
-        .not_valid_before(now + dt.timedelta(days=days[0]))
-        .not_valid_after(now + dt.timedelta(days=days[1]))
-        .add_extension(x509.SubjectAlternativeName(alternatives), critical=False)
-        .sign(key, hashes.SHA256())
-    )
-    files = TlsFiles(directory / "api.pem", directory / "api.key")
-    files.certificate.write_bytes(certificate.public_bytes(serialization.Encoding.PEM))
-    files.key.write_bytes(
-        key.private_bytes(
-            serialization.Encoding.PEM,
-            serialization.PrivateFormat.PKCS8,
-            serialization.NoEncryption(),
-        )
-    )
-    return files
-
-
 async def raw(node: Node, *pieces: bytes) -> bytes:
-    """The node's response to raw bytes, until the connection ends."""
+    """Sends raw bytes and returns everything received until the connection closes."""
     host, port = node.runner.url.removeprefix("http://").split(":")
     reader, writer = await asyncio.open_connection(host, int(port))
     for piece in pieces:
         writer.write(piece)
         await writer.drain()
-    answer = await asyncio.wait_for(reader.read(), 5)
+    answer = await asyncio.wait_for(reader.read(), TIMEOUT_S)
     writer.close()
     await writer.wait_closed()
     return answer
 
 
 @pytest.mark.parametrize("listen", ["0.0.0.0:0", "[::]:0", "10.0.0.1:0", "example.org:0"])
-async def test_without_tls_nothing_but_loopback(solo: Solo, listen: str) -> None:
+async def test_requires_tls_except_on_loopback(solo: Solo, listen: str) -> None:
     app = make_app(solo, development=False, clock=solo.clock)
     with pytest.raises(OperatorError, match="E012"):
         await serve(app, listen, None)
 
 
 @pytest.mark.parametrize("listen", ["", "localhost", ":1", "localhost:x", "localhost:70000"])
-async def test_an_address_that_is_none(solo: Solo, listen: str) -> None:
+async def test_rejects_malformed_listen_address(solo: Solo, listen: str) -> None:
     app = make_app(solo, development=False, clock=solo.clock)
     with pytest.raises(OperatorError, match="E004"):
         await serve(app, listen, None)
 
 
-async def test_an_address_in_use(node: Node, solo: Solo) -> None:
+async def test_reports_address_in_use(node: Node, solo: Solo) -> None:
     app = make_app(solo, development=False, clock=solo.clock)
     with pytest.raises(OperatorError, match="E011"):
         await serve(app, node.runner.url.removeprefix("http://"), None)
 
 
-async def test_over_tls_the_audience_is_a_name_of_the_certificate(
-    solo: Solo, tmp_path: Path
-) -> None:
+async def test_audience_over_tls_is_a_name_in_the_certificate(solo: Solo, tmp_path: Path) -> None:
     files = certificate_for(tmp_path, "node.example", "127.0.0.1")
     app = make_app(solo, development=False, clock=solo.clock)
     async with open_port(app, files) as runner:
@@ -122,7 +84,7 @@ async def test_over_tls_the_audience_is_a_name_of_the_certificate(
                 await session.get(runner.url.replace("https", "http") + "/healthz")
 
 
-async def test_a_key_that_does_not_fit_the_certificate(solo: Solo, tmp_path: Path) -> None:
+async def test_rejects_key_that_does_not_match_the_certificate(solo: Solo, tmp_path: Path) -> None:
     files = certificate_for(tmp_path, "node.example")
     (tmp_path / "other").mkdir()
     other = certificate_for(tmp_path / "other", "node.example")
@@ -132,7 +94,7 @@ async def test_a_key_that_does_not_fit_the_certificate(solo: Solo, tmp_path: Pat
             await serve(app, "127.0.0.1:0", wrong)
 
 
-async def test_the_audience_of_another_port_is_another_node(node: Node) -> None:
+async def test_denies_audience_with_another_port(node: Node) -> None:
     elsewhere = "http://127.0.0.1:1/auth/token"
     reply = await node.sign_in(node.assertion(node.cast.clinician, audience=elsewhere))
     assert reply.code == "auth.audience"
@@ -156,7 +118,7 @@ async def test_the_audience_of_another_port_is_another_node(node: Node) -> None:
         b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03tellmenot\r\n\r\n",
     ],
 )
-async def test_what_is_no_http_is_refused_without_an_echo(
+async def test_malformed_http_is_rejected_without_an_echo(
     node: Node, request_bytes: bytes, caplog: pytest.LogCaptureFixture
 ) -> None:
     answer = await raw(node, request_bytes)
@@ -167,7 +129,7 @@ async def test_what_is_no_http_is_refused_without_an_echo(
     assert (await node.get("/healthz")).status == 200
 
 
-async def test_a_body_whose_chunks_are_broken_is_waited_for_no_longer_than_any_other(
+async def test_broken_chunked_body_times_out_like_any_other(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("node.api.server.bodies.BODY_S_MAX", 0.05)
@@ -176,13 +138,11 @@ async def test_a_body_whose_chunks_are_broken_is_waited_for_no_longer_than_any_o
         b"Content-Type: application/x-www-form-urlencoded\r\nTransfer-Encoding: chunked\r\n\r\n"
     )
     for pieces in ((b"5\r\nhello\r\nzz\r\n",), (b"5\r\nhel", b"zzzz\r\n")):
-        # 408 where the parser sees the fault only after the request has begun.
+        # The status is 408 if the parser finds the fault only after the request has started.
         assert (await raw(node, head, *pieces)).split()[1] in {b"400", b"408"}
 
 
-async def test_headers_that_never_end_are_cut_off(
-    solo: Solo, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_endless_headers_time_out(solo: Solo, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(listener, "IDLE_S_MAX", 0.05)
     app = make_app(solo, development=False, clock=solo.clock)
     async with open_port(app) as runner:
@@ -190,7 +150,7 @@ async def test_headers_that_never_end_are_cut_off(
         for piece in (b"GET / HT", b"TP/1.1\r\n", b"Host: x\r\n"):
             writer.write(piece)
             await writer.drain()
-        assert await asyncio.wait_for(reader.read(), 5) == b""
+        assert await asyncio.wait_for(reader.read(), TIMEOUT_S) == b""
         writer.close()
 
 
@@ -200,9 +160,7 @@ TOKEN_HEAD = (
 )
 
 
-async def test_a_body_that_never_comes_is_cut_off(
-    node: Node, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_missing_body_times_out(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.api.server.bodies.BODY_S_MAX", 0.05)
     head = (
         b"POST /auth/token HTTP/1.1\r\nHost: x\r\nContent-Length: 100\r\n"
@@ -215,27 +173,27 @@ async def test_a_body_that_never_comes_is_cut_off(
 HEALTH = b"GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n"
 
 
-async def test_those_who_say_nothing_make_room_for_those_who_ask(solo: Solo) -> None:
+async def test_idle_connections_are_evicted_for_active_ones(solo: Solo) -> None:
     app = make_app(solo, development=False, clock=solo.clock)
     async with open_port(app, connections_max=2) as runner:
         silent = [await connect(runner) for _ in range(5)]
         reader, writer = await connect(runner)
         writer.write(HEALTH)
-        assert (await asyncio.wait_for(reader.readline(), 5)).startswith(b"HTTP/1.1 200")
+        assert (await asyncio.wait_for(reader.readline(), TIMEOUT_S)).startswith(b"HTTP/1.1 200")
         for each, _ in silent[:4]:
-            assert await asyncio.wait_for(each.read(), 5) == b""
+            assert await asyncio.wait_for(each.read(), TIMEOUT_S) == b""
         for _, each in (*silent, (reader, writer)):
             each.close()
 
 
-async def test_many_who_come_seldom_and_at_once_all_get_into_a_full_port(solo: Solo) -> None:
+async def test_burst_of_infrequent_clients_gets_into_a_full_port(solo: Solo) -> None:
     app = make_app(solo, development=False, clock=solo.clock)
     async with open_port(app, connections_max=128) as runner:
         streams = [await connect(runner) for _ in range(64)]
         streams[-1][1].write(HEALTH)
         await streams[-1][0].readline()
         address = ("127.0.0.1", int(runner.url.rpartition(":")[2]))
-        # Blocking, so that the port finds all of them waiting.
+        # Connect synchronously, so that all of them are in the backlog together.
         arrived = [socket.create_connection(address, 5, (f"127.9.0.{n}", 0)) for n in range(1, 9)]
         streams += [await asyncio.open_connection(sock=each) for each in arrived]
         try:
@@ -264,21 +222,21 @@ async def test_connections_with_an_unfinished_handshake_are_closed_for_new_ones(
             each.close()
 
 
-async def test_a_body_that_comes_slowly_keeps_no_place_from_others(solo: Solo) -> None:
+async def test_slow_body_does_not_block_other_clients(solo: Solo) -> None:
     app = make_app(solo, development=False, clock=solo.clock)
     async with open_port(app, connections_max=2) as runner:
         slow, writer = await connect(runner)
         writer.write(TOKEN_HEAD + b"ab")
-        assert await asyncio.wait_for(slow.readline(), 5) == b"HTTP/1.1 100 Continue\r\n"
+        assert await asyncio.wait_for(slow.readline(), TIMEOUT_S) == b"HTTP/1.1 100 Continue\r\n"
         reader, other = await connect(runner)
         other.write(HEALTH)
-        assert (await asyncio.wait_for(reader.readline(), 5)).startswith(b"HTTP/1.1 200")
-        assert (await asyncio.wait_for(slow.read(), 5)).strip() == b""
+        assert (await asyncio.wait_for(reader.readline(), TIMEOUT_S)).startswith(b"HTTP/1.1 200")
+        assert (await asyncio.wait_for(slow.read(), TIMEOUT_S)).strip() == b""
         for each in (writer, other):
             each.close()
 
 
-async def test_no_stranger_takes_the_place_of_a_caller_with_a_token(node: Node) -> None:
+async def test_anonymous_clients_cannot_evict_authenticated_ones(node: Node) -> None:
     node.solo.registry = CollectorRegistry()
     app = make_app(node.solo, development=True, clock=node.clock)
     async with open_port(app, connections_max=4) as runner:
@@ -312,16 +270,16 @@ async def test_requests_of_one_client_are_bounded(
             for each in (first, second)
         ]
         while not (node.solo.pending(first.id) and node.solo.pending(second.id)):  # noqa: ASYNC110
-            await asyncio.sleep(0)  # lets both requests run
-        refused = await node.submit(third.raw)
-        assert (refused.status, refused.code) == (429, "http.too_many_requests")
+            await asyncio.sleep(0)  # Lets both requests run.
+        failure_of = await node.submit(third.raw)
+        assert (failure_of.status, failure_of.code) == (429, "http.too_many_requests")
         assert (await node.get("/v1/members", node.cast.device)).status == 200
         node.solo.commit()
     assert [each.result().status for each in waiting] == [200, 200]
     assert (await node.submit(third.raw)).status == 202
 
 
-async def test_cleaning_up_twice_is_no_error(node: Node) -> None:
+async def test_cleanup_is_idempotent(node: Node) -> None:
     await node.runner.cleanup()
     await node.runner.cleanup()
     with pytest.raises(aiohttp.ClientError):
@@ -330,7 +288,11 @@ async def test_cleaning_up_twice_is_no_error(node: Node) -> None:
 
 @pytest.mark.parametrize(
     ("trusted", "header", "is_answered"),
-    [("127.0.0.1", TEXT, True), ("127.0.0.1", b"", True), ("127.0.0.2", TEXT, False)],
+    [
+        ("127.0.0.1", PROXY_HEADER, True),
+        ("127.0.0.1", b"", True),
+        ("127.0.0.2", PROXY_HEADER, False),
+    ],
 )
 async def test_only_a_trusted_proxy_may_use_the_proxy_protocol(
     solo: Solo, tmp_path: Path, trusted: str, header: bytes, *, is_answered: bool
@@ -359,13 +321,14 @@ async def test_only_a_trusted_proxy_may_use_the_proxy_protocol(
     assert runner._limiter._recent.of("192.0.2.1") == (bool(header) and is_answered)
 
 
-async def test_a_crowd_that_connects_once_and_stays_keeps_nobody_out(solo: Solo) -> None:
+async def test_many_idle_one_time_clients_do_not_lock_others_out(solo: Solo) -> None:
     app = make_app(solo, development=False, clock=solo.clock)
     runner = await serve(app, "127.0.0.1:0", None, connections_max=4)
     serving = asyncio.create_task(runner.run())
     port, writers = runner.url.rpartition(":")[2], []
     try:
-        for party in (1, 2, 3, 4, 5, 1):  # The last has connected more often than those who stay.
+        # The last one has connected more often than the idle ones.
+        for party in (1, 2, 3, 4, 5, 1):
             source = (f"127.9.0.{party}", 0)
             reader, writer = await asyncio.open_connection("127.0.0.1", port, local_addr=source)
             writers.append(writer)
@@ -378,7 +341,7 @@ async def test_a_crowd_that_connects_once_and_stays_keeps_nobody_out(solo: Solo)
         await serving
 
 
-async def test_tls_before_1_3_is_refused(solo: Solo, tmp_path: Path) -> None:
+async def test_requires_tls_1_3(solo: Solo, tmp_path: Path) -> None:
     files = certificate_for(tmp_path, "127.0.0.1")
     context = ssl.create_default_context(cafile=files.certificate)
     context.maximum_version = ssl.TLSVersion.TLSv1_2

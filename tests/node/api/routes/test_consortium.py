@@ -1,4 +1,4 @@
-"""Governance over HTTP: proposals, votes, suspended members, and what is refused."""
+"""Governance over HTTP: proposals, votes, suspended members, and rejections."""
 
 import msgspec
 
@@ -15,7 +15,7 @@ from ledger.schema.consortium import (
     Subject,
 )
 from tests.node.api.conftest import Node
-from tests.node.api.test_reading import pages
+from tests.node.api.helpers import pages
 
 OUT = OrganizationSuspend("wholesaler")
 
@@ -44,7 +44,7 @@ async def counted(node: Node, proposal: bytes) -> CountedProposal:
     return from_document(CountedProposal, reply.document)
 
 
-async def test_proposals_page_by_page(node: Node) -> None:
+async def test_lists_proposals(node: Node) -> None:
     ids = [await opened(node) for _ in range(3)]
     found = await pages(node, "/v1/proposals")
     assert [each["id"] for each in found] == sorted(each.hex() for each in ids)
@@ -56,7 +56,7 @@ async def test_proposals_page_by_page(node: Node) -> None:
     }
 
 
-async def test_a_proposal_with_its_votes_until_it_is_enacted(node: Node) -> None:
+async def test_returns_proposal_with_its_votes_until_it_passes(node: Node) -> None:
     proposal = await opened(node)
     before = await counted(node, proposal)
     assert (before.votes, before.voters, before.needed) == ((), 2, 2)
@@ -75,31 +75,31 @@ async def test_a_proposal_with_its_votes_until_it_is_enacted(node: Node) -> None
     await opened(node, OrganizationReinstate("wholesaler"))
 
 
-async def test_what_is_unknown_or_not_an_id(node: Node) -> None:
+async def test_unknown_or_malformed_proposal_id(node: Node) -> None:
     unknown = await node.get(f"/v1/proposals/{'0' * 32}", node.cast.auditor)
     assert (unknown.status, unknown.code) == (404, "proposal.unknown")
     for wrong in ("/v1/proposals/0", f"/v1/proposals/{'0' * 64}", "/v1/proposals?after=xy"):
-        refused = await node.get(wrong, node.cast.auditor)
-        assert (refused.status, refused.code) == (400, "http.wrong_parameter")
+        failure_of = await node.get(wrong, node.cast.auditor)
+        assert (failure_of.status, failure_of.code) == (400, "http.wrong_parameter")
 
 
-async def test_readiness_that_nobody_signed_is_refused_with_a_way_out(node: Node) -> None:
+async def test_unsigned_readiness_statement_is_rejected_with_a_fix(node: Node) -> None:
     proposal = await opened(node)
     key = node.solo.consortium.validator
-    said = Readiness("hospital-a", key.public, 1, node.clock.now_ms, 1)
+    claimed = Readiness("hospital-a", key.public, 1, node.clock.now_ms, 1)
     for network, status, code in (
         (bytes(32), 400, "readiness.wrong_signature"),
         (node.solo.genesis.hash, 422, "readiness.other_member"),
     ):
         builder = node.transactions.builder(node.cast.other_administrator)
-        builder.vote(proposal, "for", (sign_readiness(said, key, network),))
+        builder.vote(proposal, "for", (sign_readiness(claimed, key, network),))
         reply = await node.submit(node.transactions.finish(builder).raw)
         assert (reply.status, reply.code) == (status, code)
         assert reply.document["field"].startswith("actions[0].readiness[0].")
         assert reply.document["fix"]
 
 
-async def test_a_refusal_names_the_rule_and_the_way_out(node: Node) -> None:
+async def test_rejection_names_the_rule_and_the_fix(node: Node) -> None:
     proposal = await opened(node)
     builder = node.transactions.builder(node.cast.clinician)
     builder.add(ProposalVote(proposal, "for"))

@@ -1,4 +1,4 @@
-"""SMART scopes for FHIR: which are granted to whom, in which form, and what they allow."""
+"""SMART scopes for FHIR: who gets them, in which form, and what they allow."""
 
 import pytest
 
@@ -21,7 +21,7 @@ HERE, ELSEWHERE = "hospital-a", "hospital-b"
         ("system/Patient.s", "Patient", "s"),
     ],
 )
-def test_both_spellings_are_read(text: str, resource_type: str, permissions: str) -> None:
+def test_parses_v1_and_v2_scopes(text: str, resource_type: str, permissions: str) -> None:
     assert parse(text) == FhirScope(text, resource_type, permissions)
 
 
@@ -41,26 +41,26 @@ def test_both_spellings_are_read(text: str, resource_type: str, permissions: str
         "ledger.read",
     ],
 )
-def test_what_spells_no_scope_is_none(text: str) -> None:
+def test_invalid_scope_parses_to_none(text: str) -> None:
     assert parse(text) is None
 
 
 @pytest.mark.parametrize("kind", ["clinician", "service"])
-def test_readers_of_this_organization_get_them_and_nobody_else_does(kind: str) -> None:
+def test_only_this_organizations_readers_get_fhir_scopes(kind: str) -> None:
     assert scopes_of(kind, HERE, HERE) >= FHIR_ALL  # type: ignore[arg-type]
     assert not FHIR_ALL & scopes_of(kind, ELSEWHERE, HERE)  # type: ignore[arg-type]
     for other in ("administrator", "auditor", "device", "patient", "proxy"):
         assert not FHIR_ALL & scopes_of(other, HERE, HERE)  # type: ignore[arg-type]
 
 
-def test_less_is_granted_in_the_spelling_in_which_it_was_asked_for() -> None:
+def test_narrower_scopes_are_granted_as_requested() -> None:
     allowed = scopes_of("clinician", HERE, HERE)
     granted = narrowed(allowed, ["system/Observation.rs", "ledger.common", "ledger.read", "x"])
     assert {scope.value for scope in granted} == {"system/Observation.rs", "ledger.common"}
     assert narrowed(scopes_of("auditor", HERE, HERE), ["system/*.read"]) == frozenset()
 
 
-def test_a_route_asks_for_letters_and_the_type_in_its_path() -> None:
+def test_route_requires_permissions_for_the_type_in_its_path() -> None:
     held = narrowed(scopes_of("service", HERE, HERE), ["system/Patient.r", "system/*.s"])
     assert fhir("r").admits(held, "Patient")
     assert not fhir("r").admits(held, "Observation")
@@ -72,7 +72,7 @@ def test_a_route_asks_for_letters_and_the_type_in_its_path() -> None:
     assert fhir("r", "Patient").admits(held, None)
 
 
-async def test_a_token_carries_what_was_asked_for(node: Node) -> None:
+async def test_token_has_the_requested_scopes(node: Node) -> None:
     reply = await node.sign_in(
         node.assertion(node.cast.clinician), scope="system/Observation.read system/Patient.rs"
     )
@@ -84,7 +84,7 @@ async def test_a_token_carries_what_was_asked_for(node: Node) -> None:
         assert (reply.status, reply.document["error"]) == (400, "invalid_scope")
 
 
-async def test_the_configuration_announces_them(node: Node) -> None:
+async def test_smart_configuration_advertises_fhir_scopes(node: Node) -> None:
     document = (await node.get("/.well-known/smart-configuration")).document
     announced = set(document["scopes_supported"])
     assert {"system/*.read", "system/*.write", "system/*.rs", "system/*.cruds"} <= announced

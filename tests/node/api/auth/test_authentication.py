@@ -26,7 +26,7 @@ def part(document: Any) -> str:
 
 
 def signed(node: Node, claims: dict[str, Any], **header: Any) -> str:
-    """A token with exactly these claims, validly signed by the clinician."""
+    """Returns an assertion with exactly these claims, validly signed by the clinician."""
     text = f"{part({'alg': 'EdDSA', 'typ': 'JWT'} | header)}.{part(claims)}"
     signature = node.cast.clinician.signing_key.sign_raw(text.encode())
     return f"{text}.{base64.urlsafe_b64encode(signature).rstrip(b'=').decode()}"
@@ -39,7 +39,7 @@ def claims_of(node: Node, **changed: Any) -> dict[str, Any]:
     return {name: value for name, value in (claims | changed).items() if value is not None}
 
 
-async def test_an_assertion_is_good_once(node: Node) -> None:
+async def test_assertion_works_only_once(node: Node) -> None:
     assertion = node.assertion(node.cast.clinician)
     assert (await node.sign_in(assertion)).status == 200
     again = await node.sign_in(assertion)
@@ -47,7 +47,7 @@ async def test_an_assertion_is_good_once(node: Node) -> None:
     assert again.document["error"] == "invalid_client"
 
 
-async def test_what_was_used_before_a_restart_is_refused_after_it(node: Node) -> None:
+async def test_assertion_cannot_be_replayed_after_a_restart(node: Node) -> None:
     used = node.assertion(node.cast.clinician)
     ahead = signed(node, claims_of(node, iat=node.clock() + 0.05))
     for assertion in (used, ahead):
@@ -57,7 +57,7 @@ async def test_what_was_used_before_a_restart_is_refused_after_it(node: Node) ->
     app = make_app(node.solo, development=True, clock=node.clock)
     async with open_port(app) as runner:
         again = replace(node, runner=runner, tokens={})
-        app[API].origins = {node.runner.url}  # the port that it had before
+        app[API].origins = {node.runner.url}  # Keep the previous port as the audience.
         for assertion in (used, ahead):
             reply = await again.sign_in(assertion)
             assert (reply.status, reply.code) == (503, "auth.issued_before_start")
@@ -66,8 +66,8 @@ async def test_what_was_used_before_a_restart_is_refused_after_it(node: Node) ->
         assert (await again.sign_in(fresh)).status == 200
 
 
-async def test_an_assertion_is_not_used_before_it_is_issued(node: Node) -> None:
-    """By a clock that is ahead of the node's: else a restart in between would forget it."""
+async def test_assertion_is_not_accepted_before_its_issue_time(node: Node) -> None:
+    """If the client's clock is ahead, a restart before `iat` would otherwise allow a replay."""
     loop = asyncio.get_running_loop()
     began_s = loop.time()
     assertion = signed(node, claims_of(node, iat=node.clock() + 0.2))
@@ -75,8 +75,8 @@ async def test_an_assertion_is_not_used_before_it_is_issued(node: Node) -> None:
     assert loop.time() - began_s >= 0.2
 
 
-async def test_an_assertion_for_one_node_is_worth_nothing_at_another(node: Node) -> None:
-    """Though their callers reach both as the same address of loopback."""
+async def test_assertion_for_one_node_fails_at_another(node: Node) -> None:
+    """This is true even if callers reach both nodes at the same loopback address."""
     neighbour = make_app(replace(node.solo, me="hospital-b"), development=True, clock=node.clock)
     async with open_port(neighbour) as runner:
         neighbour[API].origins = {node.runner.url}
@@ -85,7 +85,7 @@ async def test_an_assertion_for_one_node_is_worth_nothing_at_another(node: Node)
         assert (reply.status, reply.code) == (401, "auth.audience")
 
 
-async def test_a_public_url_is_the_audience_and_the_only_one(node: Node) -> None:
+async def test_public_url_is_the_only_audience(node: Node) -> None:
     public = "https://ledger.example/medlock"
     node.solo.registry = CollectorRegistry()
     app = make_app(node.solo, development=True, clock=node.clock, public_url=public)
@@ -98,7 +98,7 @@ async def test_a_public_url_is_the_audience_and_the_only_one(node: Node) -> None
             assert (await behind.sign_in(assertion)).status == status
 
 
-async def test_an_assertion_stays_used_for_as_long_as_it_could_be_accepted(node: Node) -> None:
+async def test_used_assertion_is_remembered_until_it_expires(node: Node) -> None:
     assertion = signed(node, claims_of(node, exp=int(node.clock()) + 300))
     assert (await node.sign_in(assertion)).status == 200
     for step_s in (299, 10, 1):
@@ -133,7 +133,7 @@ async def test_an_assertion_stays_used_for_as_long_as_it_could_be_accepted(node:
     ],
     ids=str,
 )
-async def test_claims_that_do_not_fit_are_refused_even_if_well_signed(
+async def test_denies_invalid_claims_despite_a_valid_signature(
     node: Node, changed: dict[str, Any], code: str
 ) -> None:
     assert (await node.sign_in(signed(node, claims_of(node)))).status == 200
@@ -145,13 +145,13 @@ async def test_claims_that_do_not_fit_are_refused_even_if_well_signed(
     "assertion",
     ["", "x", "a.b.c", "....", "e30.e30.e30", "é.é.é", "\x00", "x" * 5_000, "." * 4_000],
 )
-async def test_what_is_no_jwt_is_refused(node: Node, assertion: str) -> None:
+async def test_denies_malformed_jwt(node: Node, assertion: str) -> None:
     reply = await node.sign_in(assertion)
     assert reply.status == 401
     assert reply.document["error"] == "invalid_client"
 
 
-async def test_claims_of_any_shape_and_depth_are_refused(node: Node) -> None:
+async def test_denies_claims_of_any_type_and_depth(node: Node) -> None:
     for text in (b"[1]", b"null", b'"x"', b"\xff", b"[" * 2_500):
         head = part({"alg": "EdDSA"})
         body = base64.urlsafe_b64encode(text).rstrip(b"=").decode()
@@ -162,7 +162,7 @@ async def test_claims_of_any_shape_and_depth_are_refused(node: Node) -> None:
         }
 
 
-async def test_a_public_key_is_no_secret_and_none_is_no_algorithm(node: Node) -> None:
+async def test_denies_hmac_with_the_public_key_and_algorithm_none(node: Node) -> None:
     text = f"{part({'alg': 'HS256'})}.{part(claims_of(node))}"
     public = node.cast.clinician.signing_key.public
     mac = hmac.new(public, text.encode(), hashlib.sha256).digest()
@@ -173,7 +173,7 @@ async def test_a_public_key_is_no_secret_and_none_is_no_algorithm(node: Node) ->
         assert (await node.sign_in(assertion)).code == "auth.algorithm"
 
 
-async def test_unknown_callers_and_wrong_signatures_get_the_same_answer(node: Node) -> None:
+async def test_unknown_callers_and_bad_signatures_get_the_same_response(node: Node) -> None:
     unenrolled = await node.sign_in(node.assertion(node.cast.unenrolled))
     wrong = await node.sign_in(node.assertion(node.cast.clinician, SigningKey(b"w" * 32)))
     assert unenrolled.status == wrong.status == 401
@@ -196,7 +196,7 @@ def test_one_member_cannot_fill_the_memory_of_used_assertions() -> None:
     once.use(Claims(b"a" * 16, "one more", 0.0), "greedy", 1_000.0)
 
 
-async def test_a_token_ends_after_five_minutes(node: Node) -> None:
+async def test_token_expires_after_five_minutes(node: Node) -> None:
     token = await node.token(node.cast.clinician)
     headers = {"Authorization": f"Bearer {token}"}
     node.clock.now_s += 5 * 60 - 1
@@ -207,7 +207,7 @@ async def test_a_token_ends_after_five_minutes(node: Node) -> None:
     assert "invalid_token" in reply.headers["WWW-Authenticate"]
 
 
-async def test_a_key_that_was_rotated_away_takes_its_tokens_along(node: Node) -> None:
+async def test_rotating_a_key_invalidates_its_tokens(node: Node) -> None:
     newcomer = node.transactions.newcomer()
     await node.solo.committed_now(node.transactions.enroll(newcomer))
     await node.token(newcomer)
@@ -233,7 +233,7 @@ async def test_an_old_key_is_accepted_until_its_overlap_ends(node: Node) -> None
     assert (await node.get("/v1/members", newcomer)).status == 401
 
 
-async def test_the_form_must_say_what_it_is(node: Node) -> None:
+async def test_form_requires_grant_type_and_assertion_type(node: Node) -> None:
     assertion = node.assertion(node.cast.clinician)
     for changed, error in (
         ({"grant_type": "password"}, "unsupported_grant_type"),
@@ -251,7 +251,7 @@ async def test_the_form_must_say_what_it_is(node: Node) -> None:
     assert large.status == 413
 
 
-async def test_what_is_advertised_is_what_works(node: Node) -> None:
+async def test_advertised_configuration_works(node: Node) -> None:
     document = (await node.get("/.well-known/smart-configuration")).document
     assert document["token_endpoint"] == node.audience
     assert document["token_endpoint_auth_signing_alg_values_supported"] == [

@@ -1,4 +1,4 @@
-"""Co-signing at a distance: each step once, by whom it is for, for some minutes."""
+"""Remote co-signing: each step happens once, by the right party, before the code expires."""
 
 from typing import Any
 
@@ -14,7 +14,7 @@ from ledger.schema.recovery import PatientActivate, RecoveryOpen
 from node.api.server.calls import Cosignings
 from node.api.server.limits import COSIGNING_LIFE_MS, COSIGNINGS_MAX
 from tests.node.api.conftest import Node, Reply
-from tests.node.api.test_care_reading import committed
+from tests.node.api.helpers import committed
 
 
 async def invite(node: Node, sender: Wallet, purpose: Any = "patient.activate") -> Reply:
@@ -63,7 +63,7 @@ async def test_a_device_without_a_token_co_signs_and_then_signs_in(
     assert own.document["keys_changed_ms"] == (await node.get(path)).document["effective_ms"] > 0
 
 
-async def test_nobody_replaces_a_step_or_takes_anothers(node: Node, opened: Cosigning) -> None:
+async def test_steps_cannot_be_replaced_or_taken_by_others(node: Node, opened: Cosigning) -> None:
     phone, desk = node.cast.patient, node.cast.clinician
     bystander, draft = replace(node.cast.other_patient, principal=phone.principal), draft_for(phone)
     forged = Cosignature(bystander.signing_key.sign_raw(signed_bytes(opened, draft)))
@@ -81,7 +81,7 @@ async def test_nobody_replaces_a_step_or_takes_anothers(node: Node, opened: Cosi
 
 
 @pytest.mark.usefixtures("opened")
-async def test_only_who_could_sign_the_action_invites(node: Node) -> None:
+async def test_only_an_authorized_signer_can_invite(node: Node) -> None:
     for sender in (node.cast.other_administrator, node.cast.device):
         assert (await invite(node, sender)).code == "recovery.not_hospital"
     assert (await invite(node, node.cast.clinician, "recovery.open")).code == "patient.has_no_keys"
@@ -89,7 +89,7 @@ async def test_only_who_could_sign_the_action_invites(node: Node) -> None:
 
 
 @pytest.mark.parametrize("end", ["cancel", "time"])
-async def test_a_code_ends(node: Node, opened: Cosigning, end: str) -> None:
+async def test_code_expires_or_is_canceled(node: Node, opened: Cosigning, end: str) -> None:
     if end == "cancel":
         assert await post(node, opened, "cancel", None) == "ok"
     else:
@@ -97,7 +97,7 @@ async def test_a_code_ends(node: Node, opened: Cosigning, end: str) -> None:
     assert await post(node, opened, "card", card(node.cast.patient)) == "cosigning.unknown"
 
 
-async def test_whoever_opens_too_many_loses_only_their_own(opened: Cosigning) -> None:
+async def test_full_table_evicts_only_the_largest_users_sessions(opened: Cosigning) -> None:
     table = Cosignings()
     table.add("modest", opened, 0)
     for number in range(2 * COSIGNINGS_MAX):
