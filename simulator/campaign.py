@@ -132,7 +132,7 @@ def current_commit() -> str:
 
     def git(*arguments: str) -> str:
         done = subprocess.run(  # noqa: S603 - fixed arguments
-            ["git", "-C", str(here), *arguments],  # noqa: S607 - the PATH's git
+            ["git", "-C", str(here), *arguments],  # noqa: S607 - uses git from PATH
             capture_output=True,
             text=True,
             check=False,

@@ -17,7 +17,7 @@ from simulator.runtime.streams import Streams
 from simulator.runtime.trace import Event, EventKind, Trace
 
 
-class Violation(Exception):  # noqa: N818 - what a simulation finds
+class Violation(Exception):  # noqa: N818 - named for the condition
     """An invariant was violated at a node and height."""
 
     def __init__(self, invariant: str, node: str, height: int, description: str) -> None:

@@ -15,8 +15,7 @@ from simulator.consortium import node_entry
 
 ChangeKind = Literal["announce", "rotate", "admit", "remove"]
 PENDING_MAX: Final = 3
-"""The limit on concurrent changes. Each may or may not commit, giving up to eight validator
-sets."""
+"""The limit on concurrent changes, which can produce up to eight validator sets."""
 
 _WEIGHTED: Final[tuple[ChangeKind, ...]] = (
     "announce", "announce", "announce", "admit", "admit", "admit", "remove", "rotate",

@@ -112,8 +112,7 @@ class MedlockNetwork(AbstractContextManager["MedlockNetwork"]):
         self.simulation.start(*names)
 
     def transaction(self, member: str, *actions: Action) -> bytes:
-        """Returns a transaction signed by the administrator of `member`; by default an
-        enrollment."""
+        """Signs `actions`, by default one enrollment, as the administrator of `member`."""
         at_ms = self.simulation.signing_ms(*self.simulation.running)
         return self.simulation.consortium.transaction(member, at_ms, *actions)
 

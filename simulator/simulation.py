@@ -53,14 +53,14 @@ WAIT_S: Final = 120.0
 """The default timeout of `until`."""
 
 
-class NotReached(Exception):  # noqa: N818 - what did not happen
+class NotReached(Exception):  # noqa: N818 - named for the condition
     """The condition passed to `until` did not become true in time."""
 
 
 class Simulation(Cluster):
     """A simulated network of `n` validators. Close it, or use it as a context manager."""
 
-    def __init__(  # noqa: PLR0913 - all that a simulation begins with, each by name
+    def __init__(  # noqa: PLR0913 - mostly keyword options
         self,
         n: int = 4,
         seed: int | str = 0,
@@ -555,8 +555,7 @@ class Simulation(Cluster):
         self.loop.close()
 
     def leaked_tasks(self) -> list[str]:
-        """Returns the names of all unfinished tasks, which are leaks once every node has
-        stopped."""
+        """Returns the names of unfinished tasks, which are leaks once all nodes have stopped."""
         return sorted(task.get_name() for task in asyncio.all_tasks(self.loop))
 
     def __enter__(self) -> "Simulation":

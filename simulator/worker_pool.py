@@ -1,5 +1,4 @@
-"""A process pool that reports which task a worker had when it died or timed out, and replaces
-it."""
+"""A process pool that replaces dead or hung workers and reports which task they had."""
 
 import signal
 import time

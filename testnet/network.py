@@ -113,7 +113,7 @@ async def await_ready(
     progress: Callable[[int], None],
     timeout_s: float = READY_S,
 ) -> None:
-    """Waits until every node is ready. Raises E041 on a timeout or if a node exits."""
+    """Waits until every node is ready. Raises `NetworkNotReady` on a timeout or if one exits."""
     deadline_s = time.monotonic() + timeout_s
     async with aiohttp.ClientSession() as session:
         while True:
@@ -204,8 +204,7 @@ async def operating(
 
 
 async def _is_ready(session: aiohttp.ClientSession, node: TestnetNode) -> bool:
-    """Returns whether a node has finished starting. Lasting problems, like clock skew, are
-    ignored."""
+    """Returns whether a node has finished starting, ignoring lasting problems like clock skew."""
     try:
         async with session.get(
             f"{node.api}/readyz", timeout=aiohttp.ClientTimeout(total=RESPONSE_TIMEOUT_S)

@@ -42,8 +42,7 @@ _WITHOUT_NODE: Final[tuple[tuple[str, str, Role], ...]] = (
 
 
 def plan_members(validators: int) -> tuple[PlannedMember, ...]:
-    """Returns the members of a network, sorted by ID. Raises E070 unless `validators` is 1 to
-    13."""
+    """Returns a network's members, sorted by ID. `validators` must be between 1 and 13."""
     if not 1 <= validators <= VALIDATORS_MAX:
         raise InvalidArgument(f"a test network needs 1 to {VALIDATORS_MAX} validators")
     extra: list[tuple[str, str, Role]] = [

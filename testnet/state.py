@@ -62,7 +62,7 @@ class Testnet:
         return Directory(self.path / self.node(name).name)
 
     def node(self, name: str) -> TestnetNode:
-        """Returns the node called `name`. Raises E061 if there is none."""
+        """Returns the node called `name`. Raises `UnknownNode` if there is none."""
         for node in self.nodes:
             if node.name == name:
                 return node
@@ -84,7 +84,7 @@ def is_testnet(path: Path) -> bool:
 
 
 def load_testnet(path: Path) -> Testnet:
-    """Loads the network in `path`. Raises E060 if it is missing or damaged."""
+    """Loads the network in `path`. Raises `NoTestnet` if it is missing or damaged."""
     if not is_testnet(path):
         raise NoTestnet(f"no test network in {path}")
     try:

@@ -141,6 +141,7 @@ def simulate(  # noqa: PLR0913 - one parameter per option
     runs of one seed differ, 4 the simulator failed or its input is invalid, 130 interrupted.
     """
     from simulator import command  # noqa: PLC0415 - help must be instant
+    from simulator.scenarios.scenario import InvalidInput  # noqa: PLC0415
 
     silenced = logging.root.manager.disable
     logging.disable(logging.CRITICAL)
@@ -168,7 +169,7 @@ def simulate(  # noqa: PLR0913 - one parameter per option
                     )
         for path, text in ((junit, finished.junit), (report, _to_json(finished.document))):
             command.write(path, text)
-    except command.InvalidInput as fault:
+    except InvalidInput as fault:
         raise InvalidSimulation(str(fault)) from None
     finally:
         logging.disable(silenced)

@@ -1,5 +1,4 @@
-"""Coverage goals: situations that a campaign must reach, because a fault must occur to be
-tested."""
+"""Coverage goals: situations that a campaign must reach to show that its faults do occur."""
 
 from typing import Final
 

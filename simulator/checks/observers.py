@@ -22,8 +22,7 @@ class Observer:
         """Called when a node has crashed or stopped."""
 
     def persisted(self, machine: Machine, record: VoteRecord, *, durable: bool) -> None:
-        """Called when a vote record is saved. `durable` is true if a power loss cannot undo
-        that."""
+        """Called when a vote record is saved. `durable` is true if it would survive a crash."""
 
     def signed(self, machine: Machine, message: Message) -> None:
         """Called when a node signs a message other than Status. It might never be sent."""

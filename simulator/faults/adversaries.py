@@ -95,8 +95,7 @@ class Withholder(Adversary):
     """Withholds most votes from a fixed half of its peers, and randomly from the others."""
 
     def consensus(self, frame: Frame, packet: Packet) -> Iterable[Frame]:
-        """Still sends proposals and Status, since a fully silent node would act as a crashed
-        one."""
+        """Still sends proposals and Status, since a silent node is just a crashed one."""
         signed = packet.signed
         is_vote = isinstance(signed.message, Prepare | Commit | ViewChange)
         if signed.sender != self.me or not is_vote or self.rng.random() < 0.3:

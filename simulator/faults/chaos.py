@@ -294,8 +294,7 @@ class Chaos:
                 simulation.show(name, [each for each in others if self._rng.random() < 0.5])
 
     def _change_members(self) -> None:
-        """Requests a validator or key change, unless it could leave more than f faulty
-        validators."""
+        """Requests a membership change, unless it could leave more than f faulty validators."""
         membership, rng = self._simulation.membership, self._changes
         faulty = {*self._profile.byzantine, *self._profile.disk_failures}
         wanted = membership.draw_change(rng)

@@ -190,7 +190,7 @@ def main(arguments: Sequence[str]) -> int:
     """Runs the range `FIRST..LAST` and returns 1 if any scenario failed."""
     first, _, last = arguments[0].partition("..")
     report = run_twins(int(first), int(last or first))
-    print(report)  # noqa: T201 - what a command says
+    print(report)  # noqa: T201 - this is the command's output
     return 1 if report.failures else 0
 
 

@@ -61,7 +61,7 @@ class _Picture:
     absences: list[list[Any]] = field(default_factory=list)
     """[from, to, lane, "down" or "paused"]"""
     partitions: list[list[Any]] = field(default_factory=list)
-    """[from, to, shape]"""
+    """[from, to, label]"""
 
 
 def write_page(events: Sequence[Event], page_info: PageInfo, file: TextIO) -> None:
@@ -242,14 +242,14 @@ def _draw_absences(events: Sequence[Event], end_us: int, picture: _Picture) -> N
 
 def _draw_partitions(events: Sequence[Event], end_us: int, picture: _Picture) -> None:
     """Adds the partition spans. A partition replaces the previous one, but one-way cuts add up."""
-    begun_us, shape = 0, ""
+    begun_us, label = 0, ""
     for event in events:
         if event.kind not in {"partition", "heal"}:
             continue
-        if shape and begun_us < event.at_us:
-            picture.partitions.append([begun_us, event.at_us, shape[:NOTE_CHARS_MAX]])
-        adds = event.kind == "partition" and "↛" in event.note and shape
+        if label and begun_us < event.at_us:
+            picture.partitions.append([begun_us, event.at_us, label[:NOTE_CHARS_MAX]])
+        adds = event.kind == "partition" and "↛" in event.note and label
         begun_us = event.at_us
-        shape = f"{shape}, {event.note}" if adds else event.note if event.kind != "heal" else ""
-    if shape:
-        picture.partitions.append([begun_us, end_us, shape[:NOTE_CHARS_MAX]])
+        label = f"{label}, {event.note}" if adds else event.note if event.kind != "heal" else ""
+    if label:
+        picture.partitions.append([begun_us, end_us, label[:NOTE_CHARS_MAX]])

@@ -95,7 +95,7 @@ class InlineWorkers:
             try:
                 self._power.spend("work")
                 return partial(finish, done.set_result, work())
-            except BaseException as failure:  # noqa: BLE001 - it is raised where it is awaited
+            except BaseException as failure:  # noqa: BLE001 - re-raised in the caller
                 return partial(finish, done.set_exception, failure)
 
         self._processor.take(self, job)

@@ -63,13 +63,12 @@ class Owner:
 OWNER: Final[ContextVar[Owner | None]] = ContextVar("owner", default=None)
 
 
-class Stuck(Exception):  # noqa: N818 - a state
+class Stuck(Exception):  # noqa: N818 - named for the condition
     """The loop is in a deadlock or a livelock."""
 
 
 class VirtualLoop(asyncio.BaseEventLoop):
-    """An event loop driven by `run_until`. Time is in whole microseconds; a timer takes at least
-    1."""
+    """An event loop that counts whole microseconds. Every timer takes at least one."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -152,8 +151,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
         self._is_halted = True
 
     def run_until(self, until_us: int, condition: Callable[[], bool] | None = None) -> bool:
-        """Runs callbacks up to `until_us`. Returns True early on `halt` or once `condition` is
-        true.
+        """Runs until `until_us`, or returns True early on `halt` or once `condition` is true.
 
         The condition is checked after every callback. Raises `Stuck` on a livelock.
         """
@@ -207,7 +205,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
             call.context.run(call.callback, *call.args)
         except (SystemExit, KeyboardInterrupt):
             raise
-        except BaseException as failure:  # noqa: BLE001 - whatever a callback raises, it raises alone
+        except BaseException as failure:  # noqa: BLE001 - passed to the exception handler
             message = f"exception in callback {call.name}"
             self.call_exception_handler({"message": message, "exception": failure})
 

@@ -63,7 +63,6 @@ _VALIDATORS: Final = keyspace.STATE + VALIDATOR_SET.key()
 _VOTE_FILES: Final = tuple(VOTES / name for name in ("slot-0", "slot-1", "mark"))
 _UNREPORTED_DOMAINS: Final = {Domain.STATUS, Domain.READINESS}
 _NEVER_MS: Final = 1 << 62
-_RESTORE: Final = "put them back, or delete the data as well"
 
 
 class Committed(NamedTuple):
@@ -426,8 +425,7 @@ class Machine:
 
     @property
     def is_sound(self) -> bool:
-        """Whether all synced data is undamaged, so that the node has no reason to refuse to
-        start."""
+        """Whether all synced data is undamaged, in which case the node must be able to start."""
         return not (self.damaged or self.ledger.corrupted)
 
     @property

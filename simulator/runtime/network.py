@@ -90,7 +90,7 @@ def with_byte_costs(
 class Endpoint:
     """The network's view of one node process."""
 
-    def __init__(  # noqa: PLR0913 - all that the network needs of a process
+    def __init__(  # noqa: PLR0913 - one argument per dependency
         self,
         name: str,
         member: str,
@@ -270,11 +270,8 @@ class Network:
             self._break(source, target, "silent")
 
     def _break(self, one: str, other: str, reason: str) -> None:
-        endpoint, peer = self._endpoints.get(one), self._endpoints.get(other)
-        if endpoint is not None and peer is not None:
-            connection = endpoint.links.get(peer.member)
-            if connection is not None and connection.end_of(endpoint) is peer:
-                self._close(connection, reason)
+        if self.is_linked(one, other):
+            self._close(self._endpoints[one].links[self._endpoints[other].member], reason)
 
     def _dial(self, one: Endpoint, other: Endpoint) -> None:
         if one.member != other.member and _trust_each_other(one, other):
@@ -340,8 +337,7 @@ class Network:
         member: str,
         channel: Channel,
     ) -> None:
-        """Schedules `callback` in the endpoint's context, so that a paused process gets it
-        later."""
+        """Schedules `callback` in the endpoint's context, so that it waits during a pause."""
 
         def notify() -> None:
             if endpoint.power.on:
@@ -370,8 +366,7 @@ class Network:
             self._carry(frame, connection)
 
     def _carry(self, frame: Frame, connection: _Connection) -> bool:
-        """Applies faults to `frame` and schedules its delivery. Returns False if the queue is
-        full."""
+        """Applies faults to `frame` and schedules its delivery; returns False on a full queue."""
         if self._is_full(frame, connection):
             self._trace.faults["full"] += 1
             if frame.channel is Channel.CONSENSUS:

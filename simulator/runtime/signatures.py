@@ -23,8 +23,7 @@ _SIGNATURES_MAX: Final = 4_096
 
 
 class KeyedHashes:
-    """A stand-in for the libsodium functions that `chain.keys` uses. A secret is seed ‖ public
-    key."""
+    """Replaces the libsodium functions that `chain.keys` uses. A secret is seed ‖ public key."""
 
     crypto_sign_BYTES: Final = _SIGNATURE_BYTES  # noqa: N815 - libsodium's name
     crypto_sign_SEEDBYTES: Final = _SEED_BYTES  # noqa: N815 - libsodium's name

@@ -200,8 +200,7 @@ class ScenarioActions(Observer):
 
     @property
     def skipped(self) -> list[tuple[ScenarioEvent, str]]:
-        """The events that were not performed, each with the reason. Impossible events come
-        first."""
+        """The events that were not performed, with the reasons; impossible ones come first."""
         never = "the step that this event waits for was never reached"
         unfollowed = "the event that this one follows fired too late or never"
         left = [(each, never if each.when else unfollowed) for each in self._left]

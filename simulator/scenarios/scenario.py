@@ -29,7 +29,7 @@ EVENTS_MAX: Final = 1_000
 HEIGHT_MAX: Final = 100_000
 
 
-class InvalidInput(Exception):  # noqa: N818 - whose fault it is
+class InvalidInput(Exception):  # noqa: N818 - named for the condition
     """An option, scenario file or report given to `medlock simulate` is invalid."""
 
 
@@ -146,8 +146,8 @@ _EXPECTED: Final[dict[str, type | tuple[type, ...]]] = {
     "violation": str,
 }
 INVARIANT_NAMES: Final = (
-    "S1", "S2", "S3", "S4", "S5", "S6", "S7", "S8", "S9", "validator", "valid", "blame", "held", "live",
-    "leak", "stopped", "stuck",
+    "S1", "S2", "S3", "S4", "S5", "S6", "S7", "S8", "S9", "validator", "valid", "blame", "held",
+    "live", "leak", "stopped", "stuck",
 )  # fmt: skip
 """The invariants that `expect.violation` can name."""
 _TOP: Final = {
@@ -363,11 +363,11 @@ class _Reader:
                 by_id[each.id] = each
         for each in events:
             again = each.arguments.get("again", "")
-            for word, other in (("after", each.after), ("again", again)):
+            for key, other in (("after", each.after), ("again", again)):
                 if other and other not in by_id:
-                    at = self._line(word, each.line)
+                    at = self._line(key, each.line)
                     known = _suggestions(other, by_id)
-                    raise self.fault(at, f"{word}: no event has the id {other!r}{known}")
+                    raise self.fault(at, f"{key}: no event has the id {other!r}{known}")
             if again and by_id[again].action != "submit":
                 raise self.fault(
                     self._line("again", each.line), f"again: {again!r} is not a submit"
@@ -559,12 +559,12 @@ class _Reader:
         return after
 
 
-def _suggestions(word: object, known: Iterable[str]) -> str:
+def _suggestions(given: object, known: Iterable[str]) -> str:
     """Returns an error suffix with the closest match and all valid values."""
-    words = list(known)
-    close = get_close_matches(str(word), words, 1)
+    values = list(known)
+    close = get_close_matches(str(given), values, 1)
     likely = f"; did you mean {close[0]!r}?" if close else ""
-    return f"{likely}; valid values: {', '.join(words)}" if words else likely
+    return f"{likely}; valid values: {', '.join(values)}" if values else likely
 
 
 def _is(value: object, kind: type | tuple[type, ...]) -> bool:

@@ -36,7 +36,7 @@ _SIZES: Final = (1, 2, 3, 4, 5, 6, 7, 10)
 _IDEAL: Final = NetworkConditions()
 
 
-class NothingToShrink(Exception):  # noqa: N818 - what was found
+class NothingToShrink(Exception):  # noqa: N818 - named for the condition
     """The run to shrink does not violate any invariant."""
 
 
@@ -86,7 +86,7 @@ def shrink(scenario: Scenario, *, within_s: float, progress: Callable[[str], Non
     return ShrinkResult(search.best, search.outcome, search.tries, is_finished)
 
 
-class _TimeIsUp(Exception):  # noqa: N818 - what happened
+class _TimeIsUp(Exception):  # noqa: N818 - named for the condition
     """The search reached its time limit."""
 
 
@@ -330,7 +330,9 @@ def _without_dangling(events: Sequence[ScenarioEvent]) -> tuple[ScenarioEvent, .
         if len(kept) == len(left):
             break
         left = kept
-    used = {word for each in left for word in (each.after, each.arguments.get("again", ""))}
+    used = {
+        reference for each in left for reference in (each.after, each.arguments.get("again", ""))
+    }
     return tuple(replace(each, id=each.id if each.id in used else "") for each in left)
 
 

@@ -16,8 +16,7 @@ from simulator.upgrade.releases import Samples
 
 AFTER_BLOCKS: Final = (1, 1, 2, 3, 5, 8)
 CHANGE_BLOCKS: Final = 4
-"""Lengthens the activation delay in runs with validator changes, so that a change fits within
-it."""
+"""Multiplies the activation delay in runs with validator changes, so that one fits within it."""
 DOWNGRADE_SHARE: Final = 0.2
 """The probability that an operator downgrades a machine, if one can be downgraded."""
 ALL_IN_TIME_SHARE: Final = 0.4
@@ -70,8 +69,7 @@ class UpgradeChaos(Chaos):
             machine.release = self._releases.old
 
     def _wait(self, seconds: float) -> None:
-        """Waits, but injects extra load and faults as soon as a block near the activation
-        commits."""
+        """Waits, but injects extra load and faults when a block near the activation commits."""
         simulation, rng = self._simulation, self._upgrades
         before = simulation.validators.decided
         with suppress(NotReached):

@@ -55,8 +55,7 @@ class ActivatedWhenReady(Invariant):
 
 
 class ActiveRulesApply(Invariant):
-    """A block has only transactions valid under its height's rules, whose version the state
-    names."""
+    """A block follows the rules of its height, and the state names that rules version."""
 
     name = "rules"
 

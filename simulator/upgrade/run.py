@@ -138,7 +138,7 @@ def require_responses(simulation: Simulation) -> None:
     """
     names = honest_known_nodes(simulation)
 
-    def is_owed(submission: Submission) -> bool:
+    def is_unanswered(submission: Submission) -> bool:
         if submission.state != "pending" or submission.node not in names:
             return False
         valid_until_ms = BODY.decode(SIGNED.decode(submission.raw).body).valid_until_ms
@@ -146,6 +146,6 @@ def require_responses(simulation: Simulation) -> None:
         return 0 < left_ms <= simulation.parameters.current.validity_ms_max
 
     for each in (*simulation.submissions, *simulation.administrators.submissions):
-        if is_owed(each):
+        if is_unanswered(each):
             description = f"{each.name} was accepted but is neither committed nor rejected"
-            require(simulation, lambda: not is_owed(each), each.node, description)  # noqa: B023 - called at once
+            require(simulation, lambda: not is_unanswered(each), each.node, description)  # noqa: B023 - not stored

@@ -67,8 +67,7 @@ async def _post(transport: Transport, body: bytes) -> None:
 
 
 async def _permitted(testnet: Testnet, home: str, away: str) -> Request:
-    """Creates a patient and record at `home`, grants `away` consent and returns the read
-    request."""
+    """Creates a record at `home` with consent for `away`, and returns the request to read it."""
     member = _Member.of(testnet, home)
     patient = new_wallet("patient", None, os.urandom, suite=Suite.X25519)
     builder = member.builder(member.wallet)

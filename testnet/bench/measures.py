@@ -109,8 +109,7 @@ class Growth:
 async def growth(
     testnet: Testnet, author: Author, target: int, progress: Callable[[str], None]
 ) -> Growth:
-    """Fills the chain to `GROWTH_FROM` and then `target` transactions, measuring the cost at
-    each."""
+    """Fills the chain and measures the cost at `GROWTH_FROM` and at `target` transactions."""
     names = [node.name for node in testnet.nodes]
     costs: list[Cost] = []
     for size in (GROWTH_FROM, target):
@@ -185,8 +184,7 @@ async def failover_s(testnet: Testnet, author: Author) -> float:
 
 
 async def catch_up(testnet: Testnet, author: Author, count: int) -> tuple[float, float]:
-    """Returns the commit rates of the network and of a node catching up, in transactions per
-    second.
+    """Returns the transactions per second of the network and of a node that is catching up.
 
     One node is down while the others commit `count` transactions. Its timer starts at its first
     response after the restart, to exclude Python's startup time.

@@ -164,5 +164,5 @@ def _number(text: str) -> float | int:
 
 
 def _time(at_ms: int) -> str:
-    moment = dt.datetime.fromtimestamp(at_ms / 1_000, dt.UTC)
-    return moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")
+    timestamp = dt.datetime.fromtimestamp(at_ms / 1_000, dt.UTC)
+    return timestamp.isoformat(timespec="milliseconds").replace("+00:00", "Z")

@@ -62,7 +62,7 @@ def rounds(
     volumes: Volumes, product: str, seed: int, now_ms: Callable[[], int], route: Route | None = None
 ) -> Iterator[Round]:
     """Yields the rounds of each lot of the GTIN `product`. A seed always gives the same names."""
-    rng = random.Random(seed)  # noqa: S311 - a demonstration's
+    rng = random.Random(seed)  # noqa: S311 - demo data only
     for number in range(volumes.lots):
         yield from _lot(
             volumes, product, rng, f"{seed % 10_000}-{number}", now_ms, route or Route()

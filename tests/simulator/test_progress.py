@@ -236,10 +236,10 @@ def test_queues_one_unsolicited_block_per_peer() -> None:
         assert sender is not None
         assert receiver is not None
         height = receiver.node.engine.replica.height
-        told = BlockRange(0, tuple(sender.node.sync._read(height, 1)))
-        assert len(told.blocks) == 1
+        unsolicited = BlockRange(0, tuple(sender.node.sync._read(height, 1)))
+        assert len(unsolicited.blocks) == 1
         for member in "bbbbbccccc":
-            receiver.node.sync.on_decided(member, told)
+            receiver.node.sync.on_decided(member, unsolicited)
         assert receiver.node.engine.waiting_inputs == 2
         simulation.until(lambda: simulation.height("d") >= height, 5)
         assert receiver.node.engine.waiting_inputs == 0

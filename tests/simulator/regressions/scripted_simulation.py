@@ -118,7 +118,7 @@ class ScriptedSimulation(Simulation):
             process is not None and len(process.node.connected()) == self.validators.current.n - 1
         )
 
-    def relays_to_nobody(self, name: str) -> bool:
+    def needs_no_relay(self, name: str) -> bool:
         """Returns whether all peers of `name` have reported direct links to every node."""
         process = self.machines[name].process
         assert process is not None, f"{name} is down"

@@ -332,7 +332,7 @@ def test_r30_replaces_a_primary_that_always_withholds_its_commit(
         simulation.corrupt(first, adversary)
         begun = simulation.begin()
         simulation.advance(3)  # Let the Status messages from before all links were up drain.
-        simulation.until(lambda: all(map(simulation.relays_to_nobody, simulation.roles)), 10)
+        simulation.until(lambda: all(map(simulation.needs_no_relay, simulation.roles)), 10)
         adversary.is_active = True
         honest = (second, third, fourth)
         for _ in range(5):
@@ -372,7 +372,7 @@ def test_r35_fetches_a_certified_block_that_its_proposer_withholds(
         simulation.corrupt(first, adversary)
         simulation.begin()
         simulation.advance(3)
-        simulation.until(lambda: all(map(simulation.relays_to_nobody, simulation.roles)), 10)
+        simulation.until(lambda: all(map(simulation.needs_no_relay, simulation.roles)), 10)
         adversary.is_active = True
         # Drop the ViewChanges that carry the block; their retransmissions do not carry it.
         simulation.drop(

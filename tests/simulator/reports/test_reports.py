@@ -397,8 +397,8 @@ def test_progress_is_a_bar_on_a_terminal_and_lines_elsewhere(
     made = report(passed(1), failed(2))
     for wall_s in (8.0, 16.0, 17.0):
         made.wall_s = wall_s
-        tell = partial(command_line._progress, Watched(), 10)  # type: ignore[arg-type]
-        tell()(made)
+        make_callback = partial(command_line._progress, Watched(), 10)  # type: ignore[arg-type]
+        make_callback()(made)
     assert messages[0] == (2, "2 of 10, 0.2 a second, 1 failed")
     assert capsys.readouterr().err.count("2 of 10 seeds") == 2, (
         "no line is due in the first ten seconds"

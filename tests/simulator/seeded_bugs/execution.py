@@ -53,7 +53,7 @@ def _any_time_taken(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Proposals, "_check_time", lambda *_: None)
 
 
-def _chain_ahead_stands_still(patch: pytest.MonkeyPatch) -> None:
+def _chain_ahead_stalls(patch: pytest.MonkeyPatch) -> None:
     def by_the_clock(self: Proposals, _: Header, header: Header, parameters: Parameters) -> None:
         drift_ms = header.timestamp_ms - self._clock.wall_ms()
         if abs(drift_ms) > parameters.timestamp_drift_ms_max:
@@ -204,7 +204,7 @@ BUGS: Final = (
     Bug(
         "chain stalls when ahead of the clocks",
         "rule 22: chain time continues from its current value (ADR 0034)",
-        _chain_ahead_stands_still,
+        _chain_ahead_stalls,
         "live",
         0,
         ahead,

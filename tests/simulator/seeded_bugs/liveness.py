@@ -78,12 +78,12 @@ def _rejection_cached(patch: pytest.MonkeyPatch) -> None:
 
 
 def _late_response_penalized(patch: pytest.MonkeyPatch) -> None:
-    told = Sync.on_decided
+    on_decided = Sync.on_decided
 
-    def strict(self: Sync, member: str, answer: BlockRange) -> None:
-        if BLOCK.decode(answer.blocks[0].block).header.height != self._height():
+    def strict(self: Sync, member: str, response: BlockRange) -> None:
+        if BLOCK.decode(response.blocks[0].block).header.height != self._height():
             self._mesh.penalize(member, 50, "sync.other_height")
-        told(self, member, answer)
+        on_decided(self, member, response)
 
     patch.setattr(Sync, "on_decided", strict)
 

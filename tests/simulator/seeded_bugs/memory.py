@@ -95,10 +95,10 @@ def _buckets_unsynced(patch: pytest.MonkeyPatch) -> None:
 
 
 def _journal_short(patch: pytest.MonkeyPatch) -> None:
-    go_on = Buckets._write_due
+    write_due = Buckets._write_due
 
     def patched(self: Buckets, tip: int, more: int) -> None:
-        go_on(self, tip, more)
+        write_due(self, tip, more)
         if self._next is not None:
             self._covered = tip
 
