@@ -1,7 +1,8 @@
-"""What must hold for every page, in every state."""
+"""Accessibility and layout checks that apply to every page in every state."""
 
 from playwright.sync_api import Page, expect
 
+from tests.support.waiting import until
 from tests.web.harness import ROOT
 
 expect.set_options(timeout=30_000)
@@ -14,14 +15,14 @@ LANDMARKS = ("banner", "main", "contentinfo")
 
 
 def loaded(page: Page) -> None:
-    """Waits until the page has its first sentence, and nothing is still loading."""
+    """Waits until the page shows its first sentence and has finished loading."""
     expect(page.locator("h1 + .answer")).not_to_be_empty()
     expect(page.locator("[aria-busy=true], [aria-disabled=true]")).to_have_count(0)
 
 
 def check(page: Page) -> None:
-    """No finding of axe-core on a large light screen or on a dark phone, no sideways scrolling on
-    the phone, and a sensible order for screen readers."""
+    """Checks for axe-core findings on a light desktop and a dark phone, for horizontal scrolling on
+    the phone, and for a sensible screen reader order."""
     loaded(page)
     if not page.evaluate("'axe' in window"):
         page.evaluate(AXE.read_text("utf-8"))
@@ -38,9 +39,9 @@ def check(page: Page) -> None:
 
 
 def _check_order(page: Page) -> None:
-    """In Chromium's accessibility tree: menu, content, footer; the content begins with its question
-    and the answer."""
-    tools = page.context.new_cdp_session(page)  # stays attached: its end would remove passkeys
+    """Checks that the accessibility tree runs menu, content, footer, and that the content starts
+    with its title and answer."""
+    tools = page.context.new_cdp_session(page)  # Detaching would remove the passkeys.
     tree = tools.send("Accessibility.getFullAXTree")["nodes"]
     nodes = {node["nodeId"]: node for node in tree}
     waiting, order = [tree[0]], []
@@ -56,10 +57,7 @@ def _check_order(page: Page) -> None:
     assert not {"button", "link", "textbox"} & set(content[:title])
 
 
-def pages_kept(page: Page) -> None:
-    """Waits until the service worker has the files that open without a network."""
-    for _ in range(600):
-        if page.evaluate("caches.match('files.json', {ignoreVary: true}).then(Boolean)"):
-            return
-        page.wait_for_timeout(100)
-    raise AssertionError("the pages were not kept")
+def wait_until_cached(page: Page) -> None:
+    """Waits until the service worker has cached the web app."""
+    is_cached = "caches.match('files.json', {ignoreVary: true}).then(Boolean)"
+    until(lambda: page.evaluate(is_cached), "the service worker's cache")

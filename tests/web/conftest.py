@@ -1,4 +1,4 @@
-"""Chromium, and one test network for all tests of the pages."""
+"""Chromium and a shared test network for the web app's tests."""
 
 from collections.abc import Iterator
 
@@ -15,7 +15,7 @@ def pytest_itemcollected(item: pytest.Item) -> None:
 
 @pytest.fixture(scope="session")
 def consortium(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Consortium]:
-    """Shared: a test brings its own people, and leaves the nodes running and connected."""
+    """A shared network. Each test creates its own users and leaves the nodes connected."""
     shared = Consortium(tmp_path_factory.mktemp("pages") / "testnet")
     shared.up()
     yield shared
@@ -24,7 +24,7 @@ def consortium(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Consortium]
 
 @pytest.fixture(scope="module")
 def playwright() -> Iterator[Playwright]:
-    """Not for the session: while it runs, no asynchronous test can."""
+    """Module-scoped, because no async test can run while Playwright is active."""
     if CHROMIUM is None:
         pytest.skip("chromium is not on the PATH")
     with sync_playwright() as started:

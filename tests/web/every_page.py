@@ -1,4 +1,4 @@
-"""Visits every page of `sections.js`, as the people of the links that `testnet up` prints."""
+"""Visits every page in `sections.js`, using the demo links that `testnet up` prints."""
 
 import re
 from collections.abc import Iterator
@@ -12,14 +12,14 @@ SECTIONS = {"patient", "network", "goods", "privacy", "clinician"}
 ALL = """async () => Object.entries((await import("/app/sections.js")).SECTIONS)
     .flatMap(([section, {pages}]) => Object.keys(pages).map((page) => `${section}/${page}`))"""
 THEIRS = """async () => {
-    const network = await (await import("/app/lib/node.js")).askNetwork();
+    const network = await (await import("/app/lib/node.js")).fetchNetwork();
     const session = await (await import("/app/lib/demo.js")).demoSession(network);
     return (await import("/app/sections.js")).pagesFor(session).map((page) => page.path);
 }"""
 
 
 def every_page(devices: Devices, printed: str, locale: str) -> Iterator[Page]:
-    """Shows one page after the other; fails if there is one that none of the people can open."""
+    """Yields each page in turn. Fails if a page is not available to any demo user."""
     links = dict(re.findall(r"^(\w+) +(http\S+/app/#\S+)$", printed, re.MULTILINE))
     assert links.keys() == SECTIONS
     origin = links["patient"].partition("/app/")[0]

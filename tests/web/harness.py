@@ -1,9 +1,8 @@
-"""A test network with people in it, and their browsers."""
+"""A test network with users and their browsers."""
 
 import asyncio
 import base64
 import json
-import os
 import shutil
 import subprocess
 from collections.abc import Coroutine
@@ -18,33 +17,35 @@ from client.wallets.wallet import Wallet
 from testnet.links import link
 from tests.network.harness import Testnet
 from tests.support import zygote
+from tests.support.randomness import random_bytes
 from tests.support.waiting import TIMEOUT_S
 from tests.web.proxy import Proxy
 
 T = TypeVar("T")
 ROOT = Path(__file__).parents[2]
-STORY = ROOT / "configs" / "samples" / "patient"
+SAMPLES = ROOT / "configs" / "samples" / "patient"
 CHROMIUM = shutil.which("chromium-headless-shell") or shutil.which("chromium")
-"""The full browser builds its own user interface for each context, which takes about a second."""
+"""The headless shell is preferred, because the full browser takes a second to create each
+context."""
 REPORT_VIOLATIONS = """addEventListener("securitypolicyviolation", (event) =>
     reportError(new Error(`${event.violatedDirective} refused ${event.blockedURI}`)))"""
 
 
 def wait(work: Coroutine[Any, Any, T]) -> T:
-    """Runs a coroutine; in another thread, because Playwright has the event loop of this one."""
+    """Runs a coroutine in another thread, because Playwright owns this thread's event loop."""
     with ThreadPoolExecutor(1) as thread:
         return thread.submit(asyncio.run, work).result()
 
 
 def launch(playwright: Playwright, *flags: str) -> Browser:
-    """The system's Chromium."""
+    """Launches the system's Chromium."""
     return playwright.chromium.launch(
         executable_path=CHROMIUM, args=["--disable-gpu", "--disable-quic", *flags]
     )
 
 
 class Consortium(Testnet):
-    """A running test network. `program` is the command line."""
+    """A running test network. `program` is the `medlock` executable."""
 
     def __init__(self, path: Path, program: Path | None = None) -> None:
         super().__init__(path)
@@ -52,11 +53,11 @@ class Consortium(Testnet):
 
     @property
     def passphrase(self) -> str:
-        """Of all demo wallets."""
+        """The passphrase of all demo wallets."""
         return (self.path / "wallets" / "passphrase").read_text("utf-8").strip()
 
     def do(self, who: str | None, *arguments: object, stdin: str = "") -> Any:
-        """Runs a command with the demo wallet `who`; its JSON document."""
+        """Runs a command with the demo wallet `who` and returns its JSON output."""
         done = subprocess.run(
             [
                 self._program,
@@ -76,32 +77,37 @@ class Consortium(Testnet):
         return json.loads(done.stdout)
 
     def new_staff(self, kind: str, member: str) -> str:
-        """Enrols somebody; the name of their wallet."""
-        name = f"{kind}-{os.urandom(4).hex()}"
+        """Enrolls a principal and returns the name of its wallet."""
+        name = f"{kind}-{random_bytes(4).hex()}"
         card = self.do(None, "wallet", "new", name, "--demo", "--kind", kind, "--org", member)
         self.do(f"{member}-administrator", "principal", "enroll", "-", stdin=json.dumps(card))
         return name
 
     def new_patient(self) -> str:
-        """Registers a copy of the tutorial's patient at hospital A, with five records and an
-        emergency summary; their pseudonym. Their wallet is `patient-PSEUDONYM`."""
-        first = json.loads((STORY / "patient.json").read_bytes())["entry"][0]["resource"]
-        number, another = first["identifier"][0]["value"], os.urandom(6).hex()
+        """Registers a copy of the tutorial's patient at hospital A and returns the pseudonym.
+
+        The patient has five records, an emergency summary and the wallet `patient-PSEUDONYM`.
+        """
+        first = json.loads((SAMPLES / "patient.json").read_bytes())["entry"][0]["resource"]
+        number, another = first["identifier"][0]["value"], random_bytes(6).hex()
         file = self.path.parent / "bundle.json"
         for name, options in (
             ("patient", ()),
             ("emergency-summary", ("--category", "emergency-summary")),
         ):
             file.write_text(
-                (STORY / f"{name}.json").read_text("utf-8").replace(number, another), "utf-8"
+                (SAMPLES / f"{name}.json").read_text("utf-8").replace(number, another), "utf-8"
             )
             put = self.do("hospital-a", "record", "put", file, *options)
         return str(put["records"][0]["id"][:32])
 
 
 class Devices:
-    """The browsers of one test. `faults` lists what none may do: fail in a script, violate the
-    content security policy, ask a host that is not in `origins`, or send any of `secrets`."""
+    """The browsers of one test.
+
+    `faults` lists script errors, Content Security Policy violations, requests to hosts outside
+    `origins`, and requests that contain any of `secrets`.
+    """
 
     def __init__(self, browser: Browser, consortium: Consortium) -> None:
         self.secrets = [consortium.passphrase.encode()]
@@ -120,8 +126,10 @@ class Devices:
         return self._proxies[node]
 
     def new(self, **options: Any) -> Page:
-        """An empty tab on a new device; `options` are those of a browser context. Service workers
-        have to be allowed, because requests that they answer cannot be intercepted."""
+        """Returns an empty tab on a new device, created with the browser context `options`.
+
+        Service workers are blocked by default, because their requests cannot be intercepted.
+        """
         context = self._browser.new_context(
             **{"locale": "en-GB", "service_workers": "block"} | options
         )
@@ -134,7 +142,7 @@ class Devices:
         return context.new_page()
 
     def url(self, who: str | None, page: str = "", node: str | None = None) -> str:
-        """Opens `page` as the owner of the demo wallet `who`, by default at their own node."""
+        """Returns a link to `page` for the demo wallet `who`, by default at its own node."""
         if who is None:
             return f"{self.proxy(node or 'hospital-a').url}/app/#/{page}"
         wallet = self._consortium.wallet(who)
@@ -144,7 +152,7 @@ class Devices:
     def open(
         self, who: str | None, page: str = "", node: str | None = None, **options: Any
     ) -> Page:
-        """A new device that shows `page`."""
+        """Opens `page` on a new device."""
         tab = self.new(**options)
         tab.goto(self.url(who, page, node))
         return tab
@@ -158,11 +166,11 @@ class Devices:
         sent = b"\n".join(each for proxy in self._proxies.values() for each in proxy.sent)
         return [
             *self._errors,
-            *(f"asked {url}" for url in self._urls if not url.startswith(allowed)),
+            *(f"requested {url}" for url in self._urls if not url.startswith(allowed)),
             *(
                 f"sent {secret!r}"
                 for secret in self.secrets
-                if any(each in sent for each in spellings(secret))
+                if any(each in sent for each in encodings(secret))
             ),
         ]
 
@@ -171,12 +179,12 @@ class Devices:
             each.close()
 
 
-def spellings(secret: bytes) -> set[bytes]:
-    """How `secret` could stand in a request; in base64, at any offset of what was encoded."""
+def encodings(secret: bytes) -> set[bytes]:
+    """Returns the encodings of `secret` that a request could contain, at any base64 offset."""
     quoted = quote_from_bytes(secret).encode()
     found = {secret, secret.hex().encode(), quoted, quoted.replace(b"%20", b"+")}
     for start in range(3):
         whole = secret[start : len(secret) - (len(secret) - start) % 3]
-        if len(whole) >= 6:  # anything shorter turns up by chance
+        if len(whole) >= 6:  # shorter strings can occur by coincidence
             found |= {base64.b64encode(whole), base64.urlsafe_b64encode(whole)}
     return found

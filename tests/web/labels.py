@@ -1,5 +1,4 @@
-"""Pictures of packs: a GS1 DataMatrix beside a retail barcode and the code of a leaflet, askew and
-slightly out of focus."""
+"""Renders tilted, blurry pack labels with a GS1 DataMatrix, a retail barcode and a QR code."""
 
 import base64
 from pathlib import Path

@@ -1,7 +1,7 @@
-"""A patient for one test, and what others do that concerns them."""
+"""A patient for one test, with helpers for actions that affect them."""
 
 import json
-import os
+from pathlib import Path
 from typing import Any
 
 from playwright.sync_api import Locator, Page, expect
@@ -11,6 +11,7 @@ from client.crypto.category import CategoryKey
 from client.wallets.wallet import card, new_wallet, recipient, save_wallet
 from node.operator.keys import RANDOM_PASSPHRASE
 from tests.network.harness import in_half_an_hour_ms
+from tests.support.randomness import random_bytes
 from tests.web.harness import Consortium, Devices, wait
 
 REQUEST = "Seen in our outpatient clinic; we need the last INR."
@@ -18,7 +19,7 @@ PLAINTEXTS = ("Vantongeren", "amoxicillin", "warfarin", "Coagulation", "Anticoag
 
 
 class Patient:
-    """The tutorial's patient. The test fails if a browser sends any words of their record."""
+    """The tutorial's patient. The test fails if a browser sends any plaintext from the record."""
 
     def __init__(self, consortium: Consortium, devices: Devices) -> None:
         self.consortium = consortium
@@ -34,16 +35,18 @@ class Patient:
         """Runs a command as the patient."""
         return self.consortium.do(self.name, *arguments)
 
-    def concern(self, who: str, *arguments: object, note: str = "") -> Any:
-        """Runs a command about the patient."""
+    def run_about(self, who: str, *arguments: object, note: str = "") -> Any:
+        """Runs a command about the patient as `who`."""
         options = ("--patient", self.id, *(("--note-file", "-") if note else ()))
         return self.consortium.do(who, *arguments, *options, stdin=note)
 
     def ask(self) -> None:
-        self.concern("hospital-b", "access", "request", note=REQUEST)
+        self.run_about("hospital-b", "access", "request", note=REQUEST)
 
     def builder(self, who: str) -> TransactionBuilder:
-        return TransactionBuilder(self.consortium.network, self.consortium.wallet(who), os.urandom)
+        return TransactionBuilder(
+            self.consortium.network, self.consortium.wallet(who), random_bytes
+        )
 
     def commit(self, builder: TransactionBuilder) -> None:
         async def submit() -> None:
@@ -58,7 +61,7 @@ class Patient:
         return builder.open_category(wallet.principal, (recipient(wallet),))
 
     def write(self, *contents: object) -> None:
-        """Hospital A seals bytes or JSON, unchecked, in a new category."""
+        """Writes unvalidated bytes or JSON to a new category, as hospital A."""
         builder = self.builder("hospital-a")
         key = self.new_category(builder)
         for each in contents:
@@ -66,12 +69,13 @@ class Patient:
         self.commit(builder)
 
     def appoint(self, scope: ProxyScope, known: str | None = None) -> str:
-        """Appoints somebody new, or the owner of the wallet `known`; the name of their wallet."""
-        name = known or f"proxy-{os.urandom(4).hex()}"
+        """Appoints a new proxy, or the owner of the wallet `known`, and returns the wallet's
+        name."""
+        name = known or f"proxy-{random_bytes(4).hex()}"
         if known is None:
             path = self.consortium.path / "wallets" / f"{name}.wallet"
-            made, passphrase = new_wallet("proxy", None, os.urandom), self.consortium.passphrase
-            save_wallet(path, made, passphrase.encode(), os.urandom, RANDOM_PASSPHRASE)
+            made, passphrase = new_wallet("proxy", None, random_bytes), self.consortium.passphrase
+            save_wallet(path, made, passphrase.encode(), random_bytes, RANDOM_PASSPHRASE)
         proxy, builder = self.consortium.wallet(name), self.builder(self.name)
         builder.appoint_proxy(card(proxy), proxy.signing_key, scope, new=known is None)
         self.commit(builder)
@@ -89,3 +93,10 @@ def go(page: Page, link: str) -> None:
 def shows(page: Page, *texts: str) -> None:
     for text in texts:
         expect(page.get_by_role("main")).to_contain_text(text)
+
+
+def open_file(page: Page, file: Path, passphrase: str) -> None:
+    page.get_by_label("Key file").set_input_files(file)
+    page.get_by_label("Passphrase of the file").fill(passphrase)
+    page.get_by_label("keep the key").check()
+    page.get_by_role("button", name="Open the file").click()

@@ -9,8 +9,7 @@ from urllib.parse import urlsplit
 
 
 class Proxy(socketserver.ThreadingTCPServer):
-    """`sent` has what browsers sent to the node, and `received` what they got, by connection. While
-    `is_down`, the node seems to be gone."""
+    """Records each connection's bytes in `sent` and `received`. `is_down` simulates an outage."""
 
     daemon_threads = True
     request_queue_size = 128

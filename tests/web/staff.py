@@ -1,4 +1,4 @@
-"""What privacy officers and clinicians do on their pages, for several tests."""
+"""Shared steps for tests of the clinician and privacy officer pages."""
 
 from playwright.sync_api import Locator, Page, expect
 
@@ -7,7 +7,7 @@ from tests.web.patients import go, press, shows
 
 
 def named_clinician(consortium: Consortium, member: str, name: str) -> str:
-    """Enrols somebody whose name their hospital knows; the name of their wallet."""
+    """Enrolls a clinician, adds the name to `staff.toml`, and returns the wallet's name."""
     wallet = consortium.new_staff("clinician", member)
     with (consortium.path / member / "staff.toml").open("a", encoding="utf-8") as file:
         file.write(f"\n{consortium.wallet(wallet).principal.hex()} = '{name}'\n")
@@ -31,17 +31,17 @@ def open_emergency(page: Page, reason: str) -> None:
 def propose_plan(page: Page, title: str, description: str) -> None:
     go(page, "Care plans")
     page.get_by_label("Title").fill(title)
-    page.get_by_label("What is to be done").fill(description)
+    page.get_by_label("Instructions for the patient").fill(description)
     press(page, "Propose the plan")
-    shows(page, "The plan is proposed")
+    shows(page, "The plan was proposed")
 
 
 def case(page: Page, title: str, patient: str) -> Locator:
-    """A case on the page To do."""
+    """Locates a case on the To do page."""
     return page.get_by_role("article", name=f"{title} · Patient {patient[:6]}")
 
 
-def judge(found: Locator, decision: str, explanation: str) -> None:
+def decide(found: Locator, decision: str, explanation: str) -> None:
     found.get_by_label(decision).check()
     found.get_by_label("Your explanation").fill(explanation)
     press(found, "Record my final decision")
@@ -53,4 +53,4 @@ def approve_erasure(page: Page, patient: str) -> None:
     found = case(page, "Request for erasure", patient)
     found.get_by_label("No law requires us to keep it").check()
     press(found, "Erase at all members")
-    shows(page, "It is erased.")
+    shows(page, "The data is erased.")

@@ -1,6 +1,5 @@
-"""A clinician's pages. That none of them sends a key or a passphrase, `devices` checks."""
+"""The clinician pages. The `devices` fixture checks that they never send a key or passphrase."""
 
-import os
 from pathlib import Path
 from typing import Any
 
@@ -8,8 +7,9 @@ import pytest
 from playwright.sync_api import Page, expect
 
 from client.wallets.wallet import card_code
+from tests.support.randomness import random_bytes
 from tests.web.checks import check
-from tests.web.harness import STORY, Consortium, Devices
+from tests.web.harness import SAMPLES, Consortium, Devices
 from tests.web.patients import Patient, go, press, shows
 from tests.web.staff import open_emergency, propose_plan, scan
 
@@ -25,7 +25,7 @@ def code_of(consortium: Consortium, patient: str) -> str:
 
 
 def reads(consortium: Consortium, patient: str, doctor: str) -> set[tuple[str, str]]:
-    """Purposes and bases of the accesses by `doctor` that the patient sees."""
+    """Returns the purpose and basis of each access by `doctor` in the patient's log."""
     actor = consortium.wallet(doctor).principal.hex()
     log = consortium.do(f"patient-{patient}", "access", "log", "--actor", actor)
     return {(each["purpose"], each["basis"]) for each in log["accesses"]}
@@ -36,7 +36,7 @@ def search(page: Page, name: str) -> None:
     press(page, "Search")
 
 
-def test_a_stranger_gets_the_summary_in_an_emergency_and_nothing_unlogged(
+def test_outside_clinician_reads_only_the_summary_in_an_emergency_and_is_logged(
     devices: Devices, consortium: Consortium
 ) -> None:
     patient, stranger = consortium.new_patient(), consortium.new_staff("clinician", "hospital-b")
@@ -48,7 +48,7 @@ def test_a_stranger_gets_the_summary_in_an_emergency_and_nothing_unlogged(
     page.get_by_label("Passphrase of the file").fill(consortium.passphrase)
     press(page, "Open the file")
     scan(page, code_of(consortium, patient))
-    shows(page, "This record is closed to you")
+    shows(page, "You do not have access to this record")
     check(page)
     assert reads(consortium, patient, stranger) == set()
     assert not any(b"to amoxicillin" in each for each in devices.proxy("hospital-b").received)
@@ -60,16 +60,18 @@ def test_a_stranger_gets_the_summary_in_an_emergency_and_nothing_unlogged(
     assert reads(consortium, patient, stranger) == {("ETREAT", "emergency")}
     check(page)
     go(page, "Emergency access")
-    shows(page, "ends by itself in 4 hours", "a privacy officer of Hospital A")
+    shows(page, "ends automatically in 4 hours", "a privacy officer of Hospital A")
     check(page)
     press(page, "End emergency access")
     shows(page, "Emergency access has ended.")
     check(page)
     page.go_back()
-    shows(page, "This record is closed to you")
+    shows(page, "You do not have access to this record")
 
 
-def test_wrong_and_old_cards(devices: Devices, consortium: Consortium, doctor: str) -> None:
+def test_explains_invalid_and_outdated_cards(
+    devices: Devices, consortium: Consortium, doctor: str
+) -> None:
     patient = consortium.new_patient()
     code = code_of(consortium, patient)
     page = devices.open(doctor, "clinician/find")
@@ -78,7 +80,7 @@ def test_wrong_and_old_cards(devices: Devices, consortium: Consortium, doctor: s
     scan(page, "(01)09521141101278")
     shows(page, "This is not the code of a patient's card")
     scan(page, code.replace(patient.upper(), "0" * 32))
-    shows(page, "This network does not know this patient")
+    shows(page, "This patient is not registered")
     scan(page, code[:-32] + "0" * 32)
     shows(page, "Odalys Fenna Vantongeren (born 4 November 1971", "Check who the person is")
     expect(page.get_by_role("heading", level=2)).to_contain_text(
@@ -88,7 +90,7 @@ def test_wrong_and_old_cards(devices: Devices, consortium: Consortium, doctor: s
     assert reads(consortium, patient, doctor) == {("TREAT", "author")}
 
 
-def test_an_entry_that_does_not_open_hides_no_allergy(
+def test_unreadable_entry_does_not_hide_allergies(
     devices: Devices, consortium: Consortium, doctor: str
 ) -> None:
     patient = Patient(consortium, devices)
@@ -102,7 +104,7 @@ def test_an_entry_that_does_not_open_hides_no_allergy(
     assert f"Patient {patient.id[:6].upper()}" not in page.inner_text("main"), "their name opens"
 
 
-def test_a_plan_is_questioned_and_revised(
+def test_revises_a_plan_after_the_patient_asks_a_question(
     devices: Devices, consortium: Consortium, doctor: str
 ) -> None:
     patient = consortium.new_patient()
@@ -119,7 +121,7 @@ def test_a_plan_is_questioned_and_revised(
     page.reload()
     shows(page, "The patient has a question.", "How far?")
     page.get_by_text("Change this plan").click()
-    page.get_by_role("article").get_by_label("What is to be done").fill("Walk two miles.")
+    page.get_by_role("article").get_by_label("Instructions for the patient").fill("Walk two miles.")
     check(page)
     press(page, "Propose the new version")
     shows(page, "Version 2", "has not answered yet")
@@ -127,15 +129,15 @@ def test_a_plan_is_questioned_and_revised(
     assert (document["title"], document["description"]) == ("Walking", "Walk two miles.")
 
 
-def test_records_are_separated_and_merged(
+def test_separates_and_merges_records(
     devices: Devices, consortium: Consortium, doctor: str, tmp_path: Path
 ) -> None:
-    family = f"Mix{os.urandom(3).hex()}"
+    family = f"Mix{random_bytes(3).hex()}"
 
     def put(name: str) -> str:
-        text = (STORY / f"{name}.json").read_text("utf-8")
+        text = (SAMPLES / f"{name}.json").read_text("utf-8")
         file = tmp_path / "resource.json"
-        file.write_text(text.replace("Vantongeren", family).replace("STORY", family), "utf-8")
+        file.write_text(text.replace("Vantongeren", family).replace("SAMPLES", family), "utf-8")
         return consortium.do("hospital-a", "record", "put", file)["records"][0]["id"][:32]
 
     _, brother, _ = map(put, ("patient", "brother", "mixed-up"))

@@ -1,4 +1,4 @@
-"""Every page, those that are added later too, in each language."""
+"""Checks every page, including future ones, in each language."""
 
 import re
 from collections.abc import Iterator
@@ -16,7 +16,7 @@ from tests.web.patients import REQUEST, Patient, shows
 
 @pytest.fixture(scope="module")
 def consortium(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Consortium]:
-    """With its samples, as a newcomer starts it."""
+    """A network with the sample data, as a newcomer would start it."""
     network = Consortium(tmp_path_factory.mktemp("samples") / "testnet")
     network.testnet("up", "--detach")
     yield network
@@ -24,7 +24,7 @@ def consortium(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Consortium]
 
 
 @pytest.mark.parametrize("locale", ["en-GB", "de-DE"])
-def test_a_page_answers_its_question_and_is_accessible(
+def test_every_page_renders_and_is_accessible(
     devices: Devices, consortium: Consortium, locale: str
 ) -> None:
     for page in every_page(devices, consortium.testnet("up").err, locale):
@@ -34,7 +34,7 @@ def test_a_page_answers_its_question_and_is_accessible(
         check(page)
 
 
-def test_the_keyboard_alone_leads_to_another_page(devices: Devices, consortium: Consortium) -> None:
+def test_navigates_with_the_keyboard_alone(devices: Devices, consortium: Consortium) -> None:
     devices.origins.append(consortium.base("hospital-b"))
     page = devices.new()
     page.goto(consortium.do(None, "testnet", "link", "hospital-b-administrator")["link"])
@@ -46,7 +46,7 @@ def test_the_keyboard_alone_leads_to_another_page(devices: Devices, consortium: 
     expect(page.locator("h1")).to_be_focused()
 
 
-def test_the_pictures_of_the_readme_can_be_taken(
+def test_takes_the_readme_pictures(
     devices: Devices, consortium: Consortium, pytestconfig: pytest.Config, tmp_path: Path
 ) -> None:
     folder = pytestconfig.getoption("--pictures") or tmp_path

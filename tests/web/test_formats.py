@@ -1,6 +1,5 @@
-"""What the pages seal, sign and encode, Python reads, and the other way round."""
+"""The web app and Python can read each other's ciphertexts, signatures and encodings."""
 
-import os
 from typing import Any
 
 import pytest
@@ -11,6 +10,7 @@ from chain.keys import Suite
 from client.crypto.content import padded_size
 from client.crypto.note import open_note
 from client.crypto.sealing import new_private_key, open_sealed, seal
+from tests.support.randomness import random_bytes
 from tests.web.checks import loaded
 from tests.web.harness import Consortium, Devices
 
@@ -18,7 +18,7 @@ MODULES = ["actions", "bytes", "demo", "hpke", "node", "notes"]
 
 
 def run(page: Page, body: str, given: Any) -> Any:
-    """Runs the body of a function, in which `lib` has what the modules export."""
+    """Runs a JavaScript function body in which `lib` has the exports of `MODULES`."""
     loaded(page)
     modules = f"await Promise.all({MODULES}.map((name) => import(`/app/lib/${{name}}.js`)))"
     return page.evaluate(
@@ -27,8 +27,8 @@ def run(page: Page, body: str, given: Any) -> Any:
 
 
 @pytest.mark.parametrize("suite", Suite)
-def test_one_seed_is_the_same_key_on_both_sides(devices: Devices, suite: Suite) -> None:
-    key = new_private_key(suite, os.urandom)
+def test_same_seed_gives_the_same_key_in_both_languages(devices: Devices, suite: Suite) -> None:
+    key = new_private_key(suite, random_bytes)
     public, opened, sealed = run(
         devices.open(None),
         """const key = {suite: given[0], secret: lib.fromHex(given[1])}, info = lib.utf8("info");
@@ -41,18 +41,18 @@ def test_one_seed_is_the_same_key_on_both_sides(devices: Devices, suite: Suite) 
     assert open_sealed(bytes.fromhex(sealed), key, b"info") == b"back"
 
 
-def test_padding_is_the_same(devices: Devices) -> None:
+def test_padding_matches_python(devices: Devices) -> None:
     sizes = [2**bits + more for bits in range(33) for more in (-1, 0, 1, 77)]
     assert run(devices.open(None), "return given.map(lib.paddedSize)", sizes) == list(
         map(padded_size, sizes)
     )
 
 
-def test_an_action_with_a_note_is_committed(devices: Devices, consortium: Consortium) -> None:
+def test_commits_an_action_with_a_note(devices: Devices, consortium: Consortium) -> None:
     patient = consortium.new_patient()
-    action, decoded, note, words = run(
+    action, decoded, note, note_text = run(
         devices.open("hospital-b", "account/device"),
-        """const session = await lib.demoSession(await lib.askNetwork());
+        """const session = await lib.demoSession(await lib.fetchNetwork());
         const to = [await session.recipient(given), await session.recipient("hospital-b")];
         const note = await lib.sealNote(session, "Grüße", given, to);
         const action = {type: "access.request", request: given + lib.randomId(),
@@ -66,6 +66,6 @@ def test_an_action_with_a_note_is_committed(devices: Devices, consortium: Consor
     keyring = consortium.wallet(f"patient-{patient}").keyring()
     assert (
         open_note(bytes.fromhex(note), consortium.network.chain_id, bytes.fromhex(patient), keyring)
-        == words
+        == note_text
         == "Grüße"
     )

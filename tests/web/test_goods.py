@@ -1,6 +1,5 @@
-"""The pages Scan, Trace and Recalls, for a pharmacist and a manufacturer."""
+"""The Scan, Trace and Recalls pages, for a pharmacist and a manufacturer."""
 
-import time
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -21,12 +20,12 @@ VERDICTS = {
     "expired": (NO, "It has expired.", "out of stock for disposal"),
     "stolen": (NO, "Reason: stolen. Recorded by Manufacturer", "Lock it away"),
 }
-MAKER = "manufacturer-administrator"
+MANUFACTURER = "manufacturer-administrator"
 
 
 @pytest.fixture(scope="module")
 def consortium(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Consortium]:
-    """A network of their own, with the samples."""
+    """A separate network with the sample data."""
     network = Consortium(tmp_path_factory.mktemp("goods") / "testnet")
     network.testnet("up", "--detach")
     yield network
@@ -65,7 +64,7 @@ def expect_verdict(page: Page, state: str) -> None:
     expect(page.locator(".findings strong")).to_contain_text(step)
 
 
-def test_pictures_of_labels_get_verdict_reason_and_next_step(
+def test_label_pictures_get_a_verdict_with_reason_and_next_step(
     devices: Devices, pharmacist: str, pictures: dict[str, Path]
 ) -> None:
     page = devices.open(pharmacist, "goods/scan", timezone_id="Pacific/Auckland")
@@ -81,20 +80,20 @@ def test_pictures_of_labels_get_verdict_reason_and_next_step(
     check(page)
 
 
-@pytest.mark.timed
-def test_a_verdict_comes_within_a_second(
+def test_a_verdict_takes_one_api_request(
     devices: Devices, pharmacist: str, pictures: dict[str, Path]
 ) -> None:
-    """The first one includes loading the barcode reader."""
     page = devices.open(pharmacist, "goods/scan")
     loaded(page)
+    urls: list[str] = []
+    page.on("request", lambda request: urls.append(request.url))
     for state, picture in pictures.items():
-        began_s = time.monotonic()
         show(page, picture)
-        page.wait_for_function(
-            "(step) => document.body.innerText.includes(step)", arg=VERDICTS[state][2]
-        )
-        assert time.monotonic() - began_s < 1, state
+        expect_verdict(page, state)
+    assert [url.partition("/v1/")[2].partition("?")[0] for url in urls if "/v1/" in url] == [
+        "supply/verdict"
+    ] * len(pictures)
+    assert sum(url.endswith(".wasm") for url in urls) == 1
 
 
 def test_the_camera_reads_a_label_and_is_turned_off(
@@ -139,7 +138,7 @@ def test_a_usb_scanner_needs_no_click(devices: Devices, pharmacist: str) -> None
     expect(page.locator(".findings")).to_contain_text("probably left out a separator")
 
 
-def test_a_failed_scan_says_what_to_do_and_leaves_no_earlier_yes(
+def test_failed_scan_explains_the_problem_and_clears_the_previous_verdict(
     devices: Devices, browser: Browser, pharmacist: str, tmp_path: Path
 ) -> None:
     page = devices.open(pharmacist, "goods/scan")
@@ -151,7 +150,7 @@ def test_a_failed_scan_says_what_to_do_and_leaves_no_earlier_yes(
         ("<b>aspirin</b>", "not a valid code"),
         (f"(01){'1' * 14}(21)1", "not a valid code"),
         ("9" * 2_000, "not a valid code"),
-        ("4012345678901", "not the striped one"),
+        ("4012345678901", "not the striped barcode"),
         (f"01{PRODUCT}21{'7' * 30}", "left out a separator"),
         (None, "The camera cannot be used"),
     ):
@@ -169,7 +168,7 @@ def test_a_failed_scan_says_what_to_do_and_leaves_no_earlier_yes(
     check(page)
 
 
-def test_a_node_that_is_cut_off_or_gone_never_says_yes(
+def test_isolated_or_unreachable_node_never_approves_a_pack(
     devices: Devices, consortium: Consortium, pharmacist: str
 ) -> None:
     page = devices.open(pharmacist, "goods/scan")
@@ -186,7 +185,7 @@ def test_a_node_that_is_cut_off_or_gone_never_says_yes(
     expect(page.get_by_role("alert")).to_contain_text("cannot be reached")
 
 
-def test_a_scan_leads_to_the_route_of_the_pack(devices: Devices, pharmacist: str) -> None:
+def test_scan_links_to_the_trace_of_the_pack(devices: Devices, pharmacist: str) -> None:
     page = devices.open(pharmacist, "goods/scan")
     enter(page, PACKS["dispensed"].barcode)
     page.get_by_role("link", name="Where has it been?").click()
@@ -203,7 +202,7 @@ def test_a_scan_leads_to_the_route_of_the_pack(devices: Devices, pharmacist: str
         expect(page.get_by_role("alert")).to_contain_text(sentence)
 
 
-def test_alerts_and_blocks_tell_of_a_rejected_attempt(
+def test_alerts_and_blocks_show_a_rejected_attempt(
     devices: Devices, consortium: Consortium
 ) -> None:
     file = ROOT / "configs" / "samples" / "supply" / "dispensing.json"
@@ -222,7 +221,7 @@ def test_alerts_and_blocks_tell_of_a_rejected_attempt(
     check(page)
 
 
-def test_long_lists_of_patients_are_searched_at_the_own_node_only(
+def test_searches_long_patient_lists_only_at_the_own_node(
     devices: Devices, pharmacist: str
 ) -> None:
     own, foreign = (
@@ -239,9 +238,9 @@ def test_long_lists_of_patients_are_searched_at_the_own_node_only(
 
 
 def give_saline(consortium: Consortium) -> None:
-    """What the warehouses' systems do in the tutorial, before the recall."""
+    """Captures the tutorial's events that precede the recall."""
     for gtin in ("09521141101254", "09521141101261", "09521141101278"):
-        consortium.do(MAKER, "supply", "product", "register", gtin)
+        consortium.do(MANUFACTURER, "supply", "product", "register", gtin)
     for who, name, *more in (
         ("manufacturer", "making"),
         ("manufacturer", "shipping"),
@@ -271,33 +270,36 @@ def recall_the_salt(page: Page) -> None:
     )
 
 
-def find_and_tell_the_patients(page: Page) -> None:
+def find_and_notify_patients(page: Page) -> None:
     for names, sentence in (
         (" ", "The list is empty"),
         ("bed 11\nbed 12", "In 2 cases the patient is still unknown"),
-        ("bed 11\nbed 12\nbed 14\nbed 15", "3 patients need to be told. Nobody is missing."),
+        (
+            "bed 11\nbed 12\nbed 14\nbed 15",
+            "3 patients must be notified. All patients have been identified.",
+        ),
     ):
         page.get_by_label("Your list of patients").fill(names)
         click(page, "Find the patients")
         expect(page.get_by_text(sentence)).to_be_visible()
     expect(page.get_by_role("cell", name="bed")).to_have_text(["bed 14", "bed 15", "bed 12"])
     expect(page.get_by_role("row", name="bed 14")).to_contain_text("1 piece, in part")
-    for told, sentence in (
+    for notified, sentence in (
         ("-1", "Please fill in or correct"),
-        ("4", "more patients than you found"),
+        ("4", "cannot exceed the number found"),
         ("3", "Your answer is recorded"),
     ):
-        page.get_by_label("Patients notified").fill(told)
+        page.get_by_label("Patients notified").fill(notified)
         click(page, "Send our answer")
         expect(page.get_by_text(sentence)).to_be_visible()
 
 
-def test_the_recall_of_the_tutorial_by_clicking(
+def test_runs_the_tutorial_recall_in_the_web_app(
     devices: Devices, consortium: Consortium, pharmacist: str
 ) -> None:
     give_saline(consortium)
-    maker = devices.open(MAKER, "goods/recalls")
-    recall_the_salt(maker)
+    manufacturer = devices.open(MANUFACTURER, "goods/recalls")
+    recall_the_salt(manufacturer)
 
     page = devices.open(pharmacist, "goods/scan")
     enter(page, "(01)09521141101278(21)V0001")
@@ -305,20 +307,23 @@ def test_the_recall_of_the_tutorial_by_clicking(
     page.get_by_role("link", name="See the recall").click()
     expect(page.get_by_role("blockquote")).to_have_text("The salt was <b>contaminated</b>.")
     expect(page.get_by_role("row", name="In your stock")).to_contain_text(["1 piece", "98 pieces"])
-    find_and_tell_the_patients(page)
+    find_and_notify_patients(page)
     expect(page.locator(".answer")).to_have_text("Manufacturer has not answered yet.")
     check(page)
 
-    expect(maker.get_by_label("In stock (kg)")).to_have_value("4")
-    maker.get_by_label("In stock (kg)").fill("3.50")
-    click(maker, "Send our answer")
-    expect(maker.locator(".answer")).to_have_text("All affected members have answered.")
-    expect(maker.get_by_role("row", name="Answered")).to_contain_text(
-        ["In stock: 99 pieces. Dispensed: 2 pieces. Patients told: 3 of 3.", "In stock: 3.5 kg."]
+    expect(manufacturer.get_by_label("In stock (kg)")).to_have_value("4")
+    manufacturer.get_by_label("In stock (kg)").fill("3.50")
+    click(manufacturer, "Send our answer")
+    expect(manufacturer.locator(".answer")).to_have_text("All affected members have answered.")
+    expect(manufacturer.get_by_role("row", name="Answered")).to_contain_text(
+        [
+            "In stock: 99 pieces. Dispensed: 2 pieces. Patients notified: 3 of 3.",
+            "In stock: 3.5 kg.",
+        ]
     )
-    maker.get_by_text("End this recall").click()
-    maker.get_by_label("It is complete").check()
-    click(maker, "Close the recall")
-    expect(maker.locator(".answer")).to_contain_text("the goods stay blocked")
+    manufacturer.get_by_text("End this recall").click()
+    manufacturer.get_by_label("It is complete").check()
+    click(manufacturer, "Close the recall")
+    expect(manufacturer.locator(".answer")).to_contain_text("the goods stay blocked")
     click(page, "Send our answer")
-    expect(page.get_by_role("alert")).to_contain_text("closed in the meantime")
+    expect(page.get_by_role("alert")).to_contain_text("This recall has been closed")

@@ -1,7 +1,6 @@
-"""Patients and proxies get their keys, lose them and replace them, by clicking."""
+"""Patients and proxies create, recover and replace their keys in the web app."""
 
 import json
-import os
 from pathlib import Path
 
 import pytest
@@ -14,8 +13,9 @@ from client.wallets.cosigning import fingerprint
 from client.wallets.recovery_sheet import sheet_code, wallet_from_sheet
 from client.wallets.wallet import Wallet, card, new_wallet
 from ledger.schema.person import PatientMerge
+from tests.support.randomness import random_bytes
 from tests.web.checks import check, loaded
-from tests.web.harness import STORY, Consortium, Devices, wait
+from tests.web.harness import SAMPLES, Consortium, Devices, wait
 from tests.web.patients import Patient, go, press, shows
 
 PASSPHRASE = "marmalade otter lantern"
@@ -56,7 +56,7 @@ def link_on(screen: Page) -> str:
 
 
 def new_phone(devices: Devices, screen: Page) -> Page:
-    """A device that has opened the link on `screen`, and made its key."""
+    """Returns a new device that has opened the link on `screen` and created its key."""
     phone = devices.new()
     phone.goto(link_on(screen))
     press(phone, "Create my key")
@@ -77,7 +77,7 @@ def keep(phone: Page, button: str = "I agree", again: str = PASSPHRASE) -> None:
 
 
 def read_sheet(devices: Devices, phone: Page) -> Wallet:
-    """The keys on the phone's sheet; the test fails if any browser has sent them, or does."""
+    """Returns the wallet on the recovery sheet. The test fails if a browser ever sends its keys."""
     press(phone, "Show my recovery sheet")
     code = phone.locator(".sheet-code").inner_text()
     wallet = wallet_from_sheet(code)
@@ -108,7 +108,7 @@ def is_shut_out(phone: Page) -> None:
     shows(phone, "This key is not accepted here")
 
 
-def test_a_new_patient_makes_their_key_on_their_own_phone(
+def test_new_patient_creates_a_key_on_their_own_phone(
     devices: Devices, consortium: Consortium, clerk: str
 ) -> None:
     desk, phone = devices.open(clerk), devices.open(None)
@@ -131,7 +131,7 @@ def test_a_new_patient_makes_their_key_on_their_own_phone(
     check(phone)
     compared = compare(desk, phone)
     keep(phone, again="something else")
-    shows(phone, "not the same")
+    shows(phone, "do not match")
     check(phone)
     keep(phone)
     shows(desk, "has connected a phone")
@@ -152,7 +152,7 @@ def test_a_lost_phone_is_replaced_at_the_hospital_after_the_waiting_time(
         "code": {"text": "Sprained ankle"},
     }
     (file := tmp_path / "condition.json").write_text(json.dumps(elsewhere))
-    patient.concern("hospital-b", "record", "put", file)
+    patient.run_about("hospital-b", "record", "put", file)
     records = [
         patient.do("record", "get", each["id"]) for each in patient.do("record", "list")["records"]
     ]
@@ -173,7 +173,7 @@ def test_a_lost_phone_is_replaced_at_the_hospital_after_the_waiting_time(
     read_sheet(devices, phone)
     enter(phone)
     shows(phone, "Your new key does not work yet")
-    shows(desk, "unless somebody objects")
+    shows(desk, "unless someone objects")
     shows(lost, "a new phone is about to take over")
     expect(desk.get_by_role("main")).to_contain_text("has connected a phone", timeout=90_000)
     phone.goto("about:blank")
@@ -196,7 +196,7 @@ def test_a_patient_objects_to_an_impostor_and_confirms_their_own_new_phone(
     shows(own, "Hospital A wants to connect a new phone")
     check(own)
     press(own, "I object")
-    shows(own, "The new phone gets no access")
+    shows(own, "The new phone will not get access")
     shows(desk, "has objected")
     check(desk)
     press(desk, "Withdraw the new phone")
@@ -212,14 +212,14 @@ def test_a_patient_objects_to_an_impostor_and_confirms_their_own_new_phone(
     not_resealed_yet = {"items": [], "next": None}
     phone.route("**/releases?*", lambda route: route.fulfill(json=not_resealed_yet), times=2)
     enter(phone)
-    shows(phone, "Hospital A connected a new phone", "nobody has added any in your name")
+    shows(phone, "Hospital A connected a new phone", "no one has added any in your name")
     check(phone)
     reads(phone, EARLIER)
     enter(impostor)
     shows(impostor, "does not work")
 
 
-def test_a_recovery_leaves_the_valid_key_on_its_phone_and_the_privacy_officer_sees_it(
+def test_recovery_keeps_the_valid_key_and_is_visible_to_the_privacy_officer(
     devices: Devices, consortium: Consortium, patient: Patient, clerk: str
 ) -> None:
     phone, desk = devices.open(None, "account/restore"), devices.open(clerk)
@@ -235,7 +235,7 @@ def test_a_recovery_leaves_the_valid_key_on_its_phone_and_the_privacy_officer_se
     press(phone, "Create my key")
     compare(desk, phone)
     keep(phone)
-    shows(desk, "unless somebody objects")
+    shows(desk, "unless someone objects")
     phone.goto("about:blank")
     phone.goto(devices.url(None))
     new = phone.locator(".card", has_text="With your new key")
@@ -258,7 +258,7 @@ def test_a_recovery_leaves_the_valid_key_on_its_phone_and_the_privacy_officer_se
     check(officer)
 
 
-def test_a_patient_sees_at_once_that_their_record_was_merged_into_another(
+def test_patient_is_notified_of_a_merge(
     consortium: Consortium, patient: Patient, clerk: str
 ) -> None:
     own, other = patient.open("home"), bytes.fromhex(consortium.new_patient())
@@ -271,7 +271,7 @@ def test_a_patient_sees_at_once_that_their_record_was_merged_into_another(
     check(own)
 
 
-def test_the_sheet_brings_the_key_back_and_the_stolen_one_opens_nothing_later(
+def test_sheet_restores_the_key_and_the_stolen_key_opens_no_new_records(
     devices: Devices, consortium: Consortium, patient: Patient
 ) -> None:
     stolen, phone = devices.open(patient.name, "account/sheet"), devices.open(None)
@@ -293,7 +293,9 @@ def test_the_sheet_brings_the_key_back_and_the_stolen_one_opens_nothing_later(
     stolen.get_by_label("The code of your recovery sheet").fill(sheet_code(old).lower())
     press(stolen, "Continue")
     expect(stolen.locator("form")).to_contain_text("has been replaced")
-    later = patient.concern("hospital-a", "record", "put", STORY / "follow-up.json")["records"][0]
+    later = patient.run_about("hospital-a", "record", "put", SAMPLES / "follow-up.json")["records"][
+        0
+    ]
 
     async def open_with_a_copy_of_the_chain(wallet: Wallet) -> None:
         async with consortium.api("hospital-a") as api:
@@ -326,7 +328,7 @@ def test_a_proxy_agrees_on_their_own_phone_replaces_their_key_and_is_appointed_a
     go(phone, "Replace my key")
     press(phone, "Replace my key")
     read_sheet(devices, phone)
-    patient.concern("hospital-a", "record", "put", STORY / "follow-up.json")
+    patient.run_about("hospital-a", "record", "put", SAMPLES / "follow-up.json")
     reads(phone, "2.4", "3.1")
     go(own, "Back to my permissions")
     go(own, "Appoint a trusted person")
@@ -346,14 +348,14 @@ def test_a_proxy_agrees_on_their_own_phone_replaces_their_key_and_is_appointed_a
     assert (listed["powers"], listed["guardian"]) == (["care", "read"], True)
 
 
-def test_a_used_code_a_changed_draft_and_a_cancelled_code_sign_nothing(
+def test_reused_altered_and_canceled_invitations_sign_nothing(
     devices: Devices, patient: Patient
 ) -> None:
     def swap_key(route: Route) -> None:
         answer = route.fetch()
         document = answer.json()
         if document.get("draft"):
-            spy = card(new_wallet("proxy", None, os.urandom)).encryption_key
+            spy = card(new_wallet("proxy", None, random_bytes)).encryption_key
             document["draft"]["action"]["keys"]["encryption_key"] = to_document(spy)
         route.fulfill(response=answer, json=document)
 
@@ -368,6 +370,6 @@ def test_a_used_code_a_changed_draft_and_a_cancelled_code_sign_nothing(
     press(late, "Create my key")
     shows(late, "already been used")
     press(own, "Cancel")
-    shows(late, "was cancelled")
+    shows(late, "was canceled")
     check(late)
     assert patient.do("proxy", "list")["proxies"] == []

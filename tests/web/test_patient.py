@@ -1,4 +1,4 @@
-"""What patients and their proxies decide on their pages takes effect on the ledger."""
+"""Decisions that patients and proxies make in the web app take effect on the ledger."""
 
 import pytest
 from playwright.sync_api import expect
@@ -6,7 +6,7 @@ from playwright.sync_api import expect
 from client.builder import AccessClaim, ProxyScope
 from ledger.ids import emergency_summary, organization_owner
 from tests.web.checks import check, loaded
-from tests.web.harness import STORY, Consortium, Devices
+from tests.web.harness import SAMPLES, Consortium, Devices
 from tests.web.patients import REQUEST, Patient, go, press, shows
 
 
@@ -15,7 +15,7 @@ def patient(consortium: Consortium, devices: Devices) -> Patient:
     return Patient(consortium, devices)
 
 
-def test_a_request_arrives_and_is_permitted_in_part_and_the_next_is_refused(
+def test_patient_grants_one_request_in_part_and_denies_the_next(
     patient: Patient,
 ) -> None:
     page = patient.open("home")
@@ -54,7 +54,7 @@ def test_the_home_page_stays_current_at_a_node_without_a_free_stream(
     shows(page, REQUEST)
 
 
-def test_who_looked_is_named_then_stopped_and_disputed(
+def test_patient_sees_stops_and_disputes_a_reader(
     patient: Patient, consortium: Consortium, devices: Devices
 ) -> None:
     doctor = consortium.new_staff("clinician", "hospital-b")
@@ -72,18 +72,18 @@ def test_who_looked_is_named_then_stopped_and_disputed(
     shows(page, "7 times", "for your treatment", "Blood clotting test", "because you said yes on")
     check(page)
     press(page, "Stop their access")
-    shows(page, "cannot be un-read")
+    shows(page, "cannot be taken back")
     assert patient.do("consent", "list")["consents"] == []
 
-    words = "I have never met this doctor."
-    devices.secrets.append(words.encode())
+    note_text = "I have never met this doctor."
+    devices.secrets.append(note_text.encode())
     page.get_by_role("button", name="This looks wrong").first.click()
-    page.get_by_label("What looks wrong?").fill(words)
+    page.get_by_label("What looks wrong?").fill(note_text)
     press(page, "Send to a privacy officer")
-    shows(page, "has yet to answer", words)
-    log = patient.concern("hospital-a", "access", "log")["accesses"]
+    shows(page, "A privacy officer has not answered yet", note_text)
+    log = patient.run_about("hospital-a", "access", "log")["accesses"]
     (disputed,) = [each for each in log if each["dispute"]]
-    assert (disputed["organization"], disputed["dispute"]["note"]) == ("hospital-b", words)
+    assert (disputed["organization"], disputed["dispute"]["note"]) == ("hospital-b", note_text)
     officer = consortium.new_staff("auditor", "hospital-a")
     consortium.do(officer, "access", "resolve", disputed["id"], "--outcome", "unjustified")
     page.reload()
@@ -115,8 +115,8 @@ def test_an_emergency_appears_with_its_reason_and_then_its_review(
     doctor = consortium.new_staff("clinician", "hospital-b")
     page = patient.open("home")
     loaded(page)
-    opened = patient.concern(doctor, "emergency", "open", note="Unconscious, <b>bleeding</b>.")
-    shows(page, "Hospital B used emergency access", "<b>bleeding</b>", "closes by itself")
+    opened = patient.run_about(doctor, "emergency", "open", note="Unconscious, <b>bleeding</b>.")
+    shows(page, "Hospital B used emergency access", "<b>bleeding</b>", "ends automatically")
     check(page)
     consortium.do(doctor, "emergency", "close", opened["emergency"])
     officer = consortium.new_staff("auditor", "hospital-a")
@@ -124,7 +124,7 @@ def test_an_emergency_appears_with_its_reason_and_then_its_review(
     shows(page, "The access has ended", "found it justified")
 
 
-def test_a_block_ends_the_permissions_that_would_win_over_it(patient: Patient) -> None:
+def test_block_revokes_permissions_that_would_override_it(patient: Patient) -> None:
     page = patient.open("permissions")
     for member in ("hospital-a", "hospital-b"):
         press(page, "Give permission")
@@ -140,26 +140,26 @@ def test_a_block_ends_the_permissions_that_would_win_over_it(patient: Patient) -
     check(page)
     press(page, "Stop this permission")
     press(page, "Lift this block")
-    shows(page, "No organization has", "You have not blocked anybody", "3 that have ended")
+    shows(page, "No organization has", "You have not blocked anyone", "3 that have ended")
 
 
 def test_a_care_plan_is_read_questioned_and_accepted(
     patient: Patient, consortium: Consortium, devices: Devices
 ) -> None:
     doctor = consortium.new_staff("clinician", "hospital-a")
-    plan = patient.concern(doctor, "careplan", "propose", STORY / "care-plan.json")["plan"]
+    plan = patient.run_about(doctor, "careplan", "propose", SAMPLES / "care-plan.json")["plan"]
     page = patient.open("home")
     go(page, "Read the plan")
     shows(page, "Anticoagulation at home", "Blood clotting test (INR), once a week")
     check(page)
-    words = "May I still go swimming?"
-    devices.secrets.append(words.encode())
+    note_text = "May I still go swimming?"
+    devices.secrets.append(note_text.encode())
     press(page, "Ask a question")
-    page.get_by_label("Your question").fill(words)
+    page.get_by_label("Your question").fill(note_text)
     press(page, "Send the question")
     shows(page, "You asked a question")
-    assert consortium.do("hospital-a", "careplan", "show", plan)["versions"][0]["note"] == words
-    consortium.do(doctor, "careplan", "revise", plan, STORY / "care-plan.json")
+    assert consortium.do("hospital-a", "careplan", "show", plan)["versions"][0]["note"] == note_text
+    consortium.do(doctor, "careplan", "revise", plan, SAMPLES / "care-plan.json")
     press(page, "Accept the plan")
     expect(page.get_by_role("alert")).to_contain_text("changed")
     page.reload()
@@ -167,23 +167,23 @@ def test_a_care_plan_is_read_questioned_and_accepted(
     shows(page, "Changed by Hospital A", "You accepted this plan")
 
 
-def test_after_a_hold_one_entry_is_erased_and_then_everything(
+def test_erases_one_entry_and_then_everything_after_a_legal_hold(
     patient: Patient, consortium: Consortium
 ) -> None:
-    steward = "hospital-a-administrator"
+    administrator = "hospital-a-administrator"
 
     def have_erased() -> None:
         page.get_by_label("cannot be undone").check()
         press(page, "Ask for erasure")
-        shows(page, "Hospital A has yet to decide")
+        shows(page, "Hospital A has not decided yet")
         listed = patient.do("erasure", "list")["erasures"]
         (waiting,) = [each["id"] for each in listed if each["status"] == "requested"]
-        consortium.do(steward, "erasure", "approve", waiting)
+        consortium.do(administrator, "erasure", "approve", waiting)
 
-    hold = patient.concern(steward, "legal-hold", "place")["hold"]
+    hold = patient.run_about(administrator, "legal-hold", "place")["hold"]
     page = patient.open("erase")
     shows(page, "Not at the moment", "Hospital A has placed a legal hold")
-    consortium.do(steward, "legal-hold", "lift", hold)
+    consortium.do(administrator, "legal-hold", "lift", hold)
     page.get_by_label("One entry").check()
     page.get_by_label("Which entry?").select_option("Blood clotting test (INR), 2 September 2025")
     have_erased()
@@ -204,7 +204,7 @@ def test_a_proxy_reads_and_decides_until_the_patient_ends_it(
 ) -> None:
     patient.ask()
     theirs = devices.open(patient.appoint(ProxyScope(("consent", "read"))), "patient/home")
-    shows(theirs, "You are acting for", "locked for another key")
+    shows(theirs, "You are acting for", "your key does not open it")
     press(theirs, "Say no")
     shows(theirs, "You said no")
     go(theirs, "My record")
@@ -219,10 +219,10 @@ def test_a_proxy_reads_and_decides_until_the_patient_ends_it(
     press(own, "End this appointment")
     shows(own, "Nobody acts for you")
     go(theirs, "My record")
-    shows(theirs, "You do not act for anybody")
+    shows(theirs, "You do not currently act for anyone")
 
 
-def test_a_patient_who_acts_for_another_sees_only_the_part_they_may(
+def test_patient_acting_as_proxy_sees_only_the_permitted_category(
     patient: Patient, consortium: Consortium, devices: Devices
 ) -> None:
     other = Patient(consortium, devices)

@@ -1,8 +1,7 @@
-"""Records are opened in the browser: whatever authors and nodes send, and without a network."""
+"""Decrypting records in the browser, with hostile authors and nodes and while offline."""
 
 import base64
 import json
-import os
 from hashlib import sha256
 
 import pytest
@@ -17,21 +16,22 @@ from client.wallets.wallet import card, card_code, recipient
 from testnet.links import link
 from tests.client.crypto.dishonest_author import DishonestAuthor
 from tests.client.crypto.test_content import chunks
-from tests.web.checks import check, loaded, pages_kept
+from tests.support.randomness import random_bytes
+from tests.support.waiting import until
+from tests.web.checks import check, loaded, wait_until_cached
 from tests.web.harness import Consortium, Devices
-from tests.web.patients import Patient, go, press, shows
-from tests.web.test_sign_in import open_file
+from tests.web.patients import Patient, go, open_file, press, shows
 
-KEY = new_category_key(CategoryName(b"o" * 16, b"c" * 16, b"a" * 16, 3), os.urandom)
+KEY = new_category_key(CategoryName(b"o" * 16, b"c" * 16, b"a" * 16, 3), random_bytes)
 ID = content_id_of(KEY, "test", b"o" * 32, 2)
-REFUSED = "content.does_not_open"
+UNREADABLE = "content.does_not_open"
 OPEN = """async ([sealed, id, key]) => {
     const {fromHex, hex} = await import("/app/lib/bytes.js");
     const {sha256} = await import("/app/lib/crypto.js");
     const {openContent} = await import("/app/lib/content.js");
     return openContent(fromHex(sealed), id, fromHex(key)).then(sha256).then(hex, (it) => it.code);
 }"""
-KEPT = """async () => (await import("/app/lib/database.js")).stored("answers", (it) => it.getAll())
+CACHED_SIZES = """async () => (await import("/app/lib/database.js")).stored("answers", (it) => it.getAll())
     .then((all) => all.map((each) => each.length))"""
 
 
@@ -41,35 +41,35 @@ def patient(consortium: Consortium, devices: Devices) -> Patient:
 
 
 def opened(page: Page, attachment: bytes, commitment: bytes, version: int = ID.version) -> str:
-    """The hash of the content, or the code of the refusal."""
+    """Returns the hash of the decrypted content, or the error code."""
     named = {name: getattr(ID, name).hex() for name in ("owner", "record", "category", "author")}
     named |= {"chainId": "test", "epoch": 3, "version": version, "commitment": commitment.hex()}
     return str(page.evaluate(OPEN, [attachment.hex(), named, KEY.secret.hex()]))
 
 
-def test_contents_open_with_any_number_of_chunks_and_only_as_they_were_sealed(
+def test_decrypts_any_number_of_chunks_and_rejects_modifications(
     devices: Devices,
 ) -> None:
     page = devices.open(None)
     for size in (0, 1, CHUNK_BYTES - 8, CHUNK_BYTES - 7, 2 * CHUNK_BYTES - 8, 2 * CHUNK_BYTES):
-        content = os.urandom(size)
-        sealed = seal_content(content, ID, KEY, os.urandom)
+        content = random_bytes(size)
+        sealed = seal_content(content, ID, KEY, random_bytes)
         assert opened(page, sealed.attachment, sealed.key_commitment) == sha256(content).hexdigest()
     header, (first, second, last) = sealed.attachment[:HEADER_BYTES], chunks(sealed.attachment)
     for body in (b"", first + second, second + first + last, first + second + last + last):
-        assert opened(page, header + body, sealed.key_commitment) == REFUSED
-    assert opened(page, header[:-1], sealed.key_commitment) == REFUSED
-    assert opened(page, sealed.attachment, bytes(32)) == REFUSED
-    assert opened(page, sealed.attachment, sealed.key_commitment, version=1) == REFUSED
-    author = DishonestAuthor(ID, KEY, os.urandom)
+        assert opened(page, header + body, sealed.key_commitment) == UNREADABLE
+    assert opened(page, header[:-1], sealed.key_commitment) == UNREADABLE
+    assert opened(page, sealed.attachment, bytes(32)) == UNREADABLE
+    assert opened(page, sealed.attachment, sealed.key_commitment, version=1) == UNREADABLE
+    author = DishonestAuthor(ID, KEY, random_bytes)
     for plain in (bytes(256), bytes(255) + b"\1", bytes(300), b"\xff" * 256):
         outcome = opened(page, author.seals(plain), author.data_key.commitment)
-        assert (outcome == REFUSED) == (plain != bytes(256))
+        assert (outcome == UNREADABLE) == (plain != bytes(256))
 
 
-def test_the_record_is_in_plain_words_and_downloads_digit_for_digit(patient: Patient) -> None:
+def test_record_uses_everyday_words_and_downloads_with_exact_decimals(patient: Patient) -> None:
     weight = b'{"resourceType":"Observation","valueQuantity":{"comparator":"<","value":0.00010}}'
-    scan = os.urandom(2 * CHUNK_BYTES)
+    scan = random_bytes(2 * CHUNK_BYTES)
     data = base64.b64encode(scan).decode()
     patient.write(weight, {"resourceType": "Binary", "contentType": "text/html", "data": data})
     page = patient.open("record")
@@ -92,7 +92,7 @@ def test_the_record_is_in_plain_words_and_downloads_digit_for_digit(patient: Pat
     check(page)
 
 
-def test_a_long_list_opens_what_it_shows_and_prints_everything(
+def test_long_list_decrypts_only_visible_entries_and_prints_all(
     patient: Patient, devices: Devices
 ) -> None:
     large = {"resourceType": "Procedure", "text": {"div": "x" * 5_000}}
@@ -103,24 +103,34 @@ def test_a_long_list_opens_what_it_shows_and_prints_everything(
     category_keys = 3
     assert b"".join(devices.proxy().sent).count(b"GET /v1/attachments/") == category_keys + 10
     page.evaluate("() => { window.print = () => console.log(document.body.innerText) }")
-    with page.expect_console_message(lambda said: said.type == "log") as printed:
+    with page.expect_console_message(lambda message: message.type == "log") as printed:
         press(page, "Print")
     assert "1980" in printed.value.text
 
 
-def test_a_record_that_does_not_open_or_is_odd_fails_alone(patient: Patient) -> None:
+def test_unreadable_or_malformed_record_does_not_affect_the_others(patient: Patient) -> None:
     builder = patient.builder("hospital-a")
     builder.put(b"{}", replace(patient.new_category(builder), secret=bytes(32)))
     locked = builder.open_category(bytes.fromhex(patient.id), (recipient(builder.sender),))
     builder.put(b"{}", locked)
     patient.commit(builder)
     fields = ("code", "name", "status", "component", "activity", "dosage", "date", "referenceRange")
-    odd = (None, 7, [None], [[{}]], {"toString": 1, "text": {}}, "constructor", "<img src=x>" * 40)
+    malformed = (
+        None,
+        7,
+        [None],
+        [[{}]],
+        {"toString": 1, "text": {}},
+        "constructor",
+        "<img src=x>" * 40,
+    )
     patient.write(
-        b"\xff", b"null", *({"resourceType": "Goal"} | dict.fromkeys(fields, it) for it in odd)
+        b"\xff",
+        b"null",
+        *({"resourceType": "Goal"} | dict.fromkeys(fields, it) for it in malformed),
     )
     page = patient.open("record")
-    shows(page, "cannot be opened. Ask whoever", "locked for other people", "(INR): 2.4")
+    shows(page, "cannot be opened. Ask its author", "locked for other people", "(INR): 2.4")
     check(page)
     expect(page.get_by_role("alert")).to_have_count(2)
     press(page, "Download (FHIR)")
@@ -143,19 +153,19 @@ def test_a_record_that_the_node_has_changed_is_not_shown(
     page.route("**/records?*", change)
     page.goto(devices.url(patient.name, "patient/record"))
     loaded(page)
-    expect(page.get_by_role("alert")).to_contain_text("This was changed after it was written")
+    expect(page.get_by_role("alert")).to_contain_text("This entry was changed after it was written")
     expect(page.get_by_role("heading", level=3)).to_have_count(7)
 
 
 def test_an_earlier_key_of_the_wallet_opens_records(patient: Patient, devices: Devices) -> None:
     wallet = patient.consortium.wallet(patient.name)
-    keys = (new_private_key(Suite.ML_KEM_768_X25519, os.urandom), *wallet.encryption_keys)
+    keys = (new_private_key(Suite.ML_KEM_768_X25519, random_bytes), *wallet.encryption_keys)
     page = devices.new()
     page.goto(link(devices.proxy().url, replace(wallet, encryption_keys=keys), "patient/record"))
     shows(page, "(INR): 2.4")
 
 
-def test_the_card_has_the_summary_alone_and_its_picture_scans(patient: Patient) -> None:
+def test_card_shows_only_the_summary_and_its_picture_scans(patient: Patient) -> None:
     page = patient.open("card")
     shows(page, "Can be life-threatening")
     expect(page.get_by_role("heading", level=3)).to_have_text(
@@ -177,7 +187,7 @@ def test_the_card_has_the_summary_alone_and_its_picture_scans(patient: Patient) 
 
 
 def own_device(patient: Patient, devices: Devices, page: str, **options: str) -> Page:
-    """A device that keeps the patient's wallet."""
+    """Returns a device on which the patient's wallet is saved."""
     consortium = patient.consortium
     devices.guard(consortium.wallet(patient.name))
     tab = devices.open(None, page, **options)
@@ -185,22 +195,17 @@ def own_device(patient: Patient, devices: Devices, page: str, **options: str) ->
     return tab
 
 
-def test_card_and_record_open_without_a_network_though_never_visited(
-    patient: Patient, devices: Devices
-) -> None:
+def test_unvisited_card_and_record_open_offline(patient: Patient, devices: Devices) -> None:
     page = own_device(patient, devices, "patient/home", service_workers="allow")
-    pages_kept(page)
-    # The members, the list, and epoch and seals of two categories.
-    for _ in range(300):
-        if len(page.evaluate(KEPT)) >= 6:
-            break
-        page.wait_for_timeout(100)
+    wait_until_cached(page)
+    # Six responses are cached: the members, the list, and the epoch and seals of two categories.
+    until(lambda: len(page.evaluate(CACHED_SIZES)) >= 6)
     devices.proxy().is_down = True
     page.reload()
     page.get_by_label("Your passphrase").fill(patient.consortium.passphrase)
     page.keyboard.press("Enter")
     go(page, "Emergency card")
-    shows(page, "There is no connection", "Can be life-threatening")
+    shows(page, "You are offline", "Can be life-threatening")
     expect(page.get_by_role("img", name="The code of your card")).to_be_visible()
     go(page, "My record")
     shows(page, "has 7 entries", "(INR): 2.4")
@@ -210,9 +215,9 @@ def test_an_erasure_reaches_the_copies_on_the_device(patient: Patient, devices: 
     patient.write({"resourceType": "Goal", "text": "x" * 50_000, "note": [{"text": "Walk daily"}]})
     page = own_device(patient, devices, "patient/record")
     shows(page, "Walk daily")
-    assert max(page.evaluate(KEPT)) > 50_000
+    assert max(page.evaluate(CACHED_SIZES)) > 50_000
     erasure = patient.do("erasure", "request")["erasure"]
     patient.consortium.do("hospital-a-administrator", "erasure", "approve", erasure)
     go(page, "Emergency card")
     shows(page, "card is empty")
-    assert max(page.evaluate(KEPT)) < 50_000
+    assert max(page.evaluate(CACHED_SIZES)) < 50_000

@@ -1,4 +1,4 @@
-"""A privacy officer's pages: what they must decide, what their staff has read, and the report."""
+"""The privacy officer's pages: pending cases, staff accesses and the report."""
 
 import json
 import re
@@ -11,9 +11,9 @@ from playwright.sync_api import Page, expect
 
 from ledger.records.erasures import STEP_HASHES_MAX
 from tests.web.checks import check, loaded
-from tests.web.harness import STORY, Consortium, Devices
+from tests.web.harness import SAMPLES, Consortium, Devices
 from tests.web.patients import go, press, shows
-from tests.web.staff import approve_erasure, case, judge, named_clinician
+from tests.web.staff import approve_erasure, case, decide, named_clinician
 
 REASON = "Unconscious <img src=x> " + "x" * 200
 
@@ -55,7 +55,7 @@ def test_an_emergency_is_reviewed_after_its_end_and_counts_in_the_report(
     press(review, "Record my final decision")
     expect(review.get_by_role("alert")).to_contain_text("Was the access justified?")
     check(page)
-    judge(review, "No, not justified", "They were awake.")
+    decide(review, "No, not justified", "They were awake.")
     (seen,) = consortium.do(f"patient-{patient}", "emergency", "list")["emergencies"]
     assert (seen["outcome"], seen["review"]) == ("unjustified", "They were awake.")
 
@@ -69,7 +69,7 @@ def test_an_emergency_is_reviewed_after_its_end_and_counts_in_the_report(
     shows(page, "logged 0 accesses, and was involved in no emergency")
 
 
-def test_what_the_own_hospital_did_is_judged_elsewhere(
+def test_another_organization_reviews_the_cases_of_the_patients_hospital(
     devices: Devices, consortium: Consortium, officer: str
 ) -> None:
     patient, doctor = consortium.new_patient(), consortium.new_staff("clinician", "hospital-a")
@@ -86,7 +86,7 @@ def test_what_the_own_hospital_did_is_judged_elsewhere(
     expect(cases).to_contain_text(["Emergency access", "Disputed access"])
     expect(cases.last).to_contain_text("locked for other people")
     check(page)
-    judge(case(page, "Disputed access", patient), "Yes, justified", "")
+    decide(case(page, "Disputed access", patient), "Yes, justified", "")
 
     due = page.evaluate("Date.now()") - 1_000
 
@@ -99,14 +99,14 @@ def test_what_the_own_hospital_did_is_judged_elsewhere(
     page.route("**/reviews?*", overdue)
     page.reload()
     shows(page, "overdue.", "Overdue since", "your own staff cannot open emergency access")
-    judge(case(page, "Emergency access", patient), "Yes, justified", "")
+    decide(case(page, "Emergency access", patient), "Yes, justified", "")
 
 
 @pytest.mark.parametrize("who", ["hospital-a-administrator", "regulator-administrator"])
-def test_a_hold_defers_an_erasure_which_takes_several_steps(
+def test_legal_hold_defers_a_multistep_erasure(
     devices: Devices, consortium: Consortium, who: str, tmp_path: Path
 ) -> None:
-    bundle = json.loads((STORY / "patient.json").read_text("utf-8").replace("DEMO-", who))
+    bundle = json.loads((SAMPLES / "patient.json").read_text("utf-8").replace("DEMO-", who))
     observation = {k: v for k, v in bundle["entry"][3]["resource"].items() if k != "id"}
     entry = {"resource": observation, "request": bundle["entry"][3]["request"]}
     bundle["entry"] += [entry] * STEP_HASHES_MAX
@@ -128,7 +128,7 @@ def test_a_hold_defers_an_erasure_which_takes_several_steps(
     assert consortium.do(f"patient-{patient}", "erasure", "status", erasure)["status"] == "erased"
 
 
-def test_accesses_name_the_reader_and_what_is_unusual(
+def test_accesses_show_the_reader_and_flags(
     devices: Devices, consortium: Consortium, officer: str
 ) -> None:
     page = devices.open(officer, "privacy/report")
@@ -150,7 +150,7 @@ def test_accesses_name_the_reader_and_what_is_unusual(
     assert not any(b"Odalys" in each for each in devices.proxy().received)
 
 
-def test_night_and_many_in_a_row_come_first(devices: Devices) -> None:
+def test_night_and_burst_accesses_are_listed_first(devices: Devices) -> None:
     def access(reader: str, minute: float, patient: int = 0, kind: str = "clinician") -> Any:
         at = datetime(2026, 1, 5, tzinfo=UTC) + timedelta(minutes=minute)
         logged = {"id": f"{patient:032}", "logged_ms": at.timestamp() * 1_000}

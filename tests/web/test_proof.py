@@ -1,4 +1,4 @@
-"""The browser judges receipts and exports as Python does, and says so in everyday words."""
+"""The browser verifies receipts and exports exactly as Python does, and explains the result."""
 
 import io
 import json
@@ -23,7 +23,7 @@ from tests.web.checks import check, loaded
 from tests.web.harness import Consortium, Devices
 
 GENESIS_FILE = json.dumps(to_document(GENESIS))
-JUDGE = """async ([text, files]) => {
+VERIFY = """async ([text, files]) => {
     const { readGenesis, verifyFile } = await import("/app/privacy/verifier.js");
     const { hex, fromHex } = await import("/app/lib/bytes.js");
     const genesis = await readGenesis(new Blob([text])), verdicts = [];
@@ -44,7 +44,7 @@ def page(devices: Devices) -> Page:
 
 @pytest.fixture
 def chain(tmp_path: Path) -> Chain:
-    """A fourth validator has joined, and the first has a new key."""
+    """A chain on which a fourth validator has joined and the first has rotated its key."""
     made = Chain(tmp_path)
     admit_regulator(made)
     made.commit(made.signed("admin-a", announcement(made, "hospital-a", 1)))
@@ -53,14 +53,14 @@ def chain(tmp_path: Path) -> Chain:
 
 
 def five_receipts(chain: Chain) -> list[bytes]:
-    """Of one block, in which the first transaction takes effect and the others are refused."""
+    """Returns the receipts of one block with one successful and four rejected transactions."""
     sent = [plain(chain), *(chain.signed("admin-b", vote(f"none {n}")) for n in range(4))]
     chain.commit(*sent)
     return [chain.receipt(each) for each in sent]
 
 
 def in_python(file: bytes) -> str | None:
-    """The hash of the block that a file proves."""
+    """Returns the hash of the block that a file proves, or None if the file is invalid."""
     try:
         if file.startswith(b"\1"):
             return verify_receipt(RECEIPT.decode(file), GENESIS).block_hash.hex()
@@ -70,14 +70,14 @@ def in_python(file: bytes) -> str | None:
 
 
 def valid_among(page: Page, files: list[bytes]) -> int:
-    """How many are valid; both sides must agree on each."""
-    verdicts = page.evaluate(JUDGE, [GENESIS_FILE, [each.hex() for each in files]])
+    """Returns the number of valid files, and asserts that the browser and Python agree on each."""
+    verdicts = page.evaluate(VERIFY, [GENESIS_FILE, [each.hex() for each in files]])
     assert verdicts == [in_python(each) for each in files]
     return sum(each is not None for each in verdicts)
 
 
 def changes_of(value: Any) -> Iterator[Any]:
-    """`value` with one thing changed, at every depth: a bit, a type, a length or an order."""
+    """Yields variants of `value` with one bit, type, length or order changed, at any depth."""
     match value:
         case list():
             yield from (value[1:], value[:-1], value[::-1], value + value[-1:], None)
@@ -127,12 +127,12 @@ def test_a_replaced_key_certifies_nothing(page: Page, chain: Chain) -> None:
     assert valid_among(page, [chain.receipt(sent), chain.export().read()]) == 0
 
 
-def choose(page: Page, content: bytes, says: str, field: str = "Receipt or export") -> None:
+def choose(page: Page, content: bytes, message: str, field: str = "Receipt or export") -> None:
     page.get_by_label(field).set_input_files({"name": "file", "mimeType": "", "buffer": content})
-    expect(page.locator(".answer")).to_contain_text(says)
+    expect(page.locator(".answer")).to_contain_text(message)
 
 
-def test_files_of_the_running_network(
+def test_verifies_files_from_the_running_network(
     page: Page, devices: Devices, consortium: Consortium, tmp_path: Path
 ) -> None:
     made = consortium.do("hospital-a", "access", "request", "--patient", consortium.new_patient())
@@ -150,7 +150,7 @@ def test_files_of_the_running_network(
     choose(page, receipt.replace(b"access.request", b"access.dispute"), "changed or damaged")
     expect(page.get_by_text("What was checked")).to_have_count(0)
     check(page)
-    choose(page, export[:-9], "cut off")
+    choose(page, export[:-9], "damaged or incomplete")
     choose(page, export, "This export is genuine")
     choose(page, export.replace(b"access.request", b"access.dispute"), "changed or damaged")
 
@@ -162,6 +162,6 @@ def test_files_of_the_running_network(
 def test_another_networks_receipt_needs_its_genesis_file(page: Page, chain: Chain) -> None:
     choose(page, five_receipts(chain)[1], "another network")
     choose(page, b"{}", "This is not a genesis file", "Your own genesis file")
-    choose(page, GENESIS_FILE.encode(), "the transaction was refused", "Your own genesis file")
-    for said in ("says nothing about this server's", "changed 2 times", "could not confirm"):
-        expect(page.get_by_text(said)).to_be_visible()
+    choose(page, GENESIS_FILE.encode(), "the transaction was rejected", "Your own genesis file")
+    for message in ("says nothing about this server's", "changed 2 times", "could not confirm"):
+        expect(page.get_by_text(message)).to_be_visible()

@@ -1,15 +1,16 @@
-"""Signing in with a wallet, and what people are told where that fails."""
+"""Signing in with a wallet, and the messages for failed attempts."""
 
-import os
 from pathlib import Path
 
 import pytest
-from playwright.sync_api import Browser, Page, Route, expect
+from playwright.sync_api import Browser, Route, expect
 
 from client.wallets.wallet import load_wallet, new_wallet, save_wallet
 from node.operator.keys import RANDOM_PASSPHRASE
-from tests.web.checks import check, loaded, pages_kept
+from tests.support.randomness import random_bytes
+from tests.web.checks import check, loaded, wait_until_cached
 from tests.web.harness import Consortium, Devices
+from tests.web.patients import open_file
 
 PAGE = "account/device"
 PASSKEYS = {
@@ -33,14 +34,7 @@ def file(consortium: Consortium, devices: Devices, patient: str) -> Path:
     return consortium.path / "wallets" / f"{patient}.wallet"
 
 
-def open_file(page: Page, file: Path, passphrase: str) -> None:
-    page.get_by_label("Key file").set_input_files(file)
-    page.get_by_label("Passphrase of the file").fill(passphrase)
-    page.get_by_label("keep the key").check()
-    page.get_by_role("button", name="Open the file").click()
-
-
-def test_a_kept_key_opens_by_passphrase_and_passkey_until_it_is_removed(
+def test_saved_key_opens_with_passphrase_or_passkey_until_removed(
     devices: Devices, consortium: Consortium, patient: str, file: Path
 ) -> None:
     page = devices.open(None, PAGE)
@@ -71,54 +65,52 @@ def test_a_kept_key_opens_by_passphrase_and_passkey_until_it_is_removed(
 
 
 def test_a_tab_that_was_left_open_does_not_overwrite_a_newer_key(devices: Devices) -> None:
-    refusal, is_newer_kept = devices.open(None).evaluate("""async () => {
+    error, is_newer_kept = devices.open(None).evaluate("""async () => {
         const { KeptWallet, keptWallets } = await import("./lib/device.js");
         const { withNewKeys } = await import("./lib/key-replacement.js");
         const { newWallet } = await import("./lib/wallet.js");
         const left = await KeptWallet.create(newWallet("patient"), "a passphrase");
         const used = await KeptWallet.unlock(left.entry, "a passphrase");
         await used.save(withNewKeys(used.wallet));
-        const refusal = await left.save(left.wallet).catch((error) => error.code);
+        const code = await left.save(left.wallet).catch((error) => error.code);
         const [{ file }] = await keptWallets();
-        return [refusal, String(file) === String(used.entry.file)];
+        return [code, String(file) === String(used.entry.file)];
     }""")
-    assert (refusal, is_newer_kept) == ("wallet.changed", True)
+    assert (error, is_newer_kept) == ("wallet.changed", True)
 
 
-def test_a_key_that_does_not_fit_is_explained(
+def test_explains_wrong_passphrases_and_keys(
     devices: Devices, consortium: Consortium, file: Path, tmp_path: Path
 ) -> None:
     foreign = tmp_path / "foreign.wallet"
     save_wallet(
         foreign,
-        new_wallet("patient", None, os.urandom),
+        new_wallet("patient", None, random_bytes),
         b"elsewhere",
-        os.urandom,
+        random_bytes,
         RANDOM_PASSPHRASE,
     )
     page = devices.open(None)
     page.get_by_role("button", name="Open the file").click()
     expect(page.get_by_role("alert")).to_contain_text("Key file")
-    for tried, passphrase, said in (
-        (file, "a guess", "The passphrase does not fit"),
+    for tried, passphrase, message in (
+        (file, "a guess", "The passphrase is wrong"),
         (consortium.path / "genesis.json", "a guess", "This is not a Medlock key"),
         (foreign, "elsewhere", "It belongs to another network"),
     ):
         open_file(page, tried, passphrase)
-        expect(page.get_by_role("alert")).to_contain_text(said)
+        expect(page.get_by_role("alert")).to_contain_text(message)
     check(page)
     devices.proxy().is_down = True
     open_file(page, file, consortium.passphrase)
     expect(page.get_by_role("alert")).to_contain_text("The server cannot be reached")
-    expect(page.get_by_text("There is no connection")).to_be_visible()
+    expect(page.get_by_text("You are offline")).to_be_visible()
 
 
-def test_a_kept_key_opens_without_a_network(
-    devices: Devices, consortium: Consortium, file: Path
-) -> None:
+def test_saved_key_opens_offline(devices: Devices, consortium: Consortium, file: Path) -> None:
     page = devices.open(None, PAGE, service_workers="allow")
     open_file(page, file, consortium.passphrase)
-    pages_kept(page)
+    wait_until_cached(page)
     devices.proxy().is_down = True
     page.reload()
     page.get_by_label("Your passphrase").fill(consortium.passphrase)
@@ -126,7 +118,7 @@ def test_a_kept_key_opens_without_a_network(
     expect(page.get_by_text("Your key is kept on this device")).to_be_visible()
 
 
-def test_a_key_in_a_link_leaves_the_address_and_works_on_test_networks_only(
+def test_key_in_a_link_is_removed_from_the_url_and_works_only_on_test_networks(
     devices: Devices, patient: str
 ) -> None:
     page = devices.open(patient, PAGE)
@@ -141,7 +133,7 @@ def test_a_key_in_a_link_leaves_the_address_and_works_on_test_networks_only(
     assert page.evaluate("sessionStorage.length") == 0
 
 
-def test_an_ended_token_is_replaced_once_and_then_explained(devices: Devices, patient: str) -> None:
+def test_expired_token_is_renewed_once_and_then_reported(devices: Devices, patient: str) -> None:
     def ended(route: Route) -> None:
         route.continue_(headers=route.request.headers | {"authorization": "Bearer ended"})
 
@@ -154,15 +146,15 @@ def test_an_ended_token_is_replaced_once_and_then_explained(devices: Devices, pa
     expect(page.get_by_role("alert")).to_contain_text("Your sign-in has expired")
 
 
-def test_a_node_that_is_behind_is_mentioned(devices: Devices, patient: str) -> None:
+def test_warns_when_the_node_is_behind(devices: Devices, patient: str) -> None:
     page = devices.new()
     behind = {"code": "node.not_ready", "reasons": [{"code": "chain.behind"}]}
     page.route("**/readyz", lambda route: route.fulfill(status=503, json=behind))
     page.goto(devices.url(patient, PAGE))
-    expect(page.get_by_text("the latest changes may be missing")).to_be_visible()
+    expect(page.get_by_text("recent changes may be missing")).to_be_visible()
 
 
-def test_a_device_with_a_wrong_clock_signs_in_and_signs_out_when_left_alone(
+def test_signs_in_with_a_wrong_clock_and_signs_out_when_idle(
     devices: Devices, patient: str
 ) -> None:
     page = devices.new()
@@ -174,7 +166,7 @@ def test_a_device_with_a_wrong_clock_signs_in_and_signs_out_when_left_alone(
     expect(page.get_by_label("Key file")).to_be_visible()
 
 
-def test_the_tests_notice_what_a_page_must_not_do(browser: Browser, consortium: Consortium) -> None:
+def test_harness_detects_forbidden_page_behavior(browser: Browser, consortium: Consortium) -> None:
     devices = Devices(browser, consortium)
     page = devices.open(None)
     loaded(page)
@@ -183,5 +175,5 @@ def test_the_tests_notice_what_a_page_must_not_do(browser: Browser, consortium: 
         page.evaluate("document.body.setAttribute('style', 'color: red')")
     page.goto(f"{consortium.base('hospital-b')}/app/files.json")
     devices.close()
-    for fault in ("style-src", "asked http://127.0.0.1", "sent "):
+    for fault in ("style-src", "requested http://127.0.0.1", "sent "):
         assert fault in "\n".join(devices.faults())

@@ -1,12 +1,23 @@
-"""The source of the pages: its words in all languages, its types and its format."""
+"""Static checks of the web app: translations, types and formatting."""
 
 import json
 import re
 import subprocess
-from typing import Any
+from collections.abc import Iterable
+from typing import Any, get_args
 
 import pytest
 
+from chain.types import Role
+from client.models.supply import FindingCode, ScannerFault, StepCode
+from ledger.schema.consortium import Subject
+from ledger.schema.supply_fields import QuarantineReason, RecallClass, SuspectReason
+from ledger.supply.queries.alerts import SupplyAlertKind
+from ledger.supply.queries.evidence import EVIDENCE
+from node.api.routes.verdict import STEPS
+from node.blocks.stall import SENTENCES
+from node.condition import CODES, Facts, Refused, Unaccepted, reasons
+from node.software import WARNING_CODES
 from web.libraries import STATIC, VENDOR, npm
 
 SOURCE = "\n".join(
@@ -25,23 +36,25 @@ def flat(group: dict[str, Any], prefix: str = "") -> dict[str, str]:
     return found
 
 
-WORDS: dict[str, dict[str, str]] = {}
+TEXTS: dict[str, dict[str, str]] = {}
 for part in STATIC.glob("locales/*.json"):
-    WORDS.setdefault(part.name.partition(".")[0], {}).update(flat(json.loads(part.read_bytes())))
+    TEXTS.setdefault(part.name.partition(".")[0], {}).update(flat(json.loads(part.read_bytes())))
 
 
-@pytest.mark.parametrize("language", sorted(WORDS.keys() - {"en"}))
-def test_a_language_has_every_text_with_the_same_values(language: str) -> None:
-    def values(words: dict[str, str]) -> dict[str, set[str]]:
-        return {key: set(re.findall(r"\{(\w+)\}", text)) - {"count"} for key, text in words.items()}
+@pytest.mark.parametrize("language", sorted(TEXTS.keys() - {"en"}))
+def test_every_language_has_the_same_keys_and_placeholders(language: str) -> None:
+    def values(note_text: dict[str, str]) -> dict[str, set[str]]:
+        return {
+            key: set(re.findall(r"\{(\w+)\}", text)) - {"count"} for key, text in note_text.items()
+        }
 
-    assert values(WORDS[language]) == values(WORDS["en"])
+    assert values(TEXTS[language]) == values(TEXTS["en"])
 
 
-def test_every_text_and_problem_that_the_code_names_has_words() -> None:
+def test_every_key_used_in_the_code_is_translated() -> None:
     named = re.findall(r'\bt\(\s*"([^"]+)"', SOURCE)
     named += [f"problems.{code}" for code in re.findall(r'new Problem\(\s*"([^"]+)"', SOURCE)]
-    assert [key for key in named if not {key, f"{key}.other"} & WORDS["en"].keys()] == []
+    assert [key for key in named if not {key, f"{key}.other"} & TEXTS["en"].keys()] == []
 
 
 def test_no_text_is_ever_read_as_markup() -> None:
@@ -57,3 +70,48 @@ def test_types_and_format() -> None:
         [*npm(), "run", "check"], cwd=STATIC.parent, capture_output=True, text=True, check=False
     )
     assert done.returncode == 0, done.stdout + done.stderr
+
+
+ENGLISH = TEXTS["en"]
+SUBJECTS = [each.__struct_config__.tag for each in get_args(Subject)]
+GROUPS: dict[str, Iterable[str]] = {
+    "goods.scan.findings": get_args(FindingCode),
+    "goods.scan.faults": get_args(ScannerFault),
+    "goods.conditions": get_args(QuarantineReason) + get_args(SuspectReason),
+    "goods.recall.classes": get_args(RecallClass),
+    "network.members.roles": get_args(Role),
+    "network.subjects": SUBJECTS,
+    "network.effects": SUBJECTS,
+    "network.reasons": [f"{code}.{part}" for code in CODES for part in ("cause", "fix")],
+    "network.warnings": WARNING_CODES,
+    "network.alerts": [kind for kind, _ in EVIDENCE.values()],
+    "network.alerts.goods": [each.replace(".", "_") for each in get_args(SupplyAlertKind)],
+}
+
+
+@pytest.mark.parametrize("group", GROUPS)
+def test_every_code_is_translated(group: str) -> None:
+    assert [code for code in GROUPS[group] if f"{group}.{code}" not in ENGLISH] == []
+
+
+def test_web_app_and_commands_use_the_same_sentences() -> None:
+    assert {code: ENGLISH[f"network.statements.{code}"] for code in SENTENCES} == SENTENCES
+    for step in get_args(StepCode):
+        assert ENGLISH[f"goods.scan.steps.{step}"] == f"{STEPS[step].capitalize()}."
+
+
+def test_reasons_include_the_values_for_their_placeholders() -> None:
+    facts = Facts(
+        3,
+        1,
+        stalled_s=99,
+        clock_ms=20_000,
+        refused=Refused(7, "", 0),
+        unaccepted=Unaccepted(2, 0),
+        attachments_missing=5,
+    )
+    found = reasons(facts)
+    assert len(found) == 6
+    for each in found:
+        text = ENGLISH[f"network.reasons.{each.code}.cause"]
+        assert text.format_map(each.values) != text

@@ -1,7 +1,6 @@
-"""Staff sign in with their work account, and stolen keys are replaced by clicking."""
+"""Staff sign in with their work account and replace stolen keys in the web app."""
 
 import json
-import os
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -22,6 +21,7 @@ from tests.support.identity_provider import (
     IdentityProvider,
     identity_provider,
 )
+from tests.support.randomness import random_bytes
 from tests.web.checks import check
 from tests.web.harness import Consortium, Devices, wait
 
@@ -30,7 +30,7 @@ ADMINISTRATOR = "hospital-b-administrator"
 
 @pytest.fixture(scope="module")
 def consortium(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Consortium]:
-    """One of its own: hospital A gets a provider, and hospital B new keys."""
+    """A separate network, because hospital A gets an identity provider and hospital B new keys."""
     own = Consortium(tmp_path_factory.mktemp("staff") / "testnet")
     own.up()
     yield own
@@ -71,8 +71,8 @@ def log_in(page: Page, user: str) -> None:
 def is_accepted(consortium: Consortium, who: str) -> bool:
     try:
         consortium.do(who, "consortium", "organization", "list")
-    except AssertionError as refusal:
-        if "auth.not_verified" not in str(refusal):
+    except AssertionError as error:
+        if "auth.not_verified" not in str(error):
             raise
         return False
     return True
@@ -98,7 +98,7 @@ def save_new_file(page: Page, devices: Devices, consortium: Consortium, name: st
     return path
 
 
-def test_staff_work_with_their_account_for_as_long_as_the_provider_agrees(
+def test_work_account_has_access_only_while_the_provider_accepts_it(
     devices: Devices, consortium: Consortium, provider: IdentityProvider
 ) -> None:
     provider.accounts = {
@@ -107,9 +107,9 @@ def test_staff_work_with_their_account_for_as_long_as_the_provider_agrees(
     }
     sensor = consortium.new_staff("device", "hospital-a")
     page = devices.open(None, "account/devices")
-    for user, said in (("nobody", "was not accepted"), ("cook", "has no permission")):
+    for user, message in (("nobody", "was not accepted"), ("cook", "does not have access")):
         log_in(page, user)
-        expect(page.get_by_role("alert")).to_contain_text(said)
+        expect(page.get_by_role("alert")).to_contain_text(message)
     log_in(page, "ada")
     click(page, "Administrator")
     expect(page.get_by_role("alert")).to_contain_text("not yet allowed for your role")
@@ -128,9 +128,9 @@ def test_staff_work_with_their_account_for_as_long_as_the_provider_agrees(
         )
 
     def end_lease() -> None:
-        """As the passing of time would."""
+        """Ends the lease early, to simulate its expiry."""
         builder = TransactionBuilder(
-            consortium.network, consortium.wallet("hospital-a"), os.urandom
+            consortium.network, consortium.wallet("hospital-a"), random_bytes
         )
         key = bytes.fromhex(keys()[-1]["public_key"])
         builder.add(KeyLease(bytes.fromhex(ada["id"]), "administrator", key, 0))
@@ -157,7 +157,7 @@ def test_staff_work_with_their_account_for_as_long_as_the_provider_agrees(
     expect(page.get_by_role("alert")).to_contain_text("Your sign-in has ended")
 
 
-def test_a_kept_key_is_replaced_even_if_the_answer_is_lost(
+def test_saved_key_is_replaced_even_if_the_response_is_lost(
     devices: Devices, consortium: Consortium
 ) -> None:
     def lose_answer(route: Route) -> None:
@@ -187,11 +187,11 @@ def test_a_key_file_is_replaced_once_the_new_one_is_on_disk(
     page.get_by_label("Passphrase of the file").fill(consortium.passphrase)
     click(page, "Open the file")
     new = save_new_file(page, devices, consortium, f"{doctor}-new")
-    for file, said in ((old, "not the file that was just saved"), (new, "You have a new key")):
+    for file, message in ((old, "not the file that was just saved"), (new, "You have a new key")):
         assert is_accepted(consortium, doctor)
         page.get_by_label("The new key file").set_input_files(file)
         click(page, "Replace my key")
-        expect(page.get_by_text(said)).to_be_visible()
+        expect(page.get_by_text(message)).to_be_visible()
     assert (is_accepted(consortium, doctor), is_accepted(consortium, new.stem)) == (False, True)
 
 
@@ -213,15 +213,15 @@ def test_an_administrator_blocks_a_lost_key_and_activates_a_new_one(
         click(theirs, "Save the card file")
     another = tmp_path / "another.json"
     another.write_text(json.dumps(consortium.do(ADMINISTRATOR, "wallet", "show")), "utf-8")
-    page.get_by_label("I have made sure").check()
-    for file, said in (
+    page.get_by_label("I have confirmed").check()
+    for file, message in (
         (new, "This is not a card file"),
-        (another, "made for somebody else"),
+        (another, "belongs to someone else"),
         (card.value.path(), "The new key works"),
     ):
         page.get_by_label("Card file").set_input_files(file)
         click(page, "Activate the key")
-        expect(page.get_by_text(said)).to_be_visible()
+        expect(page.get_by_text(message)).to_be_visible()
     assert is_accepted(consortium, new.stem)
 
 
@@ -234,7 +234,7 @@ def test_the_keys_of_the_gateway_and_the_organization_are_replaced(
     expect(page.get_by_text("The gateway has a new key")).to_be_visible()
     assert not is_accepted(consortium, "hospital-b")
     page.get_by_role("link", name="replace the organization's key").click()
-    page.get_by_label("No intruder").check()
+    page.get_by_label("The intruder").check()
     check(page)
     click(page, "Replace the organization's key")
     expect(page.get_by_text("Yes, the new key is in use")).to_be_visible()

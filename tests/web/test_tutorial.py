@@ -1,5 +1,4 @@
-"""The story of docs/tutorial.md by clicking alone. Commands only enrol the people and write the
-patient's records, as a hospital's own systems do."""
+"""Runs docs/tutorial.md in the web app. Commands only enroll users and write the records."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -13,22 +12,22 @@ from tests.web.patients import PLAINTEXTS, REQUEST, Patient, go, press, shows
 from tests.web.staff import (
     approve_erasure,
     case,
-    judge,
+    decide,
     named_clinician,
     open_emergency,
     propose_plan,
 )
 
-DOUBT = "I only came for a blood test."
+COMPLAINT = "I only came for a blood test."
 ANSWER = "You had allowed the main record."
 REASON = "Unconscious, bleeding, no relatives present."
 REVIEW = "The ambulance report confirms it."
-CLOSED = "This record is closed to you"
+CLOSED = "You do not have access to this record"
 
 
 @dataclass
 class People:
-    """Each on a device of their own. `card` is a photo of the patient's emergency card."""
+    """The users, each on a separate device. `card` is a photo of the patient's emergency card."""
 
     pseudonym: str
     card: bytes
@@ -49,10 +48,10 @@ class People:
 
 @pytest.fixture
 def people(browser: Browser, consortium: Consortium, devices: Devices) -> Iterator[People]:
-    # With a proxy of its own: staff get plaintext from their gateway, the patient never does.
+    # The patient gets a separate proxy, because only staff may receive plaintext from a gateway.
     private = Devices(browser, consortium)
     patient = Patient(consortium, private)
-    notes = [each.encode() for each in (REQUEST, DOUBT, ANSWER, REASON, REVIEW)]
+    notes = [each.encode() for each in (REQUEST, COMPLAINT, ANSWER, REASON, REVIEW)]
     private.secrets += notes
     devices.secrets += notes
     phone = patient.open("card", viewport=PHONE)
@@ -70,7 +69,7 @@ def people(browser: Browser, consortium: Consortium, devices: Devices) -> Iterat
     assert [each for each in (*map(str.encode, PLAINTEXTS), *notes) if each in received] == []
 
 
-def test_the_story(people: People) -> None:
+def test_runs_the_patient_tutorial_in_the_web_app(people: People) -> None:
     denied_asked_and_permitted(people)
     read_seen_and_revoked(people)
     disputed_and_answered(people)
@@ -87,7 +86,7 @@ def denied_asked_and_permitted(people: People) -> None:
     shows(doctor, CLOSED)
     doctor.get_by_label("Why do you need the record?").fill(REQUEST)
     press(doctor, "Send the request")
-    shows(doctor, "The request is sent")
+    shows(doctor, "Your request was sent")
     shows(patient, "Hospital B asks to see your record", REQUEST)
     press(patient, "Choose what they may see")
     patient.get_by_label("Only some parts").check()
@@ -103,7 +102,7 @@ def read_seen_and_revoked(people: People) -> None:
     go(patient, "Who looked")
     shows(patient, "at Hospital B", "for your treatment", "because you said yes")
     press(patient, "Stop their access")
-    shows(patient, "cannot be un-read", "Dr Bo Lind at Hospital B")
+    shows(patient, "cannot be taken back", "Dr Bo Lind at Hospital B")
     people.show_card(doctor)
     shows(doctor, CLOSED)
 
@@ -111,12 +110,12 @@ def read_seen_and_revoked(people: People) -> None:
 def disputed_and_answered(people: People) -> None:
     patient = people.patient
     press(patient, "This looks wrong")
-    patient.get_by_label("What looks wrong?").fill(DOUBT)
+    patient.get_by_label("What looks wrong?").fill(COMPLAINT)
     press(patient, "Send to a privacy officer")
-    shows(patient, "has yet to answer")
+    shows(patient, "A privacy officer has not answered yet")
     dispute = case(people.officer_looks(), "Disputed access", people.pseudonym)
-    expect(dispute).to_contain_text(DOUBT)
-    judge(dispute, "Yes, justified", ANSWER)
+    expect(dispute).to_contain_text(COMPLAINT)
+    decide(dispute, "Yes, justified", ANSWER)
     patient.reload()
     shows(patient, "found it justified", ANSWER)
 
@@ -133,7 +132,7 @@ def an_emergency_and_its_review(people: People) -> None:
     shows(patient, "The access has ended")
     review = case(people.officer_looks(), "Emergency access", people.pseudonym)
     expect(review).to_contain_text(REASON)
-    judge(review, "Yes, justified", REVIEW)
+    decide(review, "Yes, justified", REVIEW)
     shows(patient, "found it justified", REVIEW)
 
 
@@ -162,7 +161,7 @@ def held_and_then_erased(people: People) -> None:
     patient.get_by_label("My whole record").check()
     patient.get_by_label("cannot be undone").check()
     press(patient, "Ask for erasure")
-    shows(patient, "Hospital A has yet to decide")
+    shows(patient, "Hospital A has not decided yet")
     approve_erasure(people.officer_looks(), people.pseudonym)
     shows(patient, "Your record has been erased", "4 of 4")
     people.show_card(people.doctor_a)
