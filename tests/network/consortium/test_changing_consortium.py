@@ -96,7 +96,7 @@ async def test_a_fifth_member_becomes_a_validator_and_reads_shared_records(
             consortium.paths[A],
             exit_code=3,
         )
-        assert "so it was modified after signing" in rejected.err
+        assert "the card was changed after it was signed" in rejected.err
         opened = await consortium.run_as(
             A, "consortium", "organization", "admit", path / "card.json"
         )

@@ -73,7 +73,7 @@ def test_a_later_member_adds_a_node_and_replaces_it_after_a_loss(machine: Machin
     _, address = machine.init_node(f"{joining} --dir lab")
     machine.start("lab")
     alone = machine.terminal.run("node", "announce", "--dir", "lab", "--json")
-    assert "--api URL" in alone.error["fix"]
+    assert "pass --api with the URL" in alone.error["fix"]
     announced = machine.ok(f"node announce --dir lab --api {api}")
     assert announced["addresses"] == [address]
     assert machine.ok("status --dir lab --wait")["phase"] == "observing"

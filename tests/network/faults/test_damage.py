@@ -71,7 +71,7 @@ async def test_a_wiped_store_is_resynced_but_wiped_attachments_alone_are_an_erro
     shutil.rmtree(directory / "attachments")
     output = medlock("run", "--dir", directory, exit_code=7)
     assert "error[E051]" in output.err
-    assert "attachments is gone" in output.err
+    assert "attachments is missing" in output.err
     assert not (directory / "attachments").exists()
     shutil.rmtree(directory / "data")
     faulty_network.testnet("restart", DAMAGED)

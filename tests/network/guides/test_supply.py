@@ -40,7 +40,7 @@ def test_the_supply_demo_passes_and_every_fraud_is_recorded(shell: Shell) -> Non
     path = shell.folder / ".medlock" / "testnet"
     demo = medlock("testnet", "demo", "supply", "--dir", path, "--json").document
     broken = [each for each in demo["steps"] if not each["as_expected"]]
-    assert (demo["verdict"], broken) == ("held", [])
+    assert (demo["verdict"], broken) == ("passed", [])
     outcomes = " / ".join(each["outcome"] for each in demo["steps"])
     assert all(code in outcomes for code in FRAUDS)
     for node in ("hospital-a", "manufacturer"):

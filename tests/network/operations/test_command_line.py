@@ -38,7 +38,7 @@ def test_nodes_report_their_status_and_peers(network: Testnet) -> None:
 def test_up_again_leaves_a_running_network_alone(network: Testnet) -> None:
     before = network.nodes()
     output = medlock("testnet", "up", "--detach", "--json", "--dir", network.path)
-    assert "already running" in output.err
+    assert "is already running" in output.err
     assert {name: node["pid"] for name, node in network.nodes().items()} == {
         name: node["pid"] for name, node in before.items()
     }
