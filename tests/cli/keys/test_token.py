@@ -39,4 +39,4 @@ def test_json_includes_scopes_and_expiry(cli: SupplyCommands) -> None:
     narrowed = cli.ok("wallet", "token", "--as", "wholesaler", "--scope", made["scopes"][0])
     assert narrowed["scopes"] == made["scopes"][:1]
     failure = cli.fails("wallet", "token", "--as", "wholesaler", "--scope", "everything")
-    assert "none of these scopes" in str(failure)
+    assert "not entitled to any of these scopes" in str(failure)

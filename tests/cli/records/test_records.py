@@ -29,7 +29,7 @@ def cli(patient_cli: PatientCommands) -> PatientCommands:
 def test_access_is_requested_permitted_logged_and_revoked(cli: PatientCommands) -> None:
     denied = cli.fails("record", "get", cli.record, "--as", "hospital-b")
     assert (denied["code"], denied["exit_code"]) == ("E032", 5)
-    assert denied["cause"].startswith("key.not_sealed_to_us: No consent in force fits")
+    assert denied["cause"].startswith("key.not_sealed_to_us: Access denied: no active consent")
 
     note = cli.file("note", CANARY)
     asked = cli.ok(

@@ -53,7 +53,7 @@ def test_events_already_on_the_chain_are_skipped(cli: SupplyCommands) -> None:
     assert [each["key"] for each in again["events"]] == [each["key"] for each in done["events"]]
     shown_text = cli.output("supply", "capture", both, "--as", "manufacturer")
     assert shown_text.startswith("nothing to capture")
-    assert shown_text.count("already on the chain") == 2
+    assert shown_text.count("  already on the chain") == 2
     assert cli.ok("status", "--as", "regulator")["height"] == height
 
 

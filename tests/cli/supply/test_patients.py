@@ -92,7 +92,7 @@ def test_finds_patients_and_counts_for_unserialized_goods(cli: SupplyCommands) -
     assert f"0.5 of {lot}" in text
     assert "98 held, 2.5 dispensed, 2 resolved" in text
     shown = cli.output("supply", "recall", "show", recall, "--as", "regulator")
-    assert "hospital-a    98     2.5        2" in shown
+    assert "hospital-a    98        2.5        2" in shown
 
 
 def test_finds_all_patients_of_a_partially_dispensed_pack(cli: SupplyCommands) -> None:

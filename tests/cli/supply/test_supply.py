@@ -268,7 +268,7 @@ def test_verify_shows_the_reason_of_the_blocking_report(cli: SupplyCommands) -> 
     cli.ok("supply", "suspect", "report", pack, "--reason", "stolen", "--as", "hospital-a")
     cli.ok("supply", "suspect", "report", pack, "--reason", "other", "--as", "wholesaler")
     reply = cli.run("supply", "verify", pack, "--as", "hospital-b").out
-    assert "it is reported as suspect: stolen, says hospital-a (suspect)" in reply
+    assert "it is reported as suspect: stolen, according to hospital-a (suspect)" in reply
     assert "next: lock it away" in reply
 
 
