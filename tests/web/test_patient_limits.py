@@ -13,8 +13,8 @@ from tests.web.patients import REQUEST, Patient, shows
 WATCH = """window.view = {};
 new MutationObserver(() => {
     if (!document.querySelector("nav") || !document.querySelector(".answer")?.textContent) return;
-      if (document.querySelector("[aria-busy]")) return;
-      view.bytes ??= performance.getEntries().reduce((sum, it) => sum + (it.encodedBodySize ?? 0), 0);
+    if (document.querySelector("[aria-busy]")) return;
+    view.bytes ??= performance.getEntries().reduce((sum, it) => sum + (it.encodedBodySize ?? 0), 0);
 }).observe(document, {subtree: true, childList: true, characterData: true});"""
 
 

@@ -14,8 +14,7 @@ from client.crypto.content import CHUNK_BYTES, HEADER_BYTES, content_id_of, seal
 from client.crypto.sealing import new_private_key
 from client.wallets.wallet import card, card_code, recipient
 from testnet.links import link
-from tests.client.crypto.dishonest_author import DishonestAuthor
-from tests.client.crypto.test_content import chunks
+from tests.client.crypto.dishonest_author import DishonestAuthor, chunks
 from tests.support.randomness import random_bytes
 from tests.support.waiting import until
 from tests.web.checks import check, loaded, wait_until_cached

@@ -4,13 +4,22 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from client.crypto.category import CategoryKey
 from client.crypto.content import (
+    CHUNK_BYTES,
     CONTENT_ID,
+    HEADER_BYTES,
     ContentId,
     DataKey,
     open_content,
     seal_stream,
 )
 from client.crypto.sealing import Random
+
+CHUNK_ON_DISK = CHUNK_BYTES + 16
+
+
+def chunks(attachment: bytes) -> list[bytes]:
+    body = attachment[HEADER_BYTES:]
+    return [body[i : i + CHUNK_ON_DISK] for i in range(0, len(body), CHUNK_ON_DISK)]
 
 
 class DishonestAuthor:

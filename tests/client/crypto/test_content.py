@@ -25,11 +25,10 @@ from client.crypto.content import (
 )
 from client.crypto.sealing import Random
 from client.errors import Tampered
-from tests.client.crypto.dishonest_author import DishonestAuthor
+from tests.client.crypto.dishonest_author import DishonestAuthor, chunks
 
 NAME = CategoryName(b"o" * 16, b"c" * 16, b"a" * 16, 3)
 RECORD = b"o" * 16 + b"r" * 16
-CHUNK_ON_DISK = CHUNK_BYTES + 16
 
 
 @pytest.fixture
@@ -101,11 +100,6 @@ def test_key_commitment_prevents_a_second_ciphertext(
     sealed = seal_content(b"for one", content_id, key, rng)
     second = seal_content(b"for another", content_id, key, rng)
     assert failure(sealed, content_id, key, second.attachment) == "content.other_key"
-
-
-def chunks(attachment: bytes) -> list[bytes]:
-    body = attachment[HEADER_BYTES:]
-    return [body[i : i + CHUNK_ON_DISK] for i in range(0, len(body), CHUNK_ON_DISK)]
 
 
 @pytest.mark.parametrize(
