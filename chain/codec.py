@@ -9,6 +9,7 @@ types, and size is bounded here.
 
 import re
 from collections.abc import Iterator, Sequence
+from functools import cache
 from typing import Any, Final, Generic, TypeVar
 
 import msgspec
@@ -111,7 +112,13 @@ def field_pointer(shape: Any, path: str, name: str, packed: bytes = b"") -> str:
 
     If `shape` is a union, the names depend on the value, which must be passed as `packed`.
     """
-    return "".join((name, *_field_names(inspect.type_info(shape), path, packed))).lstrip(".")
+    return "".join((name, *_field_names(_type_info(shape), path, packed))).lstrip(".")
+
+
+@cache
+def _type_info(shape: Any) -> inspect.Type:
+    # Inspecting the union of all actions takes milliseconds, and any sender can cause an error.
+    return inspect.type_info(shape)
 
 
 def _version_error(version: int, name: str) -> InvalidMessage:

@@ -38,8 +38,7 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Wait for the privacy officer to resolve the dispute.",
         ),
         "access.exists": Explanation(
-            "A request or an access with this id already exists.",
-            "Generate a new random id.",
+            "A request or an access with this id already exists.", "Generate a new random id."
         ),
         "access.local_log_broken": Explanation(
             (
@@ -56,8 +55,7 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Wait for a quorum, then log the access before reading.",
         ),
         "access.not_disputed": Explanation(
-            "This access is not disputed.",
-            "Check the id of the access.",
+            "This access is not disputed.", "Check the id of the access."
         ),
         "access.not_reader": Explanation(
             (
@@ -125,8 +123,7 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Send the transaction as a clinician.",
         ),
         "careplan.unknown": Explanation(
-            "No care plan has this id.",
-            "Check the id, or propose the plan first.",
+            "No care plan has this id.", "Check the id, or propose the plan first."
         ),
         "careplan.version_out_of_order": Explanation(
             (
@@ -162,16 +159,14 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Open it with category.open first, either earlier or in the same transaction.",
         ),
         "consent.exists": Explanation(
-            "A consent with this id already exists.",
-            "Generate a new random id.",
+            "A consent with this id already exists.", "Generate a new random id."
         ),
         "consent.grantee_unknown": Explanation(
             "The grantee is neither an organization nor a clinician of the consortium.",
             "Check the grantee in the consent's id.",
         ),
         "consent.revoked_already": Explanation(
-            "This consent is already revoked.",
-            "No action is needed.",
+            "This consent is already revoked.", "No action is needed."
         ),
         "consent.standing_not_covered": Explanation(
             (
@@ -188,8 +183,7 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Revoke a consent that is no longer needed.",
         ),
         "consent.unknown": Explanation(
-            "No consent has this id.",
-            "Check the id, or grant the consent first.",
+            "No consent has this id.", "Check the id, or grant the consent first."
         ),
         "emergency.beyond_summary": Explanation(
             "Break-glass access covers only the emergency summary, unless the policy "
@@ -197,8 +191,7 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Open the emergency without specifying categories.",
         ),
         "emergency.exists": Explanation(
-            "An emergency with this id already exists.",
-            "Generate a new random id.",
+            "An emergency with this id already exists.", "Generate a new random id."
         ),
         "emergency.in_force": Explanation(
             "An emergency can be reviewed only after it has ended.",
@@ -214,8 +207,7 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Open each emergency in a separate transaction.",
         ),
         "emergency.not_open": Explanation(
-            "The emergency has already ended.",
-            "No action is needed.",
+            "The emergency has already ended.", "No action is needed."
         ),
         "emergency.not_reviewer": Explanation(
             (
@@ -254,17 +246,12 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
                 "regulator to review them."
             ),
         ),
-        "emergency.unknown": Explanation(
-            "No emergency has this id.",
-            "Check the id.",
-        ),
+        "emergency.unknown": Explanation("No emergency has this id.", "Check the id."),
         "erasure.attested_already": Explanation(
-            "The member has already attested this erasure.",
-            "No action is needed.",
+            "The member has already attested this erasure.", "No action is needed."
         ),
         "erasure.exists": Explanation(
-            "An erasure with this id already exists.",
-            "Generate a new random id.",
+            "An erasure with this id already exists.", "Generate a new random id."
         ),
         "erasure.not_approver": Explanation(
             (
@@ -286,8 +273,7 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Send the transaction as one of these principals.",
         ),
         "erasure.on_hold": Explanation(
-            "A legal hold protects this data from erasure.",
-            "Wait until the legal hold is lifted.",
+            "A legal hold protects this data from erasure.", "Wait until the legal hold is lifted."
         ),
         "erasure.retention_unmet": Explanation(
             "Some of the records are still within their retention period (policy retention_ms).",
@@ -300,17 +286,12 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             ),
             "Request the erasure of all of the patient's data instead.",
         ),
-        "erasure.unknown": Explanation(
-            "No erasure has this id.",
-            "Check the id.",
-        ),
+        "erasure.unknown": Explanation("No erasure has this id.", "Check the id."),
         "goal.exists": Explanation(
-            "A report with this id already exists for this plan.",
-            "Generate a new random id.",
+            "A report with this id already exists for this plan.", "Generate a new random id."
         ),
         "hold.exists": Explanation(
-            "A legal hold with this id already exists.",
-            "Generate a new random id.",
+            "A legal hold with this id already exists.", "Generate a new random id."
         ),
         "hold.not_permitted": Explanation(
             (
@@ -321,20 +302,15 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Send the transaction as one of these principals.",
         ),
         "hold.released_already": Explanation(
-            "This legal hold has already been lifted.",
-            "No action is needed.",
+            "This legal hold has already been lifted.", "No action is needed."
         ),
         "hold.too_many": Explanation(
             "The patient has the maximum number of active legal holds.",
             "Lift a legal hold that is no longer needed.",
         ),
-        "hold.unknown": Explanation(
-            "No legal hold has this id.",
-            "Check the id.",
-        ),
+        "hold.unknown": Explanation("No legal hold has this id.", "Check the id."),
         "key.in_use": Explanation(
-            "This principal or organization already uses the new key.",
-            "Generate a new key.",
+            "This principal or organization already uses the new key.", "Generate a new key."
         ),
         "key.just_replaced": Explanation(
             (
@@ -449,24 +425,20 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Check whether the existing links are correct.",
         ),
         "patient.unknown": Explanation(
-            "No registered patient has this id.",
-            "Check the id, or register the patient first.",
+            "No registered patient has this id.", "Check the id, or register the patient first."
         ),
         "principal.exists": Explanation(
-            "A principal with this id already exists.",
-            "Generate a new random id.",
+            "A principal with this id already exists.", "Generate a new random id."
         ),
         "principal.id_reserved": Explanation(
-            "This id is reserved as the owner id of an organization.",
-            "Generate a new random id.",
+            "This id is reserved as the owner id of an organization.", "Generate a new random id."
         ),
         "principal.not_administrator": Explanation(
             "Only an administrator can enroll principals, and only in their own organization.",
             "Send the transaction as an administrator.",
         ),
         "principal.unknown": Explanation(
-            "No principal has this id.",
-            "Check the id, or enroll the principal first.",
+            "No principal has this id.", "Check the id, or enroll the principal first."
         ),
         "proxy.beyond_scope": Explanation(
             "The proxy's appointment does not cover this action or some of its categories.",
@@ -488,8 +460,7 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Send the transaction as the patient.",
         ),
         "proxy.self_appointed": Explanation(
-            "Patients cannot appoint themselves as proxies.",
-            "Appoint someone else.",
+            "Patients cannot appoint themselves as proxies.", "Appoint someone else."
         ),
         "proxy.unknown": Explanation(
             "The proxy is not an existing patient or proxy, and no keys were provided.",
@@ -534,8 +505,7 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Add a new record.",
         ),
         "record.unknown": Explanation(
-            "No record has this id.",
-            "Check the id, or add the record first.",
+            "No record has this id.", "Check the id, or add the record first."
         ),
         "record.version_out_of_order": Explanation(
             "A new version must be the current version plus one.",
@@ -549,8 +519,7 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Use another category. If all of the patient's data was erased, nothing can be added.",
         ),
         "validity.ended": Explanation(
-            "The validity period is empty or has already ended.",
-            "Choose a later end time.",
+            "The validity period is empty or has already ended.", "Choose a later end time."
         ),
         "validity.retroactive": Explanation(
             "The validity period starts in the past, and access cannot be granted retroactively.",
@@ -592,8 +561,7 @@ INVALID: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Specify exactly one of the two.",
         ),
         "action.empty_period": Explanation(
-            "A period or range ends before it starts.",
-            "Correct the start or the end.",
+            "A period or range ends before it starts.", "Correct the start or the end."
         ),
         "action.not_in_order": Explanation(
             "A list that represents a set must have distinct values in ascending order.",
@@ -626,8 +594,7 @@ INVALID: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Add or remove the action.",
         ),
         "capture.unclear_declaration": Explanation(
-            "An error declaration must have its own id.",
-            "Generate a new id for the declaration.",
+            "An error declaration must have its own id.", "Generate a new id for the declaration."
         ),
         "capture.unclear_item": Explanation(
             (
@@ -696,8 +663,7 @@ INVALID: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Use the card.json that medlock init created for the organization.",
         ),
         "genesis.repeated_principal": Explanation(
-            "Two principals have the same id.",
-            "Generate a new random id for one of them.",
+            "Two principals have the same id.", "Generate a new random id for one of them."
         ),
         "genesis.reserved_principal": Explanation(
             (
@@ -760,8 +726,7 @@ INVALID: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Enter the text again without those characters.",
         ),
         "transaction.attachment_too_large": Explanation(
-            "An attachment is larger than the parameter attachment_bytes_max.",
-            "Split the content.",
+            "An attachment is larger than the parameter attachment_bytes_max.", "Split the content."
         ),
         "transaction.expired": Explanation(
             "The transaction has expired: block time has reached valid_until_ms.",
@@ -777,12 +742,10 @@ INVALID: Final[Mapping[str, Explanation]] = MappingProxyType(
             "No action is needed. The transaction is executed only once.",
         ),
         "transaction.repeated_approval": Explanation(
-            "Two approvals name the same principal.",
-            "Keep one approval for each principal.",
+            "Two approvals name the same principal.", "Keep one approval for each principal."
         ),
         "transaction.repeated_attachment": Explanation(
-            "The transaction lists an attachment twice.",
-            "List each attachment once.",
+            "The transaction lists an attachment twice.", "List each attachment once."
         ),
         "transaction.too_heavy": Explanation(
             "The actions can cause more state writes than the parameter transaction_weight_max "

@@ -33,7 +33,7 @@ def parameters(state: StateReader) -> Parameters:
 
 def parameters_in(state: EntryReader) -> Parameters:
     """Returns the parameters, including changes in the current block if `state` is an overlay."""
-    found = PARAMETERS.get(state)
+    found = state.read(PARAMETERS.prefix, PARAMETERS)
     assert found is not None, "genesis writes parameters"
     return found
 
@@ -122,7 +122,7 @@ def staff_of(state: StateReader, member: str, limit: int, after: bytes = b"") ->
 
 def sender_keys(state: StateReader, sender: bytes, at_ms: int) -> tuple[bytes, ...]:
     """Returns the sender's valid signing keys at block time `at_ms`. An unknown sender has none."""
-    entry = PRINCIPAL.get(decoded(state), sender)
+    entry = decoded(state).read(PRINCIPAL.key(sender), PRINCIPAL)
     return () if entry is None else valid_keys(entry, at_ms)
 
 

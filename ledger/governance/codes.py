@@ -96,8 +96,7 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "No more organizations can join this network.",
         ),
         "organization.unknown": Explanation(
-            "No member has this id.",
-            "Check the id. GET /v1/members lists the members.",
+            "No member has this id.", "Check the id. GET /v1/members lists the members."
         ),
         "parameters.not_changeable": Explanation(
             "This parameter does not exist or cannot be changed by vote.",
@@ -126,12 +125,10 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Check the result, and open a new proposal if necessary.",
         ),
         "proposal.exists": Explanation(
-            "A proposal with this id already exists.",
-            "Generate a new random id.",
+            "A proposal with this id already exists.", "Generate a new random id."
         ),
         "proposal.no_change": Explanation(
-            "The proposed change is already in effect or already approved.",
-            "No action is needed.",
+            "The proposed change is already in effect or already approved.", "No action is needed."
         ),
         "proposal.not_administrator": Explanation(
             "Only administrators can open proposals and vote.",
@@ -145,8 +142,7 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Reinstate suspended members first.",
         ),
         "proposal.unknown": Explanation(
-            "No proposal has this id.",
-            "Check the id, or open the proposal first.",
+            "No proposal has this id.", "Check the id, or open the proposal first."
         ),
         "proposal.voted_already": Explanation(
             "The member has already voted on this proposal, and a vote is final.",
@@ -237,12 +233,10 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             ),
         ),
         "validator.suspended": Explanation(
-            "A suspended organization cannot become a validator.",
-            "Reinstate it first.",
+            "A suspended organization cannot become a validator.", "Reinstate it first."
         ),
         "validator.too_many": Explanation(
-            "The consortium has the maximum number of validators.",
-            "Remove a validator first.",
+            "The consortium has the maximum number of validators.", "Remove a validator first."
         ),
     }
 )

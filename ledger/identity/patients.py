@@ -56,7 +56,7 @@ def check_owner(request: Request, owner: bytes, field: str) -> None:
         return
     if request.organization is None:
         raise Rejected("owner.foreign", field)
-    entry = PRINCIPAL.get(request.state, owner)
+    entry = request.state.read(PRINCIPAL.key(owner), PRINCIPAL)
     if entry is not None and entry.kind == "patient":
         return
     if OWNER.get(request.state, owner) is not None:

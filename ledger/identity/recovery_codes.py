@@ -58,8 +58,7 @@ RECOVERY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Send the transaction as the patient, a guardian or the hospital.",
         ),
         "recovery.not_waiting": Explanation(
-            "This patient has no pending recovery.",
-            "Check the status with medlock recovery show.",
+            "This patient has no pending recovery.", "Check the status with medlock recovery show."
         ),
         "recovery.objection_final": Explanation(
             "The objection is at least 30 days old and can no longer be overruled.",

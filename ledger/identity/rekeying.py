@@ -29,7 +29,7 @@ _NONE: Final = RekeyingsEntry(())
 
 def rekeyings(state: EntryReader) -> RekeyingsEntry:
     """Returns each member's latest key replacement."""
-    return REKEYINGS.get(state) or _NONE
+    return state.read(REKEYINGS.prefix, REKEYINGS) or _NONE
 
 
 def check_interval(last: Rekeying | None, at_ms: int) -> None:

@@ -96,7 +96,7 @@ def _content(request: Request, action: RecordPut | RecordAmend) -> RecordContent
 
 def _check_epoch(request: Request, owner: bytes, action: RecordPut | RecordAmend) -> None:
     author = request.author
-    category = CATEGORY.get(request.state, owner, action.category, author)
+    category = request.state.read(CATEGORY.key(owner, action.category, author), CATEGORY)
     if category is None:
         raise Rejected("category.not_open", "category")
     if category.epoch != action.epoch:

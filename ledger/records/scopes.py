@@ -65,7 +65,7 @@ def check_fresh(
     """Rejects an erased category, or an epoch that a revocation or a member's key replacement has
     ended as of block time `at_ms`."""
     fresh_after_ms = rekeyings(state).fresh_after_ms(at_ms)
-    scope = SCOPE.get(state, owner)
+    scope = state.read(SCOPE.key(owner), SCOPE)
     if scope is not None:
         if is_erased(scope, category):
             raise Rejected("scope.erased", "category")

@@ -88,10 +88,12 @@ class Table(Codec[E], Generic[E, *Parts]):
         """Returns the fastest function that builds this table's keys."""
         prefix, encoders = self.prefix, self._encoders
         if encoders == [bytes]:
-            return prefix.__add__
+            return lambda part: prefix + part
         if encoders == [str.encode]:
             return lambda part: prefix + part.encode()
-        if set(encoders) <= {bytes}:
+        if not encoders:
+            return lambda: prefix
+        if set(encoders) == {bytes}:
             return lambda *parts: prefix + b"".join(parts)
         return self.prefix_for
 

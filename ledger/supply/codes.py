@@ -32,8 +32,7 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Ask the manufacturer to register the GTIN.",
         ),
         "product.unknown_organization": Explanation(
-            "No member has this id.",
-            "Check the id. GET /v1/members lists the members.",
+            "No member has this id.", "Check the id. GET /v1/members lists the members."
         ),
         "supply.already_commissioned": Explanation(
             "The item is already commissioned, and a serial number can be used only once.",
@@ -85,8 +84,7 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             ),
         ),
         "supply.expired": Explanation(
-            "The lot has expired.",
-            "Return the item with the disposition returned, or destroy it.",
+            "The lot has expired.", "Return the item with the disposition returned, or destroy it."
         ),
         "supply.final": Explanation(
             "The item has a final status: dispensed, administered, destroyed, exported, "
@@ -157,10 +155,7 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Only hospitals, clinics and pharmacies can dispense and administer.",
             "Ship the item to a hospital, clinic or pharmacy.",
         ),
-        "supply.not_empty": Explanation(
-            "The container is not empty.",
-            "Unpack it first.",
-        ),
+        "supply.not_empty": Explanation("The container is not empty.", "Unpack it first."),
         "supply.not_enough": Explanation(
             (
                 "The organization does not have enough of the lot, or the amount is packed in a "
@@ -189,8 +184,7 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Let that member receive it, or ask the sender to void the shipment and ship to you.",
         ),
         "supply.not_sender": Explanation(
-            "Another member shipped the item.",
-            "Ask the sender to void the shipment.",
+            "Another member shipped the item.", "Ask the sender to void the shipment."
         ),
         "supply.not_undoable": Explanation(
             (
@@ -204,8 +198,7 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Unpack it first, or specify the outermost container.",
         ),
         "supply.packed_in_itself": Explanation(
-            "A container cannot be packed in itself.",
-            "Correct the parent.",
+            "A container cannot be packed in itself.", "Correct the parent."
         ),
         "supply.quarantined": Explanation(
             "The item is in quarantine.",
@@ -226,16 +219,14 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             ),
         ),
         "supply.too_deep": Explanation(
-            "An item can be in at most 8 nested containers.",
-            "Use fewer levels of packing.",
+            "An item can be in at most 8 nested containers.", "Use fewer levels of packing."
         ),
         "supply.too_many_containers": Explanation(
             "The event changes the quality holds of items in more than 256 containers.",
             "Specify the containers instead, or fewer items per event.",
         ),
         "supply.too_many_devices": Explanation(
-            "At most 16 devices can be attached to one item.",
-            "Detach some devices first.",
+            "At most 16 devices can be attached to one item.", "Detach some devices first."
         ),
         "supply.too_many_lots": Explanation(
             "A container can contain at most 64 lots, and an event can move at most 256.",
@@ -246,8 +237,7 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Capture a new event that corrects it.",
         ),
         "supply.unit_differs": Explanation(
-            "The lot is measured in a different unit.",
-            "Specify the amount in the lot's unit.",
+            "The lot is measured in a different unit.", "Specify the amount in the lot's unit."
         ),
         "supply.unknown_device": Explanation(
             "No device with this id is enrolled.",
@@ -265,12 +255,10 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Check the identifier, or ask the manufacturer to commission the item.",
         ),
         "supply.unknown_product": Explanation(
-            "No manufacturer has registered this GTIN.",
-            "Ask its manufacturer to register it.",
+            "No manufacturer has registered this GTIN.", "Ask its manufacturer to register it."
         ),
         "supply.unknown_receiver": Explanation(
-            "The receiver is not a member.",
-            "Check the id. GET /v1/members lists the members.",
+            "The receiver is not a member.", "Check the id. GET /v1/members lists the members."
         ),
     }
 )

@@ -23,8 +23,7 @@ QUALITY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             ),
         ),
         "excursion.unknown": Explanation(
-            "The item is not on hold for a temperature excursion.",
-            "Check the item's identifier.",
+            "The item is not on hold for a temperature excursion.", "Check the item's identifier."
         ),
         "quarantine.in_force": Explanation(
             "The organization has already quarantined this item, lot or product.",
@@ -47,8 +46,7 @@ QUALITY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "If the recall was a mistake, close it again with the option to lift it.",
         ),
         "recall.exists": Explanation(
-            "A recall with this id already exists.",
-            "Generate a new random id.",
+            "A recall with this id already exists.", "Generate a new random id."
         ),
         "recall.not_permitted": Explanation(
             (
@@ -68,13 +66,9 @@ QUALITY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
                 "limit, recall only the goods themselves for now (--no-outcomes)."
             ),
         ),
-        "recall.unknown": Explanation(
-            "No recall has this id.",
-            "Check the id.",
-        ),
+        "recall.unknown": Explanation("No recall has this id.", "Check the id."),
         "suspect.exists": Explanation(
-            "A report with this id already exists.",
-            "Generate a new random id.",
+            "A report with this id already exists.", "Generate a new random id."
         ),
         "suspect.not_permitted": Explanation(
             (
@@ -88,8 +82,7 @@ QUALITY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Read the response, or send a new request.",
         ),
         "verification.exists": Explanation(
-            "A verification with this id already exists.",
-            "Generate a new random id.",
+            "A verification with this id already exists.", "Generate a new random id."
         ),
         "verification.no_manufacturer": Explanation(
             (
@@ -109,9 +102,6 @@ QUALITY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Only an administrator or auditor of the manufacturer can clear a suspect item.",
             "Ask the manufacturer's quality unit to respond.",
         ),
-        "verification.unknown": Explanation(
-            "No verification has this id.",
-            "Check the id.",
-        ),
+        "verification.unknown": Explanation("No verification has this id.", "Check the id."),
     }
 )

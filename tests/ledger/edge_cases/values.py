@@ -1,6 +1,7 @@
 """Generates edge-case values for every field of a struct from its type alone."""
 
 from collections.abc import Iterator
+from functools import cache
 from typing import Any, Final, NamedTuple
 
 from msgspec import inspect
@@ -49,6 +50,7 @@ KEYS: Final = (
 )
 LONGEST_BYTES: Final = 5_000
 """The length used for types without a limit."""
+_type_info: Final = cache(inspect.type_info)
 
 
 class FieldLocation(NamedTuple):
@@ -69,7 +71,7 @@ def fields_of(shape: Any) -> set[str]:
 
 def locations_of(action: Any) -> Iterator[FieldLocation]:
     """Yields every value inside `action`, using only the first element of each list."""
-    return _locations(inspect.type_info(type(action)), action, "", ())
+    return _locations(_type_info(type(action)), action, "", ())
 
 
 def replaced(value: Any, steps: Steps, changed: Any) -> Any:

@@ -18,7 +18,7 @@ COUNTS = st.integers(1, 10**15)
 ROOT: Final = Path(__file__).parents[3]
 PIECES_ALONE: Final = {
     ("ledger/supply/tallies.py", "count"),
-    ("node/api/routes/supply_reads.py", "_items_of"),
+    ("node/api/routes/supply.py", "_dispensed_items"),
 }
 """The functions that may read pieces without amounts, because they only add or name them."""
 
