@@ -192,6 +192,7 @@ def test_detects_a_different_trace_hash_on_the_second_run(monkeypatch: pytest.Mo
 
 def test_dead_worker_fails_the_campaign(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(campaign, "prepare_worker", die)
+    monkeypatch.setattr("simulator.worker_pool.DEATHS_IN_A_ROW_MAX", 2)
     made = run_campaign(1, 3, jobs=2)
     assert made.seeds == 3
     assert made.exit_code is ExitCode.HARNESS

@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import cache
 from typing import Any, TypeVar
 
 import pytest
@@ -92,6 +93,7 @@ class Cost:
     seconds: float
 
 
+@cache
 def load(block_s: float, n: int = 4) -> Cost:
     """Submits a burst to a backup while a full block takes `block_s` to execute."""
     Processor.work_s = block_s / BLOCK_TRANSACTIONS

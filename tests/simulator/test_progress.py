@@ -1,6 +1,7 @@
 """A connected quorum always makes progress, whatever was lost earlier."""
 
 from collections.abc import Iterable
+from functools import cache
 
 import pytest
 from msgspec.structs import replace
@@ -131,10 +132,14 @@ def catching_up_s(byzantine: dict[str, Adversary]) -> float:
         return simulation.now_s - begun_s
 
 
+@cache
+def usual_catching_up_s() -> float:
+    return catching_up_s({})
+
+
 @pytest.mark.parametrize("slow", ["a", "b", "c"])
 def test_slow_source_does_not_delay_catch_up(slow: str) -> None:
-    usual_s = catching_up_s({})
-    assert catching_up_s({slow: SlowSource()}) <= 2 * usual_s
+    assert catching_up_s({slow: SlowSource()}) <= 2 * usual_catching_up_s()
 
 
 class RequestFlooder(Adversary):

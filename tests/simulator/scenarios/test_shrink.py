@@ -83,9 +83,8 @@ def test_recorded_seed_replays_with_the_same_trace(seed: int, action: str, tmp_p
     """Each seed was chosen because its run includes `action`."""
     once = run_seed(seed)
     swarm, recorder = scenario_for_seed(seed), ScenarioRecorder()
-    again = play(written(tmp_path, swarm), seed)
+    again = play(written(tmp_path, swarm), seed, observers=(recorder,))
     assert again.trace_hash == once.trace_hash
-    play(swarm, seed, actions=ScenarioActions(swarm), observers=(recorder,))
     assert recorder.end_s is not None
     assert action in {each.action for each in recorder.events}, (
         "choose another seed for this action"
