@@ -17,7 +17,7 @@ PLACES = (
     "gateway/epcis/service",
 )
 """The code to scan. The rest of the gateway stores only chain data or per-request state."""
-METRICS = {"node/metrics.py", "node/api/server/metrics.py"}
+METRICS = {"node/metrics.py", "node/api/server/calls.py"}
 """Modules whose `Counter` is a Prometheus metric, not a container."""
 CONTAINERS = frozenset(
     {
@@ -125,14 +125,13 @@ GROWING = {
     "storage/store.py": {"RecentIds._current": CHAIN, "RecentIds._previous": CHAIN},
     "storage/votes.py": {"VoteStore._stored": OWN, "VoteStore._small": OWN},
     "node/api/auth/assertions.py": {
-        "OnceOnly._expires_s": "used assertions",
-        "OnceOnly.budget": "used assertions",
+        "ReplayGuard._expires_s": "used assertions",
+        "ReplayGuard.budget": "used assertions",
     },
     "node/api/server/body_memory.py": {"BodyMemory.budget": "request bodies"},
-    "node/api/server/calls.py": {"Api.origins": SETTINGS, "Slots.budget": "HTTP requests"},
     "node/api/server/connection_limits.py": {
-        "Recent._now": "ANONYMOUS_PARTIES_MAX",
-        "Recent._before": "ANONYMOUS_PARTIES_MAX",
+        "RecentConnections._now": "ANONYMOUS_PARTIES_MAX",
+        "RecentConnections._before": "ANONYMOUS_PARTIES_MAX",
         "ConnectionLimiter._anonymous": "connections without a token",
         "ConnectionLimiter._callers": "connections with a token",
         "ConnectionLimiter._waiting": "connections without a token",
@@ -142,7 +141,9 @@ GROWING = {
     },
     "node/api/server/problems.py": {"Problem.headers": CALL, "Problem.extra": CALL},
     "node/api/auth/registered_keys.py": {"RegisteredKeys._last": SETTINGS},
-    "node/api/routes/cosignings.py": {
+    "node/api/server/calls.py": {
+        "ApiState.origins": SETTINGS,
+        "Slots.budget": "HTTP requests",
         "Cosignings._parties": "co-signings",
         "Cosignings._shares": "co-signings",
     },
@@ -326,7 +327,7 @@ def reported() -> set[str]:
     for path in modules():
         for node in ast.walk(ast.parse(path.read_text("utf-8"))):
             if isinstance(node, ast.FunctionDef) and node.name == "usage":
-                body = node.body[1:]  # skip the docstring
+                body = node.body[1:] if ast.get_docstring(node) else node.body
                 names |= {
                     each.value
                     for statement in body

@@ -243,7 +243,7 @@ async def test_file_corrupted_at_runtime_disables_its_keys_and_logs_once(
     with caplog.at_level(logging.WARNING):
         assert not await registry.opens(token)
         assert not await registry.opens(token)
-    lines = [line for line in caplog.messages if "refused" in line]
+    lines = [line for line in caplog.messages if "ignoring" in line]
     assert len(lines) == 1
     assert f"ignoring all keys in {registry.path(clinician)}" in lines[0]
     assert "keys[0].d" in lines[0]
