@@ -201,7 +201,7 @@ OWN_CANDIDATES_MAX: Final = 4
 
 
 def usage(state: HeightState, future: FutureVotes) -> tuple[Usage, ...]:
-    """Returns the usage of a replica's tables, which is O(n) whatever peers send (rule 27)."""
+    """Returns the usage of a replica's tables, which is O(n) (docs/consensus.md, rule 27)."""
     n = state.tip.validators.n
     kinds = len(DOMAINS) - 1  # Status messages are never buffered
     candidates_max = VALIDATOR_CANDIDATES_MAX * n + OWN_CANDIDATES_MAX

@@ -17,8 +17,6 @@ PLACES = (
     "gateway/epcis/service",
 )
 """The code to scan. The rest of the gateway stores only chain data or per-request state."""
-METRICS = {"node/metrics.py", "node/api/server/calls.py"}
-"""Modules whose `Counter` is a Prometheus metric, not a container."""
 CONTAINERS = frozenset(
     {
         "dict",
@@ -129,6 +127,12 @@ GROWING = {
         "ReplayGuard.budget": "used assertions",
     },
     "node/api/server/body_memory.py": {"BodyMemory.budget": "request bodies"},
+    "node/api/server/calls.py": {
+        "ApiState.origins": SETTINGS,
+        "Cosignings._parties": "co-signings",
+        "Cosignings._shares": "co-signings",
+        "Slots.budget": "HTTP requests",
+    },
     "node/api/server/connection_limits.py": {
         "RecentConnections._now": "ANONYMOUS_PARTIES_MAX",
         "RecentConnections._before": "ANONYMOUS_PARTIES_MAX",
@@ -141,12 +145,6 @@ GROWING = {
     },
     "node/api/server/problems.py": {"Problem.headers": CALL, "Problem.extra": CALL},
     "node/api/auth/registered_keys.py": {"RegisteredKeys._last": SETTINGS},
-    "node/api/server/calls.py": {
-        "ApiState.origins": SETTINGS,
-        "Slots.budget": "HTTP requests",
-        "Cosignings._parties": "co-signings",
-        "Cosignings._shares": "co-signings",
-    },
     "node/api/auth/tokens.py": {"Tokens._grants": "tokens", "Tokens._shares": "tokens"},
     "node/blocks/engine.py": {
         "Engine._inputs": "results",
@@ -271,9 +269,7 @@ GROWING = {
 
 def modules() -> Iterator[Path]:
     for place in PLACES:
-        for path in ROOT.glob(place if place.endswith(".py") else f"{place}/**/*.py"):
-            if path.relative_to(ROOT).as_posix() not in METRICS:
-                yield path
+        yield from ROOT.glob(place if place.endswith(".py") else f"{place}/**/*.py")
 
 
 def is_container(value: ast.expr | None) -> bool:
@@ -285,6 +281,8 @@ def is_container(value: ast.expr | None) -> bool:
             return True
         case ast.Call(func=ast.Name(id="field"), keywords=options):
             return any(is_container_type(option.value) for option in options)
+        case ast.Call(func=ast.Name(id="Counter"), args=[ast.Constant() | ast.JoinedStr(), _, *_]):
+            return False  # a Prometheus metric
         case ast.Call(func=function):
             return is_container_type(function)
     return False
@@ -325,7 +323,10 @@ def reported() -> set[str]:
     """Returns the string literals in all functions named `usage`."""
     names: set[str] = set()
     for path in modules():
-        for node in ast.walk(ast.parse(path.read_text("utf-8"))):
+        source = path.read_text("utf-8")
+        if "def usage(" not in source:
+            continue
+        for node in ast.walk(ast.parse(source)):
             if isinstance(node, ast.FunctionDef) and node.name == "usage":
                 body = node.body[1:] if ast.get_docstring(node) else node.body
                 names |= {

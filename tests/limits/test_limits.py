@@ -1,6 +1,7 @@
 """Fair sharing: an owner that floods a table, queue or budget affects only itself."""
 
 import ast
+import re
 from itertools import count, islice
 from pathlib import Path
 
@@ -105,7 +106,10 @@ def test_no_code_evicts_from_a_plain_dict_with_next_iter() -> None:
     packages = [path.parent.name for path in ROOT.glob("*/__init__.py")]
     assert len(packages) > 10
     for path in (path for package in packages for path in (ROOT / package).rglob("*.py")):
-        for node in ast.walk(ast.parse(path.read_text("utf-8"))):
+        source = path.read_text("utf-8")
+        if not re.search(r"next\(\s*iter\(", source):
+            continue
+        for node in ast.walk(ast.parse(source)):
             where: list[ast.expr] = []
             if isinstance(node, ast.Delete):
                 where = [each.slice for each in node.targets if isinstance(each, ast.Subscript)]

@@ -73,8 +73,8 @@ def reopen(directory: Path) -> LedgerStore:
 def bench_store(directory: Path, keys: int, buckets: int) -> None:
     store = create_store(directory, buckets)
     store.begin(header(0, ZERO_HASH, store.state_root), b"", {})
-    for start in range(0, keys, 10_000):
-        numbers = range(start, min(keys, start + 10_000))
+    for first in range(0, keys, 10_000):
+        numbers = range(first, min(keys, first + 10_000))
         commit(store, {key(each): random_bytes(200) for each in numbers}, [])
     for kind in ("new", "changed"):
         spent = [0.0, 0.0]

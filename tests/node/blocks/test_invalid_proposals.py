@@ -216,7 +216,8 @@ def test_every_rejection_code_has_a_test_case() -> None:
     calls = [
         call
         for path in NODE.rglob("*.py")
-        for call in ast.walk(ast.parse(path.read_text("utf-8")))
+        if InvalidBlock.__name__ in (source := path.read_text("utf-8"))
+        for call in ast.walk(ast.parse(source))
         if isinstance(call, ast.Call)
         and isinstance(call.func, ast.Name)
         and call.func.id == InvalidBlock.__name__
