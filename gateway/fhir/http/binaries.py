@@ -287,16 +287,16 @@ async def read(context: RequestContext) -> web.StreamResponse:
     parts = BinaryParts(stream.chunks, context.call.backend)
     await parts.open()
     if wants_resource(context.request, parts.media_type):
-        pieces = parts.as_fhir(record_id(stream.record), entry.version, entry.timestamp_ms)
-        return await _stream(context, {**headers, "Content-Type": CONTENT_TYPE}, pieces)
+        chunks = parts.as_fhir(record_id(stream.record), entry.version, entry.timestamp_ms)
+        return await _stream(context, {**headers, "Content-Type": CONTENT_TYPE}, chunks)
     headers |= {**_SANDBOX_HEADERS, "Content-Type": parts.media_type}
     return await _stream(context, headers, parts.as_bytes())
 
 
 async def _stream(
-    context: RequestContext, headers: dict[str, str], pieces: AsyncIterator[bytes]
+    context: RequestContext, headers: dict[str, str], chunks: AsyncIterator[bytes]
 ) -> web.StreamResponse:
-    first = await anext(pieces, b"")
+    first = await anext(chunks, b"")
     response = web.StreamResponse(headers=headers)
     if context.request.method == "HEAD":
         return response
@@ -304,7 +304,7 @@ async def _stream(
     try:
         async with asyncio.timeout(CHUNK_S_MAX):
             await response.write(first)
-        async for chunk in pieces:
+        async for chunk in chunks:
             for start in range(0, len(chunk), CHUNK_BYTES):
                 async with asyncio.timeout(CHUNK_S_MAX):
                     await response.write(chunk[start : start + CHUNK_BYTES])

@@ -55,19 +55,10 @@ async def _transaction(context: RequestContext, parsed: BundleRequest) -> list[E
         each for each in parsed.entries if each.request is not None and each.request.is_read
     ]
     if read_entries and len(read_entries) < len(parsed.entries):
-        raise FhirProblem(
-            400,
-            *(
-                Issue(
-                    "not-supported",
-                    "bundle.mixed",
-                    "a transaction cannot mix reads and writes",
-                    (each.request_expression("method"),),
-                    "send the reads in a batch",
-                )
-                for each in read_entries
-            ),
-        )
+        text, fix = "a transaction cannot mix reads and writes", "send the reads in a batch"
+        methods = (each.request_expression("method") for each in read_entries)
+        issues = (Issue("not-supported", "bundle.mixed", text, (each,), fix) for each in methods)
+        raise FhirProblem(400, *issues)
     if read_entries:
         return await _read_all(context, read_entries)
     if not parsed.entries:

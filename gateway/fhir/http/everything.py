@@ -19,7 +19,7 @@ from gateway.fhir.http.reads import known_type, resolved_id
 from gateway.fhir.http.resources import to_response_resource
 from gateway.fhir.http.search_results import ATTEMPTS_MAX, index_opened, pseudonyms, read_page
 from gateway.fhir.http.searches import search_entry, warning_entries
-from gateway.fhir.model.identity import to_pseudonym, to_record
+from gateway.fhir.model.identity import to_owner
 from gateway.fhir.model.search.index import Position
 from gateway.fhir.model.search.parameters import parameters_of
 from gateway.fhir.model.search.query import COUNT_MAX, PAGE
@@ -27,7 +27,6 @@ from gateway.fhir.model.supported import LASTING_TYPES, SUPPORTED
 from gateway.records.reading import Opened
 from gateway.records.record_index_view import View
 from ledger.identity.persons import same_person
-from ledger.ids import owner_of
 
 _PARAMETERS: Final = ("start", "end", "_since", "_type", "_count", PAGE)
 _CARE_DATES: Final = (
@@ -67,8 +66,7 @@ class _Page:
 async def everything(context: RequestContext) -> Resource:
     """Handles `Patient/{id}/$everything` by GET or POST."""
     fhir_id = await resolved_id(context, "Patient", context.call.arguments["id"])
-    record = to_record(fhir_id)
-    owner = to_pseudonym(fhir_id) if record is None else owner_of(record)
+    owner = to_owner(fhir_id)
     if owner is None:
         raise unknown()
     inputs = await Inputs.of(context, _PARAMETERS)

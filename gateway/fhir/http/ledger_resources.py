@@ -291,27 +291,19 @@ async def find(context: RequestContext, query: Query, position: Position | None)
 
 def _check_simple(query: Query) -> None:
     """Raises `FhirProblem` for chains and includes that ledger resources do not support."""
-    for name, unsupported in (
-        ("_include:iterate", any(each.iterate for each in query.includes)),
-        ("_revinclude", bool(query.revincludes)),
-    ):
-        if unsupported:
-            raise problem(
-                400,
-                "search.unsupported",
-                "only _include without :iterate is supported for this type",
-                f"http.{name}",
-                code="not-supported",
-            )
+    text = "only _include without :iterate is supported for this type"
+    if any(each.iterate for each in query.includes):
+        raise _unsupported(text, "_include:iterate")
+    if query.revincludes:
+        raise _unsupported(text, "_revinclude")
     for each in query.criteria:
         if isinstance(each, Chain | Has):
-            raise problem(
-                400,
-                "search.unsupported",
-                "chained and reverse chained parameters are not supported for this type",
-                f"http.{each.parameter.name}",
-                code="not-supported",
-            )
+            text = "chained and reverse chained parameters are not supported for this type"
+            raise _unsupported(text, each.parameter.name)
+
+
+def _unsupported(text: str, parameter: str) -> FhirProblem:
+    return problem(400, "search.unsupported", text, f"http.{parameter}", code="not-supported")
 
 
 def _check_bounded(candidates: Sequence[_Candidate]) -> None:

@@ -15,7 +15,7 @@ from typing import Final
 
 from client.bundle import ADMINISTRATIVE_TYPES
 from gateway.fhir.http.context import RequestContext
-from gateway.fhir.model.identity import to_pseudonym, to_record
+from gateway.fhir.model.identity import to_owner
 from gateway.fhir.model.outcome import problem
 from gateway.fhir.model.ownership import SHAREABLE_TYPES
 from gateway.fhir.model.search.criteria import (
@@ -236,8 +236,7 @@ def _is_about_patient(state: DecodedState, parameter: Parameter, operand: Operan
     # An untyped id in a compartment parameter means a Patient.
     any_of = ("Patient",) if parameter.compartment else parameter.targets
     types = (operand.type,) if operand.type else any_of
-    record = to_record(operand.name)
-    owner = to_pseudonym(operand.name) if record is None else owner_of(record)
+    owner = to_owner(operand.name)
     return (
         bool(types)
         and SHAREABLE_TYPES.isdisjoint(types)

@@ -275,25 +275,18 @@ class TransactionWriter:
         assert step.id is not None, "an update or delete has a target"
         record = self._record_of(step)
         entry = None if record is None else queries.record(state, record)
+        url = step.entry.request_expression("url")
         if record is None or entry is None:
             if step.action == "update":
-                raise problem(
-                    405,
-                    "fhir.update_as_create",
-                    "ids of 32 or 64 hex digits are reserved for the server",
-                    step.entry.request_expression("url"),
-                    fix="create the resource with POST, or choose a different id",
-                )
-            raise unknown(step.entry.request_expression("url"))
+                text = "ids of 32 or 64 hex digits are reserved for the server"
+                fix = "create the resource with POST, or choose a different id"
+                raise problem(405, "fhir.update_as_create", text, url, fix=fix)
+            raise unknown(url)
         if self._gateway.record_index.type_of(record) not in {None, step.type}:
-            raise unknown(step.entry.request_expression("url"))
+            raise unknown(url)
         if entry.organization != self._gateway.submitter.member:
-            raise problem(
-                403,
-                "record.not_author",
-                "only the organization that wrote this resource may change it",
-                step.entry.request_expression("url"),
-            )
+            text = "only the organization that wrote this resource may change it"
+            raise problem(403, "record.not_author", text, url)
         return record, entry
 
     def _record_of(self, step: Step) -> bytes | None:

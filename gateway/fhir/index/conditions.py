@@ -85,8 +85,8 @@ class Conditions:
         sql, param = self._sql, self._keys.parameter(resource_type, chain.parameter.name)
         refers, target = sql.alias(), sql.alias()
         fits = any_of(
-            f"{target}.type = {sql.bind(each)} AND {self.condition_for(each, inner, f'{target}.id')}"
-            for each, inner in chain.branches
+            f"{target}.type = {sql.bind(kind)} AND {self.condition_for(kind, rest, f'{target}.id')}"
+            for kind, rest in chain.branches
         )
         return exists(
             f"refers {refers}" + sql.join("names", target, f"{target}.key = {refers}.key"),

@@ -18,8 +18,8 @@ from gateway.fhir.model.identity import (
     case_id,
     consent_id,
     instant,
+    to_owner,
     to_pseudonym,
-    to_record,
     version_id,
 )
 from gateway.fhir.model.names import (
@@ -263,8 +263,7 @@ class _ConsentReader:
         if local is None or local[0] != "Patient":
             self.add_issue("Consent.patient", "expected a reference to a Patient on this server")
             return None
-        record = to_record(local[1])
-        found = to_pseudonym(local[1]) if record is None else owner_of(record)
+        found = to_owner(local[1])
         if found is None:
             self._issues.append(
                 Issue("not-found", "reference.unknown", "unknown Patient", ("Consent.patient",))

@@ -11,6 +11,8 @@ from binascii import Error
 from datetime import UTC, datetime
 from typing import Final
 
+from ledger.ids import owner_of
+
 OWNER_BYTES: Final = 16
 RECORD_BYTES: Final = 32
 CASE_BYTES: Final = 32
@@ -44,6 +46,12 @@ def pseudonym(patient: bytes) -> str:
 
 def to_pseudonym(text: str) -> bytes | None:
     return _unhex(text, OWNER_BYTES)
+
+
+def to_owner(text: str) -> bytes | None:
+    """Returns the owner that a record id starts with, or the patient of a pseudonym."""
+    record = to_record(text)
+    return to_pseudonym(text) if record is None else owner_of(record)
 
 
 def consent_id(consent: bytes) -> str:

@@ -13,13 +13,12 @@ from dataclasses import dataclass, field
 from typing import Final, Literal
 
 from gateway.fhir.model.bundles import Entry, Resource
-from gateway.fhir.model.identity import to_pseudonym, to_record
+from gateway.fhir.model.identity import to_owner, to_pseudonym, to_record
 from gateway.fhir.model.meta import without_server_elements
 from gateway.fhir.model.outcome import FhirProblem, Issue, problem
 from gateway.fhir.model.ownership import Owner, Ownership, People, Referent
 from gateway.fhir.model.references import Form, conditional, form_of, references, relative, type_of
 from gateway.fhir.model.rewriting import Target, Use, by_table, rewrite, split_suffix
-from ledger.ids import owner_of
 
 LOOKUPS_MAX: Final = 3_000
 """The most distinct conditions in one bundle."""
@@ -79,10 +78,7 @@ records start with their pseudonym."""
 
 def lookups(entries: Sequence[Entry]) -> tuple[Lookup, ...]:
     """Returns the distinct conditions in `entries`. Raises `FhirProblem` (413) for too many."""
-    found: dict[Lookup, None] = {}
-    for entry in entries:
-        for each in _conditions(entry):
-            found[each] = None
+    found = dict.fromkeys(each for entry in entries for each in _conditions(entry))
     if len(found) > LOOKUPS_MAX:
         raise problem(
             413,
@@ -106,8 +102,7 @@ def plan(
     Raises `FhirProblem`: 412 if a condition has several matches or a conditional reference has
     none, and 400 for unresolvable references and for resources without an owner.
     """
-    work = _Planning(tuple(entries), found, assign, people, base)
-    return work.run()
+    return _Planning(tuple(entries), found, assign, people, base).run()
 
 
 @dataclass(slots=True)
@@ -269,7 +264,7 @@ class _Planning:
     def owners(self, arriving: Sequence[Entry]) -> dict[int, Owner]:
         written, stored = {}, {}
         for index, (action, existing_id) in self.actions.items():
-            owner = None if existing_id is None else _owner_of(existing_id)
+            owner = None if existing_id is None else to_owner(existing_id)
             if owner is not None and action in {"update", "keep"}:
                 stored[index] = owner
             if action == "create" or (action == "update" and owner is not None):
@@ -287,7 +282,7 @@ class _Planning:
         else:
             local = relative(reference, self.base)
             ids = () if local is None else (local[1],)
-        return Referent(type_of(reference), None, _owner_of(ids[0]) if ids else None)
+        return Referent(type_of(reference), None, to_owner(ids[0]) if ids else None)
 
     def assigned(self, owners: Mapping[int, Owner]) -> dict[int, str]:
         created = sorted(self.created(), key=lambda each: not _is_patient(each))
@@ -381,12 +376,6 @@ def _fragment(reference: str) -> str:
 
 def _is_patient(entry: Entry) -> bool:
     return entry.resource is not None and entry.resource["resourceType"] == "Patient"
-
-
-def _owner_of(fhir_id: str) -> bytes | None:
-    """Returns the owner of a record id, or the patient of a pseudonym."""
-    record = to_record(fhir_id)
-    return to_pseudonym(fhir_id) if record is None else owner_of(record)
 
 
 def _method(entry: Entry) -> str:

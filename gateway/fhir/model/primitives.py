@@ -44,11 +44,8 @@ class Fault(NamedTuple):
 def fault(kind: str, value: Value) -> Fault | None:
     """Returns why `value` is not a valid `kind`, without quoting it, or None if it is valid."""
     if kind == "boolean":
-        return (
-            None
-            if isinstance(value, bool)
-            else Fault(json_type=True, text="expected true or false")
-        )
+        valid = isinstance(value, bool)
+        return None if valid else Fault(json_type=True, text="expected true or false")
     if kind in _NUMBERS:
         if not isinstance(value, Number):
             return Fault(json_type=True, text="expected a number")

@@ -6,6 +6,7 @@ client asked for (FHIR R4 §3.1.1.3, Prefer: handling).
 
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import UTC, tzinfo
 from hashlib import sha256
@@ -123,11 +124,8 @@ def decode_pairs(*texts: str) -> Pairs:
         )
     pairs: list[tuple[str, str]] = []
     for text in texts:
-        try:
+        with suppress(UnicodeDecodeError):  # not chained, because it quotes the query
             pairs += parse_qsl(text, keep_blank_values=True, errors="strict")
-        except UnicodeDecodeError:
-            pass
-        else:
             continue
         raise SearchProblem("search.not_utf8", "", "expected percent-encoded UTF-8", "invalid")
     return tuple(pairs)

@@ -4,7 +4,6 @@ import subprocess
 import sys
 
 from client.fhir_json import Value
-from gateway.fhir.model.bindings import CODES, CODINGS, SYSTEMS
 from gateway.fhir.model.definitions import (
     Definition,
     resource_definition,
@@ -12,6 +11,7 @@ from gateway.fhir.model.definitions import (
 )
 from gateway.fhir.model.primitives import is_primitive
 from gateway.fhir.model.supported import KNOWN_TYPES
+from gateway.fhir.model.validation import CODES, CODINGS, SYSTEMS
 from tests.gateway.fhir.model.minimal import model_of
 
 
