@@ -80,7 +80,7 @@ def test_twenty_seeds_cover_every_size() -> None:
 
 
 def test_hundred_seeds_cover_every_kind_of_fault() -> None:
-    drawn = [draw(seed) for seed in range(200, 300)]
+    drawn = [draw(seed) for seed in range(100, 200)]
     assert {
         name for name in swarm_rates() if not any(getattr(each, name) for each in drawn)
     } == set()

@@ -124,7 +124,9 @@ def test_r26_survives_a_one_hour_clock_jump_on_one_node(
         simulation.advance(12)  # a block may reuse its parent's time for up to 10 s
         for _ in range(3):
             simulation.commit(by=others[0], among=others, within_s=10)
-        warnings = {record.getMessage() for record in caplog.records if "refused" in record.message}
+        warnings = {
+            record.getMessage() for record in caplog.records if "rejected" in record.message
+        }
         assert any("from this node's clock" in each for each in warnings)
         assert simulation.primary(others[0]) != skewed
         simulation.shift_clock(skewed, 0)

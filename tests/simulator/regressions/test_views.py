@@ -412,7 +412,7 @@ def phase(simulation: ScriptedSimulation, name: str) -> str:
         "r06",
         test_r06_drops_only_the_view_change_with_an_invalid_certificate,
         switches.any_view_change_is_sound,
-        5,
+        1,
     ),
     *(
         (

@@ -399,7 +399,7 @@ def test_progress_is_a_bar_on_a_terminal_and_lines_elsewhere(
         made.wall_s = wall_s
         make_callback = partial(command_line._progress, Watched(), 10)  # type: ignore[arg-type]
         make_callback()(made)
-    assert messages[0] == (2, "2 of 10, 0.2 a second, 1 failed")
+    assert messages[0] == (2, "2 of 10, 0.2 per second, 1 failed")
     assert capsys.readouterr().err.count("2 of 10 seeds") == 2, (
         "no line is due in the first ten seconds"
     )

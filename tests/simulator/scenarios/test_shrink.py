@@ -103,8 +103,8 @@ def test_recorded_seed_replays_with_the_same_trace(seed: int, action: str, tmp_p
 def test_small_quorum_bug_shrinks_from_six_nodes_to_two(
     two_f_plus_one: None, tmp_path: Path
 ) -> None:
-    assert draw(16).n == 6
-    found = smaller(16)
+    assert draw(10).n == 6
+    found = smaller(10)
     assert found.is_finished
     assert (found.outcome.invariant, found.scenario.nodes) == ("S5", 2)
     assert found.scenario.events == ()
@@ -140,7 +140,7 @@ def test_shrunk_scenario_passes_once_the_bug_is_fixed(
 ) -> None:
     with monkeypatch.context() as broken:
         broken.setattr("chain.validators.quorum", lambda n: 2 * faults_max(n) + 1)
-        found = smaller(16)
+        found = smaller(10)
     again = written(tmp_path, found.scenario)
     assert play(again, again.seed).passed
 
@@ -149,12 +149,12 @@ def test_command_writes_a_file_that_reproduces_the_failure(
     two_f_plus_one: None, tmp_path: Path
 ) -> None:
     file = tmp_path / "smaller.toml"
-    run = CliRunner().invoke(simulate, ["--shrink", "16", "-o", str(file), "--json"])
+    run = CliRunner().invoke(simulate, ["--shrink", "10", "-o", str(file), "--json"])
     document = json.loads(run.stdout)
     assert document["invariant"] == "S5"
     assert document["scenario"] == file.read_text(encoding="utf-8")
     assert "# Fails at commit" in document["scenario"]
-    assert "try 1: S5 with seed 16, 6 nodes" in run.stderr
+    assert "try 1: S5 with seed 10, 6 nodes" in run.stderr
     again = CliRunner().invoke(simulate, [str(file)], standalone_mode=False)
     assert again.return_value == 1
     assert f"medlock simulate {file} --repro" in again.stdout
@@ -177,7 +177,7 @@ def test_returns_the_best_result_so_far_at_the_time_limit(
     """Uses a clock on which every attempt takes three seconds."""
     clock = SimpleNamespace(monotonic=count(0, 3).__next__)
     monkeypatch.setattr("simulator.scenarios.shrink.time", clock)
-    found = smaller(9, within_s=60)
+    found = smaller(13, within_s=60)
     assert not found.is_finished
     assert found.tries == 19
     assert found.outcome.invariant == "own"

@@ -106,7 +106,7 @@ def _far_heights_kept(patch: pytest.MonkeyPatch) -> None:
 def _all_evidence_kept(patch: pytest.MonkeyPatch) -> None:
     patch.setattr("consensus.evidence.EVIDENCE_AUTHOR_MAX", 1 << 60)
     patch.setattr(
-        EvidencePool, "_is_news", lambda self, each: each.slot not in self._known[each.author]
+        EvidencePool, "_is_new", lambda self, each: each.slot not in self._known[each.author]
     )
 
 
