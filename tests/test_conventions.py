@@ -1,0 +1,38 @@
+"""Rules for the layout of the repository and for its tests."""
+
+import re
+from collections import Counter
+from pathlib import Path
+from typing import Final
+
+ROOT: Final = Path(__file__).parents[1]
+MODULES_MAX: Final = 30
+UNSEEDED: Final = re.compile(
+    r"\bos\.urandom\b|\bsecrets\.(?:token_|rand|choice)|^from secrets |^from os import .*\burandom\b",
+    re.MULTILINE,
+)
+TEST_IMPORT: Final = re.compile(r"^ *(?:from|import) tests\b.*\btest_", re.MULTILINE)
+
+
+def test_no_folder_has_more_than_30_modules() -> None:
+    packages = [ROOT / "tests", *(path.parent for path in ROOT.glob("*/__init__.py"))]
+    modules = (path for package in packages for path in package.rglob("*.py"))
+    counts = Counter(path.parent for path in modules if path.name != "__init__.py")
+    assert len(counts) > 50
+    crowded = {str(path): count for path, count in counts.items() if count > MODULES_MAX}
+    assert not crowded, "group these modules into subfolders by subject"
+
+
+def matching_tests(pattern: re.Pattern[str]) -> list[str]:
+    paths = sorted((ROOT / "tests").rglob("*.py"))
+    return [
+        str(path.relative_to(ROOT)) for path in paths if pattern.search(path.read_text("utf-8"))
+    ]
+
+
+def test_tests_use_only_seeded_randomness() -> None:
+    assert not matching_tests(UNSEEDED), "use tests.support.randomness instead"
+
+
+def test_no_test_module_is_imported() -> None:
+    assert not matching_tests(TEST_IMPORT), "move the shared code into a helper module"
