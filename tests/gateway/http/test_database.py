@@ -204,7 +204,7 @@ async def test_node_that_also_lost_its_chain_never_serves_a_partial_index(
     async with AsyncExitStack() as running:
         with monkeypatch.context() as fetching:
             fetching.setattr(type(harness.solo), "can_commit", lambda _: False)
-            fetching.setattr(index_status.IndexStatus, "_tip_height", lambda _: 0)
+            fetching.setattr(index_status, "tip_height", lambda _: 0)
             harness.a = await running.enter_async_context(again(harness, tmp_path))
             await harness.a.gateway.index_status.wait_until_current()
         monkeypatch.setattr(index_status, "WAIT_S", 0.1)

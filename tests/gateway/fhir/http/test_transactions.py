@@ -147,7 +147,7 @@ async def test_rejects_an_oversized_transaction_as_a_whole(harness: Harness) -> 
     reply = await harness.a.post("/", transaction(*resources[:512]))
     assert reply.status == 413, reply.body
     assert reply.issue["expression"] == ["Bundle"]
-    assert b"actions_max: at most 512" in reply.body
+    assert b"actions_max: the limit is 512" in reply.body
     assert (await harness.a.get("/Observation", who="service")).document["total"] == 0
 
 
