@@ -137,7 +137,7 @@ def test_separates_and_merges_records(
     def put(name: str) -> str:
         text = (SAMPLES / f"{name}.json").read_text("utf-8")
         file = tmp_path / "resource.json"
-        file.write_text(text.replace("Vantongeren", family).replace("SAMPLES", family), "utf-8")
+        file.write_text(text.replace("Vantongeren", family).replace("DEMO", family), "utf-8")
         return consortium.do("hospital-a", "record", "put", file)["records"][0]["id"][:32]
 
     _, brother, _ = map(put, ("patient", "brother", "mixed-up"))

@@ -69,7 +69,7 @@ def test_the_page_polls_often_enough_to_show_a_partition_promptly(
 ) -> None:
     assert now.evaluate(POLL_INTERVAL_MS) <= 1_000
     wait(partition(load_testnet(consortium.path), HALVES))
-    shows(now, STOPPED, "wholesaler: the link")
+    shows(now, STOPPED, "wholesaler: the connection was cut")
 
 
 def test_partition_shows_the_same_reasons_as_why_stalled(now: Page, consortium: Consortium) -> None:

@@ -6,11 +6,11 @@
 /** @import {Session} from "./lib/session.js" */
 
 /**
- * @typedef {object} Audience Without a field: whoever is signed in.
- * @property {string[]} [kinds] Of principals.
- * @property {string[]} [roles] Of their organizations.
+ * @typedef {object} Audience An empty audience includes every signed-in user.
+ * @property {string[]} [kinds] The allowed kinds of principal.
+ * @property {string[]} [roles] The allowed organization roles.
  * @property {boolean} [public] The page also opens without a session.
- * @property {boolean} [unlisted] Other pages lead to it, and the menu does not.
+ * @property {boolean} [unlisted] The page is not in the menu.
  */
 
 const STAFF = ["administrator", "service", "clinician", "auditor"];

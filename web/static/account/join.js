@@ -19,7 +19,7 @@ import SignIn from "./sign-in.js";
 /** @import {PageProps} from "../lib/ui.js" */
 /** @import {Wallet} from "../lib/wallet.js" */
 
-/** @typedef {{opened: Cosigning, wallet: Wallet, card: Card}} Offer The keys, and what they were offered for. */
+/** @typedef {{opened: Cosigning, wallet: Wallet, card: Card}} Offer New keys and their invitation. */
 /** @typedef {NonNullable<Cosigning["draft"]>} Draft */
 
 /** @param {PageProps} props */
@@ -105,7 +105,7 @@ function Agree({ session, network, offer: { opened, wallet, card }, first, signe
   if (!fits(opened, card, action))
     return html`<${Stopped} error=${new Problem("cosigning.other_action")} />`;
 
-  /** @param {KeptWallet} [kept] A new key is on the device before it signs. */
+  /** @param {KeptWallet} [kept] A new key is saved before it signs. */
   async function sign(kept) {
     const [, , signature] = await approve(
       network.genesis_hash,

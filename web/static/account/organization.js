@@ -40,7 +40,7 @@ export default function Organization({ session }) {
   >`;
 }
 
-/** @param {any} keys The answer of `GET /v1/gateway/keys`. */
+/** @param {any} keys The response of `GET /v1/gateway/keys`. */
 function answer(keys) {
   if (!keys) return t("account.organization.no_gateway");
   if (!keys.has_organization_key) return t("account.organization.missing");

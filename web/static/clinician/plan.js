@@ -143,7 +143,7 @@ function PlanForm({ session, patient, succeed, current }) {
 
 /**
  * Builds a CarePlan in its own category, so that the patient can share it separately.
- * @param {string} patient @param {object} values @param {any} [earlier] The version before.
+ * @param {string} patient @param {object} values @param {any} [earlier] The previous version.
  */
 function carePlan(patient, values, earlier) {
   return {

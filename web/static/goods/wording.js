@@ -48,7 +48,7 @@ export function amountOf(value, unit) {
   return { mantissa: Number(whole + fraction), exponent: 0 - fraction.length, unit };
 }
 
-/** @param {string} unit Of UN/CEFACT Recommendation 20. */
+/** @param {string} unit A UN/CEFACT Recommendation 20 code. */
 export function unitName(unit) {
   const key = `goods.units.${unit || "pieces"}`;
   return hasText(key) ? t(key) : unit;

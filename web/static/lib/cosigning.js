@@ -12,7 +12,7 @@ import { html, useLoad } from "./ui.js";
 
 /** @typedef {{id: string, signing_key: string, encryption_key: EncryptionKey}} Card */
 /**
- * @typedef {object} Cosigning The answer of `GET /v1/cosignings/{code}`.
+ * @typedef {object} Cosigning The response of `GET /v1/cosignings/{code}`.
  * @property {string} code
  * @property {string} purpose
  * @property {string} patient

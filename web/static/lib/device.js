@@ -75,7 +75,7 @@ export class KeptWallet {
     return kept;
   }
 
-  /** @param {Entry} entry @param {string} [passphrase] Without it, the passkey is asked. */
+  /** @param {Entry} entry @param {string} [passphrase] If omitted, uses the passkey. */
   static async unlock(entry, passphrase) {
     const { file, passkey } = entry;
     const secret =
@@ -107,7 +107,7 @@ export class KeptWallet {
     this.wallet = wallet;
   }
 
-  /** @param {string} name What the browser calls the passkey. */
+  /** @param {string} name The passkey's display name. */
   async addPasskey(name) {
     const { rawId: id } = await credential(
       navigator.credentials.create({

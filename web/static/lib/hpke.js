@@ -17,7 +17,7 @@ import { Problem } from "./problems.js";
 /** @import {Bytes} from "./bytes.js" */
 /** @import {PrivateKey} from "./wallet.js" */
 
-/** @typedef {{suite: number, public: string}} EncryptionKey As in the API's documents. */
+/** @typedef {{suite: number, public: string}} EncryptionKey The API's format. */
 /** @typedef {{id: string, key: EncryptionKey | null}} Recipient A patient may have no key yet. */
 /** @typedef {[recipient: Bytes, suite: number, sealed: Bytes]} Seal */
 

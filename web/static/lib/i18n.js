@@ -25,7 +25,7 @@ function wantedLanguage(chosen) {
   return wanted.map((tag) => tag.split("-")[0]).find((tag) => tag in LANGUAGES) ?? "en";
 }
 
-/** @param {string} [chosen] Is remembered. */
+/** @param {string} [chosen] A language to use and remember. */
 export async function loadTexts(chosen) {
   const found = wantedLanguage(chosen);
   Object.assign(texts, ...(await Promise.all([...parts].map((part) => fetchTexts(found, part)))));

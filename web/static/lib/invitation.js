@@ -13,9 +13,9 @@ import { t } from "./i18n.js";
 /**
  * @param {object} props
  * @param {Session} props.session
- * @param {string} props.code Of a co-signing that the session has opened.
+ * @param {string} props.code The code of an open co-signing.
  * @param {(card: Card, enrolled: boolean) => Action} props.actionFor
- * @param {(card: Card) => unknown} props.done The transaction is committed.
+ * @param {(card: Card) => unknown} props.done Called after the commit.
  * @param {() => unknown} props.cancelled
  */
 export function Invitation({ session, code, actionFor, done, cancelled }) {

@@ -3,7 +3,7 @@
 import { Problem } from "./problems.js";
 
 /**
- * @typedef {object} Network The answer of `GET /v1/network`.
+ * @typedef {object} Network The response of `GET /v1/network`.
  * @property {string} chain_id
  * @property {string} genesis_hash
  * @property {string} member

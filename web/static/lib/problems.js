@@ -6,7 +6,7 @@ import { hasText, t } from "./i18n.js";
 export class Problem extends Error {
   /**
    * @param {string} code
-   * @param {{status?: number, document?: any, cause?: unknown}} more What the node answered.
+   * @param {{status?: number, document?: any, cause?: unknown}} more The node's response.
    */
   constructor(code, { status = 0, document = {}, cause } = {}) {
     super(code, { cause });

@@ -84,7 +84,7 @@ export class RecordReader {
     this.options = { offline: this.isSelf };
   }
 
-  /** @param {string[]} categories None: all of them. @returns {Promise<Listed[]>} */
+  /** @param {string[]} categories Empty means all. @returns {Promise<Listed[]>} */
   async list(categories) {
     const path = `/v1/patients/${this.patient}/records?content=inline&limit=200`;
     const paths = categories.length ? categories.map((id) => `${path}&category=${id}`) : [path];

@@ -79,7 +79,7 @@ export class Session {
     return Promise.all([...readers].map((id) => this.recipient(id)));
   }
 
-  /** @param {string} id Of an organization, as for `member`. */
+  /** @param {string} id An organization's ID or owner ID. */
   nameOf(id) {
     return this.member(id)?.name ?? id;
   }

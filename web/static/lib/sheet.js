@@ -16,7 +16,7 @@ const CHECK_BYTES = 3;
 /** @param {Bytes} raw */
 const checksum = async (raw) => (await sha256(raw)).subarray(0, CHECK_BYTES);
 
-/** @param {Wallet} wallet @param {number} keysMax How many encryption keys, the newest first. */
+/** @param {Wallet} wallet @param {number} keysMax The number of newest keys to include. */
 export async function sheetCode({ kind, principal, signingSeed, encryptionKeys }, keysMax) {
   const keys = encryptionKeys.slice(0, keysMax).flatMap(({ suite, secret }) => [[suite], secret]);
   const raw = concat([KINDS.indexOf(kind)], fromHex(principal), signingSeed, ...keys);

@@ -10,7 +10,7 @@ import { t } from "./i18n.js";
 /** @import {Session} from "./session.js" */
 
 /**
- * @typedef {object} PageProps What every page is given.
+ * @typedef {object} PageProps The properties of every page.
  * @property {Session} session Null on a public page while nobody is signed in.
  * @property {Network} network
  * @property {Record<string, string>} query

@@ -10,7 +10,7 @@ import { decodeWallet, encodeWallet } from "./wallet.js";
 /** @import {Wallet} from "./wallet.js" */
 
 /** @typedef {[passes: number, memoryBytes: number, salt: Bytes]} Derivation */
-/** @typedef {{derivation: Derivation, secret: Bytes}} FileKey What a passphrase yields. */
+/** @typedef {{derivation: Derivation, secret: Bytes}} FileKey A key derived from a passphrase. */
 
 const MAGIC = "medlock-wallet";
 export const PASSPHRASE_LENGTH_MIN = 12;
@@ -30,7 +30,7 @@ export function lock(wallet, { derivation, secret }) {
 
 /**
  * Decrypts a wallet file. Throws a `Problem` if it is invalid or the secret is wrong.
- * @param {Uint8Array} file @param {string | Bytes} secret The passphrase, or what it yields.
+ * @param {Uint8Array} file @param {string | Bytes} secret The passphrase, or the derived key.
  */
 export async function unlock(file, secret) {
   const { header, ciphertext, derivation, nonce } = parse(file);

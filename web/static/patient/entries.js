@@ -9,7 +9,7 @@ import { listed, t } from "../lib/i18n.js";
 /** @import {Listed} from "../lib/records.js" */
 /** @import {Patient} from "./patient.js" */
 
-/** @typedef {Listed & {label: Label, reference?: string, error?: unknown}} Entry With `error` it does not open. */
+/** @typedef {Listed & {label: Label, reference?: string, error?: unknown}} Entry `error` is set if it is unreadable. */
 
 const NO_LABEL = { kind: "", date: "", code: "", title: "" };
 /** @type {Map<string, RecordReader>} */

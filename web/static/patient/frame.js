@@ -12,9 +12,9 @@ import { entriesModule, patientsOf } from "./patient.js";
 /** @import {Patient, Permission} from "./patient.js" */
 
 /**
- * @typedef {object} View What the parts of a page share.
+ * @typedef {object} View State shared by a page's components.
  * @property {Patient} patient
- * @property {(confirmation: string) => Promise<void>} done Loads the page again, and says what was done.
+ * @property {(confirmation: string) => Promise<void>} done Reloads and shows a confirmation.
  */
 /**
  * @template {(patient: Patient) => Promise<unknown>} L
@@ -31,11 +31,11 @@ const keeping = new WeakSet();
  * @template T
  * @param {object} page
  * @param {string} page.name
- * @param {Permission} [page.permission] What a proxy needs to see it.
+ * @param {Permission} [page.permission] The permission that a proxy needs.
  * @param {(patient: Patient) => Promise<T>} page.load
  * @param {(data: T, patient: Patient) => string} page.answer
  * @param {(props: {data: T, view: View}) => Children} page.Body
- * @param {boolean} [page.isLive] It is loaded again when something concerns the patient.
+ * @param {boolean} [page.isLive] Whether alerts reload the page.
  * @returns {(props: PageProps) => Children}
  */
 export const patientPage = ({ name, permission, load, answer, Body, isLive }) =>

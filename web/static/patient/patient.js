@@ -22,7 +22,7 @@ export const hasEnded = (entry, nowMs) =>
   entry.revoked_ms !== null || (entry.valid_until_ms ?? Infinity) <= nowMs;
 
 export class Patient {
-  /** @param {Session} session @param {string} id @param {any} appointment That of a proxy. */
+  /** @param {Session} session @param {string} id @param {any} appointment Set for a proxy. */
   constructor(session, id, appointment = null) {
     this.session = session;
     this.id = id;

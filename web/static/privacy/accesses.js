@@ -9,7 +9,7 @@ import { NIGHT, SERIES, byReader, countPatients, unusualFirst } from "./unusual.
 /** @import {PageProps} from "../lib/ui.js" */
 /** @import {Access} from "./unusual.js" */
 
-/** @typedef {{from: string, until: string, actor?: string}} Filter Days, both included. */
+/** @typedef {{from: string, until: string, actor?: string}} Filter Both dates are inclusive. */
 /** @typedef {Awaited<ReturnType<typeof loadAccesses>>} Found */
 
 const LOADED_MAX = 20_000;

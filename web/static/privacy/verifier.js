@@ -16,8 +16,8 @@ import { Problem } from "../lib/problems.js";
 /** @typedef {{chainId: string, hash: string, timeMs: number, validators: Validators}} Genesis */
 /** @typedef {Awaited<ReturnType<typeof certified>>} Block */
 /**
- * @typedef {object} Verified What a file proves.
- * @property {Block} block Of the receipt, or the last one of the export.
+ * @typedef {object} Verified The result of verifying a file.
+ * @property {Block} block The receipt's block, or the export's last.
  * @property {number} changes How often the validators have changed.
  * @property {{id: string, sender: string, actions: Bytes[], result: string}} [receipt]
  * @property {{transactions: number, rejected: number}} [chain]
@@ -290,7 +290,7 @@ function bytes(value, length) {
   return /** @type {Bytes} */ (value);
 }
 
-/** @param {unknown} holds @param {string} code @param {string} detail Where. @returns {asserts holds} */
+/** @param {unknown} holds @param {string} code @param {string} detail The location. @returns {asserts holds} */
 function need(holds, code, detail) {
   if (!holds) throw new Problem(code, { document: { detail } });
 }
