@@ -32,8 +32,9 @@ from node.api.routes import (
     web_app,
 )
 from node.api.server import openapi
-from node.api.server.calls import ApiMetrics, ApiState
+from node.api.server.calls import ApiState
 from node.api.server.dispatch import API, add_security_headers, counted, delay_anonymous, endpoint
+from node.api.server.metrics import ApiMetrics
 from node.api.server.problems import problem_middleware
 from node.api.server.routing import Extension, Route, check_table
 from node.backend import Backend

@@ -9,7 +9,6 @@ from typing import Any, Final
 
 import msgspec
 from aiohttp import web
-from prometheus_client import CollectorRegistry, Counter, Histogram
 
 from chain.block import Header
 from chain.codec import Record
@@ -34,6 +33,7 @@ from node.api.server.limits import (
     REQUESTS_MAX,
     TOKENS_MAX,
 )
+from node.api.server.metrics import ApiMetrics
 from node.api.server.problems import Problem
 from node.backend import Backend
 from node.clock import next_block_ms
@@ -109,30 +109,6 @@ class Cosignings:
         """Drops expired sessions. All have the same lifetime, so the oldest expire first."""
         while self._parties and self.find(oldest := next(iter(self._parties)), now_ms) is None:
             self.remove(oldest)
-
-
-class ApiMetrics:
-    """Request counts and durations, labeled by declared route and never by the requested path."""
-
-    def __init__(self, registry: CollectorRegistry) -> None:
-        self._requests = Counter(
-            "medlock_http_requests",
-            "HTTP requests completed",
-            ("method", "route", "status"),
-            registry=registry,
-        )
-        self._seconds = Histogram(
-            "medlock_http_request_seconds",
-            "Time from a request's headers to the end of its response",
-            ("method", "route"),
-            registry=registry,
-            buckets=(0.001, 0.005, 0.02, 0.05, 0.2, 1.0, 5.0, 30.0),
-        )
-
-    def record(self, method: str, route: str, status: int, seconds: float) -> None:
-        """Records one response."""
-        self._requests.labels(method, route, str(status)).inc()
-        self._seconds.labels(method, route).observe(seconds)
 
 
 @dataclass(slots=True)

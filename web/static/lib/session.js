@@ -163,7 +163,8 @@ export class Session {
     // Fetch the key again, because it may have been stolen and replaced since sign-in.
     const member = this.member(id);
     if (member) {
-      const members = (await this.get("/v1/members")).members;
+      /** @type {{members: any[]}} */
+      const { members } = await this.get("/v1/members");
       return {
         id: member.owner,
         key: members.find((each) => each.id === member.id).encryption_key,
