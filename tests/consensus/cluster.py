@@ -132,7 +132,7 @@ class Cluster:
         """For each node, the number of effects after which it crashes."""
         self.withholding: set[str] = set()
         """The members that never serve a block, whether decided or not."""
-        self.faces = self._by_turns
+        self.faces = self._can_see
         self.filter: Callable[[str, str, Packet], bool] = lambda source, target, packet: True
         self._queue: list[tuple[float, int, Callable[[], None]]] = []
         self._order = 0
@@ -174,7 +174,7 @@ class Cluster:
         for other in self.up():
             if member_of(other) != member and not self.is_cut(other, name):
                 self._connect(name, other)
-        self._tell_work(name)
+        self._update_work(name)
 
     def restart(self, name: str) -> None:
         self.crash(name)
@@ -208,7 +208,7 @@ class Cluster:
     def is_cut(self, source: str, target: str) -> bool:
         return (source, target) in self.cut or not self.faces(source, target)
 
-    def _by_turns(self, source: str, target: str) -> bool:
+    def _can_see(self, source: str, target: str) -> bool:
         """Returns whether two nodes see each other now, given that peers alternate between
         twins."""
         for copy, other in ((source, target), (target, source)):
@@ -227,7 +227,7 @@ class Cluster:
     def submit(self, *transactions: bytes) -> None:
         self.pending.extend(transactions)
         for name in self.up():
-            self._tell_work(name)
+            self._update_work(name)
 
     def up(self) -> list[str]:
         return [name for name in self.names if self.nodes[name].replica is not None]
@@ -349,7 +349,7 @@ class Cluster:
     def _perform(self, name: str, effects: list[Effect]) -> None:
         with self._power(name):
             for effect in effects:
-                self._risk_power(name)
+                self._maybe_cut_power(name)
                 self._effect(name, effect)
             self._offer(name)
 
@@ -362,7 +362,7 @@ class Cluster:
                 self.crash(name)
                 self._later(self.random.uniform(0.1, 3.0), lambda: self._restart_later(name))
 
-    def _risk_power(self, name: str) -> None:
+    def _maybe_cut_power(self, name: str) -> None:
         left = self.effects_left.pop(name, None)
         if left is not None and left > 0:
             self.effects_left[name] = left - 1
@@ -383,11 +383,11 @@ class Cluster:
                 node.blocks = {block.header.hash: block for block in blocks}
                 node.abstaining = False
             case Send(to, packet):
-                self._check_said(name, packet)
+                self._check_sent(name, packet)
                 for copy in self.copies(to):
                     self._transmit(name, copy, packet)
             case Broadcast(packet):
-                self._check_said(name, packet)
+                self._check_sent(name, packet)
                 for to in self.names:
                     self._transmit(name, to, packet)
             case Validate(block, fresh):
@@ -399,10 +399,10 @@ class Cluster:
                     self._ask_block(name, other, height, block_hash)
             case CatchUp(certificate, source):
                 for copy in self.copies(source):
-                    self._later(0.01, lambda copy=copy: self._synchronise(name, copy))
+                    self._later(0.01, lambda copy=copy: self._synchronize(name, copy))
             case PollPeers():
                 for other in self.names:
-                    self._later(0.01, lambda other=other: self._synchronise(name, other))
+                    self._later(0.01, lambda other=other: self._synchronize(name, other))
             case SendDecided(to, height):
                 for copy in self.copies(to):
                     self._send_decided(name, copy, height)
@@ -452,11 +452,11 @@ class Cluster:
                 return
             if member_of(source) == packet.signed.sender:
                 self._relay(target).heard(packet.signed.sender, message.heard)
-        self._pass_on(source, target, packet.signed)
+        self._forward(source, target, packet.signed)
         direct = member_of(source) == packet.signed.sender
         self._perform(target, node.replica.receive(packet, self.now, direct=direct))
 
-    def _pass_on(self, source: str, name: str, signed: Signed) -> None:
+    def _forward(self, source: str, name: str, signed: Signed) -> None:
         """Relays a message without its block (rule 12 of docs/consensus.md)."""
         relay = self._relay(name)
         for to in relay.targets(signed.sender, member_of(source), signed.signature, self.now):
@@ -504,7 +504,7 @@ class Cluster:
         if node.replica is not None and not self.is_cut(other, name):
             self._perform(name, node.replica.fetched(block, self.now))
 
-    def _synchronise(self, name: str, source: str) -> None:
+    def _synchronize(self, name: str, source: str) -> None:
         """Fetches the missing blocks from `source` and verifies their certificates."""
         if not self._gives(source, name) or self.nodes[source].replica is None:
             return
@@ -529,12 +529,12 @@ class Cluster:
         self._check_decided(name, block, certificate)
         node.validators = validators_after(self.validators(name), block.transactions)
         node.chain.append((block, certificate))
-        self._risk_power(name)
+        self._maybe_cut_power(name)
         self._perform(name, self._replica(name).adopt(self.tip(name), self.now))
         if node.replica is not None:
-            self._tell_work(name)
+            self._update_work(name)
 
-    def _tell_work(self, name: str) -> None:
+    def _update_work(self, name: str) -> None:
         if self.nodes[name].replica is None:
             return
         done = set(self.committed(name))
@@ -556,7 +556,7 @@ class Cluster:
 
     # Invariants.
 
-    def _check_said(self, name: str, packet: Packet) -> None:
+    def _check_sent(self, name: str, packet: Packet) -> None:
         """Checks a sent message: no equivocation (S4), persisted before sending (S7), and signed by
         a validator with the key of the current height."""
         message = packet.signed.message

@@ -400,7 +400,7 @@ def test_removing_the_primary_or_rotating_a_key_needs_no_view_change() -> None:
     assert {certificate.view for _, certificate in cluster.nodes["b"].chain} == {0}
 
 
-def stormed(seed: int, victim: str = "") -> Cluster:
+def run_with_faults(seed: int, victim: str = "") -> Cluster:
     """Returns a cluster after twelve random faults and validator changes. If there is a `victim`,
     only it loses its chain, and it loses its vote record too."""
     rng = Random(f"membership {seed}")
@@ -466,7 +466,7 @@ def test_validator_changes_survive_crashes_partitions_loss_and_wiped_chains(
     sizes: set[int] = set()
     views: set[int] = set()
     for seed in range(batch * SEEDS_A_BATCH, (batch + 1) * SEEDS_A_BATCH):
-        cluster = stormed(seed)
+        cluster = run_with_faults(seed)
         recover(cluster, seed)
         sizes.add(cluster.validators("a").n)
         views |= {
@@ -483,7 +483,7 @@ def test_node_that_lost_its_votes_never_equivocates_across_validator_changes() -
     ended = 0
     for seed in range(2 * SEEDS_A_BATCH):
         victim = Random(seed).choice(NAMES)
-        cluster = stormed(seed, victim)
+        cluster = run_with_faults(seed, victim)
         cluster.run(60)
         spoke = {name for name, *_ in cluster._spoken}
         ended += victim in spoke and not cluster.nodes[victim].abstaining

@@ -29,7 +29,7 @@ from tests.consensus.cluster import TWIN, Cluster, record_of
 Rule = Callable[[str, str, Packet], bool]
 
 
-def begun(n: int = 4, **options: object) -> Cluster:
+def started_cluster(n: int = 4, **options: object) -> Cluster:
     """Returns a cluster that has committed one block."""
     cluster = Cluster(n, **options)  # type: ignore[arg-type]
     cluster.submit(b"first")
@@ -80,7 +80,7 @@ def test_r1_no_fork_at_n_6_where_two_f_plus_1_is_only_half(
 
 
 def test_r2_recovers_when_prepared_validators_are_split_and_one_crashes() -> None:
-    cluster = begun(5)
+    cluster = started_cluster(5)
     cluster.filter = both(
         only_to(Prepare, 0, "bc"),
         only_to(Commit, 0, ""),
@@ -95,7 +95,7 @@ def test_r2_recovers_when_prepared_validators_are_split_and_one_crashes() -> Non
 
 def test_r3_recovers_when_three_validators_prepared_different_blocks_at_n_6() -> None:
     """Each view hides the ViewChanges of prepared validators, so it proposes a fresh block."""
-    cluster = begun(6)
+    cluster = started_cluster(6)
 
     def hidden(source: str, target: str, packet: Packet) -> bool:
         message, author = packet.signed.message, packet.signed.sender
@@ -123,7 +123,7 @@ def test_r3_recovers_when_three_validators_prepared_different_blocks_at_n_6() ->
 
 
 def test_r4_prepared_block_is_decided_after_one_of_its_voters_crashes() -> None:
-    cluster = begun()
+    cluster = started_cluster()
     cluster.filter = both(only_to(Prepare, 0, "abc"), only_to(Commit, 0, ""))
     cluster.submit(b"x")
     cluster.run(0.5)
@@ -136,7 +136,7 @@ def test_r4_prepared_block_is_decided_after_one_of_its_voters_crashes() -> None:
 
 
 def test_r5_view_changes_lost_in_a_partition_are_retransmitted() -> None:
-    cluster = begun()
+    cluster = started_cluster()
     cluster.partition(*[(name,) for name in cluster.names])
     cluster.submit(b"x")
     cluster.run(120)
@@ -146,7 +146,7 @@ def test_r5_view_changes_lost_in_a_partition_are_retransmitted() -> None:
 
 
 def test_r8_block_prepared_in_view_1_is_reproposed_in_view_2() -> None:
-    cluster = begun()
+    cluster = started_cluster()
     cluster.filter = both(only_to(PrePrepare, 0, ""), only_to(Commit, 1, ""))
     cluster.submit(b"x")
     cluster.run_until_committed(b"x", within=10)
@@ -156,7 +156,7 @@ def test_r8_block_prepared_in_view_1_is_reproposed_in_view_2() -> None:
 
 
 def test_r10_recovers_when_two_of_four_lose_their_chains_but_not_their_votes() -> None:
-    cluster = begun()
+    cluster = started_cluster()
     for number in range(5):
         cluster.submit(b"%d" % number)
         cluster.run_until_committed(b"%d" % number, within=5)
@@ -170,7 +170,7 @@ def test_r10_recovers_when_two_of_four_lose_their_chains_but_not_their_votes() -
 
 
 def test_r10_single_validator_continues_after_a_restart() -> None:
-    cluster = begun(1)
+    cluster = started_cluster(1)
     cluster.restart("a")
     cluster.submit(b"x")
     cluster.run_until_committed(b"x", within=1)
@@ -178,7 +178,7 @@ def test_r10_single_validator_continues_after_a_restart() -> None:
 
 @pytest.mark.parametrize("effects", range(4))
 def test_r10_single_validator_survives_a_crash_between_any_two_effects(effects: int) -> None:
-    cluster = begun(1)
+    cluster = started_cluster(1)
     cluster.effects_left["a"] = effects
     cluster.submit(b"x")
     cluster.run_until(lambda: cluster.nodes["a"].starts == 2, within=5)
@@ -215,7 +215,7 @@ def test_r15_checker_catches_a_node_that_forgets_its_votes(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Without its vote record, a restarted node contradicts itself, and the cluster notices."""
-    cluster = begun()
+    cluster = started_cluster()
     cluster.filter = only_to(PrePrepare, 0, "")
     cluster.submit(b"x")
     cluster.run(0.2)
@@ -227,7 +227,7 @@ def test_r15_checker_catches_a_node_that_forgets_its_votes(
 
 
 def test_r16_quorum_that_timed_out_restarts_in_the_persisted_view() -> None:
-    cluster = begun()
+    cluster = started_cluster()
     cluster.filter = lambda source, target, packet: (
         not isinstance(packet.signed.message, PrePrepare | NewView)
     )
@@ -244,7 +244,7 @@ def test_r16_quorum_that_timed_out_restarts_in_the_persisted_view() -> None:
 
 
 def test_r17_node_with_a_wiped_vote_record_abstains_until_safe() -> None:
-    cluster = begun()
+    cluster = started_cluster()
     cluster.crash("d")
     cluster.nodes["d"].record = None
     cluster.nodes["d"].blocks = {}
@@ -279,7 +279,7 @@ def run_two_twins(seeds: range) -> None:
 
 
 def test_r19_block_decided_by_only_one_node_is_preserved() -> None:
-    cluster = begun()
+    cluster = started_cluster()
     cluster.filter = only_to(Commit, 0, "d")
     cluster.submit(b"x")
     cluster.run_until(lambda: cluster.height("d") == 2, within=0.9)
@@ -291,7 +291,7 @@ def test_r19_block_decided_by_only_one_node_is_preserved() -> None:
 
 @pytest.mark.parametrize("deaf", ["a", "d"])
 def test_r21_node_that_sends_but_cannot_receive_does_not_block_progress(deaf: str) -> None:
-    cluster = begun()
+    cluster = started_cluster()
     for other in cluster.names:
         if other != deaf:
             cluster.cut_link(other, deaf, one_way=True)
@@ -323,7 +323,7 @@ def test_r28_recovers_when_a_new_view_reached_only_one_backup_that_restarted() -
 
 
 def test_r29_progresses_with_a_broken_link_and_lossy_relaying() -> None:
-    cluster = begun(3)
+    cluster = started_cluster(3)
     cluster.cut_link("a", "b")
     cluster.run(5)
     cluster.filter = lambda source, target, packet: (
@@ -335,7 +335,7 @@ def test_r29_progresses_with_a_broken_link_and_lossy_relaying() -> None:
 
 
 def test_r29_progresses_when_nodes_are_connected_only_in_a_line() -> None:
-    cluster = begun()
+    cluster = started_cluster()
     for one, other in (("a", "c"), ("a", "d"), ("b", "d")):
         cluster.cut_link(one, other)
     cluster.run(5)
@@ -344,7 +344,7 @@ def test_r29_progresses_when_nodes_are_connected_only_in_a_line() -> None:
 
 
 def test_r30_replaces_a_primary_that_withholds_its_block_and_commit() -> None:
-    cluster = begun()
+    cluster = started_cluster()
 
     def byzantine(source: str, target: str, packet: Packet) -> bool:
         message = packet.signed.message
@@ -366,7 +366,7 @@ def test_r30_replaces_a_primary_that_withholds_its_block_and_commit() -> None:
 
 
 def test_r31_node_votes_after_catching_up_ten_heights_and_restarting() -> None:
-    cluster = begun()
+    cluster = started_cluster()
     cluster.submit(b"seen")
     cluster.run_until_committed(b"seen", within=5)
     cluster.crash("d")
@@ -382,7 +382,7 @@ def test_r31_node_votes_after_catching_up_ten_heights_and_restarting() -> None:
 
 
 def test_r33_long_backlog_under_an_honest_primary_causes_no_view_change() -> None:
-    cluster = begun()
+    cluster = started_cluster()
     cluster.faults.delay_s = 0.3
     cluster.submit(*[b"%d" % number for number in range(600)])
     took = cluster.run_until_committed(b"599", within=600)
@@ -391,7 +391,7 @@ def test_r33_long_backlog_under_an_honest_primary_causes_no_view_change() -> Non
 
 
 def test_r34_long_isolated_node_completes_the_quorum_at_n_7() -> None:
-    cluster = begun(7)
+    cluster = started_cluster(7)
     cluster.isolate("g")
     cluster.run(600)
     cluster.crash("a")
@@ -406,7 +406,7 @@ def test_r34_long_isolated_node_completes_the_quorum_at_n_7() -> None:
 def test_r35_certificate_without_its_block_does_not_silence_a_node_forever(then: str) -> None:
     """Node a sends its block to b and c, and the certificate to d, whose vote they need in view
     1."""
-    cluster = begun()
+    cluster = started_cluster()
     cluster.withholding = {"a"}
 
     def byzantine(source: str, target: str, packet: Packet) -> bool:
@@ -432,7 +432,7 @@ def test_r35_certificate_without_its_block_does_not_silence_a_node_forever(then:
 
 
 def test_a_dead_primary_is_replaced_before_the_next_transaction_arrives() -> None:
-    cluster = begun()
+    cluster = started_cluster()
     cluster.crash("a")
     cluster.run(10)
     cluster.submit(b"x")
@@ -440,7 +440,7 @@ def test_a_dead_primary_is_replaced_before_the_next_transaction_arrives() -> Non
 
 
 def test_primary_crash_costs_only_one_base_timeout() -> None:
-    cluster = begun(timing=Timing(base_s=1.0))
+    cluster = started_cluster(timing=Timing(base_s=1.0))
     cluster.crash("a")
     cluster.submit(b"x")
     assert cluster.run_until_committed(b"x", within=3) < 1.5
@@ -449,7 +449,7 @@ def test_primary_crash_costs_only_one_base_timeout() -> None:
 
 
 def test_even_partition_halts_and_recovers_within_two_seconds_of_healing() -> None:
-    cluster = begun()
+    cluster = started_cluster()
     cluster.partition(("a", "b"), ("c", "d"))
     cluster.submit(b"x")
     cluster.run(60)
@@ -462,7 +462,7 @@ def test_even_partition_halts_and_recovers_within_two_seconds_of_healing() -> No
 
 
 def test_primary_with_a_clock_eleven_seconds_ahead_is_replaced() -> None:
-    cluster = begun()
+    cluster = started_cluster()
     cluster.clock_skew_ms["a"] = 11_000
     cluster.submit(b"x")
     cluster.run_until(lambda: all(b"x" in cluster.committed(name) for name in "bcd"), within=5)
@@ -472,7 +472,7 @@ def test_primary_with_a_clock_eleven_seconds_ahead_is_replaced() -> None:
 def test_equivocating_primary_does_not_split_the_cluster() -> None:
     """Half the nodes get one block and half another, and all get the votes for both."""
     for seed in range(20):
-        cluster = begun(seed=seed, twins=("a",))
+        cluster = started_cluster(seed=seed, twins=("a",))
         cluster.faces = lambda source, target: (
             not (source.startswith("a") or target.startswith("a"))
             or ({source, target} & {"c", "d"} != set()) == (TWIN in source + target)
@@ -493,7 +493,7 @@ def test_checker_catches_a_prepared_certificate_forgotten_at_a_view_change(
         ask(replica, view)
 
     monkeypatch.setattr(Replica, "_request_view", forget_and_ask)
-    cluster = begun()
+    cluster = started_cluster()
     cluster.filter = only_to(Commit, 0, "d")
     cluster.submit(b"x")
     cluster.run_until(lambda: cluster.height("d") == 2, within=0.9)
@@ -503,7 +503,7 @@ def test_checker_catches_a_prepared_certificate_forgotten_at_a_view_change(
 
 
 def test_relayed_status_keeps_a_live_primary_in_place() -> None:
-    cluster = begun()
+    cluster = started_cluster()
     cluster.cut_link("a", "d")
     cluster.run(60)
     assert cluster.replica("d").view == 0

@@ -92,7 +92,7 @@ def test_seeded_bugs_and_regression_tests_listed_for_each_rule_exist() -> None:
         for number in re.findall(r"^def test_r(\d+)_", path.read_text(), re.MULTILINE)
     }
     for rule, text in sections():
-        _, _, shown = text.partition("Tested by: ")
+        _, _, shown = text.partition("Tested by:")
         shown = " ".join(shown.partition("\n\n")[0].split())
         assert shown, f"no test is listed for rule {rule}"
         for name in _BUG.findall(shown):

@@ -17,7 +17,7 @@ pytestmark = pytest.mark.slow
 SEEDS_A_BATCH = 24
 
 
-def stormed(seed: int, *, twins: bool) -> Cluster:
+def run_with_faults(seed: int, *, twins: bool) -> Cluster:
     """Returns a cluster after twelve random faults."""
     rng = Random(seed)
     n = rng.randint(4 if twins else 1, 7)
@@ -77,7 +77,7 @@ def views_of(cluster: Cluster) -> set[int]:
 def test_survives_crashes_partitions_and_loss(batch: int) -> None:
     goals: set[int] = set()
     for seed in range(batch * SEEDS_A_BATCH, (batch + 1) * SEEDS_A_BATCH):
-        cluster = stormed(seed, twins=False)
+        cluster = run_with_faults(seed, twins=False)
         recover(cluster, seed, twins=False)
         goals |= views_of(cluster)
     assert goals >= {0, 1, 2}, "the faults are too mild to cause view changes"
@@ -86,11 +86,11 @@ def test_survives_crashes_partitions_and_loss(batch: int) -> None:
 @pytest.mark.parametrize("batch", range(4))
 def test_survives_byzantine_twins(batch: int) -> None:
     for seed in range(batch * SEEDS_A_BATCH // 3, (batch + 1) * SEEDS_A_BATCH // 3):
-        recover(stormed(seed, twins=True), seed, twins=True)
+        recover(run_with_faults(seed, twins=True), seed, twins=True)
 
 
 def test_same_seed_gives_the_same_run() -> None:
-    one, other = (stormed(7, twins=False) for _ in range(2))
+    one, other = (run_with_faults(7, twins=False) for _ in range(2))
     assert [node.chain for node in one.nodes.values()] == [
         node.chain for node in other.nodes.values()
     ]

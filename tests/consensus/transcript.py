@@ -174,7 +174,7 @@ class _Stage:
 
     def _do_state(self) -> None:
         """state: shows each node's height, view and what it is waiting for."""
-        self._there.tell_state()
+        self._there.log_state()
 
 
 class _Recorder(Cluster):
@@ -201,20 +201,20 @@ class _Recorder(Cluster):
         ]
 
     def crash(self, name: str) -> None:
-        self._tell(name, "is down")
+        self._log(name, "is down")
         super().crash(name)
 
     def start(self, name: str, *, abstaining: bool = False) -> None:
-        self._tell(name, "starts without its votes" if abstaining else "starts")
+        self._log(name, "starts without its votes" if abstaining else "starts")
         super().start(name, abstaining=abstaining)
 
-    def tell_state(self) -> None:
+    def log_state(self) -> None:
         """Records the state of each running node."""
         for name in self.up():
             seen = self.replica(name).explain()
             missing = f" of {' '.join(seen.missing)}" if seen.missing else ""
             waits = f", waits for {seen.waiting_for}{missing}" if seen.waiting_for else ""
-            self._tell(name, f"is at {seen.height}/{seen.view}, {seen.phase}{waits}")
+            self._log(name, f"is at {seen.height}/{seen.view}, {seen.phase}{waits}")
 
     def _restart_later(self, name: str) -> None:
         """Does nothing, because the transcript restarts nodes explicitly."""
@@ -227,13 +227,13 @@ class _Recorder(Cluster):
         return target not in self.hidden.get(type(packet.signed.message), ())
 
     def _effect(self, name: str, effect: Effect) -> None:
-        for deed in self._deeds(effect):
+        for deed in self._actions(effect):
             if (name, deed) not in self._said:
                 self._said.add((name, deed))
-                self._tell(name, deed)
+                self._log(name, deed)
         super()._effect(name, effect)
 
-    def _deeds(self, effect: Effect) -> Iterator[str]:
+    def _actions(self, effect: Effect) -> Iterator[str]:
         match effect:
             case Broadcast(packet=packet) | Send(packet=packet):
                 yield from self._words(packet)
@@ -279,8 +279,8 @@ class _Recorder(Cluster):
         if block.header.height == self.height(name) + 1:
             sealed = " ".join(seal.validator for seal in certificate.seals)
             what = f"height {certificate.height}: {self._name(certificate.block_hash)}"
-            self._tell(name, f"decides {what} in view {certificate.view}, sealed by {sealed}")
+            self._log(name, f"decides {what} in view {certificate.view}, sealed by {sealed}")
         super()._commit(name, block, certificate)
 
-    def _tell(self, name: str, deed: str) -> None:
+    def _log(self, name: str, deed: str) -> None:
         self._lines.append((round(self.now, 3), name, deed))

@@ -57,17 +57,17 @@ class Switchboard:
         self.events[name] = events
         for other in list(self.events):
             if self.linked(name, other) and other != name:
-                self._tell(name, other, up=True)
+                self._notify_both(name, other, up=True)
 
     def leave(self, name: str) -> None:
         for other in list(self.events):
             if other != name and self.linked(name, other):
-                self._tell_one(other, name, up=False)
+                self._notify(other, name, up=False)
         del self.events[name]
 
     def sever(self, one: str, other: str) -> None:
         if self.linked(one, other):
-            self._tell(one, other, up=False)
+            self._notify_both(one, other, up=False)
         self.cut.add(frozenset((one, other)))
 
     def heal(self) -> None:
@@ -75,13 +75,13 @@ class Switchboard:
         for pair in cut:
             one, other = sorted(pair)
             if self.linked(one, other):
-                self._tell(one, other, up=True)
+                self._notify_both(one, other, up=True)
 
-    def _tell(self, one: str, other: str, *, up: bool) -> None:
-        self._tell_one(one, other, up=up)
-        self._tell_one(other, one, up=up)
+    def _notify_both(self, one: str, other: str, *, up: bool) -> None:
+        self._notify(one, other, up=up)
+        self._notify(other, one, up=up)
 
-    def _tell_one(self, to: str, about: str, *, up: bool) -> None:
+    def _notify(self, to: str, about: str, *, up: bool) -> None:
         for channel in Channel:
             call = self.events[to].connected if up else self.events[to].disconnected
             call(about, channel)

@@ -85,7 +85,7 @@ def one() -> Iterator[Voted]:
         yield made
 
 
-def enrolments(count: int) -> list[Action]:
+def enrollments(count: int) -> list[Action]:
     return [enroll_action(bytes([number]) * 16) for number in range(count)]
 
 
@@ -117,14 +117,14 @@ def test_pending_transaction_that_no_longer_fits_is_rejected_with_a_code(
         one.set(**before)
     valid_ms = 2 * HOUR_MS if before else VALID_MS
     fitting = one.pool(one.transaction())
-    client = one.awaited(one.signed(*enrolments(65), valid_ms=valid_ms))
+    client = one.awaited(one.signed(*enrollments(65), valid_ms=valid_ms))
     one.set(**after)
     assert client.exception().code == code
     assert [entry.id for entry in one.node.parts.mempool] == [fitting.id]
 
 
 def test_transaction_admitted_before_a_change_is_rechecked(one: Voted) -> None:
-    entry = one.pool(one.signed(*enrolments(65)))
+    entry = one.pool(one.signed(*enrollments(65)))
     one.set(actions_max=64)
     with pytest.raises(InvalidMessage, match="too_many_actions"):
         one.node.parts.mempool.add(entry)
@@ -134,7 +134,7 @@ def test_no_replay_after_the_validity_limit_is_raised_and_lowered(
     one: Voted,
 ) -> None:
     one.set(validity_ms_max=12 * HOUR_MS)
-    raw = one.signed(*enrolments(1), valid_ms=10 * HOUR_MS)
+    raw = one.signed(*enrollments(1), valid_ms=10 * HOUR_MS)
     executed = one.executed(raw)
     one.decide(executed.block)
     one.set(validity_ms_max=HOUR_MS)
@@ -154,7 +154,7 @@ def test_larger_attachments_of_earlier_blocks_are_still_fetched(one: Voted) -> N
 
 def test_peer_with_other_parameters_or_rules_is_not_penalized(one: Voted) -> None:
     one.set(actions_max=64)
-    for raw in (one.signed(*enrolments(65)), one.signed(NoticePost(digest("notice")))):
+    for raw in (one.signed(*enrollments(65)), one.signed(NoticePost(digest("notice")))):
         assert not one.gossiped(raw)
     assert one.penalties == []
     assert not one.gossiped(one.transaction()[:-1] + b"?")

@@ -42,7 +42,7 @@ async def test_frames_of_the_maximum_size_arrive_intact(harness):
 
 
 async def test_both_sides_keep_the_same_of_two_crossing_dials(harness):
-    def diallers(node, other):
+    def dialers(node, other):
         links = node.network._peers[other].links.values()
         return {link.connection.dialer for link in links if link.connection}
 
@@ -72,7 +72,7 @@ async def test_both_sides_keep_the_same_of_two_crossing_dials(harness):
             await delivered(bob, alice, b"%d" % round_, channel)
         crossed += len(alice.events.downs) - ended
     assert crossed, "some dials must cross"
-    await async_until(lambda: diallers(alice, "bob") == diallers(bob, "alice") != set())
+    await async_until(lambda: dialers(alice, "bob") == dialers(bob, "alice") != set())
     for node, other in ((alice, bob), (bob, alice)):
         assert len(node.events.ups) - len(node.events.downs) == 2, "one connection per channel"
         assert node.view(other.name).score == 0

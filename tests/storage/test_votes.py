@@ -24,7 +24,7 @@ def directory(tmp_path: Path) -> Path:
     return path
 
 
-class HastyDisk(RealDisk):
+class NoSyncDisk(RealDisk):
     """A disk that skips fsync, for tests that write and read back thousands of times."""
 
     def open(self, path: Path, *, create: bool = False) -> Any:
@@ -37,7 +37,7 @@ class HastyDisk(RealDisk):
 
 
 def saved(directory: Path, *records: tuple[bytes, dict[bytes, bytes]]) -> None:
-    store = VoteStore(directory, HastyDisk())
+    store = VoteStore(directory, NoSyncDisk())
     assert store.load().condition == "ok"
     for record, blocks in records:
         store.save(record, blocks)
@@ -45,7 +45,7 @@ def saved(directory: Path, *records: tuple[bytes, dict[bytes, bytes]]) -> None:
 
 
 def loaded(directory: Path) -> StoredVotes:
-    store = VoteStore(directory, HastyDisk())
+    store = VoteStore(directory, NoSyncDisk())
     try:
         return store.load()
     finally:

@@ -25,7 +25,7 @@ OTHER_HASH: Final = b"\7" * 32
 PROPOSALS: Final[list[tuple[str, Proposal]]] = []
 
 
-def refused_as(code: str) -> Callable[[Proposal], Proposal]:
+def rejected_as(code: str) -> Callable[[Proposal], Proposal]:
     def add(proposal: Proposal) -> Proposal:
         PROPOSALS.append((code, proposal))
         return proposal
@@ -33,7 +33,7 @@ def refused_as(code: str) -> Callable[[Proposal], Proposal]:
     return add
 
 
-def judged(one: LoneValidator, block: Block, *, certified: bool = False) -> Executed:
+def validate(one: LoneValidator, block: Block, *, certified: bool = False) -> Executed:
     work = one.node.validate(block, fresh=not certified, certified=certified)
     return one.result(work)
 
@@ -48,34 +48,34 @@ def with_header(name: str, value: object, *, certified: bool = False) -> Proposa
         block = one.executed(one.transaction()).block
         if faulty:
             block = Block(replace(block.header, **{name: value}), block.transactions)
-        return judged(one, block, certified=certified)
+        return validate(one, block, certified=certified)
 
     proposal.__name__ = name
     return proposal
 
 
-refused_as("block.other_chain")(with_header("chain_id", "other"))
-refused_as("block.other_chain")(with_header("chain_id", "other", certified=True))
-refused_as("block.other_parent")(with_header("height", 2))
-refused_as("block.other_parent")(with_header("parent_hash", OTHER_HASH))
-refused_as("block.other_validators")(with_header("validators_hash", OTHER_HASH))
+rejected_as("block.other_chain")(with_header("chain_id", "other"))
+rejected_as("block.other_chain")(with_header("chain_id", "other", certified=True))
+rejected_as("block.other_parent")(with_header("height", 2))
+rejected_as("block.other_parent")(with_header("parent_hash", OTHER_HASH))
+rejected_as("block.other_validators")(with_header("validators_hash", OTHER_HASH))
 for root in ("transaction_root", "result_root", "state_root", "next_validators_hash"):
-    refused_as("block.other_root")(with_header(root, OTHER_HASH))
+    rejected_as("block.other_root")(with_header(root, OTHER_HASH))
 
 
 # Time.
 
 
-@refused_as("block.time_not_rising")
-def as_old_as_its_parent(one: LoneValidator, faulty: bool) -> Executed:
+@rejected_as("block.time_not_rising")
+def timestamp_equals_parent(one: LoneValidator, faulty: bool) -> Executed:
     tip_ms = one.node.engine.tip.header.timestamp_ms
-    return judged(one, one.executed(one.transaction(), time_ms=tip_ms + (not faulty)).block)
+    return validate(one, one.executed(one.transaction(), time_ms=tip_ms + (not faulty)).block)
 
 
-@refused_as("block.time_off")
-def later_than_clocks_may_differ(one: LoneValidator, faulty: bool) -> Executed:
+@rejected_as("block.time_off")
+def timestamp_beyond_clock_skew(one: LoneValidator, faulty: bool) -> Executed:
     latest_ms = one.now_ms + one.node.parameters.timestamp_drift_ms_max
-    return judged(one, one.executed(one.transaction(), time_ms=latest_ms + faulty).block)
+    return validate(one, one.executed(one.transaction(), time_ms=latest_ms + faulty).block)
 
 
 # Size.
@@ -87,19 +87,19 @@ def above(limit: str, size: Callable[[Executed], int]) -> Proposal:
     def proposal(one: LoneValidator, faulty: bool) -> Executed:
         built = one.executed(one.transaction(), one.transaction())
         one.node.parameters = replace(one.node.parameters, **{limit: size(built) - faulty})
-        return judged(one, built.block)
+        return validate(one, built.block)
 
     proposal.__name__ = limit
     return proposal
 
 
-refused_as("block.too_many_transactions")(
+rejected_as("block.too_many_transactions")(
     above("block_transactions_max", lambda built: len(built.prepared))
 )
-refused_as("block.too_large")(
+rejected_as("block.too_large")(
     above("block_bytes_max", lambda built: sum(len(each.raw) for each in built.prepared))
 )
-refused_as("block.too_heavy")(
+rejected_as("block.too_heavy")(
     above("block_weight_max", lambda built: sum(each.weight for each in built.prepared))
 )
 
@@ -107,101 +107,99 @@ refused_as("block.too_heavy")(
 # Transactions.
 
 
-@refused_as("block.repeated_transaction")
+@rejected_as("block.repeated_transaction")
 def twice_in_one_block(one: LoneValidator, faulty: bool) -> Executed:
     raw = one.transaction()
-    return judged(one, one.executed(raw, raw if faulty else one.transaction()).block)
+    return validate(one, one.executed(raw, raw if faulty else one.transaction()).block)
 
 
-@refused_as("block.repeated_transaction")
+@rejected_as("block.repeated_transaction")
 def decided_before(one: LoneValidator, faulty: bool) -> Executed:
     raw = one.transaction()
     one.decide(one.executed(raw).block)
-    return judged(one, one.executed(raw if faulty else one.transaction()).block)
+    return validate(one, one.executed(raw if faulty else one.transaction()).block)
 
 
-@refused_as("block.bad_transaction")
-def signed_by_nobody(one: LoneValidator, faulty: bool) -> Executed:
+@rejected_as("block.bad_transaction")
+def invalid_signature(one: LoneValidator, faulty: bool) -> Executed:
     signed = SIGNED.decode(one.transaction())
     forged = SignedTransaction(signed.body, bytes(64)) if faulty else signed
-    return judged(one, one.executed(SIGNED.encode(forged)).block)
+    return validate(one, one.executed(SIGNED.encode(forged)).block)
 
 
-@refused_as("block.inadmissible")
+@rejected_as("block.inadmissible")
 def expired_in_the_mempool(one: LoneValidator, faulty: bool) -> Executed:
     entry = one.pool(one.transaction(valid_ms=1_000))
     time_ms = entry.prepared.transaction.valid_until_ms - (not faulty)
-    return judged(one, one.executed(entry.prepared.raw, time_ms=time_ms).block)
+    return validate(one, one.executed(entry.prepared.raw, time_ms=time_ms).block)
 
 
-@refused_as("block.inadmissible")
+@rejected_as("block.inadmissible")
 def decided_before_and_again_in_the_mempool(one: LoneValidator, faulty: bool) -> Executed:
     """This happens if admission finishes after the block that committed the transaction."""
     entry = one.pool(one.transaction())
     one.decide(one.executed(entry.prepared.raw if faulty else one.transaction()).block)
     one.node.parts.mempool.add(entry)
-    return judged(one, one.executed(entry.prepared.raw).block)
+    return validate(one, one.executed(entry.prepared.raw).block)
 
 
-@refused_as("block.inadmissible")
-def signed_with_a_key_that_was_replaced_since(one: LoneValidator, faulty: bool) -> Executed:
+@rejected_as("block.inadmissible")
+def signed_with_rotated_key(one: LoneValidator, faulty: bool) -> Executed:
     entry = one.pool(one.transaction())
     if faulty:
         entry.key = bytes(32)
-    return judged(one, one.executed(entry.prepared.raw).block)
+    return validate(one, one.executed(entry.prepared.raw).block)
 
 
-@refused_as("block.inadmissible")
+@rejected_as("block.inadmissible")
 def expired_and_certified(one: LoneValidator, faulty: bool) -> Executed:
     raw = one.transaction(valid_ms=1_000)
     block = one.executed(raw, time_ms=one.now_ms + 999 + faulty).block
-    return judged(one, block, certified=True)
+    return validate(one, block, certified=True)
 
 
-@refused_as("block.malformed_transaction")
+@rejected_as("block.malformed_transaction")
 def malformed_and_certified(one: LoneValidator, faulty: bool) -> Executed:
     block = one.executed(one.transaction()).block
     if faulty:
         block = Block(block.header, (SIGNED.encode(SignedTransaction(b"no body", bytes(64))),))
-    return judged(one, block, certified=True)
+    return validate(one, block, certified=True)
 
 
 # Attachments.
 
 
-@refused_as("block.repeated_attachment")
-def one_attachment_of_two_transactions(one: LoneValidator, faulty: bool) -> Executed:
+@rejected_as("block.repeated_attachment")
+def shared_attachment(one: LoneValidator, faulty: bool) -> Executed:
     contents = (b"one", b"one" if faulty else b"other")
     for each in contents:
         one.hold(each)
-    return judged(one, one.executed(*map(one.naming, contents)).block)
+    return validate(one, one.executed(*map(one.naming, contents)).block)
 
 
-@refused_as("block.attachment_committed")
-def an_attachment_of_an_earlier_block(one: LoneValidator, faulty: bool) -> Executed:
+@rejected_as("block.attachment_committed")
+def attachment_from_earlier_block(one: LoneValidator, faulty: bool) -> Executed:
     """The node admitted the transaction before that block was committed."""
     raw = one.naming(b"sealed")
     one.hold(b"sealed")
     one.pool(raw)
     if faulty:
         one.node.parts.attachments.mark_committed([sha256(b"sealed").digest()])
-    return judged(one, one.executed(raw).block)
+    return validate(one, one.executed(raw).block)
 
 
-@refused_as("block.attachment_missing")
-def an_attachment_that_nobody_has(one: LoneValidator, faulty: bool) -> Executed:
+@rejected_as("block.attachment_missing")
+def missing_attachment(one: LoneValidator, faulty: bool) -> Executed:
     """The node waits for the attachment until the height is decided."""
     if not faulty:
         one.hold(b"sealed")
     block = one.executed(one.naming(b"sealed")).block
     one.simulation.loop.call_later(1, one.node.replication.decided)
-    return judged(one, block)
+    return validate(one, block)
 
 
-@refused_as("block.attachment_missing")
-def an_attachment_without_room_when_the_height_is_decided(
-    one: LoneValidator, faulty: bool
-) -> Executed:
+@rejected_as("block.attachment_missing")
+def attachment_over_quota_until_decided(one: LoneValidator, faulty: bool) -> Executed:
     """Until the height is decided, the attachment is exempt from the quota."""
     one.node.parts.attachments._pending.budget.total = 0
     raw = one.naming(b"sealed")
@@ -209,7 +207,7 @@ def an_attachment_without_room_when_the_height_is_decided(
     tip, block, parameters = one.node.engine.tip, one.executed(raw).block, one.node.parameters
     if faulty:
         return one.result(one.node.proposals.validate(tip, block, parameters, fresh=True))
-    return judged(one, block)
+    return validate(one, block)
 
 
 def test_every_rejection_code_has_a_test_case() -> None:

@@ -254,7 +254,7 @@ EXAMPLES: Final[tuple[Callable[[Peers], Any], ...]] = (
 )
 
 
-def believed(one: LoneValidator) -> object:
+def is_accepted(one: LoneValidator) -> object:
     """Returns a snapshot of all the state that peers' messages can change."""
     here = one.node.engine.replica._state
     votes = [
@@ -271,15 +271,15 @@ def test_message_with_any_forged_signature_is_ignored(
 ) -> None:
     monkeypatch.setattr("node.blocks.engine.INLINE_CHECKS_MAX", 1_000 if in_place else 0)
     with LoneValidator() as one:
-        peers, nothing = Peers(one), believed(one)
+        peers, nothing = Peers(one), is_accepted(one)
         example(peers)
         one.settle()
         while wrong := peers.forgery.what:
-            assert believed(one) == nothing, wrong
+            assert is_accepted(one) == nothing, wrong
             peers.forgery = peers.forgery.next()
             example(peers)
             one.settle()
-        assert believed(one) != nothing, "the unforged message must be accepted"
+        assert is_accepted(one) != nothing, "the unforged message must be accepted"
 
 
 def signed_in(shape: inspect.Type, place: str = "") -> Iterator[str]:

@@ -165,10 +165,10 @@ def forged(chain: Chain) -> bytes:
 def test_export_with_a_forged_readiness_statement_does_not_verify(
     chain: Chain, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def credulous(raw: bytes) -> Entry:
+    def trusting(raw: bytes) -> Entry:
         return Entry(prepare(raw, GENESIS.parameters), key("admin-r").public, "hospital-a", 0.0)
 
-    monkeypatch.setattr(chain, "admitted", credulous)
+    monkeypatch.setattr(chain, "admitted", trusting)
     chain.commit(forged(chain))
     with pytest.raises(OperatorError) as refused:
         verify_chain(chain.export(), GENESIS, lambda _: None)
