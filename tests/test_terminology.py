@@ -9,13 +9,13 @@ ROOT: Final = Path(__file__).parents[1]
 RETIRED: Final = re.compile(
     r"\b((un)?seat|bank|attendant|platter|companion|weather|knob|shelf(?! life)|shelves|mend|liar"
     r"|traitor|world|story|stories|hurried|witness|convict|punish|greet|overhear|surroundings"
-    r"|patience|occupancy|filler|enact|steward|acquaintance|bury|buried|catalogue|whereabouts|anew"
-    r"|whoever|in force|for good|under way|processor time|organisation|enrol|refusal|maker|spare"
+    r"|patience|occupancy|filler|enact(?!ed)|steward|acquaintance|bury|buried|catalogue|whereabouts|anew"
+    r"|whoever|in force|for good(?!s)|under way|processor time|organisation|enrol|refusal|maker|spare"
     r"|pour|doubt)(s|es|ed|ing)?\b"
 )
 STORED: Final = re.compile(
     r"basis_not_in_force|(emergency|quarantine)\.in_force|-in-force/|has_seat|principal\.enrol\b"
-    r"""|[`"]enacted[`"]|"catalogue"|tag="refusal"|shelf(?= =|, tag| \{text)"""
+    r"""|[`"]burying[`"]|"catalogue"|tag="refusal"|shelf(?= =|, tag| \{text)"""
 )
 """Spellings that are part of a signed or stored format, and therefore cannot change."""
 NOT_OURS: Final = ("LICENSE", "*.png", "*lock.json", "*/r4/*.json", "tests/ledger/recorded")

@@ -497,8 +497,8 @@ def test_suspect_report_is_resolved_by_a_verification(cli: SupplyCommands) -> No
 
 
 def test_unserialized_goods_are_reported_and_released_by_lot(cli: SupplyCommands) -> None:
-    lot = f"01/{PRODUCT}/10/DOUBTED"
-    label = f"(01){PRODUCT}(17)310630(10)DOUBTED"
+    lot = f"01/{PRODUCT}/10/SUSPECT"
+    label = f"(01){PRODUCT}(17)310630(10)SUSPECT"
     made = events.making("manufacturer", lot, "9", "", EXPIRY, AT_MS)
     sent = events.shipping_of_amount("manufacturer", lot, "9", "", "hospital-a", AT_MS)
     cli.capture("manufacturer", made, sent)
@@ -511,7 +511,7 @@ def test_unserialized_goods_are_reported_and_released_by_lot(cli: SupplyCommands
     cli.ok("supply", "suspect", "report", label, "--reason", "tampered", "--as", "hospital-a")
     assert held() == [{"mantissa": 9, "exponent": 0, "unit": ""}]
     asked = cli.ok("supply", "verification", "request", label, "--as", "hospital-a")
-    assert asked["lot"] == "DOUBTED"
+    assert asked["lot"] == "SUSPECT"
     cli.ok("supply", "quarantine", "release", label, "--as", "hospital-a-doctor")
     assert held() == [None]
 
