@@ -179,7 +179,7 @@ BUGS: Final = (
         "honest nodes are never penalized",
         _late_response_penalized,
         "blame",
-        0,
+        1,
     ),
     Bug(
         "fetchers outlive the node",

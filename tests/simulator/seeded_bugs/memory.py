@@ -297,7 +297,7 @@ BUGS: Final = (
         "rule 28: the record has the latest votes and does not rule out earlier ones",
         _rules_out_lower_views,
         "own",
-        0,
+        4,
         with_profile(FaultProfile(4, chaos_s=20, transactions=40, crashes=30)),
         "crashes",
     ),
