@@ -22,7 +22,7 @@ from simulator.faults.swarm import FaultProfile, draw
 from simulator.run import run_seed
 from simulator.runtime.network import NetworkConditions
 from simulator.scenarios.recorder import ScenarioRecorder
-from simulator.scenarios.runner import ScenarioActions, play
+from simulator.scenarios.runner import play
 from simulator.scenarios.scenario import Scenario, ScenarioEvent, When, load_scenario
 from simulator.scenarios.shrink import NothingToShrink, ShrinkResult, scenario_for_seed, shrink
 from simulator.scenarios.text import to_toml
