@@ -107,7 +107,7 @@ def decide_request(request: Request, action: AccessDecide) -> None:
     if (action.effect == "permit") != (action.consent is not None):
         raise Rejected("access.consent_not_fitting", "consent")
     if action.consent is not None:
-        _check_answer(request, action.consent, patient, entry)
+        _check_cited_consent(request, action.consent, patient, entry)
     decided = replace(
         entry,
         effect=action.effect,
@@ -118,7 +118,9 @@ def decide_request(request: Request, action: AccessDecide) -> None:
     ACCESS_REQUEST.put(request.state, action.request, entry=decided)
 
 
-def _check_answer(request: Request, consent: bytes, patient: bytes, entry: RequestEntry) -> None:
+def _check_cited_consent(
+    request: Request, consent: bytes, patient: bytes, entry: RequestEntry
+) -> None:
     """Requires an active permission from this patient for the requester."""
     granted = CONSENT.get(request.state, consent)
     if granted is None:

@@ -15,13 +15,7 @@ from ledger.authority import (
     treats_patients,
 )
 from ledger.identity.proxies import check_registered
-from ledger.ids import (
-    OWNER_BYTES,
-    TIME_BYTES,
-    emergency_summary,
-    organization_owner,
-    owner_of,
-)
+from ledger.ids import OWNER_BYTES, TIME_BYTES, emergency_summary, organization_owner, owner_of
 from ledger.notes import keep_note
 from ledger.records.scopes import check_open, end_epochs
 from ledger.request import Request

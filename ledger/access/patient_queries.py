@@ -11,15 +11,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from ledger.access.decision import (
-    Actor,
-    Decision,
-    Exemption,
-    Target,
-    decide,
-    exemptions,
-    target_of,
-)
+from ledger.access.decision import Actor, Decision, Exemption, Target, decide, exemptions, target_of
 from ledger.access.local_log import EMPTY
 from ledger.ids import OWNER_BYTES, TIME_BYTES, logged_ms, organization_owner, owner_of
 from ledger.queries import members, members_since, organizations

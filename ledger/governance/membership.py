@@ -13,13 +13,7 @@ from msgspec.structs import replace
 from chain.errors import Rejected
 from chain.genesis import NodeEntry
 from chain.readiness import Readiness, SignedReadiness
-from chain.validators import (
-    VALIDATORS_MAX,
-    Validator,
-    Validators,
-    ValidatorSet,
-    quorum,
-)
+from chain.validators import VALIDATORS_MAX, Validator, Validators, ValidatorSet, quorum
 from ledger.authority import is_organization_suspended, organization_of
 from ledger.queries import parameters_in, pending_activation
 from ledger.request import BlockContext, Request

@@ -128,7 +128,7 @@ def _begin(request: Request, erasure: bytes, entry: ErasureEntry) -> ErasureEntr
     else:
         ERASED_RECORD.put(request.state, entry.record, entry=TombstoneEntry(erasure))
     retained = policies(request.state).retention_ms > 0
-    return _moved(request, entry, "examining" if retained else "burying", START)
+    return _advance(request, entry, "examining" if retained else "burying", START)
 
 
 def _examine(request: Request, erasure: bytes, entry: ErasureEntry) -> ErasureEntry:
@@ -142,8 +142,8 @@ def _examine(request: Request, erasure: bytes, entry: ErasureEntry) -> ErasureEn
             return _refuse(request, erasure, entry)
         walk = found.walk
         if seen == STEP_ENTRIES_MAX:
-            return _moved(request, entry, "examining", walk)
-    return _moved(request, entry, "burying", START)
+            return _advance(request, entry, "examining", walk)
+    return _advance(request, entry, "burying", START)
 
 
 def _is_retained(request: Request, found: Found) -> bool:
@@ -160,7 +160,7 @@ def _refuse(request: Request, erasure: bytes, entry: ErasureEntry) -> ErasureEnt
         close(request, owner_of(erasure), entry.category, erased=False)
     else:
         ERASED_RECORD.put(request.state, entry.record, entry=None)
-    return _moved(request, entry, "refused", START)
+    return _advance(request, entry, "refused", START)
 
 
 def _write_tombstones(request: Request, erasure: bytes, entry: ErasureEntry) -> ErasureEntry:
@@ -172,11 +172,11 @@ def _write_tombstones(request: Request, erasure: bytes, entry: ErasureEntry) -> 
             hashes += 1
         walk = found.walk
         if seen == STEP_ENTRIES_MAX or hashes - entry.hashes == STEP_HASHES_MAX:
-            return _moved(request, entry, "burying", walk, hashes)
-    return _moved(request, entry, "erased", walk, hashes)
+            return _advance(request, entry, "burying", walk, hashes)
+    return _advance(request, entry, "erased", walk, hashes)
 
 
-def _moved(
+def _advance(
     request: Request, entry: ErasureEntry, status: ErasureStatus, walk: Walk, hashes: int = 0
 ) -> ErasureEntry:
     ended = request.block.timestamp_ms if status in {"erased", "refused"} else None

@@ -8,12 +8,7 @@ from msgspec import Meta
 from chain.codec import Record
 from chain.types import CategoryId, Hash, MemberId, Milliseconds, PrincipalId, RecordId, Unsigned
 from ledger.schema.fields import Answer, CaseId, Categories, ItemId, Outcome, Reference, Version
-from ledger.schema.table import (
-    Table,
-    binary,
-    uint32,
-    uint64,
-)
+from ledger.schema.table import Table, binary, uint32, uint64
 
 
 class EmergencyOpen(Record, frozen=True, tag="emergency.open"):

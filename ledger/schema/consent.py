@@ -34,11 +34,7 @@ from ledger.schema.fields import (
     Purposes,
     StandingKey,
 )
-from ledger.schema.table import (
-    Table,
-    binary,
-    uint64,
-)
+from ledger.schema.table import Table, binary, uint64
 
 
 class ProxyKeys(Record, frozen=True):

@@ -24,11 +24,7 @@ from chain.types import (
 from chain.validators import VALIDATORS_MAX
 from ledger.schema.fields import ProposalId, ProposalStatus, Side
 from ledger.schema.succession import Loss
-from ledger.schema.table import (
-    SINGLETON,
-    Table,
-    binary,
-)
+from ledger.schema.table import SINGLETON, Table, binary
 
 ACTIVATION_BLOCKS: Final = 1_000
 """The default number of blocks between the deciding vote and the activation of new rules."""

@@ -18,12 +18,7 @@ from chain.types import (
     Role,
 )
 from chain.validators import Validators
-from ledger.schema.table import (
-    SINGLETON,
-    Table,
-    binary,
-    text,
-)
+from ledger.schema.table import SINGLETON, Table, binary, text
 
 StaffKind = Literal["administrator", "clinician", "device", "service", "auditor"]
 """The kinds of principal that an administrator enrolls."""

@@ -7,10 +7,7 @@ from msgspec import Meta
 from chain.codec import Record
 from chain.types import MemberId, Milliseconds, PrincipalId, RecordId
 from ledger.schema.fields import Version
-from ledger.schema.table import (
-    Table,
-    binary,
-)
+from ledger.schema.table import Table, binary
 
 
 class PatientMerge(Record, frozen=True, tag="patient.merge"):

@@ -12,10 +12,7 @@ from chain.codec import Record
 from chain.genesis import Positive
 from chain.types import Role, Unsigned
 from ledger.schema.consent import ACTIVE_CONSENTS_MAX
-from ledger.schema.table import (
-    SINGLETON,
-    Table,
-)
+from ledger.schema.table import SINGLETON, Table
 from ledger.state import EntryReader
 
 MINUTE_MS: Final = 60_000

@@ -21,14 +21,7 @@ from ledger.schema.supply_fields import (
     Totals,
     Verdict,
 )
-from ledger.schema.table import (
-    Table,
-    binary,
-    terminated,
-    text,
-    uint32,
-    uint64,
-)
+from ledger.schema.table import Table, binary, terminated, text, uint32, uint64
 
 Count = Annotated[int, Meta(ge=0, le=10**12)]
 

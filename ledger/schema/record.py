@@ -6,18 +6,8 @@ from msgspec import Meta
 
 from chain.codec import Record
 from chain.types import CategoryId, Hash, MemberId, Milliseconds, PrincipalId, RecordId, Unsigned
-from ledger.schema.fields import (
-    AccessId,
-    ConsentId,
-    Epoch,
-    KeyCommitment,
-    Version,
-)
-from ledger.schema.table import (
-    Table,
-    binary,
-    uint32,
-)
+from ledger.schema.fields import AccessId, ConsentId, Epoch, KeyCommitment, Version
+from ledger.schema.table import Table, binary, uint32
 
 
 class CategoryOpen(Record, frozen=True, tag="category.open"):

@@ -8,11 +8,7 @@ from chain.codec import Record
 from chain.keys import EncryptionKey
 from chain.types import CategoryId, Hash, MemberId, Milliseconds, PrincipalId, PublicKey
 from ledger.schema.fields import Epoch
-from ledger.schema.table import (
-    Table,
-    binary,
-    uint64,
-)
+from ledger.schema.table import Table, binary, uint64
 
 
 class PatientActivate(Record, frozen=True, tag="patient.activate"):

@@ -10,10 +10,7 @@ from chain.types import Hash, MemberId, Milliseconds
 from ledger.schema.fields import ProposalId
 from ledger.schema.record import KeyRelease
 from ledger.schema.recovery import KeyReseal
-from ledger.schema.table import (
-    Table,
-    binary,
-)
+from ledger.schema.table import Table, binary
 
 LOSS_MAX: Final = 1_000
 Loss = Annotated[str, Meta(max_length=LOSS_MAX)]

@@ -73,7 +73,11 @@ class Custody(NamedTuple):
 def item_of(state: EntryReader, item: str) -> ItemEntry | None:
     """Returns an item's entry, updated if its container has been emptied, or None if unknown."""
     entry = state.read(ITEM.key(item), ITEM)
-    return entry if entry is None or entry.packed is None else loosened(state, entry, entry.packed)
+    return (
+        entry
+        if entry is None or entry.packed is None
+        else resolve_emptied(state, entry, entry.packed)
+    )
 
 
 def container_of(state: EntryReader, item: str) -> ContainerEntry:
@@ -83,7 +87,7 @@ def container_of(state: EntryReader, item: str) -> ContainerEntry:
     return entry
 
 
-def loosened(state: EntryReader, entry: ItemEntry, packed: Packed) -> ItemEntry:
+def resolve_emptied(state: EntryReader, entry: ItemEntry, packed: Packed) -> ItemEntry:
     """Returns `entry` as unpacked if its container has been emptied since it was packed. It then
     takes the container's custodian, quality holds and exposure."""
     if container_of(state, packed.container).generation == packed.generation:

@@ -11,7 +11,7 @@ from ledger.state import EntryReader, Overlay
 NO_HISTORY: Final = History((), 0)
 
 
-def touched(state: Overlay, subject: str, history: History, number: EventNumber) -> History:
+def append_event(state: Overlay, subject: str, history: History, number: EventNumber) -> History:
     """Returns the history of `subject` with event `number` added, unless it is already there."""
     events = history.events
     if events and events[-1] == number:

@@ -51,7 +51,7 @@ def detach(context: EventContext) -> None:
     devices = action.devices
     if not (action.items or action.quantities or devices):
         devices = context.container(parent).devices
-    take_off(context, parent, devices)
+    detach_devices(context, parent, devices)
 
 
 def unpack_named(context: EventContext) -> None:
@@ -62,7 +62,7 @@ def unpack_named(context: EventContext) -> None:
         unpack(context)
 
 
-def take_off(context: EventContext, parent: str, devices: tuple[PrincipalId, ...]) -> None:
+def detach_devices(context: EventContext, parent: str, devices: tuple[PrincipalId, ...]) -> None:
     """Detaches devices from the parent. Removing the last one clears the record of their
     readings."""
     state, container = context.state, context.container(parent)

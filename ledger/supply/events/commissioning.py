@@ -22,16 +22,11 @@ from ledger.schema.goods import (
     NumberEntry,
     ProductEntry,
 )
-from ledger.schema.supply_fields import (
-    ClassQuantities,
-    ClassQuantity,
-    ItemGroups,
-    LotFacts,
-)
+from ledger.schema.supply_fields import ClassQuantities, ClassQuantity, ItemGroups, LotFacts
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, amount_of, millionths
 from ledger.supply.custody import gtin_of, lot_of, product_of
 from ledger.supply.events.event_context import EventContext, is_empty
-from ledger.supply.histories import NO_HISTORY, touched
+from ledger.supply.histories import NO_HISTORY, append_event
 from ledger.supply.holdings import NOWHERE
 from ledger.supply.outcomes import own_lot
 from ledger.supply.tallies import Tally
@@ -99,7 +94,7 @@ def uncommission(
     that ends up empty loses its expiry date."""
     pieces, loose = Tally(), Tally()
 
-    def take_back(item: str) -> None:
+    def reverse_one(item: str) -> None:
         entry = context.in_hand(item)
         if entry.contains and not is_empty(context.container(item)):
             raise Rejected("supply.not_empty")
@@ -107,7 +102,7 @@ def uncommission(
             pieces.count(entry.lot)
         context.write(item, replace(entry, status="undone"))
 
-    context.each(groups, items_field, take_back)
+    context.each(groups, items_field, reverse_one)
     for index, quantity in enumerate(quantities):
         holding = HOLDING.get(context.state, quantity.item_class, context.organization)
         loose.add_amount(quantity.item_class, quantity.amount)
@@ -170,7 +165,7 @@ class _Commissioner:
         if known is not None:
             if known.status != "undone":
                 raise Rejected("supply.already_commissioned")
-            history = touched(context.state, item, known.history, context.number)
+            history = append_event(context.state, item, known.history, context.number)
             context.state.write(key, ITEM, _recommissioned(pack, known, history))
         else:
             context.state.write(key, ITEM, pack)

@@ -23,13 +23,13 @@ from ledger.schema.goods import (
 from ledger.schema.policies import SupplyPolicies, supply_policies
 from ledger.schema.supply_fields import EVENT_LOTS_MAX, Hold, ItemGroups, Status
 from ledger.state import Overlay
-from ledger.supply.custody import ORDER, holds_in, holds_of_class, loosened, lot_of
+from ledger.supply.custody import ORDER, holds_in, holds_of_class, lot_of, resolve_emptied
 from ledger.supply.events.steps import RETURNED, Rule
-from ledger.supply.histories import touched
+from ledger.supply.histories import append_event
 from ledger.supply.holdings import Moves
 from ledger.supply.naming import names_in
 from ledger.supply.quality.conditions import verdict_of
-from ledger.supply.quality.holds import refuse
+from ledger.supply.quality.holds import reject_for_hold
 from ledger.supply.tallies import Tally
 
 _PACKING: Final = ("pack", "unpack", "attach", "detach")
@@ -178,7 +178,7 @@ class EventContext:
         if entry is None or entry.status == "undone":
             raise Rejected("supply.unknown_item")
         packed = entry.packed
-        return entry if packed is None else loosened(self.state, entry, packed)
+        return entry if packed is None else resolve_emptied(self.state, entry, packed)
 
     def in_hand(self, item: str) -> ItemEntry:
         """Returns an item's entry, requiring it to be unpacked and in the organization's
@@ -198,11 +198,11 @@ class EventContext:
 
     def history(self, subject: str, history: History) -> History:
         """Returns the history of `subject` with this event added."""
-        return touched(self.state, subject, history, self.number)
+        return append_event(self.state, subject, history, self.number)
 
     def write(self, item: str, entry: ItemEntry) -> None:
         """Writes an item, adding this event to its history."""
-        history = touched(self.state, item, entry.history, self.number)
+        history = append_event(self.state, item, entry.history, self.number)
         self.state.write(ITEM.key(item), ITEM, replace(entry, history=history))
 
     def container(self, item: str) -> ContainerEntry:
@@ -221,7 +221,7 @@ class EventContext:
         shipping a partially dispensed pack."""
         if entry.holds:
             found = [holds_in(entry.holds)[0], self._class_hold(entry.lot) if entry.lot else None]
-            refuse(min((each for each in found if each is not None), key=ORDER.index))
+            reject_for_hold(min((each for each in found if each is not None), key=ORDER.index))
         if entry.uses and self.rule.effect == "ship":
             raise Rejected("supply.in_use")
         if entry.lot:
@@ -237,7 +237,7 @@ class EventContext:
         """Requires a lot to be free of quality holds."""
         hold = self._class_hold(item_class)
         if hold is not None:
-            refuse(hold, field)
+            reject_for_hold(hold, field)
 
     def _class_hold(self, item_class: str) -> Hold | None:
         """Returns the most serious quality hold on a lot. The result is cached."""

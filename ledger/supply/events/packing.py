@@ -221,7 +221,7 @@ class Unpacker:
     def empty(self) -> None:
         """Empties the container without writing the entries of its items.
 
-        Their state derives from the `EmptiedEntry` and the new generation (`custody.loosened`).
+        Their state follows from `EmptiedEntry` and the generation (`custody.resolve_emptied`).
         """
         context, container = self._context, self._container
         if container.loose:

@@ -34,14 +34,14 @@ def receive(context: EventContext) -> None:
 def accept(context: EventContext) -> None:
     """Receives goods in transit, or observes goods already in custody, but not both in one
     event."""
-    under = [False, False]
+    seen_moving = [False, False]
     arrivals, observer = Arrivals(context, returning=False), Observer(context)
 
     def take(item: str) -> None:
         entry = context.find(item)
         moving = entry.packed is None and entry.shipment is not None
-        under[moving] = True
-        if all(under):
+        seen_moving[moving] = True
+        if all(seen_moving):
             raise Rejected("supply.not_in_transit")
         if moving:
             arrivals.take(item)
@@ -49,7 +49,7 @@ def accept(context: EventContext) -> None:
             observer.see(item)
 
     context.each_subject(take)
-    if under[True] or not under[False]:
+    if seen_moving[True] or not seen_moving[False]:
         arrivals.take_amounts(context.organization)
     else:
         observe_amounts(context)

@@ -100,7 +100,7 @@ def write_shipment(state: Overlay, number: int, shipment: ShipmentEntry) -> None
     SHIPMENT_TO.put(state, shipment.receiver, number, entry=due)
 
 
-def take_back(context: EventContext, number: int) -> None:
+def reverse_shipment(context: EventContext, number: int) -> None:
     """Reverses a shipping event, provided that nothing has been received."""
     shipment, carried = read_shipment(context.state, number), Tally()
     if shipment.received or shipment.void or shipment.open != shipment.shipped:

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from chain.errors import Rejected
 from ledger.schema.goods import EVENT, EVENT_NUMBER, RECENT_EVENTS_MAX, EventEntry
-from ledger.supply.events.attaching import attach, take_off
+from ledger.supply.events.attaching import attach, detach_devices
 from ledger.supply.events.commissioning import uncommission
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.facts import facts_of
@@ -23,7 +23,7 @@ from ledger.supply.events.finishing import (
 )
 from ledger.supply.events.packing import pack, parent_of, take_out
 from ledger.supply.events.receiving import return_all
-from ledger.supply.events.shipping import take_back
+from ledger.supply.events.shipping import reverse_shipment
 from ledger.supply.events.transforming import reverse_transformation
 from ledger.supply.histories import latest
 
@@ -105,7 +105,7 @@ def _reverse(context: EventContext, number: int, entry: EventEntry) -> None:  # 
         case "ship" if action.receiver is None:
             restore_all(context, "exported", "active")
         case "ship":
-            take_back(context, number)
+            reverse_shipment(context, number)
         case "receive" | "accept" if entry.shipment is not None:
             return_all(context, entry.shipment, number)
         case "finish" if entry.before is not None:
@@ -116,7 +116,7 @@ def _reverse(context: EventContext, number: int, entry: EventEntry) -> None:  # 
             reverse_transformation(context)
         case "attach":
             take_out(context)
-            take_off(context, parent_of(context), action.devices)
+            detach_devices(context, parent_of(context), action.devices)
         case "detach" if named or action.devices:
             attach(context)
         case "observe" | "accept":

@@ -150,7 +150,7 @@ def take(state: Overlay, item: str, reading: Reading) -> None:
     if outside:
         if reading.from_ms == reading.to_ms and reported_ms is not None:
             since_ms = min(since_ms, reported_ms)
-        spans, more_ms = added(container.outside, since_ms, reading.to_ms)
+        spans, more_ms = merge_period(container.outside, since_ms, reading.to_ms)
         measured = replace(measured, outside=spans)
         entry = replace(entry, exposure_ms=entry.exposure_ms + more_ms)
         state.write(ITEM.key(item), ITEM, entry)
@@ -208,7 +208,9 @@ def check_reporting_gap(state: Overlay, item: str, now_ms: int) -> None:
         _hold_if_exceeded(state, item, silent, limits, outside=False, gap=True, since_ms=since_ms)
 
 
-def added(outside: tuple[Span, ...], from_ms: int, to_ms: int) -> tuple[tuple[Span, ...], int]:
+def merge_period(
+    outside: tuple[Span, ...], from_ms: int, to_ms: int
+) -> tuple[tuple[Span, ...], int]:
     """Merges a period into `outside`, and returns the sorted periods and the time that was
     added."""
     start_ms, end_ms, known_ms = from_ms, to_ms, 0

@@ -13,7 +13,12 @@ from ledger.schema.quality import EXCURSION, ExcursionDispose, ExcursionEntry
 from ledger.supply.custody import Custody, item_of
 from ledger.supply.events.event_context import is_empty
 from ledger.supply.quality.holds import lift_hold
-from ledger.supply.quality.roles import QUALITY_KINDS, active, manufacturer_of_item, signs_for
+from ledger.supply.quality.roles import (
+    QUALITY_KINDS,
+    manufacturer_of_item,
+    require_active,
+    signs_for,
+)
 
 
 def dispose(request: Request, action: ExcursionDispose) -> None:
@@ -22,7 +27,7 @@ def dispose(request: Request, action: ExcursionDispose) -> None:
     `release` lifts the quality hold and resets the exposure. After `destroy` the item stays on
     hold, and can only be destroyed or returned.
     """
-    found = active(request.state, action.item, "item")
+    found = require_active(request.state, action.item, "item")
     organization = signs_for(request, QUALITY_KINDS)
     manufacturer = manufacturer_of_item(request.state, action.item, found.entry)
     if organization is None or organization != manufacturer:

@@ -23,7 +23,7 @@ from ledger.state import EntryReader, Overlay
 from ledger.supply.custody import container_of, holds_in, item_of
 
 
-def refuse(hold: Hold, field: str = "") -> NoReturn:
+def reject_for_hold(hold: Hold, field: str = "") -> NoReturn:
     """Raises the rejection that corresponds to a quality hold."""
     match hold:
         case "recalled":
@@ -41,7 +41,7 @@ def refuse(hold: Hold, field: str = "") -> NoReturn:
 def check_bits(bits: int, field: str = "") -> None:
     """Raises `Rejected` if `bits` contains any quality hold."""
     if bits:
-        refuse(holds_in(bits)[0], field)
+        reject_for_hold(holds_in(bits)[0], field)
 
 
 def place_hold(state: Overlay, item: Item, bit: int) -> None:

@@ -29,10 +29,10 @@ from ledger.supply.quality.holds import lift_hold, place_hold
 from ledger.supply.quality.roles import (
     PERSON_KINDS,
     SITE_KINDS,
-    active,
     decides_for,
     manufacturer_of_class,
     manufacturer_of_item,
+    require_active,
     signs_for,
 )
 
@@ -149,5 +149,5 @@ def _parties(request: Request, subject: str) -> tuple[str | None, str | None]:
         if manufacturer is None:
             raise Rejected("supply.unknown_product", "subject")
         return manufacturer, None
-    found = active(request.state, subject, "subject")
+    found = require_active(request.state, subject, "subject")
     return manufacturer_of_item(request.state, subject, found.entry), found.custodian

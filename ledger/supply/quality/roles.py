@@ -43,7 +43,7 @@ def decides_for(request: Request, kinds: tuple[PrincipalKind, ...], member: str)
     )
 
 
-def active(state: EntryReader, item: str, field: str) -> Custody:
+def require_active(state: EntryReader, item: str, field: str) -> Custody:
     """Returns an item's custody. Rejects an item that is unknown or has a final status."""
     found = custody_of(state, item)
     if found is None or found.status == "undone":

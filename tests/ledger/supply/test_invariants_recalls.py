@@ -239,7 +239,7 @@ class Recalls(RuleBasedStateMachine):
     # Invariants.
 
     def check(self, sheet: Sheet, name: str, lots: set[str]) -> None:
-        expected, state = brute_force.verification_response(sheet, lots), self.chain.state
+        expected, state = brute_force.answer(sheet, lots), self.chain.state
         progress, cut = progress_of(state, person(name))
         assert not cut
         patients = {

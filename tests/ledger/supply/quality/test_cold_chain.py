@@ -7,7 +7,7 @@ from chain.block import OK, Result
 from ledger.schema.goods import ATTACHED_DEVICE, HELD_BY_EVENT, HELD_EXCURSION, Span
 from ledger.schema.identity import PrincipalEnroll
 from ledger.schema.quality import EXCURSION, ExcursionEntry
-from ledger.supply.quality.cold_chain import added
+from ledger.supply.quality.cold_chain import merge_period
 from tests.ledger.harness import ENCRYPTION, START_MS, key, person
 from tests.ledger.supply.harness import (
     COLD,
@@ -280,12 +280,12 @@ def test_merges_out_of_range_periods() -> None:
     spans: tuple[Span, ...] = ()
     total = 0
     for start, end, more in ((0, 10, 10), (20, 30, 10), (5, 25, 10), (0, 30, 0), (40, 41, 1)):
-        spans, longer = added(spans, start, end)
+        spans, longer = merge_period(spans, start, end)
         assert longer == more
         total += more
     assert spans == (Span(0, 30), Span(40, 41))
     for number in range(20):
-        spans, _ = added(spans, 100 + 10 * number, 101 + 10 * number)
+        spans, _ = merge_period(spans, 100 + 10 * number, 101 + 10 * number)
     assert len(spans) == 8
 
 
