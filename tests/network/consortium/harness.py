@@ -5,6 +5,7 @@ import contextlib
 import signal
 import subprocess
 import sys
+import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -32,6 +33,7 @@ A, B, MANUFACTURER, WHOLESALER = NODES
 NEW = "clinic"
 ROOT = Path(__file__).parents[3]
 OLD_VERSION, NEXT_VERSION = "cli", "tests.support.next_version"
+POLL_S = 0.2
 PAUSE_S = 0.4
 """The pause between a client's transactions, which leaves CPU time for the commands."""
 
@@ -84,7 +86,7 @@ class Consortium:
         async def is_ready() -> bool:
             return not any([(await self.status(name))["reasons"] for name in names])
 
-        await async_until(is_ready)
+        await async_until(is_ready, poll_s=POLL_S)
 
     def log(self, name: str) -> str:
         return "".join(path.read_text() for path in sorted((self.paths[name] / "log").iterdir()))
@@ -136,7 +138,7 @@ class Consortium:
         async def have_it() -> bool:
             return all([(await self.status(name))["height"] >= height for name in names])
 
-        await async_until(have_it)
+        await async_until(have_it, poll_s=POLL_S)
 
     def signed(self, member: str, *actions: Any) -> bytes:
         wallet, encoded = self.administrator(member), tuple(map(ACTION.encode, actions))
@@ -174,8 +176,10 @@ class Consortium:
                     async with self.api(node, deadline_s=1) as api:
                         while True:
                             raw = self.signed(B, enrollment())
+                            started_s = time.monotonic()
                             self.accepted.append((await api.submit(raw, wait="accepted")).id)
-                            await asyncio.sleep(PAUSE_S)
+                            # Slow down on a busy machine, or restarted nodes never catch up.
+                            await asyncio.sleep(PAUSE_S + 10 * (time.monotonic() - started_s))
                 await asyncio.sleep(PAUSE_S)
 
         async with asyncio.TaskGroup() as tasks:
@@ -195,7 +199,7 @@ class Consortium:
             is_idle = not any(each["mempool"]["transactions"] for each in seen)
             return seen[0] if len(tips) == 1 and is_idle else None
 
-        return await async_until(agreed)
+        return await async_until(agreed, poll_s=POLL_S)
 
 
 def enrollment() -> PrincipalEnroll:

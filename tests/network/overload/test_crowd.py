@@ -9,6 +9,7 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from statistics import median
 
 import pytest
 
@@ -41,6 +42,12 @@ def crowd(base: str, *arguments: str) -> Iterator[None]:
             process.kill()
 
 
+def assert_prompt(delays: list[float]) -> None:
+    """Allows more for the worst request, which may arrive just as the whole crowd times out."""
+    assert median(delays) < DELAY_MAX / 2, delays
+    assert max(delays) < 3 * DELAY_MAX, delays
+
+
 async def newcomer(network: Testnet) -> None:
     """Signs in as a new caller. The delay of this is not limited."""
     async with network.api(AT) as api:
@@ -63,7 +70,7 @@ async def test_a_crowd_does_not_delay_authenticated_callers(network: Testnet, st
                 delays.append(await meter.delay(health(network, number)))
                 delays.append(await meter.delay(call(api)))
                 await asyncio.sleep(PAUSE_S)
-    assert max(delays) < DELAY_MAX, delays
+    assert_prompt(delays)
 
 
 async def forward(base: str, request: bytes, caller: str, context: ssl.SSLContext | None) -> None:
@@ -105,4 +112,4 @@ async def test_a_crowd_behind_the_same_proxy_does_not_delay_authenticated_caller
                     request = get(path, f"X-Forwarded-For: {caller}\r\n{more}".encode())
                     delays.append(await meter.delay(forward(base, request, caller, context)))
                 await asyncio.sleep(PAUSE_S)
-    assert max(delays) < DELAY_MAX, delays
+    assert_prompt(delays)

@@ -288,7 +288,7 @@ async def test_a_tampered_local_log_is_detected_and_no_entry_is_skipped(
     output = await async_until(problem)
     assert "line" in output
     status = (await gateways.network.get(A))["gateway"]["deferred"]
-    assert "changed" in status["problem"]
+    assert "was modified" in status["problem"]
     log = b"".join(each.read_bytes() for each in (gateways.network.path / A / "log").iterdir())
     assert b"local log" in log
     await gateways.network.commit(A)
