@@ -524,10 +524,8 @@ class Quality(RuleBasedStateMachine):
             for told in progress:
                 held, given = expected.get(told.organization, (0, 0))
                 assert (told.held, told.dispensed) == (pieces(held), pieces(given))
-                verification_response = told.acknowledgement
-                assert (
-                    None if verification_response is None else verification_response.held
-                ) == statement.get(told.organization)
+                stored = told.acknowledgement
+                assert (None if stored is None else stored.held) == statement.get(told.organization)
 
 
 TestQuality = Quality.TestCase
