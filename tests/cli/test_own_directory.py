@@ -110,6 +110,7 @@ def arguments_of(name: str) -> list[str]:
     for each in COMMANDS[name].params:
         if each.required and not {"--dir", "--as"} & set(each.opts):
             is_choice = isinstance(each.type, click.Choice)
+            assert is_choice or each.name in VALUES, f"add a value for {each.name!r} to VALUES"
             value = each.type.choices[0] if is_choice else VALUES[str(each.name)]  # type: ignore[attr-defined]
             words += [each.opts[0], value] if isinstance(each, click.Option) else [value]
     return words
@@ -185,7 +186,10 @@ class Operator:
     def caller(self, name: str, *options: object) -> str:
         """Runs a command and returns the principal that it signed in as."""
         outcome = self.run(name, *options)
-        assert self.fake_node.callers, outcome.err
+        assert self.fake_node.callers, (
+            f"`{name}` did not sign in. Add it to BY_PERSONS if it uses personal_command, or to "
+            f"ARGUMENTS if it needs other arguments. It printed: {outcome.err}"
+        )
         return self.fake_node.callers[0]
 
     def id_of(self, kind: str) -> str:
@@ -218,7 +222,9 @@ def test_every_command_signs_in_with_the_right_default_wallet(
 ) -> None:
     kind = "administrator" if name in BY_ADMINISTRATORS else "service"
     elsewhere = ("--api", operator.fake_node.url) if name == "node find-peers" else ()
-    assert operator.caller(name, "--dir", operator.path, *elsewhere) == operator.id_of(kind)
+    assert operator.caller(name, "--dir", operator.path, *elsewhere) == operator.id_of(kind), (
+        "BY_ADMINISTRATORS must list exactly the commands that use administrator_command"
+    )
 
 
 def test_commands_documented_for_administrators_default_to_that_wallet() -> None:

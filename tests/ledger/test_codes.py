@@ -50,7 +50,8 @@ def test_codes_fit_a_result_and_explanations_are_sentences() -> None:
 
 def test_every_rule_has_a_test_that_names_its_code() -> None:
     tests = "".join(path.read_text() for path in Path(__file__).parent.rglob("test_*.py"))
-    assert [code for code in REJECTIONS if f'"{code}"' not in tests] == []
+    untested = [code for code in REJECTIONS if f'"{code}"' not in tests]
+    assert untested == [], "test each of these codes in tests/ledger"
 
 
 def floating(tree: ast.AST) -> Iterator[int]:

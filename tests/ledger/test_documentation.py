@@ -97,7 +97,9 @@ def test_every_table_is_used_with_its_entry_type(monkeypatch: pytest.MonkeyPatch
     agree(changing, joining("in", card_of("clinic")), "clinic")
     leave(changing, "hospital-a", "clinic")
     assert decide(Harness(), change("terms", term_blocks=5), ("admin-a", "admin-b", "admin-w")).ok
-    assert seen == {each.prefix: {each.shape} for each in TABLES.values()}
+    assert seen == {each.prefix: {each.shape} for each in TABLES.values()}, (
+        "use each new table in tests/ledger/care_scenario.py, or in supply_scenario below"
+    )
 
 
 def supply_scenario(chain: SupplyHarness) -> None:

@@ -26,13 +26,14 @@ def tried() -> list[Trial]:
 
 
 def test_every_action_field_is_tried_with_edge_cases(tried: list[Trial]) -> None:
-    """A new action needs an example in `edge_cases.scenarios.SCENARIOS`; the rest is generated."""
     fields = {
         f"{kind.__struct_config__.tag} {field}"
         for kind in get_args(Action)
         for field in fields_of(kind)
     }
-    assert fields - {f"{each.tag} {each.case.field}" for each in tried} == set()
+    assert fields - {f"{each.tag} {each.case.field}" for each in tried} == set(), (
+        "add an example of each new action to SCENARIOS in tests/ledger/edge_cases/scenarios.py"
+    )
 
 
 def test_edge_case_outcomes_are_unchanged(
@@ -44,7 +45,9 @@ def test_edge_case_outcomes_are_unchanged(
     ).lstrip()
     if request.config.getoption("--rewrite-transcripts"):
         OUTCOMES.write_text(now, "utf-8")
-    assert now == OUTCOMES.read_text("utf-8")
+    assert now == OUTCOMES.read_text("utf-8"), (
+        "run this file with --rewrite-transcripts, and review the diff of edge_cases.txt"
+    )
 
 
 def group(tried: list[Trial], key: Any) -> list[tuple[str, list[Trial]]]:

@@ -192,4 +192,7 @@ def test_the_recording_has_every_kind_of_action() -> None:
         for raw in block.transactions
         for action in BODY.decode(SIGNED.decode(raw).body).actions
     }
-    assert recorded == set(RULE_SETS[1].rules)
+    assert recorded == set(RULE_SETS[1].rules), (
+        "if version 1 is unpublished, add the action to SCENARIOS in edge_cases/scenarios.py "
+        "and run this file with --rewrite-transcripts"
+    )

@@ -75,7 +75,9 @@ def test_every_patient_command_has_a_row() -> None:
         for group in (SECTIONS["Records"] | SECTIONS["Keys"]).keys() - ABOUT_NO_PATIENT
         for command in commands(group, cli.get_command(context, group))
     }
-    assert found == OPENING_COMMANDS.keys() | LISTING_COMMANDS.keys() | WRITING | ELSEWHERE
+    assert found == OPENING_COMMANDS.keys() | LISTING_COMMANDS.keys() | WRITING | ELSEWHERE, (
+        "add each new command to OPENING_COMMANDS, LISTING_COMMANDS or WRITING"
+    )
 
 
 class CommandRunner:

@@ -356,5 +356,7 @@ def test_follows_exactly_the_actions_that_change_a_decision() -> None:
         tried.add(kind)
         if grounds(harness.state) != before and AFFECTED_PATIENTS.keys().isdisjoint(earlier):
             changing.add(kind)
-    assert tried == set(get_args(Action))
+    assert tried == set(get_args(Action)), (
+        "add an example of each new action to SCENARIOS in tests/ledger/edge_cases/scenarios.py"
+    )
     assert changing == set(AFFECTED_PATIENTS), "update gateway.records.visibility.AFFECTED_PATIENTS"

@@ -131,7 +131,9 @@ def path_of(route: Route) -> str:
 def test_only_the_listed_routes_are_public() -> None:
     public = {route.path for route in ROUTES if route.access and route.access.public}
     assert public == PUBLIC
-    assert {route.name for route in GUARDED} == set(ALLOWED)
+    assert {route.name for route in GUARDED} == set(ALLOWED), (
+        "ALLOWED needs a row for each route that is not public"
+    )
 
 
 @pytest.mark.parametrize("route", GUARDED, ids=lambda route: route.name)
