@@ -32,7 +32,8 @@ PAUSE_S = 1 / 12
 
 
 def hashes(count: int = ANNOUNCED_IDS_MAX) -> tuple[bytes, ...]:
-    return tuple(random_bytes(32) for _ in range(count))
+    raw = random_bytes(32 * count)
+    return tuple(raw[start : start + 32] for start in range(0, len(raw), 32))
 
 
 MESSAGES: dict[str, Callable[[], Iterable[BulkMessage]]] = {
@@ -93,10 +94,13 @@ async def flood(path: Path) -> None:
         while True:
             name = (await following).strip()
             following = asyncio.ensure_future(asyncio.to_thread(sys.stdin.readline))
+            due_s = time.monotonic()
             while not following.done():
                 for message in MESSAGES[name]():
                     mesh.broadcast(Channel.BULK, *encode(message))
-                await asyncio.sleep(PAUSE_S)
+                # A fixed schedule keeps the rate above the peers' limit on a busy machine.
+                due_s += PAUSE_S
+                await asyncio.sleep(due_s - time.monotonic())
 
 
 if __name__ == "__main__":
