@@ -59,6 +59,7 @@ _FIX: Final = {
         "use a current wallet for this consortium. A new member's wallets work once it has been "
         "admitted and the node has caught up; check with medlock status"
     ),
+    "auth.state_key": "pass a service or administrator wallet to --as",
     "http.body_too_large": "split the file into smaller ones",
     "item.names_a_product": "specify a lot; medlock supply locate PRODUCT shows who has any",
     "organization.unknown": _MEMBERS,
