@@ -105,5 +105,5 @@ async def check_key(call: Call, key: bytes) -> None:
             "auth.state_key",
             "only services and administrators may read this part of the state",
             field="path.key",
-            fix="use the routes under /v1/patients",
+            fix="request the patient's lists instead of the raw state",
         )

@@ -40,8 +40,8 @@ async function traceOf(session, code, after) {
 
 /** @param {Session} session @param {{legs: {steps: any[]}[]}} trace */
 function answerOf(session, { legs: [{ steps }] }) {
-  const inForce = steps.filter(({ event }) => event.binding && event.error === null);
-  const places = new Set(inForce.map(({ event }) => session.nameOf(event.organization)));
+  const effective = steps.filter(({ event }) => event.binding && event.error === null);
+  const places = new Set(effective.map(({ event }) => session.nameOf(event.organization)));
   return places.size
     ? t("goods.trace.answer", { places: listed([...places]) })
     : t("goods.trace.no_steps");
