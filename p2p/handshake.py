@@ -81,5 +81,5 @@ def agree(ours: Hello, theirs: Hello) -> int:
     version = common_version(ours.software, theirs.software)
     if version is None:
         cause = f"Medlock {theirs.software.name} and {ours.software.name} are too far apart"
-        raise InvalidMessage(OTHER_VERSION, "handshake.release", cause)
+        raise InvalidMessage(OTHER_VERSION, "handshake.software", cause)
     return version
