@@ -10,6 +10,7 @@ from tests.web.checks import loaded
 from tests.web.harness import Consortium, Devices
 from tests.web.patients import REQUEST, Patient, shows
 
+CRYPTOGRAPHY = re.compile(r"/lib/(hpke|notes)\.js|/post-quantum/")
 WATCH = """window.view = {};
 new MutationObserver(() => {
     if (!document.querySelector("nav") || !document.querySelector(".answer")?.textContent) return;
@@ -47,9 +48,7 @@ def test_home_shows_its_first_sentence_before_cryptography_has_loaded(
     patient: Patient, devices: Devices
 ) -> None:
     page, delayed = devices.new(), []
-    page.route(
-        re.compile(r"/lib/(hpke|notes)\.js|/post-quantum/"), lambda route: delayed.append(route)
-    )
+    page.route(CRYPTOGRAPHY, lambda _, request: delayed.append(request))
     page.goto(devices.url(patient.name, "patient/home"), wait_until="commit")
     shows(page, "One thing is waiting")
     until(lambda: page.title() and delayed)  # Calling the page lets Playwright run the route.

@@ -30,8 +30,8 @@ OPEN = """async ([sealed, id, key]) => {
     const {openContent} = await import("/app/lib/content.js");
     return openContent(fromHex(sealed), id, fromHex(key)).then(sha256).then(hex, (it) => it.code);
 }"""
-CACHED_SIZES = """async () => (await import("/app/lib/database.js")).stored("answers", (it) => it.getAll())
-    .then((all) => all.map((each) => each.length))"""
+CACHED_SIZES = """async () => (await import("/app/lib/database.js"))
+    .stored("answers", (it) => it.getAll()).then((all) => all.map((each) => each.length))"""
 
 
 @pytest.fixture
