@@ -8,7 +8,8 @@ from typing import Final
 ROOT: Final = Path(__file__).parents[1]
 MODULES_MAX: Final = 30
 UNSEEDED: Final = re.compile(
-    r"\bos\.urandom\b|\bsecrets\.(?:token_|rand|choice)|^from secrets |^from os import .*\burandom\b",
+    r"\bos\.urandom\b|\bsecrets\.(?:token_|rand|choice)"
+    r"|^from secrets |^from os import .*\burandom\b",
     re.MULTILINE,
 )
 TEST_IMPORT: Final = re.compile(r"^ *(?:from|import) tests\b.*\btest_", re.MULTILINE)
