@@ -49,9 +49,8 @@ def on_page_markdown(markdown: str, **_: object) -> str:
 
 def table(titles: str, rows: Iterable[Iterable[object]]) -> str:
     """Returns a Markdown table. `titles` separates the column titles with `|`."""
-    lines = [titles, re.sub(r"[^|]+", "---", titles)]
-    for row in rows:
-        lines.append(" | ".join(" ".join(str(cell).replace("|", r"\|").split()) for cell in row))
+    cells = ((" ".join(str(cell).replace("|", r"\|").split()) for cell in row) for row in rows)
+    lines = [titles, re.sub(r"[^|]+", "---", titles), *map(" | ".join, cells)]
     return "\n".join(f"| {line} |" for line in lines)
 
 

@@ -9,9 +9,9 @@ ROOT: Final = Path(__file__).parents[1]
 RETIRED: Final = re.compile(
     r"\b((un)?seat|bank|attendant|platter|companion|weather|knob|shelf(?! life)|shelves|mend|liar"
     r"|traitor|world|story|stories|hurried|witness|convict|punish|greet|overhear|surroundings"
-    r"|patience|occupancy|filler|enact(?!ed)|steward|acquaintance|bury|buried|catalogue|whereabouts|anew"
-    r"|whoever|in force|for good(?!s)|under way|processor time|organisation|enrol|refusal|maker|spare"
-    r"|pour|doubt)(s|es|ed|ing)?\b"
+    r"|patience|occupancy|filler|enact(?!ed)|steward|acquaintance|bury|buried|catalogue"
+    r"|whereabouts|anew|whoever|in force|for good(?!s)|under way|processor time|organisation"
+    r"|enrol|refusal|maker|spare|pour|doubt)(s|es|ed|ing)?\b"
 )
 STORED: Final = re.compile(
     r"basis_not_in_force|(emergency|quarantine)\.in_force|-in-force/|has_seat|principal\.enrol\b"
