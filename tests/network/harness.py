@@ -104,12 +104,8 @@ class Testnet:
         """Runs a command against this network's directory."""
         return medlock(group, *arguments, "--dir", self.path, exit_code=exit_code)
 
-    def kill(self, *names: str) -> None:
-        """Sends SIGKILL to the nodes at nearly the same time."""
-        self._signal(signal.SIGKILL, names)
-
     def kill_and_wait(self, *names: str) -> None:
-        """Sends SIGKILL to the nodes and waits until their files are closed."""
+        """Sends SIGKILL to all the nodes together, and waits until their files are closed."""
         pids = self._signal(signal.SIGKILL, names)
         until(lambda: not any(map(has_files, pids)), "the killed nodes to close their files")
 

@@ -19,7 +19,7 @@ async def test_the_primary_is_killed_under_load(faulty_network: Testnet) -> None
 
     async with load(faulty_network, NODES) as acknowledged:
         await async_until(lambda: len(acknowledged) >= 40)
-        faulty_network.kill(primary)
+        faulty_network.kill_and_wait(primary)
         await faulty_network.commit(survivors[0])
     after = await faulty_network.get(survivors[0])
     assert after["primary"] != primary
@@ -91,7 +91,7 @@ async def test_three_nodes_continue_without_the_fourth_which_catches_up_later(
 async def test_all_nodes_are_killed_together_under_load(faulty_network: Testnet) -> None:
     async with load(faulty_network, NODES) as acknowledged:
         await async_until(lambda: len(acknowledged) >= 40)
-        faulty_network.kill(*NODES)
+        faulty_network.kill_and_wait(*NODES)
     await asyncio.to_thread(faulty_network.up)
     assert await faulty_network.is_committed_on_all(acknowledged)
     await faulty_network.wait_for_agreement(await faulty_network.commit("hospital-a"))

@@ -60,7 +60,7 @@ async def cut_in_halves(seen: Register, rng: random.Random) -> None:
 
 
 async def kill_all(seen: Register, _: random.Random) -> None:
-    await asyncio.to_thread(seen.network.kill, *NODES)
+    await asyncio.to_thread(seen.network.kill_and_wait, *NODES)
     await asyncio.to_thread(seen.network.up)
 
 
