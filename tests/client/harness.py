@@ -128,7 +128,7 @@ class Node:
     """If set, requests after the interruptions hang until this event fires."""
     page_max: int = 200
     token_life_s: int = 300
-    recognise: Callable[[], bytes | None] | None = None
+    recognize: Callable[[], bytes | None] | None = None
     """Returns the patient that the gateway recognizes. None if the node has no gateway."""
     tokens: dict[str, bytes] = field(default_factory=dict)
     seen_jti: set[str] = field(default_factory=set)
@@ -207,8 +207,8 @@ class Node:
                 )
             case "GET", ["time"]:
                 return web.json_response({"height": 1, "timestamp_ms": self.ledger.tip_ms})
-            case "POST", ["gateway", "patients", "recognize"] if self.recognise is not None:
-                known = self.recognise()
+            case "POST", ["gateway", "patients", "recognize"] if self.recognize is not None:
+                known = self.recognize()
                 return web.json_response({"patient": None if known is None else known.hex()})
             case "POST", ["transactions"]:
                 return self._submit(self.bodies[-1])

@@ -334,8 +334,8 @@ class Cluster:
             default=(end + 1, ""),
         )
         if self._queue and self._queue[0][0] <= min(at, end):
-            moment, _, action = heapq.heappop(self._queue)
-            self.now = max(self.now, moment)
+            due_s, _, action = heapq.heappop(self._queue)
+            self.now = max(self.now, due_s)
             action()
             return True
         if at > end:

@@ -191,8 +191,8 @@ class TestRule3Accept:
 
     def test_ignores_a_block_that_does_not_match_the_proposal(self) -> None:
         driver = Driver("b")
-        named, beside = driver.block("a", b"x"), driver.block("a", b"y")
-        effects = driver.hear("a", PrePrepare(1, 0, named.header.hash), beside)
+        named, attached = driver.block("a", b"x"), driver.block("a", b"y")
+        effects = driver.hear("a", PrePrepare(1, 0, named.header.hash), attached)
         assert [one.block_hash for one in of(effects, FetchBlock)] == [named.header.hash]
         assert len(sent(driver.perform(driver.replica.fetched(named, driver.now)), Prepare)) == 1
 

@@ -149,18 +149,18 @@ class TestRotation:
             monkeypatch.setattr(node, "send", lambda member, raw: sent.append(raw))
             node.engine._relay.connected("wholesaler")
             node.engine._relay.heard("wholesaler", ())
-            told = []
+            reported = []
             for at in (1, 2):
                 message = Prepare(at, 0, bytes(32))
                 signature = four.keys["hospital-b"].sign(
                     four.genesis.hash, DOMAINS[Prepare], MESSAGE.encode(message)
                 )
                 packet = Packet(Signed("hospital-b", message, signature), None)
-                told.append(PACKET.encode(packet))
-                node.engine.offer(PacketReceived("hospital-b", told[-1], packet))
-            await async_until(lambda: told[0] in sent)
+                reported.append(PACKET.encode(packet))
+                node.engine.offer(PacketReceived("hospital-b", reported[-1], packet))
+            await async_until(lambda: reported[0] in sent)
             await async_until(lambda: node.engine.waiting_inputs == 0)
-            assert told[1] not in sent
+            assert reported[1] not in sent
 
     async def test_early_votes_with_the_old_key_are_not_evidence(self, tmp_path: Path) -> None:
         async with cluster(tmp_path, next_keys={"hospital-a": (NEXT,)}) as four:
@@ -194,17 +194,17 @@ async def test_peers_are_updated_when_a_block_changes_the_members(
 ) -> None:
     async with cluster(tmp_path, next_keys={"hospital-a": (NEXT,)}) as four:
         node = four.nodes["hospital-b"].node
-        told: list[dict[str, tuple[str, ...]]] = []
+        reported: list[dict[str, tuple[str, ...]]] = []
         monkeypatch.setattr(
             node.parts.mesh,
             "set_members",
-            lambda peers: told.append({peer.member: peer.addresses for peer in peers}),
+            lambda peers: reported.append({peer.member: peer.addresses for peer in peers}),
         )
         node.parts = replace(node.parts, addresses={"wholesaler": "10.0.0.7:9"})
         await commit(four, "hospital-b", four.transaction())
-        assert told == []
+        assert reported == []
         await rotate(four, "hospital-a")
-        assert told == [
+        assert reported == [
             {
                 "hospital-a": ("127.0.0.1:1",),
                 "manufacturer": ("127.0.0.1:1",),

@@ -283,7 +283,7 @@ async def test_second_bundle_for_a_patient_completes_the_first(clinic: Clinic) -
     other = bundle("ana").replace(b'"Observation"', b'"Condition"')
     unlocked = UnlockedWallet(clinic.wallet, clinic.file, PASSPHRASE)
     endpoint = Endpoint(Address(clinic.node.base, None, clinic.timeout_s), unlocked, None)
-    clinic.node.recognise = lambda: clinic.patients()[0]
+    clinic.node.recognize = lambda: clinic.patients()[0]
     printed = await bundle_submission.put_bundle(endpoint, other, None)
     assert transaction_id(clinic, raw) in {each.hex() for each in clinic.node.ledger.committed}
     (patient,) = clinic.patients()

@@ -3,7 +3,7 @@
 import pytest
 
 from chain.block import OK
-from ledger.access import task_queries as duties
+from ledger.access import task_queries as tasks
 from ledger.access.cases import cases_of
 from ledger.ids import logged_ms
 from ledger.schema.care import EmergencyClose, EmergencyReview, ErasureApprove, ErasureRequest
@@ -46,24 +46,24 @@ def test_reviews_are_listed_by_deadline_until_done(harness: Harness) -> None:
     for patient in PATIENTS:
         assert harness.submit("doctor-b", emergency("crash", patient)) == OK
     crashes = [case_of(patient, "crash") for patient in PATIENTS]
-    due = duties.reviews_due(harness.state, "hospital-a", limit=9)
+    due = tasks.reviews_due(harness.state, "hospital-a", limit=9)
     assert [each.emergency for each in due] == crashes
-    assert duties.reviews_due(harness.state, "hospital-b", limit=9) == ()
-    first = duties.reviews_due(harness.state, "hospital-a", limit=2)
-    rest = duties.reviews_due(harness.state, "hospital-a", limit=9, after=first[-1].cursor)
+    assert tasks.reviews_due(harness.state, "hospital-b", limit=9) == ()
+    first = tasks.reviews_due(harness.state, "hospital-a", limit=2)
+    rest = tasks.reviews_due(harness.state, "hospital-a", limit=9, after=first[-1].cursor)
     assert (*first, *rest) == due
-    opened = duties.unreviewed_of(harness.state, "hospital-b", limit=9)
+    opened = tasks.unreviewed_of(harness.state, "hospital-b", limit=9)
     assert [each.emergency for each in opened] == crashes
     assert (
-        duties.unreviewed_of(harness.state, "hospital-b", limit=9, after=opened[1].cursor)
+        tasks.unreviewed_of(harness.state, "hospital-b", limit=9, after=opened[1].cursor)
         == (opened[2:])
     )
 
     harness.submit("doctor-b", EmergencyClose(crashes[0]))
     assert harness.submit("auditor-a", EmergencyReview(crashes[0], "justified", None)) == OK
     for found in (
-        duties.reviews_due(harness.state, "hospital-a", limit=9),
-        duties.unreviewed_of(harness.state, "hospital-b", limit=9),
+        tasks.reviews_due(harness.state, "hospital-a", limit=9),
+        tasks.unreviewed_of(harness.state, "hospital-b", limit=9),
     ):
         assert [each.emergency for each in found] == crashes[1:]
 
@@ -78,27 +78,27 @@ def test_home_hospitals_cases_are_listed_for_other_members(harness: Harness) -> 
         ("regulator", True),
         ("wholesaler", False),
     ):
-        assert bool(duties.reviews_due(harness.state, member, limit=9)) is listed
-        assert bool(duties.disputes_open(harness.state, member, limit=9)) is listed
+        assert bool(tasks.reviews_due(harness.state, member, limit=9)) is listed
+        assert bool(tasks.disputes_open(harness.state, member, limit=9)) is listed
     assert harness.submit("auditor-a", AccessResolve(at, "justified", None)).code == (
         "access.not_resolver"
     )
     assert harness.submit("auditor-b", AccessResolve(at, "unjustified", None)) == OK
-    assert duties.disputes_open(harness.state, "regulator", limit=9) == ()
+    assert tasks.disputes_open(harness.state, "regulator", limit=9) == ()
 
 
 def test_open_disputes_are_listed_oldest_first(harness: Harness) -> None:
     accesses = [read(harness, patient) for patient in PATIENTS]
     for patient, at in reversed(list(zip(PATIENTS, accesses, strict=True))):
         assert harness.submit(patient, AccessDispute(at, None)) == OK
-    found = duties.disputes_open(harness.state, "hospital-a", limit=9)
+    found = tasks.disputes_open(harness.state, "hospital-a", limit=9)
     assert [each.access for each in found] == accesses[::-1]
-    assert duties.disputes_open(harness.state, "hospital-b", limit=9) == (), (
+    assert tasks.disputes_open(harness.state, "hospital-b", limit=9) == (), (
         "the accused does not resolve"
     )
-    assert duties.disputes_open(harness.state, "hospital-a", 9, found[0].cursor) == found[1:]
+    assert tasks.disputes_open(harness.state, "hospital-a", 9, found[0].cursor) == found[1:]
     assert harness.submit("auditor-a", AccessResolve(accesses[1], "justified", None)) == OK
-    left = duties.disputes_open(harness.state, "hospital-a", limit=9)
+    left = tasks.disputes_open(harness.state, "hospital-a", limit=9)
     assert [each.access for each in left] == [accesses[2], accesses[0]]
 
 
@@ -108,7 +108,7 @@ def test_filters_staff_accesses_by_person_and_time(harness: Harness) -> None:
     theirs = [at for reader, at in made if reader != "doctor-a"]
 
     def found(limit: int = 9, first: int = 0, **asked: object) -> list[bytes]:
-        page = duties.staff_accesses(
+        page = tasks.staff_accesses(
             harness.state,
             "hospital-b",
             limit,
@@ -127,18 +127,18 @@ def test_filters_staff_accesses_by_person_and_time(harness: Harness) -> None:
     assert found(until_ms=third_ms) == theirs[:2]
     assert found(from_ms=third_ms, until_ms=third_ms + 1) == theirs[2:3]
     assert found(from_ms=logged_ms(theirs[-1]) + 1) == []
-    assert duties.staff_accesses(harness.state, "wholesaler", 9) == ((), None)
+    assert tasks.staff_accesses(harness.state, "wholesaler", 9) == ((), None)
 
 
 def test_staff_access_list_drops_the_oldest(harness: Harness) -> None:
     harness.set_policies(Policies(staff_accesses_max=3))
     made = [read(harness, "anna") for _ in range(5)]
-    page = duties.staff_accesses(harness.state, "hospital-b", 9)
+    page = tasks.staff_accesses(harness.state, "hospital-b", 9)
     assert [at for at, _ in page.accesses] == made[2:]
-    since = duties.staff_accesses(harness.state, "hospital-b", 9, from_ms=logged_ms(made[3]))
+    since = tasks.staff_accesses(harness.state, "hospital-b", 9, from_ms=logged_ms(made[3]))
     assert [at for at, _ in since.accesses] == made[3:]
-    assert not duties.lists_all_accesses(harness.state, "hospital-b", logged_ms(made[1]))
-    assert duties.lists_all_accesses(harness.state, "hospital-b", logged_ms(made[3]))
+    assert not tasks.lists_all_accesses(harness.state, "hospital-b", logged_ms(made[1]))
+    assert tasks.lists_all_accesses(harness.state, "hospital-b", logged_ms(made[3]))
     assert sum(key.startswith(b"staff-access/") for key in harness.state.entries) == 3
 
 
@@ -147,7 +147,7 @@ def test_overdue_reviews_are_listed_first(harness: Harness) -> None:
     harness.pass_time(8 * DAY_MS)
     harness.submit("doctor-b", emergency("crash", "ben"))
     now_ms = harness.timestamp_ms + BLOCK_MS
-    due = duties.reviews_due(harness.state, "hospital-a", limit=9)
+    due = tasks.reviews_due(harness.state, "hospital-a", limit=9)
     assert [each.entry.review_by_ms < now_ms for each in due] == [True, False]
     refused = harness.submit("doctor-a", emergency("another", "carl"))
     assert refused.code == "emergency.review_overdue"

@@ -56,7 +56,7 @@ def found(chain: SupplyHarness, member: str) -> list[Dispensing]:
     return list(page.dispensings)
 
 
-def told(chain: SupplyHarness, member: str) -> Progress:
+def reported(chain: SupplyHarness, member: str) -> Progress:
     progress, cut = progress_of(chain.state, RECALL)
     assert not cut
     (own,) = [each for each in progress if each.organization == member]
@@ -75,7 +75,7 @@ def test_each_site_finds_its_own_dispensings_of_a_lot(chain: SupplyHarness) -> N
     assert first.event.tag == second.event.tag == TAG
     assert [each.pieces for each in found(chain, "hospital")] == [1]
     assert found(chain, "manufacturer") == []
-    assert told(chain, "pharmacy") == Progress("pharmacy", pieces(1), pieces(3), 2, None)
+    assert reported(chain, "pharmacy") == Progress("pharmacy", pieces(1), pieces(3), 2, None)
 
 
 def test_product_recall_covers_all_lots_of_each_product(
@@ -114,7 +114,7 @@ def test_finds_patients_of_unserialized_goods(chain: SupplyHarness) -> None:
         2,
         None,
     )
-    assert told(chain, "hospital") == expected
+    assert reported(chain, "hospital") == expected
 
 
 @pytest.mark.parametrize("action", ["ADD", "OBSERVE"])
@@ -155,11 +155,11 @@ def test_finds_every_patient_of_a_partially_dispensed_pack(
         assert chain.dispense("hospital", PACKS[0], **part) == OK
     chain.submit("manufacturer-admin", recall(lot()))
     assert [each.event.tag for each in found(chain, "hospital")] == tags
-    assert told(chain, "hospital") == Progress("hospital", pieces(2), (), 3, None)
+    assert reported(chain, "hospital") == Progress("hospital", pieces(2), (), 3, None)
     assert chain.ship("hospital", "manufacturer", *PACKS[:2], disposition="returned").ok
     assert chain.receive("manufacturer", *PACKS[:2]).ok
     assert len(found(chain, "hospital")) == 3
-    assert told(chain, "hospital") == Progress("hospital", (), (), 3, None)
+    assert reported(chain, "hospital") == Progress("hospital", (), (), 3, None)
 
 
 @pytest.mark.parametrize("lots_read", [1, 2, 100])
@@ -204,7 +204,7 @@ def test_excludes_reversed_dispensings(chain: SupplyHarness) -> None:
         assert chain.declare("pharmacy", event) == OK
     chain.submit("manufacturer-admin", recall(PRODUCT))
     assert found(chain, "pharmacy") == []
-    assert told(chain, "pharmacy") == Progress("pharmacy", pieces(7), (), 0, None)
+    assert reported(chain, "pharmacy") == Progress("pharmacy", pieces(7), (), 0, None)
     left = [
         key
         for key in chain.state.entries
@@ -228,7 +228,7 @@ def test_finds_patients_of_non_binding_dispensings(
     assert chain.capture("hospital", event) == OK
     chain.submit("manufacturer-admin", recall(lot(), SALINE))
     assert [each.lot for each in found(chain, "hospital")] == [lot(), SALINE]
-    assert told(chain, "hospital") == Progress("hospital", (), (), 2, None)
+    assert reported(chain, "hospital") == Progress("hospital", (), (), 2, None)
     assert chain.declare("hospital", event) == OK
     assert found(chain, "hospital") == []
 

@@ -403,10 +403,10 @@ class Quality(RuleBasedStateMachine):
             from_ms = chain.timestamp_ms
             chain.pass_time(STEP_MS)
             measured = reading(f"{who}-logger", from_ms, from_ms + STEP_MS, 12_000, 12_000)
-            told = chain.event(
+            reported = chain.event(
                 "object", "OBSERVE", "sensor_reporting", [case], readings=(measured,)
             )
-            assert chain.submit(f"{who}-logger", told).ok
+            assert chain.submit(f"{who}-logger", reported).ok
         off = chain.event("association", "DELETE", "removing", parent=case, devices=loggers)
         assert chain.capture(who, off).ok
         if "excursion" not in known.bits:
@@ -420,14 +420,14 @@ class Quality(RuleBasedStateMachine):
         name = data.draw(st.sampled_from(self.active()))
         now_ms = self.chain.timestamp_ms
         measured = reading(f"{who}-logger", now_ms, now_ms + 1, 90_000, 90_000)
-        told = self.chain.event(
+        reported = self.chain.event(
             "object", "OBSERVE", "sensor_reporting", [name], readings=(measured,)
         )
         model, custodian = self.items[name], self.custodian(name)
         outer = model if model.case is None else self.items[model.case]
         is_cold = model.lot is not None or bool(self.inside(name))
         allowed = is_cold and sender in {custodian, outer.receiver}
-        assert self.chain.submit(f"{sender}-logger", told).ok == allowed
+        assert self.chain.submit(f"{sender}-logger", reported).ok == allowed
         if allowed and sender == custodian:
             model.bits.add("adverse")
 
@@ -521,11 +521,13 @@ class Quality(RuleBasedStateMachine):
                 who: pieces(held) for (which, who), held in self.statement.items() if which == name
             }
             assert {each.organization for each in progress} == set(expected) | set(statement)
-            for told in progress:
-                held, given = expected.get(told.organization, (0, 0))
-                assert (told.held, told.dispensed) == (pieces(held), pieces(given))
-                stored = told.acknowledgement
-                assert (None if stored is None else stored.held) == statement.get(told.organization)
+            for reported in progress:
+                held, given = expected.get(reported.organization, (0, 0))
+                assert (reported.held, reported.dispensed) == (pieces(held), pieces(given))
+                stored = reported.acknowledgement
+                assert (None if stored is None else stored.held) == statement.get(
+                    reported.organization
+                )
 
 
 TestQuality = Quality.TestCase

@@ -114,16 +114,16 @@ def test_observer_explains_that_it_waits_for_the_validators() -> None:
     said = replace(
         idle("b", "c", "d"), me="e", phase="observing", waiting_for="commits", missing=("d",)
     )
-    told = sentences(said, *(link(each) for each in MEMBERS))
-    assert told[:2] == ["Commit votes are missing.", SENTENCES["observes"]]
-    assert told[-2].startswith("d: connected")
-    assert told[-1] == "It will continue when the validators do."
+    reported = sentences(said, *(link(each) for each in MEMBERS))
+    assert reported[:2] == ["Commit votes are missing.", SENTENCES["observes"]]
+    assert reported[-2].startswith("d: connected")
+    assert reported[-1] == "It will continue when the validators do."
 
 
 def test_explains_a_missing_key_and_an_unknown_peer() -> None:
     said = replace(idle("b", "c"), phase="observing", waiting_for="commits", missing=("a", "d"))
-    told = sentences(said, link("b"), link("c"), link("d", up=False))
-    assert "a: this node, which lacks its current consensus key." in told
+    reported = sentences(said, link("b"), link("c"), link("d", up=False))
+    assert "a: this node, which lacks its current consensus key." in reported
     new = replace(idle("b", "c"), waiting_for="commits", missing=("d",))
     assert "d: not a known peer yet." in sentences(new, link("b"), link("c"))
 

@@ -197,8 +197,8 @@ async def test_rejects_a_different_event_with_the_same_id(harness: Harness) -> N
     assert problem(reply)["type"] == EXISTS
     assert problem(reply)["detail"].endswith("the document on the chain differs")
     # Another organization may use the same ID for its own event.
-    neighbour = await EpcisClient(harness.b).post("/events", document(other))
-    assert (neighbour.status, neighbour.document["disposition"]) == (201, "damaged")
+    neighbor = await EpcisClient(harness.b).post("/events", document(other))
+    assert (neighbor.status, neighbor.document["disposition"]) == (201, "damaged")
 
 
 async def test_non_binding_copy_does_not_block_the_binding_event(

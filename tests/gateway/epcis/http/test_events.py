@@ -50,10 +50,10 @@ async def test_pagination_excludes_events_captured_after_the_first_page(harness:
 async def test_other_members_can_read_consortium_events(harness: Harness) -> None:
     await capture_samples(harness)
     await harness.settled()
-    neighbour = EpcisClient(harness.b)
-    assert sorted(await neighbour.ids("")) == [event_id(1), event_id(2), event_id(3)]
+    neighbor = EpcisClient(harness.b)
+    assert sorted(await neighbor.ids("")) == [event_id(1), event_id(2), event_id(3)]
     for each in ("inspecting", "packing", "storing"):
-        assert events_in(await neighbour.get(f"/bizSteps/{each}/events"))
+        assert events_in(await neighbor.get(f"/bizSteps/{each}/events"))
 
 
 async def test_suspended_member_gets_no_events_until_reinstated(
@@ -62,9 +62,9 @@ async def test_suspended_member_gets_no_events_until_reinstated(
     await vote(harness, OrganizationSuspend("hospital-b"))
     await EpcisClient(harness.a).captured(event(1))
     await harness.settled()
-    neighbour = EpcisClient(harness.b)
+    neighbor = EpcisClient(harness.b)
     for path in ("/events", f"/events/{encoded(event_id(1))}", "/epcs", "/readPoints"):
-        refused = await neighbour.get(path)
+        refused = await neighbor.get(path)
         assert (refused.status, refused.document.get("code")) == (403, "organization.suspended")
 
     theirs = harness.b.gateway.supply.events
@@ -77,7 +77,7 @@ async def test_suspended_member_gets_no_events_until_reinstated(
         assert not subscriber.done()
         await vote(harness, OrganizationReinstate("hospital-b"))
     assert len(subscriber.result().events) == 1
-    assert await neighbour.ids("") == [event_id(1)]
+    assert await neighbor.ids("") == [event_id(1)]
 
 
 async def test_flags_events_that_contradict_the_ledger(

@@ -77,9 +77,9 @@ async def test_assertion_is_not_accepted_before_its_issue_time(node: Node) -> No
 
 async def test_assertion_for_one_node_fails_at_another(node: Node) -> None:
     """This is true even if callers reach both nodes at the same loopback address."""
-    neighbour = make_app(replace(node.solo, me="hospital-b"), development=True, clock=node.clock)
-    async with open_port(neighbour) as runner:
-        neighbour[API].origins = {node.runner.url}
+    neighbor = make_app(replace(node.solo, me="hospital-b"), development=True, clock=node.clock)
+    async with open_port(neighbor) as runner:
+        neighbor[API].origins = {node.runner.url}
         at_neighbour = replace(node, runner=runner)
         reply = await at_neighbour.sign_in(node.assertion(node.cast.clinician))
         assert (reply.status, reply.code) == (401, "auth.audience")
