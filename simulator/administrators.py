@@ -22,14 +22,14 @@ STEP_S_MAX: Final = 0.8
 """Bounds of the random delay between two steps of an administrator."""
 REJECTED_PAUSE_S: Final = 1.0
 RETRY_S: Final = 3.0
-"""The time to wait for a receipt before retrying, possibly at another node."""
+"""How long an administrator waits for a receipt before submitting a transaction again."""
 
 Attempts = dict[str, tuple[float, Submission]]
-"""The time and submission of each member's latest attempt at one task."""
+"""Maps each member to the time and submission of its latest attempt at a proposal or change."""
 
 
 class Administrators:
-    """The administrators of one cluster. `deliver` sends a submission to its node."""
+    """Submits proposals and votes on behalf of the members, sending them with `deliver`."""
 
     def __init__(self, cluster: Cluster, deliver: Callable[[Submission], None]) -> None:
         self._cluster = cluster
@@ -64,7 +64,7 @@ class Administrators:
                 self.act(voter, ProposalVote(proposal, "for", get_readiness()), attempts)
 
     def _voters(self, proposal: bytes, subject: Subject) -> list[str]:
-        """Returns the members that have not voted yet, in random order."""
+        """Returns the members that may vote on `proposal` but have not yet, in random order."""
         voters = [
             name
             for name in self._cluster.consortium.names
@@ -98,7 +98,7 @@ class Administrators:
         self._deliver(submission)
 
     def readiness(self, keys: Mapping[str, bytes | None]) -> tuple[SignedReadiness, ...]:
-        """Returns the readiness statements that running nodes sign for `keys`, given by member."""
+        """Collects a readiness statement from each running node for its consensus key in `keys`."""
         found: list[SignedReadiness] = []
         for member, key in keys.items():
             process = self._cluster.machines[member].process
@@ -130,7 +130,7 @@ class Administrators:
         return member not in standbys or self.announced_key(member) is not None
 
     def read(self, key: bytes) -> bytes | None:
-        """Returns a state entry from the honest machine with the highest block."""
+        """Returns the state value at `key` on the honest machine with the longest chain."""
         machines = [each for each in self._cluster.machines.values() if each.honest]
         furthest = max(machines, key=lambda each: each.height)
         return furthest.ledger.pairs.get(keyspace.STATE + key)

@@ -29,7 +29,7 @@ class Adversary:
         self.rng: Random
 
     def attach(self, simulation: Cluster, machine: Machine, rng: Random) -> None:
-        """Called once, before the machine starts."""
+        """Gives the adversary its simulation, machine and random stream before the node starts."""
         self.simulation, self.machine, self.rng = simulation, machine, rng
 
     def begin(self) -> None:
@@ -41,7 +41,8 @@ class Adversary:
         return (frame,) if packet is None else self.consensus(frame, packet)
 
     def consensus(self, frame: Frame, packet: Packet) -> Iterable[Frame]:
-        """Returns the frames to send instead of a consensus frame, which may be a relayed one."""
+        """Returns the frames to send in place of a consensus frame that the node wrote or
+        relays."""
         del packet
         return (frame,)
 
@@ -55,7 +56,7 @@ class Adversary:
         return [each for each in self.simulation.names if each != self.machine.name]
 
     def half(self) -> set[str]:
-        """Returns a fixed half of the other machines."""
+        """Returns the names of the first half of the other machines, the same on every call."""
         others = self.others()
         return set(others[: (len(others) + 1) // 2])
 
@@ -79,7 +80,7 @@ class Adversary:
         to: Sequence[str] = (),
         key: SigningKey | None = None,
     ) -> None:
-        """Signs `message` and sends it to `to`, by default all peers, bypassing the node."""
+        """Signs `message` and sends it directly to the machines in `to`, by default all peers."""
         process = self.machine.process
         if process is None or not process.alive:
             return

@@ -10,7 +10,7 @@ from simulator.cluster import Cluster
 
 @dataclass(slots=True, eq=False)
 class Amendment:
-    """A proposal that the administrators are trying to pass."""
+    """A proposed parameter change or rules activation that administrators are trying to pass."""
 
     proposal: bytes
     subject: ParametersChange | RulesActivate
@@ -33,7 +33,7 @@ class Amendments:
         self._request(ParametersChange(tuple(ParameterValue(*each) for each in named)))
 
     def activate(self, subject: RulesActivate) -> None:
-        """Makes the members vote for the activation, even if too few validators are ready."""
+        """Makes the members vote to activate a rules version, even if too few are ready for it."""
         self._cluster.fault("activation", "", "forced" if subject.forced else "")
         self._request(subject)
 

@@ -19,7 +19,7 @@ from simulator.scenarios.runner import play
 from simulator.scenarios.scenario import load_scenario
 
 KILL_S: Final = 30
-"""The grace period after the time limit before a worker is killed."""
+"""The extra seconds that a worker gets after its run's time limit before it is killed."""
 TWICE_EVERY: Final = 50
 GARBAGE_OBJECTS: Final = 50_000
 """The number of new container objects that triggers a garbage collection in a worker."""
@@ -64,7 +64,7 @@ def run_all(
 
 
 def _outcomes(runs: Sequence[Run], jobs: int, *, real_signatures: bool) -> Iterator[Outcome | str]:
-    """Yields the outcome of each run, and an error message for each worker that died idle."""
+    """Yields each run's result, and an error message for each worker that died at startup."""
     if min(jobs, len(runs)) == 1:
         yield from map(partial(run_checked, real_signatures=real_signatures), runs)
         return
@@ -85,8 +85,8 @@ def _outcomes(runs: Sequence[Run], jobs: int, *, real_signatures: bool) -> Itera
 def prepare_worker() -> None:
     """Disables logging and makes garbage collection rare in a worker process.
 
-    Nodes under faults log heavily, and the trace already has what matters. A simulation is
-    short-lived, so `run_and_clean_up` collects it as a whole.
+    Nodes log heavily under faults, and the trace already records the important events.
+    `run_and_clean_up` collects the garbage once after each run instead.
     """
     logging.disable(logging.CRITICAL)
     gc.collect()
@@ -103,7 +103,7 @@ def run_and_clean_up(run: Run, *, real_signatures: bool = False) -> Outcome:
 
 
 def run_checked(run: Run, *, real_signatures: bool = False) -> Outcome:
-    """Executes `run`, and repeats it for every `TWICE_EVERY`th seed to compare trace hashes."""
+    """Executes `run`. Every `TWICE_EVERY`th seed runs twice to check that it is deterministic."""
     began_s = time.monotonic()
     outcome = run_once(run, real_signatures=real_signatures)
     if run.seed % TWICE_EVERY == 0 and not outcome.harness_error:

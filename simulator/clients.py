@@ -16,7 +16,7 @@ from simulator.runtime.machine import NodeProcess
 from storage.errors import StoreProblem
 
 RECEIPT_TIMEOUT_S: Final = 30 * 86_400.0
-"""Longer than any simulated outage."""
+"""How long a client waits for a receipt, which is longer than any simulated outage."""
 SubmissionState = Literal["pending", "acknowledged", "rejected", "unknown"]
 
 
@@ -42,7 +42,8 @@ class Submission:
 
 
 class Clients:
-    """The clients of one simulation. Receipts go to `acknowledged`, and exceptions to `report`."""
+    """Runs a simulation's clients. Calls `acknowledged` for each receipt, and `report` if a client
+    raises an unexpected exception."""
 
     def __init__(
         self,
@@ -90,7 +91,8 @@ class Clients:
 
     @staticmethod
     def _upload_large(process: NodeProcess, attachments: tuple[bytes, ...]) -> tuple[bytes, ...]:
-        """Uploads the attachments if they are too large to send inline; returns the inline ones."""
+        """Uploads oversized attachments separately, and returns those to send with the
+        transaction."""
         node = process.node
         if sum(map(len, attachments)) <= node.parameters.inline_attachment_bytes_max:
             return attachments

@@ -32,9 +32,9 @@ class Violation(Exception):  # noqa: N818 - named for the condition
 
 
 class ValidatorHistory:
-    """The validator set of each height, as the first honest machine commits it.
+    """The validator set at each height, taken from the first honest machine to commit the block.
 
-    Invariant S3 checks that all other machines commit the same.
+    Invariant S3 checks that all other machines agree.
     """
 
     def __init__(self, genesis: Genesis) -> None:
@@ -80,14 +80,14 @@ class Activation(NamedTuple):
 
 
 class ParameterHistory:
-    """The parameters and rules version of each height, as the first honest machine commits them.
+    """The parameters and rules version at each height, taken from the first honest commit.
 
     The activation height is computed from the proposal, to stay independent of the ledger's logic.
     """
 
     def __init__(self, genesis: Genesis) -> None:
         self.activation: Activation | None = None
-        """The most recently decided activation."""
+        """The most recent rules activation that the members voted for, if any."""
         self._decided = 0
         self._since = [1]
         self._values = [genesis.parameters]
@@ -124,7 +124,7 @@ class ParameterHistory:
 
 
 class Cluster:
-    """The read-only half of `Simulation`, used by observers, adversaries and administrators."""
+    """The base class of `Simulation`, which lets observers and adversaries inspect the network."""
 
     def __init__(
         self,
@@ -150,7 +150,8 @@ class Cluster:
 
     @property
     def names(self) -> tuple[str, ...]:
-        """The names of all machines, including twins."""
+        """The names of all machines, including twins (second machines that share a member's
+        key)."""
         return tuple(self.machines)
 
     @property
@@ -170,12 +171,12 @@ class Cluster:
 
     @property
     def now_ms(self) -> int:
-        """The true virtual time, in Unix milliseconds."""
+        """The virtual time in Unix milliseconds, unaffected by any machine's clock errors."""
         return EPOCH_MS + (self.loop.now_us + self.loop.skipped_us) // 1_000
 
     def signing_ms(self, *nodes: str) -> int:
-        """Returns the timestamp that a client of `nodes` signs with: the true time, or their chain
-        time if that is later (ADR 0034)."""
+        """Returns the current time for a client of `nodes` to use in a transaction: the virtual
+        time, or the timestamp of their latest block if that is later (ADR 0034)."""
         processes = [self.machines[name].process for name in nodes]
         tips = [process.store.tip() for process in processes if process is not None]
         return max([self.now_ms, *(tip.header.timestamp_ms for tip in tips if tip is not None)])
@@ -191,13 +192,14 @@ class Cluster:
         return self._process(name).node.engine.replica.view
 
     def primary(self, seen_by: str | None = None) -> str:
-        """Returns the primary according to `seen_by`, by default the highest running node."""
+        """Returns the primary according to node `seen_by`, by default the most advanced node."""
         if seen_by is None:
             seen_by = max(self.running, key=self.height)
         return self._process(seen_by).node.engine.replica.primary
 
     def is_abstaining(self, name: str) -> bool:
-        """Returns whether a node is running but does not vote because it distrusts its record."""
+        """Returns whether a running node has stopped voting because its vote record is
+        unreliable."""
         process = self.machines[name].process
         return process is not None and process.node.engine.replica.phase == "abstaining"
 
@@ -206,7 +208,8 @@ class Cluster:
         return self.position(name, transaction_id) is not None
 
     def position(self, name: str, transaction_id: bytes) -> tuple[int, int] | None:
-        """Returns a transaction's height and index, or None if the node is down or lacks it."""
+        """Returns a transaction's block height and index at a node, or None if down or not
+        found."""
         process = self.machines[name].process
         return process.store.find_transaction(transaction_id) if process is not None else None
 
@@ -234,7 +237,7 @@ class Cluster:
         self.note("fault", node, note=f"{kind} {note}".rstrip())
 
     def report(self, violation: Violation) -> None:
-        """Records the first violation, which `advance` and `until` then raise."""
+        """Halts the simulation at its first violation, which `advance` or `until` then raises."""
         if self.violation is None:
             self.violation = violation
             self.loop.halt()

@@ -29,7 +29,7 @@ VALID_MS: Final = 1_800_000
 
 
 def member_names(n: int, standbys: int = 0) -> tuple[str, ...]:
-    """Returns the names of `n` validators followed by those of `standbys` standby members."""
+    """Returns the names of `n` validators, then of `standbys` members that may join them later."""
     assert 1 <= n <= n + standbys <= MEMBERS_MAX, f"between 1 and {MEMBERS_MAX} members"
     return NAMES[: n + standbys]
 
@@ -40,7 +40,8 @@ class Consortium:
     def __init__(
         self, n: int, parameters: Parameters = PARAMETERS, first: str = "a", *, standbys: int = 0
     ) -> None:
-        """`first` is the first primary. Standby members start without an announced node."""
+        """Creates `n` validators, with `first` as the first primary, and `standbys` members that
+        have no node on the ledger yet."""
         self.names = member_names(n, standbys)
         self.standbys = self.names[n:]
         self.keys = {name: Keyring(name) for name in self.names}
@@ -57,7 +58,7 @@ class Consortium:
         )
         self.genesis = _genesis(publics, parameters, first)
         self.signed: set[bytes] = set()
-        """Every transaction signed here or passed to `Simulation.submit`."""
+        """The transactions that clients really signed, so that forged ones can be detected."""
         self._nonce = 0
 
     def transaction(

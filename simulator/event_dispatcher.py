@@ -11,7 +11,7 @@ from simulator.runtime.trace import Event
 
 
 class EventDispatcher(MachineListener):
-    """The machine listener of a simulation. `cut` is called when an armed crash fires."""
+    """Passes machine events to the trace and observers, and calls `cut` on a scheduled crash."""
 
     def __init__(
         self,

@@ -15,17 +15,17 @@ from simulator.consortium import node_entry
 
 ChangeKind = Literal["announce", "rotate", "admit", "remove"]
 PENDING_MAX: Final = 3
-"""The limit on concurrent changes, which can produce up to eight validator sets."""
+"""The maximum number of pending membership changes. Three can produce eight validator sets."""
 
 _WEIGHTED: Final[tuple[ChangeKind, ...]] = (
     "announce", "announce", "announce", "admit", "admit", "admit", "remove", "rotate",
 )  # fmt: skip
-"""Change kinds, repeated by weight. Admissions are frequent so that removed members return."""
+"""The kinds of change to draw from. Admissions are repeated so that removed members return."""
 
 
 @dataclass(slots=True, eq=False)
 class Change:
-    """A requested change, with the consensus key to announce and the ID of its proposal."""
+    """A pending node announcement, key rotation, validator admission or validator removal."""
 
     kind: ChangeKind
     member: str
@@ -36,7 +36,7 @@ class Change:
 
 
 class Membership:
-    """The pending changes of one cluster. `restart` restarts a member's running machines."""
+    """Carries out validator and key changes. `restart` restarts a member's running machines."""
 
     def __init__(
         self, cluster: Cluster, administrators: Administrators, restart: Callable[[str], None]
@@ -49,7 +49,7 @@ class Membership:
         self._pending: list[Change] = []
 
     def announce(self, member: str) -> None:
-        """Announces the node of `member` with its newest consensus key."""
+        """Registers the node of `member` on the ledger with its newest consensus key."""
         self._request("announce", member)
 
     def rotate(self, member: str) -> None:
@@ -77,7 +77,7 @@ class Membership:
             self._administrators.schedule(self._tick)
 
     def stop(self) -> None:
-        """Stops retrying. Transactions already submitted may still commit."""
+        """Stops retrying the pending changes. Transactions already submitted may still commit."""
         self._is_stopped = True
 
     @property
@@ -87,7 +87,8 @@ class Membership:
         return self._pending
 
     def reachable(self, *more: tuple[ChangeKind, str]) -> list[frozenset[str]]:
-        """Returns every validator set that the pending changes and `more` could produce."""
+        """Returns every validator set that the pending changes, plus those in `more`, could
+        yield."""
         sets = [frozenset(self._cluster.validators.current.members)]
         for kind, member in (*((each.kind, each.member) for each in self.pending), *more):
             if kind == "admit":
@@ -97,12 +98,12 @@ class Membership:
         return sets
 
     def allows(self, kind: ChangeKind, member: str, faulty: Collection[str]) -> bool:
-        """Returns whether every reachable validator set would have at most f `faulty` members."""
+        """Returns whether at most f validators would be in `faulty`, however the changes end up."""
         sets = self.reachable((kind, member))
         return all(len(each.intersection(faulty)) <= faults_max(len(each)) for each in sets)
 
     def draw_change(self, rng: Random) -> tuple[ChangeKind, str] | None:
-        """Returns a random change for a member with none pending, or None if none is possible."""
+        """Picks a random change for a member that has none pending. Returns None if it cannot."""
         validators = self._cluster.validators.current.members
         busy = [each.member for each in self.pending]
         if len(busy) >= PENDING_MAX:
@@ -143,8 +144,9 @@ class Membership:
                 return change.member not in self._cluster.validators.current.members
 
     def _announce(self, change: Change) -> None:
-        """Submits the announcement. A validator must be ready with the new key; any other node only
-        proves possession, because it cannot catch up until it is announced."""
+        """Submits the transaction that registers the member's node and key. A validator includes a
+        readiness statement. Other nodes cannot catch up yet, so they only prove they own the key.
+        """
         member = change.member
         if member in self._cluster.validators.current.members:
             ready = self._administrators.readiness({member: change.key})

@@ -39,10 +39,10 @@ class NodeStatus:
 
 
 class MedlockNetwork(AbstractContextManager["MedlockNetwork"]):
-    """A network of `n` nodes "a", "b", …. The same seed and test always give the same run."""
+    """A simulated network of `n` nodes named "a", "b" and so on. It is deterministic per seed."""
 
     def __init__(self, n: int, seed: int, *, within_s: float, reproduce: str) -> None:
-        """`within_s` limits the test in virtual seconds. `reproduce` is printed on failure."""
+        """`within_s` limits the test in virtual seconds. `reproduce` is the command to rerun it."""
         self.simulation = Simulation(n, seed)
         self.seed = seed
         self._within_s = within_s
@@ -104,7 +104,7 @@ class MedlockNetwork(AbstractContextManager["MedlockNetwork"]):
         self.simulation.heal()
 
     async def crash(self, name: str, loss: Loss = "lost") -> None:
-        """Cuts a node's power. Its unsynced writes are "kept", "lost" or "torn"."""
+        """Cuts a node's power. `loss` says if unsynced writes are "kept", "lost" or "torn"."""
         self.simulation.crash(name, loss)
 
     async def restart(self, *names: str) -> None:
@@ -112,7 +112,7 @@ class MedlockNetwork(AbstractContextManager["MedlockNetwork"]):
         self.simulation.start(*names)
 
     def transaction(self, member: str, *actions: Action) -> bytes:
-        """Signs `actions`, by default one enrollment, as the administrator of `member`."""
+        """Returns a transaction signed by `member`. Without `actions`, it enrolls a principal."""
         at_ms = self.simulation.signing_ms(*self.simulation.running)
         return self.simulation.consortium.transaction(member, at_ms, *actions)
 
@@ -123,7 +123,7 @@ class MedlockNetwork(AbstractContextManager["MedlockNetwork"]):
         raw: bytes | None = None,
         attachments: tuple[bytes, ...] = (),
     ) -> Submission:
-        """Submits `raw`, by default a new transaction, to `node`, by default a random one.
+        """Submits the signed transaction `raw` to `node`. Defaults to a new one and a random node.
 
         Returns immediately. Use `acknowledged` to wait for the receipt.
         """
@@ -155,7 +155,7 @@ class MedlockNetwork(AbstractContextManager["MedlockNetwork"]):
             await asyncio.sleep(POLL_S)
 
     def drive(self, test: Coroutine[Any, Any, object]) -> None:
-        """Runs `test` on the virtual loop, adding the command that reproduces it to any failure."""
+        """Runs `test` on the virtual event loop. A failure shows the command that reproduces it."""
         task = self.simulation.loop.create_task(test, name="test")
         try:
             try:

@@ -52,7 +52,7 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
 
 @pytest.hookimpl(wrapper=True, trylast=True)
 def pytest_pycollect_makeitem() -> Generator[None, Any, Any]:
-    """Wraps async tests that use the fixture as sync tests, before an asyncio plugin sees them."""
+    """Makes async `medlock_network` tests synchronous so that asyncio plugins leave them alone."""
     items = yield
     for item in items if isinstance(items, list) else [items]:
         is_ours = isinstance(item, pytest.Function) and FIXTURE in item.fixturenames

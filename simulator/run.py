@@ -34,17 +34,17 @@ from simulator.simulation import NotReached, Simulation
 SEED_S_MAX: Final = 300
 """The time limit for one run, in wall-clock seconds."""
 RECOVERY_S: Final = 300.0
-"""A generous timeout for each recovery step. The precise bound is on view changes."""
+"""The virtual seconds allowed for each recovery check after the network heals."""
 ABSTENTION_HEIGHTS: Final = 4
 STATUS_S: Final = 4.0
-"""Long enough for every node to broadcast its tip in a Status."""
+"""How long to wait for every node to broadcast its tip in a Status message."""
 CLEANUP_S: Final = 0.1
 """The time that a canceled task may take to clean up, for example to close a file."""
 IDEAL_CONDITIONS: Final = NetworkConditions()
 
 
 class Run(NamedTuple):
-    """A seed, with the path of its scenario file or "" for a random (swarm) run."""
+    """A run to execute: its seed, and its scenario file's path or "" for random faults."""
 
     seed: int
     scenario: str = ""
@@ -68,11 +68,11 @@ class Outcome:
     views: list[int] = field(default_factory=list)
     goals: list[str] = field(default_factory=list)
     last: list[str] = field(default_factory=list)
-    """The last transitions of a failed run."""
+    """The last trace events of a failed run, as text."""
     scenario: str = ""
     """The path of the scenario file, or "" for a random run."""
     other_hash: str = ""
-    """The trace hash of a repeated run, if it differed."""
+    """The trace hash from running the same seed again, if it differed from `trace_hash`."""
     wall_s: float = 0.0
 
     @property
@@ -161,9 +161,10 @@ def _run(simulation: Simulation, profile: FaultProfile, views: DecisionViews) ->
 def heal_core(
     simulation: Simulation, prepare: Callable[[list[str]], None] = lambda _: None
 ) -> list[str]:
-    """Picks a core (see `_core`), passes it to `prepare`, ends its faults and returns it.
+    """Picks a quorum of honest validators (the core), ends their faults and returns their names.
 
-    All other machines are stopped, except adversaries that run during healing.
+    `prepare` is called with the names first. All other machines are stopped, except adversaries
+    that run during healing.
     """
     simulation.membership.stop()
     simulation.amendments.stop()
@@ -201,8 +202,8 @@ def heal_core(
 def _core(simulation: Simulation) -> list[str]:
     """Returns a random quorum of honest validators that still have their vote records.
 
-    More machines are added until the core is also a quorum of every earlier validator set that it
-    has yet to pass through, and of every set that a pending change could produce.
+    Machines are added until the result is also a quorum of every validator set that it could meet
+    while catching up or after a pending membership change.
     """
     rng, machines, history = (
         simulation.streams["healing"],
@@ -233,7 +234,7 @@ def _is_enough(simulation: Simulation, core: list[str], later: list[frozenset[st
 
 
 def require_liveness(simulation: Simulation, core: list[str], views: DecisionViews) -> None:
-    """Requires the core to converge, then commit a new transaction within f+2 view changes."""
+    """Checks that the `core` nodes converge and commit a transaction within f+2 view changes."""
     require(
         simulation,
         lambda: len({simulation.height(name) for name in core}) == 1,
@@ -263,10 +264,10 @@ def require_liveness(simulation: Simulation, core: list[str], views: DecisionVie
 
 
 def _require_pending_commits(simulation: Simulation, core: list[str]) -> None:
-    """Requires the core to commit its pending transactions without any new submission.
+    """Checks that the `core` nodes commit their pending transactions without new submissions.
 
-    Exempt are transactions signed too far in the future and those with an attachment that the core
-    lacks.
+    Transactions are exempt if they were signed too far in the future, or if none of these nodes has
+    their attachment.
     """
     latest_ms = (
         max(map(simulation.signing_ms, core)) + simulation.parameters.current.validity_ms_max
@@ -299,7 +300,7 @@ def _require_pending_commits(simulation: Simulation, core: list[str]) -> None:
 
 
 def _submit_and_wait(simulation: Simulation, core: list[str]) -> Submission:
-    """Submits a transaction and waits until the whole core has it or it is rejected or expired.
+    """Submits a transaction and waits until all `core` nodes commit it, or it fails or expires.
 
     It can expire if a block that was prepared while the clocks were an hour ahead commits first.
     """
@@ -322,7 +323,7 @@ def _submit_and_wait(simulation: Simulation, core: list[str]) -> Submission:
 
 
 def require_acknowledged_on_chain(simulation: Simulation, core: list[str]) -> None:
-    """Requires every node of the core to have each acknowledged transaction at its position."""
+    """Checks that all `core` nodes have each acknowledged transaction where its receipt says."""
     receipts = simulation.acknowledged
     _await_receipt_heights(simulation, receipts, core)
     for acknowledged in receipts:
@@ -343,7 +344,7 @@ def require_acknowledged_on_chain(simulation: Simulation, core: list[str]) -> No
 def _await_receipt_heights(
     simulation: Simulation, receipts: list[Submission], names: list[str]
 ) -> None:
-    """Waits until `names` reach the latest receipt, which may have just been issued."""
+    """Waits until the nodes in `names` reach the highest block height among `receipts`."""
     highest = max((each.place.height for each in receipts if each.place), default=0)
     require(
         simulation,
@@ -381,7 +382,7 @@ def require_convergence(simulation: Simulation) -> None:
 
 
 def _all_run_at_one_tip(simulation: Simulation, names: list[str]) -> bool:
-    """Runs after every callback, so the cheapest check comes first."""
+    """Returns whether all machines in `names` are running and have the same tip."""
     machines = [simulation.machines[name] for name in names]
     height = machines[0].height
     return (
@@ -392,7 +393,7 @@ def _all_run_at_one_tip(simulation: Simulation, names: list[str]) -> bool:
 
 
 def require_receipts(simulation: Simulation, honest: list[str]) -> None:
-    """Requires each node to produce the latest receipt, verifiable from the genesis alone."""
+    """Checks that each node can produce a valid receipt for the last acknowledged transaction."""
     receipts = simulation.acknowledged
     if not receipts:
         return
@@ -410,7 +411,7 @@ def require_receipts(simulation: Simulation, honest: list[str]) -> None:
 
 
 def honest_known_nodes(simulation: Simulation) -> list[str]:
-    """Returns the running honest machines whose node is known to the consortium."""
+    """Returns the running honest machines whose node is registered on the ledger."""
     machines, is_known = simulation.machines, simulation.administrators.is_known
     return [
         name
@@ -420,7 +421,7 @@ def honest_known_nodes(simulation: Simulation) -> list[str]:
 
 
 def _end_abstention(simulation: Simulation, honest: list[str]) -> None:
-    """Commits blocks until abstaining nodes vote again, which takes two more heights."""
+    """Commits blocks until the nodes that lost their vote record vote again (two more heights)."""
     for _ in range(ABSTENTION_HEIGHTS):
         if not any(simulation.is_abstaining(name) for name in honest):
             return

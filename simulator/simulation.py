@@ -75,8 +75,8 @@ class Simulation(Cluster):
         first: str = "a",
         standbys: int = 0,
     ) -> None:
-        """`byzantine` maps members to adversaries, and `first` is the first primary. `standbys`
-        adds members that can become validators through `membership`."""
+        """Creates `n` validators with `first` as the first primary, and `standbys` members that can
+        become validators later. `byzantine` maps members to their adversaries."""
         # Validate first, while there is nothing to clean up.
         names = member_names(n, standbys)
         unknown = {first}.difference(names[:n]) | {*(byzantine or ())}.difference(names)
@@ -115,7 +115,7 @@ class Simulation(Cluster):
         return self._listener.views_seen
 
     def corrupt(self, name: str, adversary: Adversary) -> None:
-        """Makes `name` Byzantine from its next start."""
+        """Puts machine `name` under the control of `adversary` from its next start."""
         machine = self.machines[name]
         machine.honest, machine.ignores_own_votes = False, True
         self._adversaries[name] = adversary
@@ -127,7 +127,7 @@ class Simulation(Cluster):
         return adversary is not None and adversary.runs_during_healing
 
     def twin(self, name: str) -> str:
-        """Adds a second machine with the key of `name` and returns its name. See `show`."""
+        """Adds a twin, a second machine with the keys of `name`, and returns the twin's name."""
         twin = f"{name}2"
         for machine in (self.machines[name], self._add_machine(twin, name)):
             machine.honest, machine.ignores_own_votes = False, True
@@ -135,7 +135,7 @@ class Simulation(Cluster):
         return twin
 
     def show(self, name: str, to: Collection[str]) -> None:
-        """Connects the machines in `to` with `name`, and all others with its twin."""
+        """Lets the machines in `to` connect only to `name`, and all others only to its twin."""
         hidden = {frozenset((name, f"{name}2"))}
         for other in self.names:
             if other not in {name, f"{name}2"}:
@@ -157,7 +157,7 @@ class Simulation(Cluster):
     # Processes
 
     def start(self, *names: str) -> None:
-        """Starts `names`, by default all stopped machines. A failed start is traced as "stop"."""
+        """Starts the given machines, by default all stopped ones. A failed start does not raise."""
         for name in names or [each for each in self.names if each not in self.running]:
             self._start(self.machines[name])
 
@@ -199,7 +199,7 @@ class Simulation(Cluster):
             adversary.begin()
 
     def _outdated(self, machine: Machine, error: OperatorError) -> None:
-        """Reports a violation unless the node stopped because it lacks the next block's rules."""
+        """Marks the node as needing an upgrade, and reports a violation if it does not need one."""
         machine.outdated = True
         needed = self.parameters.version_at(machine.height + 1)
         is_due = needed > machine.release.rules_version or not machine.honest
@@ -226,7 +226,7 @@ class Simulation(Cluster):
                 self.start(name)
 
     def crash(self, name: str, loss: Loss = "lost") -> None:
-        """Cuts the power of `name`. `loss` determines the fate of its unsynced writes."""
+        """Cuts a machine's power. `loss` says if unsynced writes are "kept", "lost" or "torn"."""
         machine = self.machines[name]
         assert machine.process is not None, f"{name} is already down"
         machine.process.power.on = False
@@ -236,7 +236,7 @@ class Simulation(Cluster):
     def crash_after(
         self, name: str, effects: int, kind: str | None = None, loss: Loss = "torn"
     ) -> None:
-        """Cuts the power of `name` after `effects` more side effects. See `Power.crash_after`."""
+        """Cuts a machine's power after `effects` more sends, writes, syncs or worker jobs."""
         process = self.machines[name].process
         assert process is not None, f"{name} is down"
         self._loss[name] = loss
@@ -307,7 +307,7 @@ class Simulation(Cluster):
     # Disks and clocks
 
     def wipe(self, name: str, what: Literal["data", "votes", "all"] = "all") -> None:
-        """Deletes the data, the vote record or both from a stopped machine."""
+        """Deletes the chain data, the vote record or both from a stopped machine."""
         machine = self._stopped_machine(name)
         if what in {"data", "all"}:
             machine.wipe_data()
@@ -325,7 +325,7 @@ class Simulation(Cluster):
         self.machines[name].back_up()
 
     def restore_backup(self, name: str, votes: OldVotes = "kept") -> None:
-        """Restores the backup of a stopped machine. See `OldVotes`."""
+        """Restores a stopped machine's backup. `votes` says how much of the vote record reverts."""
         self._stopped_machine(name).restore_backup(votes)
         self.fault("backup restored", name, f"votes {votes}")
 
@@ -404,7 +404,7 @@ class Simulation(Cluster):
         self.network.block(pairs, abrupt=abrupt)
 
     def heal(self) -> None:
-        """Removes all partitions and filters."""
+        """Removes all partitions and the message filters added by `drop`."""
         self.network.filters.clear()
         self.network.unblock()
         self.note("heal", "")
@@ -467,7 +467,7 @@ class Simulation(Cluster):
     # Time
 
     def advance(self, seconds: float) -> None:
-        """Lets virtual time pass. Raises `Violation`."""
+        """Runs the simulation for `seconds` of virtual time. Raises `Violation` if one occurs."""
         self._run(self.loop.now_us + round(seconds * 1e6), None)
 
     def skip(self, hours: float) -> None:
@@ -544,7 +544,7 @@ class Simulation(Cluster):
             observer.penalized(self.machines[by], member, reason)
 
     def close(self) -> None:
-        """Stops all nodes and undoes the library patches."""
+        """Stops all nodes and restores the real signature and packet decoding functions."""
         for machine in self.machines.values():
             if machine.process is not None:
                 machine.process.power.on = False

@@ -33,7 +33,7 @@ class _Worker(Generic[Task]):
     connection: Connection
     since_s: float
     task: Task | None = None
-    """None until the worker is ready."""
+    """The task that the worker is running, or None while it is starting."""
     killed: bool = False
 
 

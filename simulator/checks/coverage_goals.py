@@ -31,7 +31,7 @@ COVERAGE_GOALS: Final[dict[str, str]] = {
 }
 HOUR_MS: Final = 3_600_000
 SEEDS_FOR_GOALS: Final = 300
-"""The minimum number of seeds for which an unreached goal counts as a failure."""
+"""A campaign with at least this many seeds fails if it misses a coverage goal."""
 
 
 class CoverageTracker(Observer):

@@ -33,7 +33,7 @@ _NON_VOTING_PHASES: Final = {"abstaining", "observing"}
 
 
 def quorum_of(n: int) -> int:
-    """Returns the smallest size at which any two subsets of `n` share more than f members."""
+    """Returns the quorum size for `n` validators: any two quorums share an honest validator."""
     byzantine_max = (n - 1) // 3
     return next(size for size in range(1, n + 1) if 2 * size - n > byzantine_max)
 
@@ -70,8 +70,8 @@ class OneBlockPerHeight(Invariant):
 
 
 class PrefixChains(Invariant):
-    """S2: each block extends its node's tip, with a later timestamp that the clocks allow, and no
-    restart loses a durable block."""
+    """S2: each block extends its node's tip, and a restart never loses a durable block. A block's
+    timestamp is later than its parent's and not too far ahead of the honest clocks."""
 
     name = "S2"
 
@@ -176,8 +176,8 @@ class NoEquivocation(Invariant):
 
 
 class Certified(Invariant):
-    """S5: a committed block has valid seals from a quorum of distinct validators of its height, and
-    its header names the validator sets of this height and the next."""
+    """S5: a committed block is signed by a quorum of the validators at its height, and its header
+    has the hashes of the validator sets for that height and the next."""
 
     name = "S5"
 
@@ -316,7 +316,7 @@ class PersistBeforeSend(Invariant):
 
 
 class ValidatorsOnly(Invariant):
-    """Only the validators of a height send messages for it, each with its key for that height."""
+    """A node sends consensus messages only while it is a validator, and with the correct key."""
 
     name = "validator"
 
@@ -338,8 +338,8 @@ class ValidatorsOnly(Invariant):
 
 
 class OwnVotes(Invariant):
-    """An honest node never mistakes its own votes for a twin's. A node with a stale vote record
-    detects this from the first certificate that contains a vote missing from the record."""
+    """An honest node never concludes that another machine is voting with its key. A node whose vote
+    record was rolled back notices at the first certificate with a vote that it forgot."""
 
     name = "own"
 
@@ -455,7 +455,7 @@ class AttachmentsStored(Invariant):
         self._checked: set[tuple[str, int, Accepted]] = set()
 
     def persisted(self, machine: Machine, record: VoteRecord, *, durable: bool) -> None:
-        """Checks each vote once: a node that lost its data may repeat a vote it had persisted."""
+        """Checks that the node has the attachments of a block when it first votes for the block."""
         del durable
         if not machine.honest or machine.process is None or record.accepted is None:
             return
@@ -471,7 +471,7 @@ class AttachmentsStored(Invariant):
                     self.fail(machine.name, record.height, description)
 
     def committed(self, machine: Machine, committed: Committed) -> None:
-        """Checks the previous block, since attachments are marked only after a block is durable."""
+        """Checks that the previous block's attachments are marked as committed by now."""
         if not machine.honest or machine.process is None:
             return
         height = committed.block.header.height - 1
@@ -506,7 +506,7 @@ INVARIANTS: Final[tuple[Callable[[], Invariant], ...]] = (
 
 
 def _covers(record: VoteRecord | None, signed: Signed) -> bool:
-    """Returns whether a restart from `record` would repeat `signed` or stay out of its view."""
+    """Returns whether `record` would stop a restarted node from contradicting `signed`."""
     message = signed.message
     if record is None or record.height != message.height:
         return False
@@ -523,7 +523,8 @@ def _covers(record: VoteRecord | None, signed: Signed) -> bool:
 def _matches(
     vote: Accepted | PreparedCertificate | None, message: Prepare | Commit, *, above: bool = False
 ) -> bool:
-    """Returns whether `vote` has the view and block of `message`, or with `above` a later view."""
+    """Returns whether `vote` has the same view and block as `message`. If `above` is true, any vote
+    from a later view also matches."""
     if vote is None:
         return False
     is_same = (vote.view, vote.block_hash) == (message.view, message.block_hash)

@@ -16,7 +16,7 @@ class Observer:
         self.simulation = simulation
 
     def started(self, machine: Machine, height: int, block_hash: bytes) -> None:
-        """Called when a node has started, with the tip of its store."""
+        """Called when a node has started, with the height and hash of its latest stored block."""
 
     def ended(self, machine: Machine, reason: str) -> None:
         """Called when a node has crashed or stopped."""
@@ -25,7 +25,8 @@ class Observer:
         """Called when a vote record is saved. `durable` is true if it would survive a crash."""
 
     def signed(self, machine: Machine, message: Message) -> None:
-        """Called when a node signs a message other than Status. It might never be sent."""
+        """Called when a node signs a consensus message other than Status, even if it is not
+        sent."""
 
     def sent(self, machine: Machine, signed: Signed) -> None:
         """Called the first time that a node process sends one of its own consensus messages."""
@@ -34,7 +35,7 @@ class Observer:
         """Called when a block has become durable."""
 
     def penalized(self, machine: Machine, member: str, reason: str) -> None:
-        """Called when a node gives `member` penalty points."""
+        """Called when a node penalizes its peer `member` for misbehavior."""
 
     def contradicted(self, machine: Machine) -> None:
         """Called when a node sees a vote under its own key that conflicts with its vote record."""

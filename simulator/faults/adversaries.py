@@ -95,7 +95,7 @@ class Withholder(Adversary):
     """Withholds most votes from a fixed half of its peers, and randomly from the others."""
 
     def consensus(self, frame: Frame, packet: Packet) -> Iterable[Frame]:
-        """Still sends proposals and Status, since a silent node is just a crashed one."""
+        """Drops only the node's own votes, because a fully silent node would just look crashed."""
         signed = packet.signed
         is_vote = isinstance(signed.message, Prepare | Commit | ViewChange)
         if signed.sender != self.me or not is_vote or self.rng.random() < 0.3:
@@ -104,7 +104,7 @@ class Withholder(Adversary):
 
 
 class CommitWithholder(Adversary):
-    """Sends its proposals to a bare quorum and never sends a Commit."""
+    """Sends its proposals to just enough peers to form a quorum, and never sends a Commit."""
 
     def consensus(self, frame: Frame, packet: Packet) -> Iterable[Frame]:
         signed = packet.signed
@@ -156,8 +156,8 @@ class InvalidBlocks(Adversary):
 
 
 class Forger(Adversary):
-    """Sends ViewChanges with forged certificates, NewViews with too few ViewChanges, and bare
-    proposals above view 0."""
+    """Sends ViewChanges with forged certificates, NewViews with too few ViewChanges, and proposals
+    that lack the NewView required after view 0."""
 
     def consensus(self, frame: Frame, packet: Packet) -> Iterable[Frame]:
         signed = packet.signed
@@ -310,7 +310,7 @@ class Garbler(Adversary):
 
 
 class FormerValidator(Adversary):
-    """Echoes every vote under each of its keys, even if it is not a validator or the key is old."""
+    """Signs and sends copies of other nodes' votes, even with old keys or as a non-validator."""
 
     simulation: Simulation
 
@@ -320,7 +320,7 @@ class FormerValidator(Adversary):
         self.simulation.observers.append(_MessageListener(self))
 
     def on_message(self, message: Message) -> None:
-        """Schedules the echo, because the author is still in the middle of sending."""
+        """Schedules a copy of another node's vote, to be sent after that node finishes sending."""
         if isinstance(message, ViewChange):
             message = replace(message, prepared=None)
         if isinstance(message, Prepare | Commit | ViewChange) and message not in self._repeated:
@@ -342,7 +342,7 @@ class _MessageListener(Observer):
 
 
 class HeightInflater(Adversary):
-    """Claims to be far ahead with an unsigned certificate, and never serves blocks."""
+    """Claims a far greater height, backed by an unsigned certificate, and never serves blocks."""
 
     FAR = 10**6
 
@@ -374,7 +374,7 @@ class SelectiveSender(Adversary):
         super().__init__()
         self._singled_out: dict[int, str] = {}
         self._recipients: dict[tuple[FrameSummary, int], tuple[bool, bool]] = {}
-        """Whether the singled-out peer, and whether the others, get a message type at a height."""
+        """Maps (message type, height) to whether the chosen peer and the other peers receive it."""
 
     def attach(self, simulation: Cluster, machine: Machine, rng: Random) -> None:
         super().attach(simulation, machine, rng)
@@ -397,9 +397,9 @@ class SelectiveSender(Adversary):
 
 
 MEMBERSHIP_ADVERSARIES: Final = ("former-validator", "height-inflater")
-"""Adversaries that are drawn only for seeds with validator changes."""
+"""Adversaries that are used only in runs where the validator set changes."""
 ADDED_ADVERSARIES: Final = ("selective-sender", "counterfeiter")
-"""Adversaries drawn from a separate stream, so that adding one leaves most seeds unchanged."""
+"""Adversaries picked with a separate random stream, so adding one leaves most runs unchanged."""
 ADVERSARIES: Final[dict[str, Callable[[], Adversary]]] = {
     "equivocator": Equivocator,
     "double-voter": DoubleVoter,

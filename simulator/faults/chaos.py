@@ -17,13 +17,13 @@ from simulator.simulation import Simulation
 _STEP_S_MIN: Final = 0.001
 _STEP_S_MAX: Final = 1.0
 BURST_ADMISSIONS: Final = 240
-"""The size of a burst, multiplied by the number of members that must validate it."""
+"""The number of transactions in a burst times the number of validators that check them."""
 OUTAGE_HOURS: Final = (0.1, 0.6, 2.5, 30.0, 120.0)
-"""Chosen around the expiry of transactions (30 minutes) and abandoned uploads (two hours)."""
+"""Outage lengths on both sides of the expiry of transactions (30 min) and uploads (2 hours)."""
 OUTAGE_ATTACHMENT_BYTES: Final = (2_000, 2_000, 300_000)
-"""The largest size must be uploaded before its transaction."""
+"""Attachment sizes to submit before an outage. The largest needs a separate upload."""
 PERIODIC_TASKS_S: Final = 1.5
-"""Long enough for every periodic task to read the clock."""
+"""How long to run after skipping time, so that each node's periodic tasks see the new time."""
 FILTERED: Final = (
     "pre-prepare",
     "prepare",
@@ -103,7 +103,7 @@ class Chaos:
         self._submit()
 
     def _random_running(self) -> str | None:
-        """Returns a random machine that is running and not paused."""
+        """Returns a random machine that is running and not paused, or None if there is none."""
         simulation = self._simulation
         up = [name for name in simulation.running if not self._is_paused(name)]
         return self._rng.choice(up) if up else None
@@ -189,7 +189,7 @@ class Chaos:
                 self._simulation.submit(node)
 
     def _outage(self) -> None:
-        """Loses the quorum for minutes to days while a block with an attachment is in progress."""
+        """Breaks the quorum for minutes to days while nodes vote on a block with an attachment."""
         simulation, rng = self._simulation, self._rng
         node = self._random_running()
         if node is None:
@@ -221,7 +221,6 @@ class Chaos:
                 repair(self._simulation, name)
 
     def _restart_all(self) -> None:
-        """Restarts the machines one after another."""
         for name in self._simulation.names:
             if name in self._simulation.running:
                 self._simulation.crash(name, "kept")
@@ -269,7 +268,7 @@ class Chaos:
                 self._simulation.fail_syncs(name)
 
     def _fail_disk(self) -> None:
-        """Backs up, restores, wipes or corrupts one of the disks that are marked to fail."""
+        """Backs up, restores, wipes or corrupts a disk listed in the profile's `disk_failures`."""
         name = self._rng.choice(list(self._profile.disk_failures))
         simulation, rng = self._simulation, self._rng
         machine, kind = simulation.machines[name], self._profile.disk_failures[name]

@@ -25,11 +25,11 @@ from simulator.adversary import Adversary
 from simulator.runtime.network import Frame
 
 FORGERY_SHARE: Final = 0.4
-"""The fraction of message types forged per height; forging all would get it banned immediately."""
+"""The chance of forging a given message type at a height. Forging all would cause a quick ban."""
 
 
 def altered_block(block: Block, proposer: str) -> Block:
-    """Returns a copy of `block` that has a different hash but the same roots."""
+    """Returns a copy of `block` with a new proposer and timestamp, and therefore a new hash."""
     header = block.header
     return replace(
         block, header=replace(header, proposer=proposer, timestamp_ms=header.timestamp_ms + 1)
@@ -66,7 +66,7 @@ class Counterfeiter(Adversary):
         return (replace(frame, kind=kind, payload=payload),)
 
     def _falsified(self, each: CertifiedBlock) -> CertifiedBlock:
-        """Sometimes replaces the block with a rival, keeping the seals of the original."""
+        """Sometimes swaps a served block for an altered one, keeping the original's signatures."""
         if each.certificate is None or self.rng.random() > FORGERY_SHARE:
             return each
         block = altered_block(BLOCK.decode(each.block), self.me)

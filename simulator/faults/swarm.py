@@ -22,19 +22,19 @@ MEMBERSHIP_SHARE: Final = 1 / 3
 """The fraction of seeds with validator or key changes."""
 FAULTY_STANDBY_SHARE: Final = 0.3
 MEMBERSHIP_ADVERSARY_SHARE: Final = 0.4
-"""The fraction of adversaries in those seeds that attack the changes."""
+"""The fraction of adversaries that target validator changes, in runs that have such changes."""
 
 
 ADDED_ADVERSARY_SHARE: Final = 0.4
 OUTAGES_SHARE: Final = 0.25
 LOAD_SHARE: Final = 0.2
 LARGE_LOAD_SHARE: Final = 0.6
-"""Replaces `LOAD_SHARE` for networks of ten or more validators."""
+"""The fraction of runs with ten or more validators that simulate heavy load."""
 
 
 @dataclass(slots=True)
 class FaultProfile:
-    """The load and faults of one run. Rates are events per minute of virtual time."""
+    """The client load and faults of one run. Rates are events per minute of virtual time."""
 
     n: int = 4
     chaos_s: float = 20.0
@@ -44,7 +44,7 @@ class FaultProfile:
     conditions: NetworkConditions = field(default_factory=NetworkConditions)
     partitions: float = 0.0
     filters: float = 0.0
-    """The rate of filters, each of which drops one message type until the next heal."""
+    """The rate of faults that drop all messages of one type until the network next heals."""
     crashes: float = 0.0
     armed_crashes: float = 0.0
     """The rate of crashes that fire between two side effects, such as a write and its sync."""
@@ -59,7 +59,7 @@ class FaultProfile:
     disk_failures: dict[str, str] = field(default_factory=dict)
     """The members whose disk fails, each with one of `DISK_FAILURES`. They count toward f."""
     byzantine: dict[str, str] = field(default_factory=dict)
-    """The Byzantine members, each with an adversary name or `TWINS`."""
+    """Maps each Byzantine member to an adversary name, or `TWINS` for two machines with one key."""
     standbys: int = 0
     """The number of members beyond `n` that have a machine but do not start as validators."""
     membership: float = 0.0
@@ -67,7 +67,7 @@ class FaultProfile:
     bursts: float = 0.0
     """The rate of transaction bursts sent to a single node."""
     outages: float = 0.0
-    """The rate of outages, in which the quorum is lost for minutes to days during a height."""
+    """The rate of outages, which break the quorum for minutes to days in the middle of a vote."""
 
 
 def draw(seed: int) -> FaultProfile:
@@ -155,8 +155,8 @@ def _draw_outages(profile: FaultProfile, rng: Random) -> None:
 
 
 def _draw_load(profile: FaultProfile, rng: Random) -> None:
-    """Enables per-byte costs and bursts. Large networks get them more often, because only they
-    announce and request transactions instead of pushing them."""
+    """Sometimes enables bandwidth limits, CPU costs and transaction bursts. Large networks get them
+    more often, because only they gossip transaction IDs instead of whole transactions."""
     is_large = profile.n >= 10
     if rng.random() >= (LARGE_LOAD_SHARE if is_large else LOAD_SHARE):
         return
@@ -166,10 +166,10 @@ def _draw_load(profile: FaultProfile, rng: Random) -> None:
 
 
 def _draw_membership(profile: FaultProfile, rng: Random) -> None:
-    """Enables validator changes, with less time and load because the votes add load.
+    """Sometimes enables validator changes, and then reduces the run's length and client load.
 
-    Votes need at least three members. A standby may be faulty too; it is then admitted only if at
-    most f validators end up faulty.
+    Votes need at least three members. A faulty standby member is admitted only if at most f
+    validators end up faulty.
     """
     if rng.random() >= MEMBERSHIP_SHARE:
         return

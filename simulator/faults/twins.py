@@ -32,11 +32,11 @@ PARTITIONS: Final = tuple(
     tuple(name for index, name in enumerate(PROCESSES[1:]) if bits >> index & 1)
     for bits in range(1 << len(PROCESSES) - 1)
 )
-"""Every split into one or two groups, given as the processes separated from the first one."""
+"""Every way to partition the processes, each given as those cut off from process "a"."""
 CHOICES: Final = len(LEADERS) * len(PARTITIONS)
 SCENARIOS: Final[int] = CHOICES**ROUNDS
 _STRIDE: Final = 2_654_435_769_443
-"""Coprime to `SCENARIOS`, so stepping by it visits each scenario once, in a scattered order."""
+"""The step between scenario numbers. It is coprime to `SCENARIOS`, so none is repeated."""
 PACES_S: Final = (0.15, 0.25, 0.35, 1.5, 5.0)
 """Round lengths, from less than one phase of a view up to a full rotation of primaries."""
 _CONDITIONS: Final = NetworkConditions(delay_ms_min=90, delay_ms_max=110)
@@ -47,7 +47,7 @@ _PARAMETERS: Final = Parameters(
 
 
 class Round(NamedTuple):
-    """A round's leader and the processes that are separated from the first twin."""
+    """One round of a twins scenario: its leader, and the processes cut off from process "a"."""
 
     leader: str
     apart: Sequence[str]
@@ -71,7 +71,7 @@ def scenario(number: int) -> tuple[Round, ...]:
 
 @dataclass(slots=True)
 class TwinsReport:
-    """The results of a range of scenarios."""
+    """The totals and failures of the twins scenarios numbered `first` to `last`."""
 
     first: int
     last: int
@@ -110,7 +110,7 @@ class _Decisions(Observer):
 
 
 def run_twins(first: int, last: int) -> TwinsReport:
-    """Runs the scenarios from `first` to `last` and requires each to commit after healing."""
+    """Runs twins scenarios `first` to `last`. Each must commit a block once the network heals."""
     report = TwinsReport(first, last)
     for number in range(first, last + 1):
         try:

@@ -17,16 +17,16 @@ from typing import Any, Final, TextIO
 from simulator.runtime.trace import Event
 
 EVENTS_MAX: Final = 20_000
-"""Messages are shown only for this many of the latest events."""
+"""The page draws messages only for this many of the run's latest events."""
 MARKS_MAX: Final = 10_000
-"""The limit on events other than messages."""
+"""The maximum number of non-message events, such as commits and crashes, on the page."""
 SPANS_MAX: Final = 5_000
-"""The limit on each kind of span: heights and views, downtime, and partitions."""
+"""The maximum number of time spans drawn for each of views, node downtime and partitions."""
 NOTE_CHARS_MAX: Final = 300
 
 ARRIVED, DROPPED, NEVER, COPY, LATE = range(5)
-"""The fate of a message. `NEVER` means that it was in flight when its connection or the run ended,
-and `LATE` that it was sent before the displayed events."""
+"""What happened to a message. `NEVER`: its connection or the run ended first. `COPY`: it is a
+duplicate. `LATE`: it was sent before the first displayed event."""
 _TRAVELS: Final = frozenset({"send", "deliver", "drop"})
 _PLACEHOLDER: Final = re.compile(r"@@([a-z]+)@@")
 _MessageKey = tuple[str, int, int, str]
@@ -34,7 +34,7 @@ _MessageKey = tuple[str, int, int, str]
 
 @dataclass(frozen=True, slots=True)
 class PageInfo:
-    """The text on the page other than the events."""
+    """The title, machine names and run details that the timeline page shows besides the events."""
 
     title: str
     lanes: Mapping[str, bool]
@@ -53,19 +53,21 @@ class _Picture:
 
     lanes: dict[str, int]
     arrows: list[list[Any]] = field(default_factory=list)
-    """[sent at, arrived at, from lane, to lane, what, height, view, block, note, fate]"""
+    """One row per message: [sent, arrived, source, target, type, height, view, block, note,
+    fate]."""
     marks: list[list[Any]] = field(default_factory=list)
-    """[at, lane or -1, kind, peer, height, view, block, note]"""
+    """One row per other event: [time, machine index or -1, kind, peer, height, view, block,
+    note]."""
     bands: list[list[int]] = field(default_factory=list)
-    """[from, to, lane, height, view]"""
+    """One row per period in a view: [start, end, machine index, height, view]."""
     absences: list[list[Any]] = field(default_factory=list)
-    """[from, to, lane, "down" or "paused"]"""
+    """One row per period of downtime: [start, end, machine index, "down" or "paused"]."""
     partitions: list[list[Any]] = field(default_factory=list)
-    """[from, to, label]"""
+    """One row per network partition: [start, end, label]."""
 
 
 def write_page(events: Sequence[Event], page_info: PageInfo, file: TextIO) -> None:
-    """Writes the page for the ordered events of one run."""
+    """Writes an HTML timeline of one run's `events`, which must be in time order, to `file`."""
     end_us = events[-1].at_us if events else 0
     shown = events[-EVENTS_MAX:]
     picture = _Picture({name: index for index, name in enumerate(page_info.lanes)})
@@ -241,7 +243,7 @@ def _draw_absences(events: Sequence[Event], end_us: int, picture: _Picture) -> N
 
 
 def _draw_partitions(events: Sequence[Event], end_us: int, picture: _Picture) -> None:
-    """Adds the partition spans. A partition replaces the previous one, but one-way cuts add up."""
+    """Adds the periods in which the network was partitioned, with a label for the cut links."""
     begun_us, label = 0, ""
     for event in events:
         if event.kind not in {"partition", "heal"}:

@@ -47,7 +47,7 @@ class Report:
     acknowledged: int = 0
     faults: Counter[str] = field(default_factory=Counter)
     views: Counter[int] = field(default_factory=Counter)
-    """The number of seeds in which each view occurred."""
+    """Maps each view number to the number of runs that reached that view."""
     goals: Counter[str] = field(default_factory=Counter)
     """The number of seeds that reached each coverage goal."""
     sizes: Counter[int] = field(default_factory=Counter)
@@ -129,7 +129,7 @@ class Report:
         }
 
     def junit(self) -> str:
-        """Returns JUnit XML with a test case per run and, given enough seeds, per coverage goal."""
+        """Returns JUnit XML with a test case per run and, in large campaigns, per coverage goal."""
         cases = list(self._cases())
         failures = sum("<failure " in each for each in cases)
         errors = sum("<error " in each for each in cases)
@@ -220,7 +220,7 @@ class Report:
 
 
 def failure_lines(failure: Outcome, commit: str) -> list[str]:
-    """Returns a failure's description, its last transitions and the command that reproduces it."""
+    """Returns a failure's description, its last trace events and the command to reproduce it."""
     return [
         f"{_run_name(failure)} ({failure.n} nodes), commit {commit}: {describe_failure(failure)}",
         *(f"  {line}" for line in failure.last),
@@ -241,7 +241,7 @@ def reproduce_command(outcome: Outcome) -> str:
 
 
 def to_ranges(seeds: Iterable[int]) -> list[list[int]]:
-    """Returns `seeds` as ascending [first, last] pairs."""
+    """Groups consecutive `seeds` into ascending [first, last] ranges."""
     ranges: list[list[int]] = []
     for seed in sorted(seeds):
         if ranges and ranges[-1][1] >= seed - 1:
@@ -257,7 +257,7 @@ def format_ranges(ranges: Sequence[Sequence[int]]) -> str:
 
 
 def merged(documents: Sequence[tuple[str, Any]]) -> Report:
-    """Merges reports of disjoint seed ranges, given as (file name, JSON). Raises `InvalidInput`."""
+    """Merges (file name, JSON report) pairs. Raises `InvalidInput` if they are incompatible."""
     reports = []
     for name, document in documents:
         try:

@@ -16,16 +16,16 @@ EPOCH_MS: Final = 1_700_000_000_000
 
 
 class MachineClock:
-    """A simulated `node.clock.Clock`. Both times can drift, and the wall time can also jump.
+    """A simulated `node.clock.Clock`. Its monotonic and wall time drift, and wall time can jump.
 
-    Skipped time does not drift.
+    Time added by `Simulation.skip` is not subject to drift.
     """
 
     def __init__(self, loop: VirtualLoop) -> None:
         self._loop = loop
         self.offset_ms = 0
         self.ahead_ms_max = 0
-        """The largest offset so far."""
+        """The furthest that the wall time has ever been set ahead of the true time."""
         self.drift_ppm = 0
 
     def monotonic_s(self) -> float:
@@ -82,7 +82,7 @@ class InlineWorkers:
         return result
 
     async def _run_queued(self, work: Callable[[], T]) -> T:
-        """Queues `work` on the processor and waits for the time that its bytes cost."""
+        """Runs `work` on the simulated CPU, with a delay proportional to the bytes it handles."""
         done: asyncio.Future[T] = asyncio.get_running_loop().create_future()
 
         def finish(resolve: Callable[[Any], None], outcome: object) -> None:

@@ -15,9 +15,9 @@ from simulator.runtime.power_loss import Power
 from simulator.runtime.processor import handle_bytes
 
 SECTOR_BYTES: Final = 512
-"""The unit of atomic writes."""
+"""The size of a disk sector. A power loss keeps or loses each written sector as a whole."""
 Loss = Literal["kept", "lost", "torn"]
-"""The fate of unsynced writes: all kept (only the process died), all lost, or partly kept."""
+"""What a crash does to unsynced writes: keeps all, loses all, or keeps a random part ("torn")."""
 
 
 class Faults:
@@ -51,7 +51,7 @@ class _Write:
 
 
 class SimulatedFile:
-    """The content of one file, independent of its names."""
+    """The current and the last synced content of one file, like an inode."""
 
     def __init__(self) -> None:
         self.content = bytearray()
@@ -73,7 +73,7 @@ class SimulatedFile:
             self.pending.clear()
 
     def lose_power(self, loss: Loss, rng: Random) -> bool:
-        """Applies a power loss to the unsynced writes and returns whether they were torn."""
+        """Discards unsynced writes as `loss` specifies. Returns True if only some survived."""
         if not self.pending or loss == "kept":
             return False
         found = bytearray(self.synced)
@@ -167,7 +167,8 @@ class SimulatedDisk:
         return file is not None and named is file and not file.pending
 
     def lose_power(self, loss: Loss, rng: Random) -> int:
-        """Applies a power loss to all unsynced changes and returns the number of torn files."""
+        """Discards unsynced changes as `loss` specifies. Returns the count of half-written
+        files."""
         if loss == "kept":
             return 0
         for directory in sorted({*self._names, *self._durable}):
@@ -268,7 +269,7 @@ class MachineDisk:
     def __init__(
         self, device: SimulatedDisk, power: Power, synced: Callable[[Path], None] = lambda _: None
     ) -> None:
-        """`synced` is called with the path of each synced file."""
+        """Opens `device` for one process. `synced` is called with each file's path after a sync."""
         self.device = device
         self.power = power
         self.synced = synced

@@ -26,7 +26,7 @@ class Tables:
         self.pairs = MemoryKeyValues()
         self.corrupted: set[bytes] = set()
         self._undo: list[Batch] = []
-        """The inverse of each unsynced batch."""
+        """For each unsynced batch, the writes that would undo it."""
 
     @property
     def unsynced(self) -> int:
@@ -42,7 +42,7 @@ class Tables:
         self._undo.clear()
 
     def lose_power(self, loss: Loss, rng: Random) -> None:
-        """Undoes none, all or a random suffix of the unsynced batches, depending on `loss`."""
+        """Undoes none, all or the last few of the unsynced batches, depending on `loss`."""
         if loss == "kept":
             return
         kept = rng.randint(0, len(self._undo)) if loss == "torn" else 0
@@ -66,7 +66,7 @@ class MachineKeyValues:
         power: Power,
         written: Callable[[Batch], None] = lambda _: None,
     ) -> None:
-        """`written` is called with each batch that is written with a sync.
+        """Opens the database in `tables`. `written` is called with each synced batch.
 
         Opening syncs any remaining batches, because LevelDB compacts its log into a synced table.
         """

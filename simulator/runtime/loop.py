@@ -50,13 +50,14 @@ def _nothing() -> None:
 
 
 class Owner:
-    """The loop's view of a simulated process."""
+    """A simulated process that owns callbacks, so that the loop can pause them together."""
 
     def __init__(self, name: str) -> None:
         self.name = name
         self.paused = False
         self.unpaid_bytes = 0
-        """The bytes handled but not yet charged for by `simulator.runtime.processor`."""
+        """The bytes that the process has handled but that have not yet cost it simulated CPU
+        time."""
         self.parked: list[Call] = []
 
 
@@ -68,7 +69,7 @@ class Stuck(Exception):  # noqa: N818 - named for the condition
 
 
 class VirtualLoop(asyncio.BaseEventLoop):
-    """An event loop that counts whole microseconds. Every timer takes at least one."""
+    """An event loop with virtual time in whole microseconds. A timer waits at least one."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -101,7 +102,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
         *args: Any,
         context: Context | None = None,
     ) -> Call:
-        """Schedules a callback. Timers that are due together run in the order of creation."""
+        """Schedules a callback at `when` seconds. Simultaneous timers run in creation order."""
         return self._at(ceil(when * _US - 0.001), Call(callback, args, context))
 
     def call_at_us(
@@ -151,9 +152,10 @@ class VirtualLoop(asyncio.BaseEventLoop):
         self._is_halted = True
 
     def run_until(self, until_us: int, condition: Callable[[], bool] | None = None) -> bool:
-        """Runs until `until_us`, or returns True early on `halt` or once `condition` is true.
+        """Runs until the virtual time `until_us` and returns False, or returns True as soon as
+        `halt` is called or `condition` is true. The condition is checked after every callback.
 
-        The condition is checked after every callback. Raises `Stuck` on a livelock.
+        Raises `Stuck` on a livelock.
         """
         self._callbacks_this_instant = 0
         self._is_halted = False

@@ -45,20 +45,20 @@ from storage.protocols import Store
 from storage.votes import BLOCK_BYTES_INLINE_MAX, StoredVotes, VoteStore
 
 OldVotes = Literal["kept", "slots", "image"]
-"""The effect of restoring a backup on the vote record.
+"""How much of the vote record is rolled back when a backup is restored.
 
-"kept" leaves it current. "slots" restores only its slots, which the node detects from the mark
-file. "image" restores all of it, which the node cannot detect locally, so it counts as Byzantine.
+"kept": nothing. "slots": the files with the votes but not the mark file, so the node notices.
+"image": everything, so the node cannot notice and counts as Byzantine.
 """
 ROOT: Final = Path("/node")
 VOTES: Final = ROOT / "votes"
 DATA: Final = ROOT / "data"
 ATTACHMENTS: Final = ROOT / "attachments"
 CYCLE_CHANGES: Final = 32
-"""Small, so that a one-minute run writes several bucket files."""
+"""The state changes per bucket file written; small, so that a short run writes several."""
 MEMPOOL: Final = MempoolLimits(bytes_max=1 << 20, transactions_max=2_000)
 _NODE_SPECIFIC_KEYS: Final = (keyspace.CERTIFICATE, keyspace.JOURNAL, keyspace.BUCKET_FILE)
-"""Keys whose values may differ between nodes: certificates and bucket file bookkeeping."""
+"""Database key prefixes whose values may differ between honest nodes, such as certificates."""
 _VALIDATORS: Final = keyspace.STATE + VALIDATOR_SET.key()
 _VOTE_FILES: Final = tuple(VOTES / name for name in ("slot-0", "slot-1", "mark"))
 _UNREPORTED_DOMAINS: Final = {Domain.STATUS, Domain.READINESS}
@@ -96,7 +96,7 @@ class Keyring:
 
     @property
     def newest(self) -> SigningKey:
-        """The key that the member's next announcement will name."""
+        """The most recently generated key, which the member will register on the ledger next."""
         return self.held[-1]
 
     def of(self, public_key: bytes | None) -> SigningKey:
@@ -104,7 +104,7 @@ class Keyring:
         return next((key for key in self.held if key.public == public_key), self.held[0])
 
     def make_next(self, in_use: bytes | None) -> SigningKey:
-        """Generates the next key and discards all others except `in_use`."""
+        """Generates a new key, and discards all old ones except that with public key `in_use`."""
         self._made += 1
         fresh = SigningKey(f"{self._name}{self._made}".encode().ljust(32, b"."))
         self.held = (self.of(in_use), fresh)
@@ -123,7 +123,7 @@ class MachineListener:
     def contradicted(self, machine: "Machine") -> None: ...
 
     def cut(self, machine: "Machine") -> None:
-        """Called when an armed crash fires."""
+        """Called when a crash scheduled with `Power.crash_after` cuts the machine's power."""
 
 
 class _WatchedVotes(VoteStore):
@@ -173,7 +173,7 @@ class _WatchedKey(SigningKey):
 
 
 class NodeProcess:
-    """One run of a node, with the state that a restart loses."""
+    """A node's process from one start to the next stop, with the state that a restart loses."""
 
     def __init__(self, machine: "Machine", network: Network, cut: Callable[[], None]) -> None:
         self.power = Power(cut)
@@ -213,7 +213,7 @@ class NodeProcess:
 
 
 class Machine:
-    """A member's machine. `name` differs from `member` only for the second of two twins."""
+    """A member's simulated machine. `name` equals `member`, except for a twin such as "a2"."""
 
     def __init__(
         self,
@@ -246,7 +246,7 @@ class Machine:
         self.has_stale_votes = False
         """Whether the entire vote record was rolled back, which the node cannot detect locally."""
         self.ignores_own_votes = False
-        """Whether the node keeps voting after seeing conflicting votes under its own key."""
+        """Whether the node keeps voting after it sees that another machine votes with its key."""
         self.damaged = False
         """Whether synced data was ever damaged, deleted or replaced."""
         self.failed_to_start = False
@@ -344,7 +344,8 @@ class Machine:
         return AttachmentStore.open(ATTACHMENTS, self.clock.wall_ms, disk=disk, pairs=pairs)
 
     def _written(self, batch: Batch) -> None:
-        """Reports a commit if `batch` moves the tip."""
+        """Tells the listener that a block was committed, if the database `batch` advances the
+        tip."""
         key, tip = batch[-1]
         if key != keyspace.TIP or tip is None or not int.from_bytes(tip, "big"):
             return
@@ -365,7 +366,7 @@ class Machine:
         )
 
     def lose_power(self, loss: Loss) -> int:
-        """Applies a power loss to the files and databases; returns the number of torn files."""
+        """Discards unsynced writes as `loss` specifies. Returns the count of half-written files."""
         self.ledger.lose_power(loss, self._rng)
         self.index.lose_power(loss, self._rng)
         return self.device.lose_power(loss, self._rng)
@@ -392,7 +393,7 @@ class Machine:
         return self._backup is not None
 
     def restore_backup(self, votes: OldVotes) -> None:
-        """Restores the backup, treating the vote record as `votes` specifies."""
+        """Restores the backup. `votes` says how much of the vote record to roll back."""
         assert self._backup is not None, "nothing was backed up"
         files, ledger, index = self._backup
         self.ledger, self.index = ledger.copy(), index.copy()
@@ -442,5 +443,5 @@ class Machine:
 
 
 def _never() -> None:
-    """Serves as the crash callback for a `Power` that is never armed."""
+    """Raises `PowerCut`. A placeholder callback for a `Power` that has no crash scheduled."""
     raise PowerCut

@@ -61,7 +61,7 @@ class MachineMesh:
 
 @lru_cache(maxsize=_VIEWS_MAX)
 def _view_of(member: str, since_s: float | None) -> PeerView:
-    """Returns a cached peer view, since nodes request these for every send."""
+    """Returns the connection status of a peer, cached because nodes ask for it on every send."""
     return PeerView(
         member=member,
         channels=() if since_s is None else _BOTH,

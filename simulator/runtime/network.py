@@ -51,7 +51,7 @@ class Frame(Value, frozen=True):
 
 
 class FrameSummary(NamedTuple):
-    """The properties of a frame that traces and filters use."""
+    """A frame's message type (`what`), signer, height, view and block, for traces and filters."""
 
     what: str
     author: str = ""
@@ -62,7 +62,7 @@ class FrameSummary(NamedTuple):
 
 @dataclass(slots=True)
 class NetworkConditions:
-    """The quality of the network. The first five fields are probabilities per frame."""
+    """The network's fault probabilities per frame, along with its delays and speed limits."""
 
     loss: float = 0.0
     duplicates: float = 0.0
@@ -83,12 +83,12 @@ class NetworkConditions:
 def with_byte_costs(
     link_ms_per_mb: float = 80.0, work_ms_per_mb: float = 20.0
 ) -> NetworkConditions:
-    """Returns fault-free conditions with, by default, 100 Mbit/s links and typical CPUs."""
+    """Returns a fault-free network with limited link and CPU speed, by default 100 Mbit/s."""
     return NetworkConditions(link_ms_per_mb=link_ms_per_mb, work_ms_per_mb=work_ms_per_mb)
 
 
 class Endpoint:
-    """The network's view of one node process."""
+    """A node process's attachment to the simulated network, with its connections and bans."""
 
     def __init__(  # noqa: PLR0913 - one argument per dependency
         self,
@@ -102,7 +102,7 @@ class Endpoint:
         *,
         release: SoftwareVersion,
     ) -> None:
-        """`name` differs from `member` only for the second of two twins."""
+        """`name` is the machine's name. It equals `member`, except for a twin such as "a2"."""
         self.name = name
         self.member = member
         self.events = events
@@ -120,7 +120,7 @@ class Endpoint:
         self.rewrite: Callable[[Frame], Iterable[Frame]] | None = None
         """An adversary's hook for rewriting outgoing frames."""
         self.stop: Callable[[str], None]
-        """Stops the process with a reason. Must be set before the endpoint joins."""
+        """A callback that stops the process, given a reason. Set it before `Network.join`."""
 
     @property
     def is_responsive(self) -> bool:
@@ -148,7 +148,7 @@ class _Connection:
 
 @dataclass(slots=True)
 class _Lane:
-    """The queue of one channel in one direction, used only with per-byte costs."""
+    """The send queue of one channel in one direction, used if link or CPU speed is limited."""
 
     waiting_bytes: int = 0
     """The bytes sent but not yet handled by the target."""
@@ -194,7 +194,7 @@ class Network:
 
     @property
     def is_cut(self) -> bool:
-        """Whether any direction is blocked."""
+        """Whether a partition currently blocks frames from any machine to another."""
         return bool(self._blocked)
 
     def block(self, pairs: Collection[tuple[str, str]], *, abrupt: bool = False) -> None:
@@ -207,7 +207,7 @@ class Network:
                 self._loop.call_later(SILENCE_S, self._notice_silence, source, target)
 
     def unblock(self, pairs: Collection[tuple[str, str]] | None = None) -> None:
-        """Unblocks `pairs`, by default all, and reconnects them."""
+        """Lets frames flow again between the (source, target) `pairs`, by default all of them."""
         self._blocked.difference_update(list(self._blocked) if pairs is None else pairs)
         self.dial_all()
 
@@ -221,7 +221,7 @@ class Network:
         self.dial_all()
 
     def set_apart(self, pairs: Collection[frozenset[str]]) -> None:
-        """Replaces the pairs of endpoints that never connect, which is how twins are hidden."""
+        """Sets the pairs of machines that cannot connect, so that each peer sees only one twin."""
         self._apart = set(pairs)
         for pair in sorted(map(sorted, pairs)):
             self._break(pair[0], pair[1], "hidden")
@@ -248,7 +248,7 @@ class Network:
         return connection is not None and connection.end_of(endpoint) is peer
 
     def dial_all(self) -> None:
-        """Schedules every missing connection that is possible."""
+        """Schedules a connection attempt between all machines that are not yet connected."""
         endpoints = list(self._endpoints.values())
         for index, one in enumerate(endpoints):
             for other in endpoints[index + 1 :]:
@@ -346,7 +346,8 @@ class Network:
         self._loop.call_soon(notify, context=endpoint.context)
 
     def send(self, source: Endpoint, member: str, channel: Channel, kind: int, raw: bytes) -> bool:
-        """Sends a frame, through the adversary if any. Returns False if it cannot be queued."""
+        """Sends a frame to `member`, letting an adversary rewrite it. Returns False if not
+        queued."""
         source.power.spend("send")
         connection = source.links.get(member)
         if connection is None:
@@ -487,7 +488,8 @@ class Network:
             assert held is None, "backpressure from a node is not simulated"
 
     def penalize(self, by: Endpoint, member: str, points: int, reason: str) -> None:
-        """Gives `member` penalty points, and disconnects it if that results in a ban."""
+        """Makes node `by` penalize its peer `member`, and disconnects the peer if it gets
+        banned."""
         if not by.power.on:
             return
         self._trace.add(Event(self._loop.now_us, "penalize", by.name, member, note=reason))

@@ -1,35 +1,35 @@
-"""Simulates power loss. Every side effect of a process passes through here, so any can crash it."""
+"""Simulates power loss, which can interrupt a process at any send, write, sync or worker job."""
 
 from collections.abc import Callable
 
 
 class PowerCut(BaseException):
-    """The process lost power at this side effect. Node code must never catch this."""
+    """Raised at a write, send or similar call once power is lost. Node code must not catch it."""
 
 
 class Power:
     """The power supply of one process. Once it is off, every side effect raises `PowerCut`."""
 
     def __init__(self, ended: Callable[[], None]) -> None:
-        """`ended` is called when an armed crash fires, just before `PowerCut` is raised."""
+        """`ended` is called when a scheduled crash occurs, just before `PowerCut` is raised."""
         self.on = True
         self._ended = ended
         self._left: int | None = None
         self._kind: str | None = None
 
     def crash_after(self, effects: int, kind: str | None = None) -> None:
-        """Arms a crash that fires after `effects` more side effects (0: before the next one).
+        """Schedules a crash after `effects` more side effects (0: just before the next one).
 
-        `kind` counts only "send", "write", "sync" or "work" effects.
+        If `kind` is given ("send", "write", "sync" or "work"), only effects of that kind count.
         """
         self._left, self._kind = effects, kind
 
     def disarm(self) -> None:
-        """Cancels the armed crash."""
+        """Cancels the crash that `crash_after` scheduled."""
         self._left = None
 
     def spend(self, kind: str) -> None:
-        """Counts a side effect that is about to happen. Raises `PowerCut` if the power is off."""
+        """Counts a side effect toward a scheduled crash. Raises `PowerCut` if the power is off."""
         if not self.on:
             raise PowerCut
         if self._left is not None and (self._kind is None or self._kind == kind):

@@ -1,4 +1,4 @@
-"""A simulated CPU that charges time for the bytes a node handles.
+"""A simulated CPU on which work takes time in proportion to the bytes that a node handles.
 
 Each connection and worker pool has a queue. The queues are served round robin, as a real machine
 shares its time among sockets and threads.
@@ -12,15 +12,15 @@ from limits.queue import FairQueue
 from simulator.runtime.loop import OWNER, Owner, VirtualLoop
 
 FRAME_BYTES: Final = 1_000
-"""The fixed cost of a frame (and, below, a signature) in bytes, as measured on a real node."""
+"""The measured CPU overhead of one frame, expressed as an equivalent number of bytes."""
 SIGNATURE_BYTES: Final = 3_000
 _WAITING_MAX: Final = 1 << 60
-"""Effectively unlimited, because the connections already limit their queues."""
+"""The CPU's queue limit, effectively infinite because connections limit their own queues."""
 Finish = Callable[[], None]
 
 
 def handle_bytes(count: int) -> None:
-    """Charges the current process, if any, for handling `count` bytes."""
+    """Adds the CPU time for handling `count` bytes to the current simulated process, if any."""
     owner = OWNER.get()
     if owner is not None:
         owner.unpaid_bytes += count
@@ -32,7 +32,7 @@ class Processor:
     def __init__(
         self, loop: VirtualLoop, owner: Owner, context: Context, ms_per_mb: Callable[[], float]
     ) -> None:
-        """`ms_per_mb` returns the current cost of a megabyte; 0 makes all work instant."""
+        """`ms_per_mb` returns the current CPU time per megabyte; 0 makes all work instant."""
         self._loop = loop
         self._owner = owner
         self._context = context
@@ -42,11 +42,11 @@ class Processor:
 
     @property
     def is_free(self) -> bool:
-        """Whether work can run immediately and at no cost."""
+        """Whether the CPU is idle and its speed is unlimited, so that work need not be queued."""
         return not (self._is_busy or self._ms_per_mb())
 
     def take(self, queue: Hashable, job: Callable[[], Finish | None]) -> None:
-        """Queues `job`. The callback that it returns is called once its cost has elapsed."""
+        """Adds `job` to `queue`. The callback that `job` returns runs after the job's CPU time."""
         self._waiting.put(queue, job)
         if not self._is_busy:
             self._is_busy = True

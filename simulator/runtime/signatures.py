@@ -23,7 +23,7 @@ _SIGNATURES_MAX: Final = 4_096
 
 
 class KeyedHashes:
-    """Replaces the libsodium functions that `chain.keys` uses. A secret is seed ‖ public key."""
+    """Fast, insecure stand-ins for the libsodium signature functions that `chain.keys` uses."""
 
     crypto_sign_BYTES: Final = _SIGNATURE_BYTES  # noqa: N815 - libsodium's name
     crypto_sign_SEEDBYTES: Final = _SEED_BYTES  # noqa: N815 - libsodium's name
@@ -57,13 +57,13 @@ def _signature(public: bytes, message: bytes) -> bytes:
 
 
 def is_signed(public_key: bytes, signature: bytes, covered: bytes) -> bool:
-    """Verifies a signature for an observer, without charging the current process for it."""
+    """Verifies a signature for an invariant check, without using a node's simulated CPU time."""
     return Context().run(keys.verify, public_key, signature, covered)
 
 
 @contextmanager
 def keyed_hashes(*, wanted: bool = True) -> Iterator[None]:
-    """Replaces libsodium with `KeyedHashes` within the block, if `wanted`."""
+    """Replaces libsodium with `KeyedHashes` inside the `with` block, unless `wanted` is false."""
     if not wanted:
         yield
         return

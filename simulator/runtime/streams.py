@@ -4,9 +4,9 @@ from random import Random
 
 
 class Streams:
-    """One random stream per purpose, so that a new draw in one does not shift the others.
+    """Named random number generators, so that drawing from one does not affect the others.
 
-    A stream's name is part of its seed: renaming a stream changes the meaning of pinned seeds.
+    A stream's name is part of its seed: renaming a stream changes the runs that tests rely on.
     """
 
     def __init__(self, seed: int | str) -> None:

@@ -43,7 +43,7 @@ process ended by itself, "fault" is an injected fault, and "note" is free text.
 LAST_EVENTS: Final = 40
 """The number of events printed for a failure."""
 _HASHED_TOGETHER: Final = 256
-"""Hashing events in batches is faster than hashing them one by one."""
+"""The number of events hashed per batch, which is faster than hashing them one by one."""
 _ENCODE: Final = msgpack.Encoder().encode
 _TRAVEL: Final = frozenset({"deliver", "drop"})
 _CHATTER: Final = frozenset({"status"})
@@ -76,7 +76,7 @@ class Trace:
     """The events of one run."""
 
     def __init__(self, *, keep_all: bool = False) -> None:
-        """Keeps only the last transitions unless `keep_all`. The hash always covers all events."""
+        """Stores only the latest events unless `keep_all` is true. The hash covers all events."""
         self._keep_all = keep_all
         self.events: list[Event] | deque[Event] = [] if keep_all else deque(maxlen=LAST_EVENTS)
         self.faults: Counter[str] = Counter()

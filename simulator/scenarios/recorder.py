@@ -32,14 +32,14 @@ _ACTIONS: Final[dict[str, tuple[str, tuple[str, ...]]]] = {
     "admit": ("admit", ("node",)),
     "remove": ("remove", ("node", "forced")),
 }
-"""The event action and argument names for each recorded method of `Simulation`."""
+"""Maps each recorded `Simulation` method to its scenario action and argument names."""
 _MEMBERSHIP_METHODS: Final = ("announce", "rotate", "admit", "remove")
 _SUBMIT_OPTIONS: Final = ("attachment_bytes", "by_node_clock")
 _OTHER_METHODS: Final = ("start", "submit", "partition", "show", "drop")
 
 
 class ScenarioRecorder(Observer):
-    """Records one simulation from its start until it begins to heal."""
+    """Records the faults and submissions of a simulation as scenario events, until it heals."""
 
     simulation: Simulation
 

@@ -226,7 +226,8 @@ class ScenarioActions(Observer):
                 self.do(event, machine.name)
 
     def do(self, event: ScenarioEvent, context_node: str | None = None) -> None:
-        """Performs `event`. `context_node` triggered it or was the previous event's target."""
+        """Performs `event`. `context_node`, the node that triggered the event or that the preceding
+        event acted on, is used to resolve the node names "same" and "any"."""
         simulation, arguments = self.simulation, dict(event.arguments)
         self._left.remove(event)
         wanted = arguments.pop("node", None)

@@ -21,7 +21,7 @@ from simulator.runtime.network import NetworkConditions
 STEPS: Final = ("proposed", "accepted", "prepared", "view_change", "new_view", "committed")
 ROLES: Final = ("primary", "backup", "any")
 SAME: Final = "same"
-"""Refers to the target node of the preceding event."""
+"""The node name with which a scenario event refers to the node of the event that it follows."""
 TIMEOUT_BASE_MS: Final = PARAMETERS.timeout_base_ms
 TIMEOUT_MS_MAX: Final = PARAMETERS.timeout_ms_max
 SECONDS_MAX: Final = 86_400.0
@@ -35,7 +35,7 @@ class InvalidInput(Exception):  # noqa: N818 - named for the condition
 
 @dataclass(frozen=True, slots=True)
 class When:
-    """A protocol step that triggers an event. `node` is a name or a role."""
+    """The consensus step that triggers an event. `node` is a name, "primary", "backup" or "any"."""
 
     step: str
     node: str = "any"
@@ -45,7 +45,8 @@ class When:
 
 @dataclass(frozen=True, slots=True)
 class ScenarioEvent:
-    """An action that fires at `at_s`, on `when`, or `delay_s` after the event with ID `after`."""
+    """A scripted action. It fires at the time `at_s`, at the consensus step `when`, or `delay_s`
+    seconds after the event whose ID is `after`."""
 
     line: int
     action: str
@@ -165,7 +166,7 @@ SEED_MAX: Final = 2**63 - 1
 
 
 def swarm_rates() -> list[str]:
-    """Returns the numeric keys of `[swarm]`."""
+    """Returns the names of the numeric settings in a scenario file's `[swarm]` table."""
     return [each for each in FaultProfile.__dataclass_fields__ if each not in _NOT_RATES]
 
 
@@ -353,7 +354,7 @@ class _Reader:
         return events
 
     def _check_references(self, events: tuple[ScenarioEvent, ...], seconds: float) -> None:
-        """Validates the references between events."""
+        """Checks that event IDs are unique and that each event's dependencies can be met."""
         by_id: dict[str, ScenarioEvent] = {}
         for each in events:
             if each.id in by_id:
@@ -551,7 +552,7 @@ class _Reader:
                 raise self.fault(self._line(name), f"{location}: unknown key{listed}")
 
     def _line(self, name: str, after: int = 1) -> int:
-        """Returns the first line from `after` onward that has the key `name`, or else `after`."""
+        """Returns the number of the first line with key `name`, searching from line `after`."""
         pattern = re.compile(rf'(^|[\s{{,\[.])"?{re.escape(name)}"?\s*[=\].]')
         for number in range(after, len(self._lines) + 1):
             if pattern.search(self._lines[number - 1]):

@@ -31,7 +31,7 @@ from simulator.scenarios.scenario import (
 RUN_S_MAX: Final = 60
 """The time limit for one candidate, in wall-clock seconds."""
 OTHER_SEEDS: Final = 6
-"""The number of extra seeds to try for a candidate whose run is unrelated to the failing one."""
+"""How many more seeds to try on a smaller scenario, whose random choices may have shifted."""
 _SIZES: Final = (1, 2, 3, 4, 5, 6, 7, 10)
 _IDEAL: Final = NetworkConditions()
 
@@ -115,7 +115,7 @@ class _Search:
             pass
 
     def record_events(self) -> None:
-        """Replaces the random faults with the equivalent scripted events."""
+        """Replaces the best scenario's random faults with the equivalent scripted events."""
         if self.best.swarm is None:
             return
         recorder = ScenarioRecorder()
@@ -127,7 +127,7 @@ class _Search:
         self.accepts(recorded)
 
     def remove_events(self) -> None:
-        """Removes events: first by action, then in halves, quarters and so on."""
+        """Removes events that the failure does not need: by action, then in ever smaller chunks."""
         if not self.best.events:
             return
         for action in sorted({each.action for each in self.best.events}):
@@ -144,7 +144,7 @@ class _Search:
         return bool(left_out) and self.accepts(smaller)
 
     def accepts(self, candidate: Scenario) -> bool:
-        """Runs `candidate` and adopts it if it violates the same invariant."""
+        """Runs `candidate`. If it violates the same invariant, keeps it and returns True."""
         is_known = candidate.swarm is None and _members(candidate) == _members(self.best)
         others = () if is_known else range(1, OTHER_SEEDS + 1)
         for seed in dict.fromkeys((candidate.seed, *others)):
@@ -299,7 +299,7 @@ def _with_members(scenario: Scenario, n: int, standbys: int) -> Scenario:
 
 
 def _restricted_to(event: ScenarioEvent, names: set[str]) -> ScenarioEvent | None:
-    """Returns `event` restricted to `names`, or None if it targets another node."""
+    """Drops nodes outside `names` from `event`. Returns None if the event acts on such a node."""
     arguments = dict(event.arguments)
     members = {*NAMES, *(f"{each}2" for each in NAMES)}
     for name in ("node", "source", "target"):

@@ -1,4 +1,4 @@
-"""Adds upgrades, votes and version-specific load to the random faults of a run."""
+"""Adds upgrades, governance votes and version-specific transactions to a run's random faults."""
 
 from contextlib import suppress
 from random import Random
@@ -16,13 +16,13 @@ from simulator.upgrade.releases import Samples
 
 AFTER_BLOCKS: Final = (1, 1, 2, 3, 5, 8)
 CHANGE_BLOCKS: Final = 4
-"""Multiplies the activation delay in runs with validator changes, so that one fits within it."""
+"""The factor on the activation delay that leaves time for a validator change to happen first."""
 DOWNGRADE_SHARE: Final = 0.2
 """The probability that an operator downgrades a machine, if one can be downgraded."""
 ALL_IN_TIME_SHARE: Final = 0.4
-"""The fraction of seeds in which no operator waits for their node to stop before upgrading."""
+"""The fraction of runs in which no operator delays upgrading until the node stops."""
 TIMEOUT_MS_MAX: Final = 20_000
-"""The highest timeout to draw, since a run waits only minutes for each step."""
+"""The highest value given to a timeout parameter, since recovery checks wait only minutes."""
 _TIMEOUTS: Final = ("timeout_base_ms", "timeout_ms_max", "idle_timeout_ms", "censorship_ms")
 _EXERCISED: Final = (
     *_TIMEOUTS,
@@ -50,7 +50,7 @@ class UpgradeChaos(Chaos):
         late = 0 if rng.random() < ALL_IN_TIME_SHARE else rng.randint(1, len(members) // 2 + 1)
         self._late = set(rng.sample(members, late))
         self._forced = [False, True] if rng.random() < 0.7 else [True]
-        """The `forced` flags of the activations left to propose; an unforced one may never pass."""
+        """The `forced` flag of each rules activation still to be proposed, in order."""
         self.is_proposed = False
         """Whether an activation was proposed and might therefore be decided."""
         once = 60 / profile.chaos_s
@@ -69,7 +69,7 @@ class UpgradeChaos(Chaos):
             machine.release = self._releases.old
 
     def _wait(self, seconds: float) -> None:
-        """Waits, but injects extra load and faults when a block near the activation commits."""
+        """Waits `seconds`, but adds load and a fault if a block commits while activation is due."""
         simulation, rng = self._simulation, self._upgrades
         before = simulation.validators.decided
         with suppress(NotReached):
@@ -111,7 +111,7 @@ class UpgradeChaos(Chaos):
                 repair(simulation, machine.name)
 
     def _propose(self) -> None:
-        """Proposes the activation, even if no node has the new version yet."""
+        """Proposes activating the new rules, even if no node has the new software yet."""
         if self._forced and self._simulation.parameters.activation is None:
             after_blocks = self._upgrades.choice(AFTER_BLOCKS)
             if self._profile.membership:
@@ -121,7 +121,7 @@ class UpgradeChaos(Chaos):
             self.is_proposed = True
 
     def _change_parameters(self) -> None:
-        """Proposes a change only if none is pending, so that it is still valid when decided."""
+        """Proposes a random parameter change, unless a pending one could make it invalid."""
         simulation = self._simulation
         if any(
             isinstance(each.subject, ParametersChange) for each in simulation.amendments.pending

@@ -100,7 +100,8 @@ class UpgradeCoverageTracker(Observer):
         )
 
     def reached(self) -> set[str]:
-        """Returns the goals reached, including those shown by the responses to clients."""
+        """Returns the coverage goals reached, including those evident from rejected
+        transactions."""
         simulation = self.simulation
         votes = simulation.administrators.submissions
         dropped = [each for each in simulation.submissions if each.id and each.state == "rejected"]

@@ -13,8 +13,8 @@ from storage import keyspace
 
 
 class ActivatedWhenReady(Invariant):
-    """An activation is decided only after all validators, or a quorum if it is forced, have run a
-    version with the new rules. They may have downgraded since."""
+    """New rules are approved only after all validators have run software that supports them. A
+    forced activation needs only a quorum. The validators may have downgraded since."""
 
     name = "ready"
 
@@ -42,7 +42,7 @@ class ActivatedWhenReady(Invariant):
             self.fail(machine.name, height, description)
 
     def _validators_within(self, height: int) -> list[set[str]]:
-        """Returns every validator set that can occur within the block, which may change it."""
+        """Returns each validator set that could exist partway through the block at `height`."""
         before, after = (
             set(self.simulation.validators.at(height + each).members) for each in (0, 1)
         )
@@ -55,7 +55,7 @@ class ActivatedWhenReady(Invariant):
 
 
 class ActiveRulesApply(Invariant):
-    """A block follows the rules of its height, and the state names that rules version."""
+    """Each block obeys the rules version active at its height, which the state also records."""
 
     name = "rules"
 
@@ -78,8 +78,8 @@ class ActiveRulesApply(Invariant):
 
 
 class WithinSoftwareVersion(Invariant):
-    """A node never votes on or commits a block whose rules it lacks, and never converts its store
-    while a downgrade is still allowed."""
+    """A node never votes on or commits a block under rules that its software lacks, and never
+    converts its database to the new format while a downgrade is still allowed."""
 
     name = "release"
 
@@ -103,7 +103,7 @@ class WithinSoftwareVersion(Invariant):
 
 
 class ActiveParametersApply(Invariant):
-    """Blocks respect the limits and the term length of their own height."""
+    """Each block obeys the size limits and the primary rotation interval active at its height."""
 
     name = "parameters"
 
@@ -131,7 +131,7 @@ class ActiveParametersApply(Invariant):
                 self.fail(machine.name, header.height, description)
 
     def signed(self, machine: Machine, message: Message) -> None:
-        """Checks that the last proposer proposes first, unless its term ended or it was removed."""
+        """Checks that the primary changes in view 0 only when its term ends or it is removed."""
         height = message.height
         last = self._proposers.get(height - 1)
         if not machine.honest or not isinstance(message, PrePrepare) or message.view or not last:

@@ -13,8 +13,8 @@ from simulator.simulation import Simulation
 class Releases(NamedTuple):
     """An old and a new software version, both of which this process can run.
 
-    `added` builds, from a 16-byte nonce, an administrator action that only the new rules accept.
-    `withdrawn` builds one that only the old rules accept.
+    `added` builds an action that only the new rules accept, and `withdrawn` one that only the old
+    rules accept. Both take a 16-byte nonce.
     """
 
     old: SoftwareVersion
@@ -28,7 +28,7 @@ class Releases(NamedTuple):
 
 
 class Samples:
-    """The transactions of one run that are valid under only one rules version."""
+    """Submits and tracks test transactions that are valid under only one rules version."""
 
     def __init__(self, releases: Releases) -> None:
         self.releases = releases

@@ -1,7 +1,7 @@
 """Runs one upgrade seed: the members upgrade while the seed's usual faults are injected.
 
-In addition to the usual checks, the healed core must complete the activation, old nodes must stop
-there and continue once upgraded, and every client must get a response.
+In addition to the usual checks, a healed quorum must activate the new rules, old nodes must stop at
+the activation and continue once upgraded, and every client must get a response.
 """
 
 from functools import partial
@@ -32,15 +32,15 @@ from simulator.upgrade.invariants import upgrade_invariants
 from simulator.upgrade.releases import Releases, Samples
 
 CHAOS_S_MIN: Final = 15.0
-"""Enough time to upgrade and vote. It is too costly for networks larger than `SMALL`, which
-therefore usually activate after healing."""
+"""The minimum length of the fault phase, which leaves time to upgrade and vote. It applies only to
+networks of up to `SMALL` members, because larger ones are too slow to simulate."""
 SMALL: Final = 7
 
 
 def run_upgrade(
     seed: int, releases: Releases, *, profile: FaultProfile | None = None, keep_trace: bool = False
 ) -> Outcome:
-    """Runs `seed` with `profile`, by default the one drawn from the seed."""
+    """Simulates an upgrade between `releases`, by default with the fault profile of `seed`."""
     if profile is None:
         profile = draw(seed)
         if profile.n + profile.standbys <= SMALL:
@@ -85,7 +85,7 @@ def _upgrade(simulation: Simulation, releases: Releases, names: list[str]) -> No
 
 
 def _require_activation(simulation: Simulation, core: list[str], samples: Samples) -> None:
-    """Requires the core to activate the new rules if needed, reach their height and apply them."""
+    """Checks that the `core` nodes activate the new rules and then enforce them."""
     releases, history, node = samples.releases, simulation.parameters, core[0]
     if history.activation is None:
         simulation.amendments.activate(releases.activation(2, forced=True))
