@@ -20,7 +20,7 @@ _MAGIC: Final = b"medlock gateway backup 1\n"
 
 
 def back_up(database: Database) -> tuple[bytes, dict[str, int]]:
-    """Returns an encrypted backup of one database snapshot, and the entry count per namespace."""
+    """Returns an encrypted backup and the number of entries that it has in each of `NAMESPACES`."""
     maps = {namespace: EncryptedMap(database, namespace) for namespace in NAMESPACES}
     with database.reading():
         items = {namespace: each.items() for namespace, each in maps.items()}
@@ -29,8 +29,8 @@ def back_up(database: Database) -> tuple[bytes, dict[str, int]]:
 
 
 def restore_from(database: Database, backup: bytes) -> dict[str, int]:
-    """Atomically restores the entries that the database lacks and returns the count per namespace.
-    Raises `OperatorError` (E018) if the backup cannot be decrypted."""
+    """Atomically adds the backup's entries that the database lacks, and returns how many it added
+    to each namespace. Raises `OperatorError` (E018) if the backup cannot be decrypted."""
     try:
         plain = database.keys.open(backup.removeprefix(_MAGIC), _MAGIC)
     except DatabaseProblem:

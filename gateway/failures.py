@@ -26,7 +26,7 @@ from node.backend import Backend
 _LOG: Final = logging.getLogger("medlock.gateway")
 FAILURES_MAX: Final = 4_096
 STATUS_FAILURES_MAX: Final = 20
-"""Maximum number of failures listed by `medlock status`, each sender's oldest first."""
+"""Maximum number of unprocessed actions that `medlock status` lists."""
 RETRY_S_MIN: Final = 60.0
 RETRY_S_MAX: Final = 3_600.0
 
@@ -50,7 +50,7 @@ class _StoredFailure(Record, frozen=True):
 
 
 class _PendingRetry(NamedTuple):
-    """A failure awaiting retry. `due_s` is on the event loop's clock."""
+    """The error and attempt count of a failed action, and the event loop time of its next retry."""
 
     error: str
     attempts: int
@@ -62,7 +62,7 @@ _STORED: Final = Codec[_StoredFailure](_StoredFailure, name="failure", bytes_max
 
 
 class Failures:
-    """The failure table shared by all block consumers. Its coroutines wait out database outages."""
+    """The actions that block consumers failed to process. Methods wait if the database is down."""
 
     def __init__(self, database: Database, backend: Backend) -> None:
         self._storage = EncryptedMap(database, "failures")
@@ -87,7 +87,7 @@ class Failures:
             self._waiting.put(stored.sender, stored.place, _PendingRetry(stored.error, 1, 0.0))
 
     async def add(self, place: FailurePosition, sender: bytes, error: str) -> None:
-        """Durably records a failed attempt. The retry delay doubles with each attempt."""
+        """Durably records a failure of the action at `place` and doubles its retry delay."""
         known = self._waiting.get(sender, place)
         if known is None or known.error != error:
             raw = _STORED.encode(_StoredFailure(place, sender, error))

@@ -31,12 +31,12 @@ _LOG: Final = logging.getLogger("medlock.gateway")
 QUEUED_BLOCKS_MAX: Final = 64
 """Capacity of each consumer's block queue. The follower waits while a queue is full."""
 CHECKPOINT_BLOCKS: Final = 256
-"""Blocks between cursor checkpoints, which bounds how many are replayed after a crash."""
+"""Blocks between saves of a consumer's progress, which limits the replay after a crash."""
 READY_POLL_S: Final = 0.05
 RETRY_S_MIN: Final = 0.1
 RETRY_S_MAX: Final = 10.0
 BUSY_S_MAX: Final = 60.0
-"""How long a block may keep raising `Busy` before the offending action is deferred as a failure."""
+"""How long a consumer may keep raising `Busy` before the action is set aside for a later retry."""
 
 
 class FollowedAction(Value, frozen=True):
@@ -58,7 +58,7 @@ class FollowedBlock(NamedTuple):
 
 
 class BlockConsumer(Protocol):
-    """A component that reacts to committed blocks. `name` identifies its stored cursor."""
+    """A component that processes committed blocks. Its progress is stored under its `name`."""
 
     name: str
     kinds: frozenset[type[Action]]
@@ -76,27 +76,27 @@ class BlockConsumer(Protocol):
 
 @runtime_checkable
 class BatchConsumer(Protocol):
-    """A `BlockConsumer` that ignores the heights and timestamps of actions. Queued blocks are
-    merged into one, with the height of the first, so that they share a database transaction."""
+    """A `BlockConsumer` that can process the actions of several blocks in one database transaction.
+    It receives them as one merged block with the first block's height and timestamp."""
 
     batch_actions: int
     """Maximum total number of actions in a merged block."""
 
 
 class CursorStore(Protocol):
-    """Durable storage for the cursors of block consumers."""
+    """Durable storage for the height of the last block that each consumer has processed."""
 
     def cursor(self, name: str) -> int:
         """Returns the last block height that the consumer `name` has processed."""
         ...
 
     def advance(self, name: str, height: int) -> None:
-        """Durably moves the cursor of the consumer `name` to `height`."""
+        """Durably records that the consumer `name` has processed all blocks up to `height`."""
         ...
 
 
 class _ConsumerState:
-    """A consumer's queue and progress. It has no pending work up to the height `seen`."""
+    """A consumer's block queue and progress. It has processed all blocks up to height `seen`."""
 
     def __init__(self, consumer: BlockConsumer) -> None:
         self.consumer = consumer
@@ -199,7 +199,7 @@ class Follower:
         return {state.consumer.name: state.seen for state in self._states}
 
     async def run(self) -> None:
-        """Delivers blocks until canceled, then saves the cursors."""
+        """Delivers blocks to the consumers until canceled, then saves each consumer's progress."""
         stored = await run_with_retries(self._backend, self._load_cursors)
         for state, height in zip(self._states, stored, strict=True):
             state.offered = state.done = state.durable = height
@@ -375,7 +375,7 @@ def tip_height(backend: Backend) -> int:
 
 
 def _wants(consumer: BlockConsumer, block: FollowedBlock) -> bool:
-    """Calls `consumer.wants`, treating an exception as True because `consume` contains failures."""
+    """Returns `consumer.wants(block)`, or True if that raises, so that the block is not skipped."""
     try:
         return consumer.wants(block)
     except Exception as error:  # noqa: BLE001 - no block ends the node

@@ -134,7 +134,7 @@ class Gateway:
         self.index_updater = RecordIndexUpdater(
             self.record_index, submitter.backend, submitter.member, self.index_status.awaited_height
         )
-        """Uses a separate follower, so that indexing never delays the other consumers."""
+        """Adds committed records to the record index, independently of the other consumers."""
         self.supply = Supply(
             submitter, vault, self.keyring, self.writer, self.search_executor, settings.epcis
         )
@@ -222,7 +222,7 @@ class Gateway:
             tasks.create_task(self.supply.run())
 
     def _prepare(self) -> None:
-        """Initializes the database. Runs after node startup, which must not depend on it."""
+        """Stores the wallet's category keys in the vault and clears an outdated record index."""
         self.vault.store_write_keys(*self.submitter.wallet.category_keys)
         self.record_index.cursor(RecordIndexUpdater.name)  # Clears an index in an outdated format.
 
@@ -238,7 +238,7 @@ class Gateway:
         return max((each.heights().get(name, 0) for each in self._followers), default=0)
 
     def usage(self) -> Iterator[Usage]:
-        """Yields the usage of every bounded table that members or callers can fill."""
+        """Yields the current size and limit of each queue, log and table that others can fill."""
         yield self.reader.access_logger.usage()
         yield self.local_log.usage()
         yield self.failures.usage()
@@ -307,7 +307,7 @@ def _forget_in_wallet(
 
 
 class ErasureService:
-    """Deletes erased data on a node that has no gateway. It has no key to attest the deletion."""
+    """Deletes erased data on a node without a gateway. It cannot confirm this on the chain."""
 
     def __init__(self, directory: Path, backend: Backend) -> None:
         # An all-zero key is enough, because this database stores only heights and error names.

@@ -14,7 +14,7 @@ _MAC_BYTES: Final = 32
 
 
 def seal_page(body: bytes, key: bytes, *context: bytes) -> str:
-    """Returns a pagination token that contains `body` and is bound to the context `context`."""
+    """Returns a pagination token for `body`, valid only with the same `key` and `context`."""
     return urlsafe_b64encode(_mac(body, key, context) + body).decode().rstrip("=")
 
 

@@ -31,8 +31,8 @@ COMMIT_S: Final = 10.0
 """Default timeout for a commit."""
 MANY_ATTACHMENTS: Final = 256
 LARGE_PENDING_MAX: Final = 3
-"""Maximum number of pending transactions with many attachments. A primary proposes one only while
-it still tracks which members have each attachment (`replication.HOLDINGS_MEMBER_MAX`)."""
+"""Maximum number of pending transactions with over `MANY_ATTACHMENTS` attachments. A primary can
+track only `replication.HOLDINGS_MEMBER_MAX` attachments per member when proposing blocks."""
 
 
 class NoQuorum(Exception):  # noqa: N818 - nobody here is at fault
@@ -51,7 +51,7 @@ class NoQuorum(Exception):  # noqa: N818 - nobody here is at fault
 
 
 class Submitter:
-    """Submits transactions for the organization `member`, whose owner ID in records is `owner`."""
+    """Signs and commits transactions as the gateway's organization, whose ID is `member`."""
 
     def __init__(self, backend: Backend, wallet: Wallet, random: Random, clock: Clock) -> None:
         assert wallet.organization is not None, "a service belongs to an organization"
@@ -132,7 +132,7 @@ class Submitter:
         return committed
 
     async def _inline(self, built: BuiltTransaction) -> tuple[bytes, ...]:
-        """Returns the attachments to send inline. If they are too large, uploads all instead."""
+        """Returns the attachments to send with the transaction, or uploads them if too large."""
         if not built.attachments:
             return ()
         backend = self.backend

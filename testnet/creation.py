@@ -31,7 +31,7 @@ from testnet.state import PASSPHRASE, WALLETS, Testnet, TestnetNode, save_testne
 CHAIN_ID: Final = "medlock-testnet"
 DIAL_CAP_S: Final = 1
 PARAMETERS: Final = {"recovery_wait_ms": 60_000}
-"""Shortens the recovery waiting period so that developers can try a recovery."""
+"""Ledger parameters that cut the wait for a patient key recovery to one minute, for development."""
 PATIENT_SYSTEMS: Final = (
     "urn:example:hospital-a:mrn",
     "urn:example:hospital-b:mrn",
@@ -44,8 +44,8 @@ ADMINISTRATOR: Final = "-administrator"
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """The settings of a new network. `overrides` maps a node name ("" for all) to node.toml
-    settings. `launcher` is described in `Testnet`."""
+    """The settings of a new test network. `overrides` maps a node name ("" for all) to node.toml
+    settings. `launcher` is a command prefix for starting each node."""
 
     validators: int = 4
     seed: int | None = None
@@ -100,7 +100,7 @@ def make_testnet(path: Path, settings: Settings) -> Testnet:
 def _testnet_node(
     organization: Organization, given: Mapping[str, object], ports: tuple[int, int]
 ) -> TestnetNode:
-    """Returns a node with its overridden addresses, by default `ports` on loopback."""
+    """Describes a node that listens on the loopback `ports`, unless `given` sets its addresses."""
     api = given.get("api.listen", f"{HOST}:{ports[0]}")
     scheme = "https" if "api.tls_certificate" in given else "http"
     return TestnetNode(

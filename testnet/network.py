@@ -133,7 +133,7 @@ async def await_ready(
 
 
 async def node_statuses(testnet: Testnet, names: Sequence[str] | None = None) -> list[NodeStatus]:
-    """Queries the nodes in `names`, by default all, concurrently."""
+    """Returns the status of the nodes in `names` (default: all), querying them concurrently."""
     nodes = testnet.nodes if names is None else [testnet.node(name) for name in names]
     return list(await asyncio.gather(*(_node_status(testnet, node) for node in nodes)))
 
@@ -156,9 +156,9 @@ async def await_agreement(
 
 
 async def partition(testnet: Testnet, groups: Sequence[Sequence[str]]) -> list[list[str]]:
-    """Cuts all links between `groups`, and returns the groups plus one for any unlisted nodes.
+    """Disconnects the `groups` of nodes from each other. Unlisted nodes form one more group.
 
-    Only running nodes apply the partition.
+    Returns all groups. Only running nodes apply the partition.
     """
     named = [name for group in groups for name in group]
     if len(set(named)) != len(named):

@@ -15,7 +15,7 @@ VALIDATORS_MAX: Final = 13
 HOST: Final = "127.0.0.1"
 PORT_MIN: Final = 10_240
 PORT_MAX: Final = 32_767
-"""Below the ephemeral port range, so that no outgoing connection takes a stopped node's port."""
+"""The highest node port. It is below the ephemeral range, which outgoing connections use."""
 PORT_TRIES_MAX: Final = 1_000
 
 

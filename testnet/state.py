@@ -55,7 +55,6 @@ class Testnet:
 
     @property
     def genesis(self) -> Path:
-        """The path of the genesis file."""
         return self.path / "genesis.json"
 
     def directory(self, name: str) -> Directory:

@@ -1,4 +1,4 @@
-"""The progress of each block consumer, which can be saved in the same transaction as its rows."""
+"""Cursors, which store the height of the last block that each block consumer has processed."""
 
 from gateway.database.database import Database, Rows
 
@@ -23,7 +23,7 @@ def rewind(rows: Rows, name: str) -> None:
 
 
 class Cursors:
-    """Reads and moves cursors, using a separate transaction for each call."""
+    """Reads and updates the last processed height of block consumers, one transaction per call."""
 
     def __init__(self, database: Database) -> None:
         self._database = database

@@ -84,8 +84,6 @@ class Connection(Rows):
 
 
 class _Open(threading.local):
-    """The transactions that the current thread has open."""
-
     reading: Connection | None = None
     writing: Connection | None = None
 
@@ -94,7 +92,7 @@ class Database(ABC):
     """A thread-safe database. Transactions block, may raise `DatabaseProblem`, and must not span an
     `await`.
 
-    It connects on first use and after a problem, so a node starts without it and recovers unaided.
+    It connects on first use and reconnects after errors, so a node can start while it is down.
     """
 
     engine: Engine
@@ -102,7 +100,7 @@ class Database(ABC):
     def __init__(self, keys: Keys) -> None:
         self.keys = keys
         self.problem: DatabaseProblem | None = None
-        """The most recent problem, until a successful transaction shows that it is over."""
+        """The most recent database error, or None once the database has recovered."""
         self._schemas = {_CORE.name: _CORE}
         self._prepared = 0
         self._instance: int | None = None
@@ -153,7 +151,7 @@ class Database(ABC):
 
     @abstractmethod
     def purge(self) -> None:
-        """Erases traces of deleted rows, if the engine can. Call it outside a transaction."""
+        """Wipes deleted rows from the disk, if the engine can. Call it outside a transaction."""
 
     def is_unreachable(self) -> bool:
         """Returns whether the last attempt to reach the server failed."""
@@ -172,14 +170,14 @@ class Database(ABC):
         return {"engine": self.engine, "problem": shown}
 
     def close(self) -> None:
-        """Waits for the writer and disconnects. Active readers disconnect when they finish."""
+        """Disconnects after the current write transaction. Open reads may still finish."""
         with self._write_lock:
             self._closed = True
             self._disconnect()
 
     @abstractmethod
     def _connect(self, *, writes: bool) -> Connection:
-        """Opens a new connection."""
+        """Opens a new connection to the database engine."""
 
     def _prepare(self) -> None:
         if self._is_connecting and self.is_unreachable():
@@ -300,8 +298,8 @@ class Database(ABC):
             raise
 
     def _succeeded(self, *, changed: bool) -> None:
-        """Clears the recorded problem if this transaction shows that it is over. Success elsewhere
-        does not repair a damaged page, and a full disk can still be read."""
+        """Clears `problem` if a successful transaction shows that the database has recovered. A
+        corruption error is never cleared, and a full disk is cleared only by a successful write."""
         problem = self.problem
         if problem is None or problem.code == "database.damaged":
             return

@@ -17,7 +17,7 @@ SCHEMA: Final = Schema(
 
 
 class EncryptedMap:
-    """A thread-safe map. Its methods block and may raise `DatabaseProblem`."""
+    """An encrypted, thread-safe map in the database. Methods block and raise `DatabaseProblem`."""
 
     def __init__(self, database: Database, namespace: str) -> None:
         """`namespace` separates this map from the others in `database`. Does not block."""
@@ -53,13 +53,12 @@ class EncryptedMap:
             )
 
     def update(self, name: bytes, content: bytes) -> None:
-        """Durably sets the value of `name`, unless `name` has been removed."""
+        """Durably replaces the value of `name`. Does nothing if `name` is not in the map."""
         with self._database.writing():
             if self.get(name) is not None:
                 self.put(name, content)
 
     def remove(self, name: bytes) -> None:
-        """Durably removes `name`."""
         with self._database.writing() as rows:
             rows.run("DELETE FROM item WHERE shelf = ? AND tag = ?", self._row_key(name))
 

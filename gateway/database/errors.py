@@ -55,7 +55,7 @@ PROBLEMS: Final = {
 
 
 class DatabaseProblem(Busy):
-    """Raised when the database is unavailable, whatever the request. `cause` includes the fix."""
+    """Raised when the database cannot be used. `cause` tells the operator why and how to fix it."""
 
     def __init__(self, code: str) -> None:
         description, self.fix = PROBLEMS[code]

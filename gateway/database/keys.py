@@ -13,7 +13,7 @@ _NONCE_BYTES: Final = bindings.crypto_aead_xchacha20poly1305_ietf_NPUBBYTES
 
 
 class Keys:
-    """The keys derived from the 32-byte vault key."""
+    """Hashes and encrypts database values with keys derived from the gateway's 32-byte secret."""
 
     def __init__(self, secret: bytes) -> None:
         self._secret = secret
@@ -25,7 +25,7 @@ class Keys:
         return blake2b(key=self._secret, person=purpose, digest_size=32).digest()
 
     def tag(self, *parts: bytes | str) -> bytes:
-        """Returns a 16-byte keyed hash. Parts are length-prefixed, so their boundaries matter."""
+        """Returns a 16-byte keyed hash of `parts`. ("ab", "c") and ("a", "bc") hash differently."""
         state = self._hash.copy()
         state.update(_joined(parts))
         return state.digest()

@@ -20,8 +20,8 @@ import apsw
 
 PAGE_BYTES: Final = 8_192
 PAGES_MAX: Final = (2 << 24) - 1
-"""Overflow and freelist pages start with a page number. Up to this limit its first byte is 0 or 1,
-so it cannot be mistaken for a b-tree page type."""
+"""The maximum number of database pages. It keeps the first byte of a page number at 0 or 1, so that
+overflow and freelist pages, which start with one, are never mistaken for b-tree pages."""
 _HEADER_BYTES: Final = {2: 12, 5: 12, 10: 8, 13: 8}
 """The header size of each b-tree page type (https://sqlite.org/fileformat2.html, section 1.6)."""
 _HEADER: Final = struct.Struct(">B2xHH")
@@ -45,9 +45,9 @@ class _Methods(Structure):
 
 @contextmanager
 def overwriting(raw: apsw.Connection) -> Iterator[None]:
-    """Wraps a checkpoint so that it zeroes the unallocated part of each page it copies, and the log
-    before truncating it. SQLite's locks keep other connections out meanwhile. `raw` must already
-    have read from the database."""
+    """Makes SQLite checkpoints in this context wipe deleted data. They zero the unused part of each
+    copied page, and zero the write-ahead log before truncating it. SQLite's locks keep other
+    connections out meanwhile. The connection `raw` must already have read from the database."""
     path, log = Path(raw.filename_wal), c_void_p()
     raw.file_control("main", apsw.SQLITE_FCNTL_JOURNAL_POINTER, ctypes.addressof(log))
     slot = c_void_p.from_address(_not_null(log))

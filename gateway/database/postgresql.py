@@ -34,7 +34,7 @@ _BEGIN_WRITING: Final = """
 """
 _BEGIN_READING: Final = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY"
 _TIMEOUT_SLACK_S: Final = 0.1
-"""How far a statement may overrun its deadline. This avoids setting a timeout for every one."""
+"""Seconds that a statement may overrun its deadline, so that `statement_timeout` is set rarely."""
 _PROBLEMS: Final = {
     "53100": "database.full",
     "55P03": "database.locked",

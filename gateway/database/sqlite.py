@@ -18,12 +18,12 @@ _LOG: Final = logging.getLogger("medlock.gateway")
 DATABASE_FILE: Final = "gateway.db"
 LOCK_WAIT_MS: Final = 2_000
 PURGE_WAIT_MS: Final = 10_000
-"""How long a purge may block writers while it waits for older readers."""
+"""How long `purge` may block writers while it waits for open read transactions to finish."""
 LOG_PAGES: Final = 4_096
-"""The size of the write-ahead log that triggers a checkpoint."""
+"""The size of the write-ahead log, in pages, that triggers a checkpoint."""
 LOG_OVERRUN: Final = 16
-"""Overlapping readers prevent the log from restarting. Each time it grows by this multiple of
-`LOG_PAGES`, the writer waits for them, as a purge does."""
+"""Overlapping reads can make the write-ahead log grow without limit. After every `LOG_OVERRUN *
+LOG_PAGES` pages of growth, the writer waits for the readers and empties the log."""
 WRITER_CACHE_KIB: Final = 32_768
 READER_CACHE_KIB: Final = 8_192
 _STEPS: Final = 100_000
@@ -93,7 +93,7 @@ class _Connection(Connection):
 
 
 class _FileConnection(_Connection):
-    """A connection that runs its own checkpoints, so that all of them use `overwriting`."""
+    """A connection that runs SQLite checkpoints itself, so that each one wipes deleted data."""
 
     def __init__(self, raw: apsw.Connection) -> None:
         super().__init__(raw)
@@ -118,7 +118,7 @@ class _FileConnection(_Connection):
         super().begin(writes=writes)
 
     def empty_log(self, wait_ms: int) -> bool:
-        """Truncates the log. Returns False if another connection blocked it for `wait_ms`."""
+        """Empties the write-ahead log. Returns False if it was still locked after `wait_ms`."""
         self.raw.set_busy_timeout(wait_ms)
         try:
             return self.checkpoint("TRUNCATE")
@@ -150,7 +150,7 @@ class SqliteDatabase(Database):
             self._disconnect()
 
     def close(self) -> None:
-        """Empties the log before closing, so that the database file is complete by itself."""
+        """Moves the write-ahead log into the database file, then closes the database."""
         with self._write_lock:
             try:
                 if self._idle[True] and self._instance is not None:

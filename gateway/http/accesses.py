@@ -1,5 +1,5 @@
-"""Audit routes for privacy officers: the records that their staff read and the patient keys that
-they issued, annotated with staff names and flags that only the gateway can compute.
+"""Routes that show privacy officers which records their staff read and which patient keys they
+issued. The gateway adds staff names, and flags unusual reads such as of a colleague's record.
 
 A flag is a reason to investigate, not proof. The data behind a flag is never disclosed.
 """
@@ -39,15 +39,15 @@ ACCESS_ROUTES: Final = Router()
 
 
 class AccessFlags:
-    """Computes access flags for one request. `staff` lists the staff names. Blocking."""
+    """Flags suspicious reads of patient records. `staff` lists all staff names. Methods block."""
 
     def __init__(self, record_index: RecordIndex, staff: Iterable[str]) -> None:
         self._record_index = record_index
         self._staff = tuple(_words(name) for name in staff)
 
     def of(self, pseudonyms: Sequence[bytes], reader: str | None, at_ms: int) -> Iterator[Flag]:
-        """Yields the flags for a read at `at_ms` by the staff member named `reader`. `pseudonyms`
-        are all of the patient's pseudonyms."""
+        """Yields the reasons why a read at `at_ms` by the staff member named `reader` looks
+        suspicious. `pseudonyms` are all of the patient's pseudonyms."""
         if not any(
             start - ENCOUNTER_MARGIN_MS <= at_ms < end + ENCOUNTER_MARGIN_MS
             for encounter in self._record_index.own_entries(pseudonyms, "Encounter")

@@ -31,7 +31,7 @@ from storage.errors import AttachmentErased, AttachmentMissing
 _LOG: Final = logging.getLogger("medlock.gateway")
 CANDIDATES_MAX: Final = 5_000
 DISPENSINGS_MAX: Final = 50
-"""Page size limit. A request computes one MAC for each pair of candidate and dispensing."""
+"""Maximum dispensing events per page. Each costs one MAC for every patient in the request."""
 _BODY_BYTES_MAX: Final = 1 << 20
 RECALL_ROUTES: Final = Router()
 

@@ -31,7 +31,7 @@ Found = dict[CategoryName, CategoryKey | ReadError]
 
 @dataclass(frozen=True, slots=True)
 class WantedKey:
-    """A key needed for a read. `is_logged` is true if an on-chain access has requested it."""
+    """A category key that a read needs. `is_logged` is true if the read is logged on the chain."""
 
     name: CategoryName
     is_logged: bool

@@ -98,7 +98,7 @@ class ConsentExpiry:
         self._is_resumed = True
 
     def _assigned(self, height: int, failed: int) -> list[ConsentEnd]:
-        """Returns the next page of expiries for a block, skipping the `failed` ones that remain."""
+        """Returns a page of the consent expiries due at `height`, skipping `failed` rows."""
         with self._database.reading() as rows:
             found = []
             for at_ms, sealed, *tags in rows.all(
@@ -128,7 +128,7 @@ class ConsentExpiry:
             )
 
     async def watch(self, names: Iterable[CategoryName]) -> None:
-        """Stores the next expiry time of the consents under which these keys were granted."""
+        """Schedules a rotation for when the next consent that covers each named key expires."""
         if ends := await self._submitter.backend.in_thread(partial(self._next_expiries, names)):
             await self._submitter.backend.in_thread(partial(self._store, ends))
 

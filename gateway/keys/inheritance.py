@@ -1,4 +1,4 @@
-"""Keys inherited from former members that this organization succeeds (ADR 0049).
+"""Keys that this organization inherited as the successor of former members (ADR 0049).
 
 Inherited keys stay in their on-chain attachments. The category keys that they decrypt are sealed
 directly to readers and never stored, so this organization's own staff need a logged access and a
@@ -32,7 +32,7 @@ _LOG: Final = logging.getLogger("medlock.gateway")
 
 
 class Inheritance:
-    """A block consumer that accepts key handovers. Its synchronous methods are blocking."""
+    """Accepts and uses the private keys that departing members hand over. Sync methods block."""
 
     name = "handover"
     kinds: frozenset[type[Action]] = frozenset({HandoverOffer})
@@ -42,12 +42,12 @@ class Inheritance:
         self._chain_id = submitter.network.chain_id
 
     def authors(self, state: StateReader) -> dict[bytes, str]:
-        """Returns the member IDs of this organization's predecessors, by owner ID."""
+        """Maps owner ID to member ID for each former member whose keys we inherited."""
         found = queries.predecessors(state, self._submitter.member)
         return {organization_owner(each): each for each in found}
 
     def keyring(self) -> tuple[tuple[bytes, PrivateKey], ...]:
-        """Returns the predecessors' keys in `Wallet.keyring` form. Raises `Busy` or `Tampered`."""
+        """Returns the inherited private keys as (owner ID, key). Raises `Busy` or `Tampered`."""
         found = self.authors(self._submitter.backend.store.state)
         return tuple((owner, key) for owner, each in found.items() for key in self._keys_of(each))
 
@@ -71,7 +71,7 @@ class Inheritance:
         return any(isinstance(each.action, HandoverOffer) for each in block.actions)
 
     async def consume(self, block: FollowedBlock) -> None:
-        """Accepts each handover offered to this organization that contains the promised key."""
+        """Accepts each key handover to this organization that has the sender's registered key."""
         for each in block.actions:
             offer = each.action
             if not isinstance(offer, HandoverOffer):
@@ -114,7 +114,7 @@ class Inheritance:
         return None
 
     def _keys_of(self, member: str) -> tuple[PrivateKey, ...]:
-        """Returns the private keys of `member` by decrypting each handover in the succession."""
+        """Returns the private keys of `member`, which its successors have handed down to us."""
         if member == self._submitter.member:
             return self._submitter.wallet.organization_keys
         left = former_member(decoded(self._submitter.backend.store.state), member)

@@ -37,11 +37,11 @@ ATTEMPTS_MAX: Final = 3
 """How many times a rejected batch of key grants is recomputed from the current state."""
 STANDBY_POLL_S: Final = 0.5
 STANDBY_LAG_BLOCKS: Final = 4 * CHECKPOINT_BLOCKS
-"""The lag that starts the standby follower. It exceeds the lag after a normal restart."""
+"""How many blocks key granting may fall behind the tip before `run_standby` takes over."""
 
 
 class PendingGrant(NamedTuple):
-    """A key to grant for a committed `access`. `predecessor` is set if the key is inherited."""
+    """A key to grant for a logged `access`. `predecessor` is the former member it came from."""
 
     access: bytes
     name: CategoryName
@@ -215,9 +215,9 @@ async def run_standby(
 ) -> None:
     """Keeps granting keys while the database is unavailable or being rebuilt.
 
-    Other hospitals depend on these keys, even in emergencies. The chain has everything that a grant
-    needs, so an in-memory follower serves the newest blocks until the `regular` follower's height
-    catches up. If both grant the same key, the ledger rejects the second grant.
+    Other hospitals depend on these keys, even in emergencies. A temporary in-memory follower runs
+    `granter` on the newest blocks until the normal follower, whose height is `regular()`, has
+    caught up. If both grant the same key, the ledger rejects the second grant.
     """
 
     async def until(*, needed: bool) -> None:

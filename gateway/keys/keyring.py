@@ -1,4 +1,4 @@
-"""Finds category keys in the vault or in on-chain seals, and caches them in the vault.
+"""Finds category keys in the vault or in encrypted attachments, and caches them in the vault.
 
 No access control happens here. Any key sealed to the organization belongs to it, and reads are
 authorized and logged by `gateway.records.reading`.
@@ -46,15 +46,15 @@ class Keyring:
         return await self._submitter.backend.in_thread(lambda: self.search(name))
 
     def is_fetched(self, name: CategoryName) -> bool:
-        """Returns whether this node has downloaded the epoch's seals. Call it before `find` to tell
-        whether a None result is final. Blocking."""
+        """Returns whether the attachment with the sealed copies of key `name` is downloaded. If it
+        is not, `find` may return None now and succeed later. Blocking."""
         backend = self._submitter.backend
         place = (name.owner, name.category, name.author, name.epoch)
         epoch, attachments = patient_queries.epoch(backend.store.state, *place), backend.attachments
         return epoch is None or attachments.has(epoch.seals) or attachments.erased(epoch.seals)
 
     def recipients(self, name: CategoryName) -> frozenset[bytes] | None:
-        """Returns the IDs that the epoch was originally sealed to, or None if unknown. Blocking."""
+        """Returns the original recipients of key `name`, or None if unknown. Blocking."""
         epoch = patient_queries.epoch(
             self._submitter.backend.store.state, name.owner, name.category, name.author, name.epoch
         )
@@ -91,8 +91,8 @@ class Keyring:
         return None
 
     def keep(self, *keys: CategoryKey, general: bool = False) -> None:
-        """Caches committed keys in the vault, unless their scope has been erased. `general` marks
-        them as keys of their owners' general categories. Blocking.
+        """Caches committed keys in the vault, except those of erased patients or categories.
+        `general` marks them as keys of their owners' default categories. Blocking.
 
         Database errors are ignored, because the keys can be recovered from the chain.
         """

@@ -1,7 +1,7 @@
 """Completes key recoveries, and restores a patient's access to records after a key change.
 
-Every epoch in use that this organization or a predecessor wrote is sealed to the new encryption
-key. This needs none of the patient's private keys and reveals nothing new to anyone (ADR 0040).
+The category keys of the records that this organization or a predecessor wrote are sealed to the
+patient's new key. This needs none of their private keys and reveals nothing new (ADR 0040).
 """
 
 import asyncio
@@ -58,7 +58,7 @@ def principals_with_new_keys(block: FollowedBlock) -> list[bytes]:
 
 
 class _PendingReseal(NamedTuple):
-    """The epochs that are not yet sealed to the key that a patient has had since `changed_ms`."""
+    """The category keys to seal again because a patient's key changed at `changed_ms`."""
 
     patient: Recipient
     changed_ms: int
@@ -83,8 +83,8 @@ class KeyResealer:
         return bool(principals_with_new_keys(block) or self._first_epochs(block))
 
     async def consume(self, block: FollowedBlock) -> None:
-        """Starts new epochs for patients with new keys and reseals the earlier epochs. If a key is
-        missing, it reseals the others and then raises so that the block is retried."""
+        """Rotates the category keys of patients whose own key changed, and seals the earlier
+        category keys to their new key. If one is missing, it raises after sealing the others."""
         in_thread = self._submitter.backend.in_thread
         for patient in principals_with_new_keys(block):
             current = await in_thread(partial(self._current, patient))
@@ -101,7 +101,7 @@ class KeyResealer:
             await self._reseal_all(name.owner, [name])
 
     def _first_epochs(self, block: FollowedBlock) -> list[CategoryName]:
-        """Returns the name of our first epoch in each category that `block` opens."""
+        """Returns the name of our first key in each category that `block` creates."""
         return [
             CategoryName(action.owner, action.category, self._submitter.owner, FIRST_EPOCH)
             for action in (each.action for each in block.actions)
@@ -109,7 +109,7 @@ class KeyResealer:
         ]
 
     def _raced_epochs(self, block: FollowedBlock) -> list[CategoryName]:
-        """Returns the new epochs that raced with a key change and may be sealed to the old key."""
+        """Returns the new category keys in `block` that may be sealed to a replaced key."""
         state = decoded(self._submitter.backend.store.state)
         return [
             name
@@ -160,7 +160,7 @@ class KeyResealer:
             )
 
     def _needs_rotation(self, patient: bytes, current: Sequence[CategoryName]) -> bool:
-        """Returns whether nothing was resealed since the key change, so rotation is still due."""
+        """Returns True if no `current` key was resealed since the patient's key change."""
         state = decoded(self._submitter.backend.store.state)
         changed_ms = key_changes.changed_ms(state, patient)
         return not any(
@@ -196,14 +196,14 @@ class KeyResealer:
 
 
 async def complete_recoveries(submitter: Submitter) -> None:
-    """Completes due key recoveries by polling, because an idle network produces no blocks."""
+    """Calls `complete_due_recoveries` on a timer, because an idle network produces no blocks."""
     while True:
         await asyncio.sleep(RECOVERY_POLL_S)
         await complete_due_recoveries(submitter)
 
 
 async def complete_due_recoveries(submitter: Submitter) -> None:
-    """Completes the key recoveries that are due. Any that fail are retried by the next call."""
+    """Completes the patient key recoveries whose waiting period is over, skipping any that fail."""
 
     def find_due() -> tuple[WaitingEntry, ...]:
         with submitter.backend.store.snapshot() as state:

@@ -35,7 +35,7 @@ _EPOCH_BYTES: Final = 4
 
 
 class GrantedKey(NamedTuple):
-    """A grant of one epoch of a category key to `reader`. `entry` records its basis."""
+    """A grant of one epoch of a category key to `reader`. `entry` cites the consent or access."""
 
     epoch: int
     reader: bytes
@@ -43,7 +43,7 @@ class GrantedKey(NamedTuple):
 
 
 def reader_of(access: AccessEntry) -> bytes:
-    """Returns the ID that keys are granted to: an organization's owner ID or a proxy's own ID."""
+    """Returns who receives the keys for `access`: the reader's organization, or else the reader."""
     if access.organization is None:
         return access.actor
     return organization_owner(access.organization)
@@ -52,7 +52,7 @@ def reader_of(access: AccessEntry) -> bytes:
 def needed_epochs(
     state: DecodedState, access_id: bytes, access: AccessEntry, content: AccessedContent, at_ms: int
 ) -> tuple[int, ...]:
-    """Returns the epochs, in order, that a committed access permits but its reader still lacks.
+    """Returns the epochs, in order, whose keys must still be granted for a logged access.
 
     An access to specific records needs the epochs of all their versions, because reading a record
     includes its history. An access to a whole category needs the current epoch and every earlier
@@ -135,8 +135,8 @@ def has_epoch_ended(state: DecodedState, name: CategoryName, at_ms: int) -> bool
 
 
 def may_be_sealed_to_old_key(state: DecodedState, name: CategoryName) -> bool:
-    """Returns whether a first epoch may have been signed before the patient's key changed but
-    committed afterward. Timing is the only evidence, since a seal does not identify its key."""
+    """Returns whether category key `name` may be sealed to a key that the patient has replaced,
+    because the category was created just after the change. Seals do not identify their key."""
     changed = changed_ms(state, name.owner) if name.epoch == FIRST_EPOCH else 0
     validity_ms = queries.highest_parameters_in(decoded(state)).validity_ms_max
     return 0 < changed < _opened_ms(state, name) <= changed + validity_ms
@@ -170,7 +170,7 @@ def current_names(state: DecodedState, owner: bytes, author: bytes) -> list[Cate
 
 
 def reader_grants(state: DecodedState, name: CategoryName) -> list[GrantedKey]:
-    """Returns the grants of a category key, except those to the patient, which never lapse."""
+    """Returns the grants of all epochs of a category key, except those to the patient."""
     return [each for each in all_grants(state, name) if each.reader != name.owner]
 
 
@@ -185,11 +185,11 @@ def all_grants(state: DecodedState, name: CategoryName) -> list[GrantedKey]:
 
 
 def has_lapsed(state: DecodedState, name: CategoryName, at_ms: int) -> bool:
-    """Returns whether any reader has this epoch's key on a basis that no longer permits access, so
-    that the key must be rotated before the next write.
+    """Returns whether a reader who received key `name` has since lost access, so that the key must
+    be rotated before the next write.
 
-    Only the basis of the original grant counts. A reader who has another valid basis cites it in
-    their next access and receives the next epoch's key.
+    Only the consent or emergency behind the original grant counts. A reader who is still permitted
+    for another reason receives the new key with their next access.
     """
     opened_ms = _opened_ms(state, name)
     for grant in reader_grants(state, name):

@@ -61,7 +61,7 @@ ATTEMPTS_MAX: Final = 3
 
 
 class OverdueRotation(NamedTuple):
-    """An epoch that may no longer be used for writing, and the recipients of the next epoch."""
+    """A category key that must be replaced before the next write, and who gets its replacement."""
 
     name: CategoryName
     recipients: tuple[Recipient, ...]
@@ -96,7 +96,7 @@ class KeyRotator:
         return bool(_patients(block.actions))
 
     async def consume(self, block: FollowedBlock) -> None:
-        """Rotates the keys that `block` made outdated and schedules upcoming consent expiries."""
+        """Rotates the keys of readers who lost access in `block`, and tracks consent expiries."""
         names = [name for each in _patients(block.actions) for name in await self._own_keys(each)]
         await self.rotate(names)
         await self.expiry.watch(names)
@@ -138,9 +138,9 @@ class KeyRotator:
     # Rotations before a write.
 
     async def ready(self, names: Sequence[CategoryName]) -> list[CategoryKey]:
-        """Returns the keys to write under in the categories of `names`, rotating them if overdue.
+        """Returns the current write key for each category in `names`, rotating it first if needed.
 
-        The categories must be open for this organization. Raises `Rejected`, `NoQuorum` or `Busy`.
+        Each category must already have a key of ours. Raises `Rejected`, `NoQuorum` or `Busy`.
         """
         backend = self._submitter.backend
         overdue, current = await backend.in_thread(lambda: self._inspect(names))
@@ -170,7 +170,8 @@ class KeyRotator:
         )
 
     async def rotate(self, names: Sequence[CategoryName], *, force: bool = False) -> None:
-        """Rotates the overdue keys in `names`, or all if `force`. Raises `NoQuorum` or `Busy`."""
+        """Rotates those of the named keys that are no longer safe for writing, or all of them if
+        `force` is true. Raises `NoQuorum` or `Busy`."""
         for start in range(0, len(names), TRANSACTION_ROTATIONS_MAX):
             await self._rotate(names[start : start + TRANSACTION_ROTATIONS_MAX], force=force)
 
@@ -265,7 +266,6 @@ def _patients(actions: Sequence[FollowedAction]) -> list[bytes]:
 
 
 def _current(state: DecodedState, names: Iterable[CategoryName]) -> list[CategoryName]:
-    """Returns the current epoch of each key in `names`, without duplicates."""
     current = [current_name(state, each.owner, each.category, each.author) for each in names]
     return list(dict.fromkeys(each for each in current if each is not None))
 

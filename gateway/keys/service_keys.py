@@ -49,7 +49,7 @@ class KeysDocument(Record, frozen=True):
 
 
 class ServiceKeys:
-    """A block consumer that activates new service keys. Nothing else changes `Submitter.wallet`."""
+    """A block consumer that switches the gateway to its new keys once the ledger registers them."""
 
     name = "keys"
     kinds: frozenset[type[Action]] = frozenset({KeyRotate, OrganizationRekey})

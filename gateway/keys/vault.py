@@ -53,7 +53,7 @@ _WALLET_BYTES_MAX: Final = 64 << 20
 
 
 class PatientEntry(Redacted, frozen=True):
-    """The demographics in one `version` of a Patient record. `is_ours` is true if we wrote it."""
+    """The demographics in a Patient record. `is_ours` is true if this organization wrote it."""
 
     record: RecordId
     version: Version
@@ -84,8 +84,8 @@ class Vault(Cursors):
         return next((key for key in found if key.name == name), None)
 
     def current_key(self, owner: bytes) -> CategoryKey | None:
-        """Returns our newest key for the general category of `owner`, which is the first category
-        stored for writing. A rebuilt vault falls back to the category of our Patient records."""
+        """Returns our newest key for the general (default) category of `owner`, or None. After the
+        vault is rebuilt, the category of our Patient records is taken as the general one."""
         with self.database.reading():
             first = self._category_keys("owner = ? AND general = 1", self._tag(owner))[:1]
             categories = {key.name.category for key in first} or {
@@ -101,7 +101,7 @@ class Vault(Cursors):
         return max(ours, key=lambda key: key.name.epoch, default=None)
 
     def store_write_keys(self, *keys: CategoryKey) -> None:
-        """Stores keys used for writing. The first for an owner determines its general category."""
+        """Stores keys for writing. An owner's first stored key sets its default category."""
         with self.database.writing() as rows:
             for key in keys:
                 name = key.name
@@ -109,7 +109,7 @@ class Vault(Cursors):
                 self._store_key(rows, key, general=general)
 
     def store_recovered_keys(self, *keys: CategoryKey) -> None:
-        """Stores keys recovered from the chain, without marking any category as the general one."""
+        """Stores keys recovered from the chain, without changing any owner's default category."""
         with self.database.writing() as rows:
             for key in keys:
                 self._store_key(rows, key, general=False)

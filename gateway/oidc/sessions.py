@@ -26,13 +26,13 @@ from limits.table import FairTable
 from limits.usage import Producer, Usage
 
 LEASE_MS: Final = LEASE_MS_MAX - 30_000
-"""Lease duration, with a margin so that it ends in time even on a node with a slow clock."""
+"""How long the ledger accepts a session's key: the maximum, minus a margin for clock skew."""
 TICKET_MS: Final = 600_000
 SESSION_MS: Final = 14 * 3_600_000
 """Maximum session duration, chosen to outlast a hospital shift."""
 SESSIONS_MAX: Final = 8_192
 SECRET_BYTES: Final = 48
-"""Length of a sign-in ticket and of a session token."""
+"""Length in bytes of a sign-in ticket and of a session token."""
 _TIME_BYTES: Final = 8
 _ID_BYTES: Final = 16
 
@@ -101,8 +101,8 @@ class StaffSessions:
         return token, person
 
     async def renew(self, token: bytes, kind: LeasedKind) -> Lease:
-        """Leases the session's key if the provider still authorizes the user as `kind`. The first
-        lease fixes the kind for the whole session. Raises `NoRole`."""
+        """Authorizes the session's key on the ledger for a few more minutes, if the user still has
+        the role `kind`. Raises `NoRole` if not, or if `kind` changes within the session."""
         async with self._session(token).changing:
             session, submitter = self._session(token), self._submitter
             if session.lease is not None and session.lease.kind != kind:
@@ -115,7 +115,7 @@ class StaffSessions:
             return Lease(principal, await self._remaining_ms(principal, session.signing_key))
 
     async def end(self, token: bytes) -> None:
-        """Ends the session, if it exists, and revokes its key lease."""
+        """Ends the session, if it exists, and revokes its signing key on the ledger."""
         session = self._sessions.pop(*_table_key(token))
         if session is not None:
             async with session.changing:
@@ -164,7 +164,7 @@ class StaffSessions:
         return session
 
     def _evict(self, owner: bytes, now_ms: int) -> None:
-        """Evicts expired sessions, and the oldest of `owner` if at the ledger's key limit."""
+        """Removes expired sessions, and the oldest one of user `owner` if at their limit."""
         for user in self._sessions.owners():
             for digest, session in list(self._sessions.entries(user)):
                 if session.ends_ms <= now_ms:
@@ -173,9 +173,9 @@ class StaffSessions:
             self._sessions.pop(owner, digest)
 
     def _principal(self, subject: str, kind: LeasedKind) -> bytes:
-        """Returns the user's first derived principal ID that is unused or already theirs. There are
-        several because another member could see an ID in a pending transaction and enroll it first.
-        """
+        """Returns the principal ID for the provider's user `subject`. IDs are derived in a
+        sequence, and one that is taken is skipped, because another member could see an ID in a
+        pending transaction and enroll it first."""
 
         def is_usable(candidate: bytes) -> bool:
             entry = queries.principal(self._submitter.backend.store.state, candidate)
@@ -197,5 +197,5 @@ class StaffSessions:
 
 
 def _table_key(token: bytes) -> tuple[bytes, bytes]:
-    """Returns the owner and key of a session in the table, which stores only token hashes."""
+    """Returns the user ID and token hash under which the session for `token` is stored."""
     return token[:_ID_BYTES], sha256(token).digest()

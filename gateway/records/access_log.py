@@ -27,7 +27,7 @@ COMMIT_S: Final = 5.0
 WAITING_MAX: Final = 4_096
 """Maximum number of accesses waiting to be logged."""
 BATCH_WEIGHT_SHARE: Final = 2
-"""A batch uses at most 1/N of the transaction weight limit, leaving room for other transactions."""
+"""Divisor of the transaction weight limit that gives the maximum weight of a batch of accesses."""
 BATCH_WEIGHT_MAX: Final = 1_024
 """Absolute limit on the weight of a batch, because all other readers wait for it to commit."""
 _FRAME_BYTES: Final = 1_024
@@ -49,8 +49,6 @@ Failure = InvalidMessage | Busy | NoQuorum
 
 @dataclass(eq=False, slots=True)
 class _Call:
-    """A waiting caller and the accesses that it wants to log."""
-
     entries: "list[_Entry]" = field(default_factory=list)
     woken: asyncio.Event = field(default_factory=asyncio.Event)
 
@@ -80,7 +78,7 @@ class AccessLogger:
         self._is_sending = False
 
     async def log(self, claims: Sequence[AccessClaim]) -> tuple[Outcome, ...]:
-        """Logs `claims` and returns the outcome of each, either `Logged` or `Rejected`.
+        """Logs the reads in `claims` on the chain and returns `Logged` or `Rejected` for each.
 
         Raises `NoQuorum`, `Busy`, or `InvalidMessage` if the service cannot submit transactions.
         """
@@ -155,7 +153,7 @@ class AccessLogger:
                 tasks.create_task(self._send([entry]))
 
     async def _commit(self, batch: Sequence[_Entry]) -> Rejected | InvalidMessage | None:
-        """Commits `batch` as one transaction. Returns the error if an access may have caused it."""
+        """Commits `batch` as one transaction. Returns the error if it is rejected or invalid."""
         submitter = self._submitter
         builder = submitter.builder()
         cases = [builder.log_access(entry.claim) for entry in batch]
@@ -185,7 +183,7 @@ class AccessLogger:
 
 
 def action_of(claim: AccessClaim, access: bytes) -> AccessLog:
-    """Returns the `access.log` action for `claim`, with the case ID `access`."""
+    """Returns the `access.log` action that logs the read `claim` under the ID `access`."""
     return AccessLog(
         access,
         claim.actor,

@@ -1,7 +1,7 @@
-"""Commits, in order, the accesses that were written to the local log while there was no quorum.
+"""Commits, in order, the record reads that were logged locally while there was no quorum.
 
-No line is ever skipped. If the ledger rejects one, the error is logged and shown by `medlock
-status`, and all later lines wait.
+Each read is one line of the local log, and none is ever skipped. If the ledger rejects one, the
+error is logged and shown by `medlock status`, and all later lines wait.
 """
 
 import asyncio
@@ -35,16 +35,16 @@ class Lines(Protocol):
         ...
 
     def pending(self, known: LocalLogEntry) -> tuple[AccessLog, ...]:
-        """Returns the uncommitted lines in order. Raises if the log was tampered with."""
+        """Returns the reads that are not yet on the chain, in order. Raises on tampering."""
         ...
 
     def committed(self, head: bytes) -> None:
-        """Records that all lines up to `head` are committed."""
+        """Records that the lines up to the one with the hash `head` are on the chain."""
         ...
 
 
 class LineRejectedError(Exception):
-    """The ledger rejected a line of the local log, which also blocks all later lines."""
+    """Raised when the ledger rejects a locally logged read, which blocks all later ones."""
 
     def __init__(self, code: str) -> None:
         super().__init__(code)
@@ -52,7 +52,7 @@ class LineRejectedError(Exception):
 
 
 class DeferredAccesses:
-    """A background task that commits the lines of the local log once there is a quorum."""
+    """A background task that commits the reads that were logged locally without a quorum."""
 
     def __init__(self, submitter: Submitter, lines: Lines, broken: type[Exception]) -> None:
         self._submitter = submitter
@@ -66,7 +66,7 @@ class DeferredAccesses:
         return {"waiting": self._waiting, "problem": self._problem}
 
     async def run(self) -> None:
-        """Commits pending lines until canceled."""
+        """Commits locally logged reads whenever there is a quorum, until canceled."""
         pause_s = POLL_S
         while True:
             try:
@@ -90,8 +90,8 @@ class DeferredAccesses:
             await asyncio.sleep(pause_s)
 
     async def commit_all(self) -> None:
-        """Commits all lines. Raises `LineRejectedError`, `NoQuorum`, `Busy`, or the log's own
-        exception if it was tampered with."""
+        """Commits all locally logged reads to the chain. Raises `LineRejectedError`, `NoQuorum`,
+        `Busy`, or the local log's own exception if it was tampered with."""
         known: LocalLogEntry | None = None
         parameters = await self._submitter.backend.in_thread(self._submitter.parameters)
         while True:
@@ -129,7 +129,6 @@ class DeferredAccesses:
         _LOG.info("committed %d deferred accesses at height %d", len(part), committed.height)
 
     def _report(self, problem: str | None) -> None:
-        """Sets the current problem and logs it if it is new."""
         if problem is not None and problem != self._problem:
             _LOG.error("cannot commit deferred accesses: %s", problem)
         self._problem = problem
@@ -138,7 +137,7 @@ class DeferredAccesses:
 def _batches(
     waiting: Sequence[AccessLog], count_max: int, weight_max: int
 ) -> Iterator[list[AccessLog]]:
-    """Splits the pending lines into transactions, preserving their order."""
+    """Splits the `waiting` actions, in order, into batches that each fit in one transaction."""
     part: list[AccessLog] = []
     size = weight = 0
     for action in waiting:

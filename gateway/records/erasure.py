@@ -1,7 +1,7 @@
-"""Deletes erased data, and the old copies of moved records, from this node and attests erasures.
+"""Deletes erased data and old copies of moved records, and confirms each erasure on the chain.
 
-This runs on every node, but only a gateway has a key to sign attestations. Every step is
-idempotent, so the work is simply repeated after a crash.
+This runs on every node, but only a gateway has a key to sign the confirmation (an attestation).
+Every step is idempotent, so the work is simply repeated after a crash.
 """
 
 import logging
@@ -46,7 +46,7 @@ class Eraser:
         forget: Sequence[Forget] = (),
         database: Database | None = None,
     ) -> None:
-        """Creates an eraser, which attests only if it has a `submitter`, and purges `database`."""
+        """`submitter` confirms erasures on the chain. `database` is purged after each erasure."""
         self._database = database
         self._backend = backend
         self._submitter = submitter
@@ -59,7 +59,7 @@ class Eraser:
         return any(isinstance(each.action, ErasureApprove | RecordMove) for each in block.actions)
 
     async def consume(self, block: FollowedBlock) -> None:
-        """Deletes the data of the erasures that `block` completed, and attests each erasure."""
+        """Deletes the data that `block` erased or moved, and confirms each erasure on the chain."""
         for erasure in _approved(block):
             entry = await self._entry(erasure)
             if entry is not None and entry.status == "erased":

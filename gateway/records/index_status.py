@@ -17,17 +17,17 @@ from node.backend import Backend, Busy
 WAIT_S: Final = 10.0
 POLL_S: Final = 0.01
 FIRST_LIVE: Final = "first live block"
-"""Name of the cursor that marks when the record index was created. It resets with the index."""
+"""Name of the cursor that stores the first block height after the record index was created."""
 EVENTS_FIRST_LIVE: Final = "first live block of events"
 
 
 class IndexStatus:
-    """Tracks how complete an index is. The wait methods raise `Busy` on timeout."""
+    """Lets requests wait for a search index to catch up. The waits raise `Busy` on timeout."""
 
     def __init__(
         self, backend: Backend, database: Database, indexed: Callable[[], int], first_live: str
     ) -> None:
-        """Tracks an index whose height is `indexed()`. The cursor `first_live` stores its age."""
+        """`indexed()` gives the index's height. Cursor `first_live` stores when it was created."""
         self._backend = backend
         self._database = database
         self._cursors = Cursors(database)
@@ -56,7 +56,7 @@ class IndexStatus:
             )
 
     def awaited_height(self) -> int:
-        """Returns the highest block for which requests may be waiting on the index."""
+        """Returns the height that the index must reach before waiting requests proceed."""
         return max(self._missed_at, self._or_tip(self._started_at))
 
     def note_missed_write(self) -> None:
@@ -64,12 +64,12 @@ class IndexStatus:
         self._missed_at = tip_height(self._backend)
 
     async def wait_until_complete(self) -> None:
-        """Waits until the index is rebuilt and has every write that this process acknowledged."""
+        """Waits until any rebuild is done and all writes since the gateway started are indexed."""
         await self._wait_for(self._missed_at)
 
     async def wait_until_resumed(self) -> None:
-        """Waits until the index also has the writes committed before the last restart. Skips those
-        without a quorum, when nothing can be indexed or written."""
+        """Waits like `wait_until_complete`, and also for the writes from before the last restart.
+        Without a quorum, it does not wait for those, because they cannot be indexed."""
         await self._wait_for(
             self.awaited_height() if self._backend.can_commit() else self._missed_at
         )

@@ -27,7 +27,7 @@ CONTRADICTED: Final = "patient.another_person"
 
 
 class AnotherPerson(Exception):  # noqa: N818 - what it is
-    """A write would assign one pseudonym to two people, who differ in the Patient `elements`."""
+    """Raised if two people would share a pseudonym. `elements` are the fields that differ."""
 
     def __init__(self, elements: Sequence[str]) -> None:
         super().__init__(CONTRADICTED)
@@ -35,8 +35,8 @@ class AnotherPerson(Exception):  # noqa: N818 - what it is
 
 
 class Duplicate(NamedTuple):
-    """Two pseudonyms that share an identifier (`number`), or else family name, birth date and sex.
-    If they share an identifier but `differs` is not empty, one of them has a wrong identifier."""
+    """Two pseudonyms that may be the same person. They share an identifier if `number` is true, or
+    else family name, birth date and sex. `differs` lists conflicting Patient fields."""
 
     patient: bytes
     other: bytes
@@ -82,10 +82,10 @@ class KnownPatients:
     def recognize(
         self, person: Demographics, more: Iterable[tuple[bytes, Demographics]] = ()
     ) -> bytes | None:
-        """Returns the pseudonym of `person`, or None for a new patient.
+        """Returns the pseudonym of the known patient who matches `person`, or None.
 
-        `more` lists patients who exist only in the current transaction. Raises `AnotherPerson` if
-        an identifier is known but all patients who have it contradict `person`.
+        `more` adds patients who are being registered in the current transaction. Raises
+        `AnotherPerson` if an identifier matches only patients with conflicting demographics.
         """
         numbers, state = self.numbers(person), self._state()
         known = [each for number in numbers for each in self._with_number(state, number)]
@@ -151,7 +151,7 @@ class KnownPatients:
             raise AnotherPerson(elements)
 
     def has_number(self, record: bytes, system: str, value: str) -> bool:
-        """Returns whether the Patient in `record` has this identifier, from a configured system."""
+        """Returns whether Patient `record` has this identifier. Only configured systems count."""
         entry = self._vault.entry(record)
         if entry is None:
             return False

@@ -36,9 +36,9 @@ from storage.protocols import Disk
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 FILE_BYTES_MAX: Final = 64 << 20
-"""Maximum file size. Committed lines count toward it until the file is reset."""
+"""Maximum size of the local log file, which is emptied only when all its lines are committed."""
 LINE_BYTES_MIN: Final = 1_024
-"""Minimum size charged for a line, because even a short line costs memory and time."""
+"""Minimum number of bytes that one log line counts toward a reader's quota."""
 LOG_FILE: Final = "local.log"
 MARK_FILE: Final = "local.mark"
 _NEW: Final = "local.new"
@@ -62,7 +62,7 @@ class LocalLogBroken(Exception):  # noqa: N818 - says what is the matter
 
 
 class LocalLogFull(Exception):  # noqa: N818 - says what is the matter
-    """A reader's share of the local log is full until the pending lines are committed."""
+    """Raised when a reader has used up their quota of space in the local access log."""
 
     code: Final = "local_log.full"
 
@@ -78,11 +78,11 @@ def _size(line: _Line) -> int:
 
 
 class LocalLog:
-    """The thread-safe local access log. Once corruption is detected, it is stored in `problem` and
-    raised by every later call to `append` or `pending`."""
+    """A thread-safe file that logs record reads while there is no quorum. Once corruption is
+    detected, the error is stored in `problem` and raised by `append` and `pending`."""
 
     def __init__(self, folder: Path, key: bytes, disk: Disk | None = None) -> None:
-        """Opens or creates the log in `folder` (DIR/gateway). `key` authenticates the mark."""
+        """Opens or creates the log in `folder` (DIR/gateway). `key` is used to detect tampering."""
         self._disk = disk or RealDisk()
         self._folder = folder
         self._path = folder / LOG_FILE
@@ -136,8 +136,8 @@ class LocalLog:
         return self._quota.usage("local log", Producer.CALLERS)
 
     def pending(self, known: LocalLogEntry) -> tuple[AccessLog, ...]:
-        """Returns the lines after `known`, the log's on-chain state. They must be committed
-        unchanged and in order. Raises `LocalLogBroken`."""
+        """Returns the logged reads that are not yet on the chain, which must be committed unchanged
+        and in order. `known` is the chain's position in this log. Raises `LocalLogBroken`."""
         with self._changing:
             self._check_file()
             self.follow(known)
@@ -145,7 +145,7 @@ class LocalLog:
             return tuple(line.action for line in self._lines[self._committed :])
 
     def follow(self, known: LocalLogEntry) -> None:
-        """Verifies the log against its on-chain state and records which lines are committed."""
+        """Checks the log against its on-chain position `known` and marks committed lines."""
         with self._changing:
             if self.problem is not None:
                 return
@@ -155,7 +155,7 @@ class LocalLog:
                 self._mark_broken(broken)
 
     def committed(self, head: bytes) -> None:
-        """Marks the lines up to `head` as committed. After a crash, `follow` recovers this."""
+        """Marks the lines up to the one with the hash `head` as committed, in memory only."""
         with self._changing:
             for index, line in enumerate(self._lines):
                 if line.head == head:
@@ -260,7 +260,7 @@ class LocalLog:
         self._advance_mark()
 
     def _check_mark(self, durable: int) -> None:
-        """Verifies the hash chain up to the line recorded in the mark."""
+        """Verifies the first `durable` lines against the MAC in the mark file."""
         if durable == 0 and not self._lines:
             return  # Nothing was ever deferred here, though the chain may have an earlier log.
         position = durable - self._base.entries

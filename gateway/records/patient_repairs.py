@@ -1,9 +1,9 @@
 """Merges duplicate patients, and separates two people who share one pseudonym.
 
-A separation first ends, on the chain, the key epochs that both people could read. This
-organization's records about the other person are then copied to that person's pseudonym, with all
-versions, and the originals are erased. An interrupted separation resumes when the call is repeated
-with the other pseudonym. New IDs are derived from the old ones, so references stay valid.
+A separation first ends the epochs of the keys that both people could use. This organization's
+records about the other person are then copied to that person's pseudonym, with all versions, and
+the originals are erased. An interrupted separation resumes when the call is repeated with the other
+pseudonym. New IDs are derived from the old ones, so references stay valid.
 """
 
 import asyncio
@@ -38,9 +38,9 @@ IDS_KEY: Final = b"moved"
 CACHED_RESULTS_MAX: Final = 64
 """Number of separation results cached for clients that retry after losing the response."""
 RECORDS_MAX: Final = 65_536
-"""Maximum number of a patient's records that a separation examines."""
+"""Maximum number of records examined when separating two people who share a pseudonym."""
 VERSIONS_MAX: Final = 1_024
-"""Maximum number of versions of a record that can be moved."""
+"""Maximum number of versions that a record can have and still be moved to another patient."""
 _CHUNK_VERSIONS: Final = 128
 """Target number of versions moved per transaction. A record is never split."""
 
@@ -50,8 +50,8 @@ _Request: TypeAlias = tuple[bytes, bytes | None, tuple[bytes, ...], bytes]
 
 
 class Separation(NamedTuple):
-    """The result of a separation. `other` is the pseudonym that received the `moved` records.
-    `unclear` records could not be attributed to either person and were not moved."""
+    """The result of separating two people who shared a pseudonym. `other` received the `moved`
+    records. `unclear` records could not be attributed to either person and were not moved."""
 
     other: bytes
     moved: tuple[bytes, ...]
@@ -59,7 +59,7 @@ class Separation(NamedTuple):
 
 
 class UnfinishedSeparation(Exception):  # noqa: N818 - what it is
-    """The separation is committed, but some records have not been moved to `other` yet."""
+    """Raised when two patients were separated, but some records are not yet moved to `other`."""
 
     def __init__(self, other: bytes) -> None:
         super().__init__("patient.separation_unfinished")

@@ -34,11 +34,11 @@ RESPONSE_TIMEOUT_S: Final = 10.0
 RETRY_S_MIN: Final = 0.5
 RETRY_S_MAX: Final = 300.0
 AGE_MS_MAX: Final = 3 * 24 * 3_600_000
-"""Maximum age of a reported block, which avoids a flood after an outage or a new configuration."""
+"""Blocks older than this trigger no notification, which avoids a flood after an outage."""
 
 
 class PatientWebhook:
-    """A block consumer that calls the webhook. It awaits delivery, so it has its own follower."""
+    """A block consumer that calls the hospital's webhook about activity on patients' records."""
 
     name = "webhook"
     kinds = frozenset(ALERTING) - {ErasureAttest}

@@ -1,6 +1,6 @@
-"""Applies the ledger's access decision to individual records and to groups of records.
+"""Determines which records a requester may read, using the ledger's access rules.
 
-Each evaluation uses one state snapshot and one timestamp, and caches nothing else. Blocking.
+Each evaluation uses one state snapshot and one timestamp. All methods block.
 """
 
 from collections.abc import Collection, Iterator
@@ -21,7 +21,7 @@ from ledger.state import StateReader, decoded
 
 PAGE: Final = 256
 GROUPS_MAX: Final = 4_096
-"""Maximum number of record groups evaluated for one owner."""
+"""Maximum number of (category, author) pairs whose access is evaluated for one owner."""
 RECORDS_MAX: Final = 65_536
 """Maximum number of records evaluated for one owner in a single read."""
 _PATIENT: Final[PrincipalKind] = "patient"
@@ -85,7 +85,7 @@ class Permissions:
     """The access decisions for one requester, state snapshot and timestamp."""
 
     def __init__(self, state: StateReader, requester: Requester, member: str, at_ms: int) -> None:
-        """Evaluates `requester`, who belongs to `member`, at `at_ms`, the next block's time."""
+        """Takes a `requester` from the organization `member`, and the time `at_ms` of the read."""
         self._state = decoded(state)
         self._requester = requester
         self._member = member
@@ -96,7 +96,7 @@ class Permissions:
     # Groups.
 
     def groups(self, owner: bytes) -> tuple[Group, ...]:
-        """Returns all record groups of `owner`, including denied ones. Raises `Unknown`."""
+        """Returns the access decision for each category and author of `owner`. Raises `Unknown`."""
         if owner not in self._groups:
             self._check_known(owner)
             self._groups[owner] = {
@@ -106,7 +106,7 @@ class Permissions:
         return tuple(self._groups[owner].values())
 
     def sees(self, owner: bytes, category: bytes, author: bytes, record: bytes) -> bool:
-        """Returns whether searches may show the requester `record`, of the given group."""
+        """Returns whether `record` may appear in the requester's search results."""
         if owner not in self._groups:
             try:
                 self.groups(owner)
@@ -163,7 +163,7 @@ class Permissions:
     # Records.
 
     def plan(self, record: bytes, version: int | None = None) -> ReadPlan:
-        """Plans a read of a record version (default: current). Raises `ReadError` if denied."""
+        """Authorizes reading `version` (default: the latest) of `record`, or raises `ReadError`."""
         entry = queries.record(self._state, record)
         if entry is not None and version is not None:
             entry = queries.record_version(self._state, record, version)
@@ -183,7 +183,7 @@ class Permissions:
         )
 
     def plans_of(self, owner: bytes) -> list[ReadPlan]:
-        """Plans a read of the current version of every permitted record of `owner`.
+        """Returns a `ReadPlan` for each current record of `owner` that the requester may read.
 
         Raises `Erased`, `Unknown`, or `Denied` if there are records but none is permitted.
         """
@@ -241,7 +241,7 @@ class Permissions:
         )
 
     def _basis(self, target: Target) -> Basis | None:
-        """Returns the basis that permits reading `target`. Raises `Denied` or `Erased`."""
+        """Returns the legal basis for reading `target`. Raises `Denied` or `Erased`."""
         decision = self._decision(target)
         if decision is not None and not decision.permit:
             raise _error_for(decision)
@@ -252,7 +252,7 @@ class Permissions:
         return patient_queries.decision(self._state, self._actor, target, purpose, self._at_ms)
 
     def _denial(self, target: Target) -> Decision | None:
-        """Returns a denial if the requester may not even read organizations' own records."""
+        """Returns a denial if the requester is blocked from reading `target` at all, else None."""
         why = blocking_reason(self._state, self._actor, target)
         return None if why is None else Decision(False, None, None, why, ())
 

@@ -1,7 +1,7 @@
 """Computes the ledger's access decision for all of a patient's records in bulk.
 
-Within a record group, the decision depends only on when a record was written, and it changes only
-at the boundaries of the consents' data periods. One decision per interval is therefore enough.
+For one category and author, the decision depends only on when a record was written, and changes
+only at the boundaries of the consents' data periods. One decision per interval is enough.
 """
 
 from collections.abc import Collection, Iterator
@@ -23,9 +23,9 @@ ANY_STAFF: Final = b""
 END_MS: Final = (1 << 43) - 1
 """A time after every block (the year 2248) that still fits into a 63-bit resource ID."""
 GRANTEES_MAX: Final = 4_096
-"""Maximum number of a patient's grantees that are searched for this organization's clinicians."""
+"""Maximum number of distinct consent recipients that `named_staff` examines for one patient."""
 _DECISION_COST: Final = 10
-"""Fixed cost of one access decision. Each consent examined adds 1."""
+"""The base cost of one access decision, in units of the work needed to examine one consent."""
 
 Periods: TypeAlias = tuple[tuple[int, int], ...]
 """Half-open intervals of record write times, in Unix milliseconds."""
@@ -60,7 +60,7 @@ def named_staff(state: DecodedState, member: str, patient: bytes) -> list[bytes]
 
 
 class PermittedPeriods:
-    """The periods of a patient's record `groups` that one reader of `member` may see at `at_ms`.
+    """Computes which of a patient's records `reader` may see at `at_ms`, as ranges of write times.
     Reader suspensions and erasures of individual records are not considered.
 
     `cost` estimates the consents examined by one call to `of`. The result is valid until `until_ms`
@@ -107,7 +107,7 @@ class PermittedPeriods:
         self.cost = (len(self._ends) - 1) * each_period
 
     def of(self, purpose: Purpose) -> dict[GroupKey, Periods]:
-        """Returns the readable periods of each group for `purpose`, omitting erased groups."""
+        """Maps each unerased category and author to the write times readable for `purpose`."""
         found: dict[GroupKey, Periods] = {}
         for groups in self._alike:
             found |= dict.fromkeys(groups, self._periods(groups[0], purpose))

@@ -1,8 +1,8 @@
 """Reads records by checking access, logging it on the chain, and only then decrypting.
 
-This is the only path from a requester to plaintext. Without a quorum, only the organization's own
-writes and the summaries of an open emergency are readable, and the access is first written to the
-local log, to be committed later.
+This is the only path from a requester to plaintext. Without a quorum, staff can read only their
+organization's own records and, during break-glass access, emergency summaries. These reads are
+written to a local log and committed later.
 """
 
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
@@ -32,7 +32,7 @@ from node.backend import Busy
 
 T = TypeVar("T")
 TRIES_MAX: Final = 3
-"""How many times a read is reevaluated when its basis ends before the access is committed."""
+"""Maximum attempts to log a read, which is reauthorized if its consent ends before the commit."""
 STREAM_CHUNK_BYTES: Final = 1 << 20
 """Approximate size of each decrypted chunk of a stream."""
 
@@ -67,7 +67,7 @@ class OpenedStream:
 
 @dataclass(frozen=True, slots=True)
 class _Permitted:
-    """A permitted read. `logged` is None if it is in the local log or involves no patient."""
+    """A permitted read and its on-chain log entry, which is None if deferred or not required."""
 
     plan: ReadPlan
     logged: Logged | None
@@ -106,8 +106,8 @@ class AuditedReader:
             yield Permissions(state, requester, self._submitter.member, at_ms)
 
     async def groups(self, requester: Requester, owner: bytes) -> tuple[Group, ...]:
-        """Returns all record groups of the patient or organization `owner`, each with its access
-        decision for `requester`. Raises `Unknown`."""
+        """Returns the access decision for `requester` on each category and author of the records of
+        `owner`, a patient or organization. Raises `Unknown`."""
         return await self._evaluate(requester, lambda permissions: permissions.groups(owner))
 
     async def decision(self, requester: Requester, record: bytes) -> Decision | None:
@@ -118,19 +118,19 @@ class AuditedReader:
     # Reads.
 
     async def open(self, requester: Requester, records: Sequence[bytes]) -> tuple[Opened, ...]:
-        """Returns the current versions of `records` in order. Raises the first `ReadError`."""
+        """Logs and decrypts the current versions of `records`. Raises the first `ReadError`."""
         return _all_opened(await self.outcomes(requester, records))
 
     async def outcomes(
         self, requester: Requester, records: Sequence[bytes]
     ) -> tuple[_Outcome, ...]:
-        """Returns the current version of each record, or a `ReadError` in its place."""
+        """Reads `records` like `open`, but returns a `ReadError` in place of each failed read."""
         return await self.versions(requester, [(record, None) for record in records])
 
     async def versions(
         self, requester: Requester, versions: Sequence[tuple[bytes, int | None]]
     ) -> tuple[_Outcome, ...]:
-        """Returns each (record, version) or its `ReadError`. Version None is the current one."""
+        """Reads each (record, version), returning errors in place. Version None is the latest."""
         wanted = tuple(dict.fromkeys(versions))
         plans = await self._evaluate(
             requester,
@@ -142,7 +142,7 @@ class AuditedReader:
         return tuple(found[each] for each in versions)
 
     async def open_version(self, requester: Requester, record: bytes, version: int) -> Opened:
-        """Returns one specific version of `record`. Raises `ReadError`."""
+        """Logs an access and decrypts one version of `record`. Raises `ReadError`."""
         plans = await self._evaluate(
             requester,
             lambda permissions: self._apply_size_limit([permissions.plan(record, version)]),
@@ -200,7 +200,6 @@ class AuditedReader:
     async def _execute(
         self, requester: Requester, plans: Sequence[ReadPlan | ReadError]
     ) -> tuple[_Outcome, ...]:
-        """Logs the planned reads, then decrypts them."""
         logged = await self._log(requester, plans)
         keys = await self._awaited_keys.keys(
             [_wanted(each) for each in logged if isinstance(each, _Permitted)]
@@ -302,7 +301,7 @@ class AuditedReader:
     async def _defer(
         self, claims: Sequence[tuple[AccessClaim, Sequence[ReadPlan]]]
     ) -> "dict[ReadPlan, ReadPlan | _Permitted | ReadError]":
-        """Writes accesses to the local log if they can be deferred and their keys are available."""
+        """Logs reads locally if they are allowed without a quorum and their keys are available."""
         settled: dict[ReadPlan, ReadPlan | _Permitted | ReadError] = {}
         no_quorum = Unavailable(NO_QUORUM, "too few validators are connected to log the access")
         lines: list[tuple[AccessClaim, Sequence[ReadPlan]]] = []

@@ -57,7 +57,7 @@ BATCH_RECORDS_MAX: Final = 128
 BATCH_BYTES: Final = 1 << 20
 """Maximum content size per batch. Parsed JSON can take fifty times as much memory."""
 HISTORY_VERSIONS_MAX: Final = 100
-"""Maximum number of earlier versions per record in a type-level history."""
+"""Maximum number of earlier versions per record that FHIR `[type]/_history` can return."""
 CURSOR: Final = "catalogue"
 _TYPE: Final = re.compile(r"[A-Za-z]{1,64}")
 _LOG: Final = logging.getLogger("medlock.gateway")
@@ -122,10 +122,10 @@ class RecordIndex:
         self._being_written: set[bytes] = set()
         self._written = asyncio.Condition()
         self.conditional = asyncio.Lock()
-        """Locked by a conditional create from its search until the new resource is indexed."""
+        """The lock that serializes FHIR conditional creates, to prevent duplicates."""
 
     def _prepare(self) -> None:
-        """Clears the index for a rebuild if it was built with other rules or another time zone."""
+        """Clears the index if it was built with different indexing rules or another time zone."""
         if self._is_prepared:
             return
         edition = f"{TABLE_EDITION} {zone_edition(self._time_zone)}"
@@ -205,10 +205,9 @@ class RecordIndex:
     def add(
         self, items: Sequence[IndexItem], outdated: Sequence[bytes] = (), height: int = 0
     ) -> None:
-        """Indexes the `items` that are still current and withdraws old versions of `outdated`.
-
-        The same durable transaction advances the index cursor to `height`, if one is given.
-        """
+        """Indexes the `items` that are still current, and hides the replaced versions of the record
+        IDs in `outdated`. The same durable transaction saves `height`, if given, as the last
+        indexed block."""
         if not items and not outdated:
             return
         with self._backend.store.snapshot() as snapshot:
@@ -242,8 +241,8 @@ class RecordIndex:
             self._vault.store_person(item.record, item.version, item.category, item.author, person)
 
     def _withdraw_replaced(self, rows: Rows, records: Sequence[bytes]) -> None:
-        """Withdraws replaced versions, except those that this gateway is about to reindex, because
-        a search in between would find neither version."""
+        """Hides replaced versions of `records` from searches. Skips those that this gateway is
+        about to reindex, because a search in between would find neither version."""
 
         def is_being_updated(record: bytes) -> bool:
             if record not in self._being_written:
@@ -256,7 +255,7 @@ class RecordIndex:
         self._withdraw_outdated(rows, [each for each in records if not is_being_updated(each)])
 
     def _withdraw_outdated(self, rows: Rows, records: Sequence[bytes]) -> None:
-        """Withdraws replaced versions, since the new one may be in a category we cannot read."""
+        """Hides replaced versions from searches, even if we cannot read the new version."""
         indexed = self._index.known(rows, records)
         with self._backend.store.snapshot() as snapshot:
             state = DecodedState(snapshot)
@@ -298,8 +297,8 @@ class RecordIndex:
     async def index(
         self, records: Sequence[bytes], height: int = 0, *, force: bool = False
     ) -> None:
-        """Decrypts and indexes the eligible `records` and withdraws outdated versions. Records that
-        are already indexed are skipped unless `force` is true. `height` is passed to `add`.
+        """Indexes those of `records` that this organization wrote or that an organization owns, and
+        hides replaced versions. `force` also reindexes current entries. For `height`, see `add`.
 
         Raises `Busy` if this node has not downloaded a record's content or key yet.
         """
@@ -314,8 +313,8 @@ class RecordIndex:
                 await self._backend.in_thread(partial(self._open_and_add, wanted, outdated, height))
 
     async def rebuild(self) -> int:
-        """Reindexes every record that needs no logged access and returns the size of the index.
-        Searches keep working meanwhile. A record that fails is logged and left unchanged."""
+        """Reindexes the records that this organization wrote or that an organization owns, and
+        returns the index size. Searches keep working. A record that fails is logged and skipped."""
         after = b""
         while page := await self._backend.in_thread(partial(self._records, after)):
             after = page[-1]
@@ -382,7 +381,7 @@ class RecordIndex:
         return wanted, outdated
 
     def _is_ours(self, state: DecodedState, record: bytes, entry: RecordEntry) -> bool:
-        """Returns whether we wrote the record or an organization owns it (an unlogged read)."""
+        """Returns whether this organization wrote the record, or its owner is an organization."""
         if entry.organization == self._submitter.member:
             return True
         return queries.organization_of_owner(state, owner_of(record)) is not None

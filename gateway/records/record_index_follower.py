@@ -20,11 +20,11 @@ from node.backend import Backend
 BATCH_RECORDS: Final = 64
 """Number of records indexed between pauses."""
 LAG_S: Final = 0.05
-"""Delay before a new block is indexed. No request waits for records written in other ways."""
+"""Seconds to wait before indexing a new block, so that waiting requests get the CPU first."""
 SENDERS_MAX: Final = 65_536
 """Size of the cache that maps senders to their organizations."""
 THROTTLE_FACTOR: Final = 20
-"""Indexing of large blocks is throttled to 1/N of the elapsed time."""
+"""Indexing a large block pauses between batches, so that it runs 1/THROTTLE_FACTOR of the time."""
 
 Change: TypeAlias = RecordPut | RecordAmend | RecordRetract
 
@@ -39,7 +39,7 @@ class RecordIndexUpdater:
     def __init__(
         self, record_index: RecordIndex, backend: Backend, member: str, awaited: Callable[[], int]
     ) -> None:
-        """Indexes for the organization `member`, at full speed up to the height `awaited()`."""
+        """Creates an updater for `member`. Blocks up to height `awaited()` are not throttled."""
         self._record_index = record_index
         self._backend = backend
         self._member = member
@@ -74,7 +74,7 @@ class RecordIndexUpdater:
         return owner_of(change.record) == organization_owner(organization)
 
     async def _look_up_senders(self, block: FollowedBlock) -> None:
-        """Caches the organization of each sender in `block`, which never changes."""
+        """Caches the organization that each transaction sender in `block` belongs to."""
         senders = dict.fromkeys(each.sender for each in block.actions)
         unknown = [each for each in senders if each not in self._organizations]
         if not unknown:
@@ -92,7 +92,6 @@ class RecordIndexUpdater:
 
 
 def _changes(block: FollowedBlock) -> Iterator[tuple[bytes, Change]]:
-    """Yields the sender and action of each record change in `block`."""
     for each in block.actions:
         if isinstance(each.action, Change):
             yield each.sender, each.action

@@ -19,8 +19,8 @@ from ledger.state import DecodedState
 
 
 class View:
-    """A snapshot of the index and the state, for one request in one thread. Methods raise
-    `TooCostly` after the search time limit."""
+    """Searches a snapshot of the record index with one requester's permissions. Use it from one
+    thread. Methods raise `TooCostly` after the search time limit."""
 
     def __init__(
         self,
@@ -40,8 +40,8 @@ class View:
     def find(
         self, query: Query, position: Position | None = None, *, patients: bool = True
     ) -> SearchResult:
-        """Returns the page of `query` results at `position` that the requester may see. If
-        `patients` is false, only organizations' own records are searched."""
+        """Returns a page of visible `query` results, starting at the pagination cursor `position`.
+        If `patients` is false, only records owned by organizations are searched."""
         return self._search(patients=patients).find(query, position)
 
     def history(
@@ -53,7 +53,7 @@ class View:
         *,
         patients: bool = True,
     ) -> History:
-        """Returns a page of the version history of `types` that the requester may see."""
+        """Returns a page of the visible FHIR version history of the resource types `types`."""
         return self._search(patients=patients).history(types, since_ms, count, position)
 
     def owners(self, query: Query, limit: int) -> set[bytes]:

@@ -109,7 +109,7 @@ def read_names(raw: bytes) -> dict[bytes, str]:
 
 
 class _Introduction(NamedTuple):
-    """A reader's name to disclose to a patient, with one of that reader's accesses."""
+    """A staff name to reveal to a patient. `access` is the ID of a read by that staff member."""
 
     access: bytes
     name: str
@@ -130,7 +130,7 @@ class ReaderIntroducer:
         return any(type(each.action) in self.kinds for each in block.actions)
 
     async def consume(self, block: FollowedBlock) -> None:
-        """Seals the names of this organization's readers to patients who do not have them yet."""
+        """Sends each patient the encrypted names of our staff who read their records in `block`."""
         due = await self._submitter.backend.in_thread(lambda: self._find_pending(block))
         for start in range(0, len(due), TRANSACTION_NAMES_MAX):
             part = due[start : start + TRANSACTION_NAMES_MAX]

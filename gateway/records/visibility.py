@@ -1,8 +1,8 @@
-"""Materializes the ledger's access decisions as tables that searches join against (ADR 0045).
+"""Stores who may see which records in SQL tables, which searches join against (ADR 0045).
 
 Each row of the search index belongs to a group. Group 0 is visible to all staff. For other groups,
 `permission` lists the periods that each reader may see. Before each search, the tables are updated
-to the current tip and time, and undecided records are hidden.
+to the current tip and time. Records whose access is not yet evaluated are hidden.
 
 This is deliberately not a `BlockConsumer`. A follower defers failed actions and waits for a quorum,
 but a revocation must never be deferred, and searches must work without a quorum.
@@ -102,7 +102,7 @@ ID_SHIFT: Final = 20
 UPDATE_COST_MAX: Final = 10_000
 """Maximum `PermittedPeriods.cost` spent on one patient when their permissions change."""
 SEARCH_COST_MAX: Final = 500_000
-"""Maximum cost that a search spends on postponed decisions for its reader and purpose."""
+"""Maximum `PermittedPeriods.cost` that one search spends on access decisions not yet computed."""
 STEP_PATIENTS_MAX: Final = 32
 """Maximum number of patients updated per database transaction."""
 RETRY_MS: Final = 60_000
@@ -121,17 +121,17 @@ _UNDECIDED: Final = (
 _LOG: Final = logging.getLogger("medlock.gateway")
 
 Regroup: TypeAlias = Callable[[Rows, bytes, bytes, bytes, int], None]
-"""A callback that moves the index rows of an owner, category and author to another group."""
+"""A callback that sets the permission group of the index rows of an owner, category and author."""
 Outdate: TypeAlias = Callable[[Rows, Sequence[bytes]], None]
 """A callback that removes the replaced versions of the given records from the index."""
 
 
 @dataclass(frozen=True, slots=True)
 class RowFilter:
-    """The index rows that one requester may find in one database snapshot.
+    """The SQL filter that restricts a search to the index rows that one requester may see.
 
-    `purpose` is a purpose bit, or 0 if the requester may read nothing. `reader` is 0 unless a
-    consent names them. `incomplete` is true if some records are hidden because they are undecided.
+    `purpose` is the bit for the purpose of use, or 0 to hide everything. `reader` is 0 unless a
+    consent names them. `incomplete` is true if records are hidden pending an access decision.
     """
 
     purpose: int
@@ -183,7 +183,7 @@ class _Decisions:
 
 
 class Visibility:
-    """Maintains the permission tables. Its synchronous methods are blocking and thread-safe.
+    """Maintains the tables of who may see which indexed records. Sync methods block, thread-safely.
 
     Every decision is made inside the transaction that stores it. Write transactions are serialized,
     so a decision never overwrites one that was based on a later state.
@@ -204,8 +204,8 @@ class Visibility:
             self._backend, frozenset({*AFFECTED_PATIENTS, RecordAmend, RecordRetract})
         )
         self.height = 0
-        """All patients affected by blocks up to this height are updated or listed in `due`. Racing
-        threads may lower the value, which only repeats work."""
+        """The last block whose permission changes are applied or scheduled in the `due` table.
+        Racing threads may lower the value, which only repeats work."""
         self._stored: int | None = None
 
     # Index maintenance.
@@ -213,7 +213,7 @@ class Visibility:
     def groups(
         self, rows: Rows, keys: Iterable[tuple[bytes, bytes, bytes]]
     ) -> dict[tuple[bytes, bytes, bytes], int]:
-        """Returns the group number of each (owner, category, author) for this transaction."""
+        """Returns the permission group for the index rows of each (owner, category, author)."""
         by_owner: defaultdict[bytes, set[GroupKey]] = defaultdict(set)
         for key in keys:
             by_owner[key[0]].add(GroupKey(*key))
@@ -255,8 +255,8 @@ class Visibility:
     def reading(
         self, requester: Requester, limit_s: float | None = None
     ) -> Iterator[tuple[Rows, RowFilter]]:
-        """Yields a read transaction and the row filter for `requester` at the current tip. Raises
-        `Busy` if the tables cannot catch up in time."""
+        """Yields a read transaction and a filter for the index rows that `requester` may see.
+        Raises `Busy` if the permission tables cannot catch up with the chain in time."""
         tip, at_ms = tip_height(self._backend), self._submitter.next_block_ms()
         until_s = time.monotonic() + CATCH_UP_S
         while self._step(tip, at_ms):
@@ -279,7 +279,7 @@ class Visibility:
             yield rows, RowFilter(purpose, reader if named else 0, withholds, incomplete)
 
     def _decide_postponed(self, requester: Requester, parameters: tuple[int, int, int]) -> None:
-        """Makes the decisions that earlier updates postponed for this reader and purpose."""
+        """Computes the requester's access decisions that were postponed as too expensive."""
         first = f"{_UNDECIDED} AND u.failed = 0 LIMIT 1"
         with self._database.reading() as rows:
             if rows.one(first, parameters) is None:
@@ -307,7 +307,7 @@ class Visibility:
     # Following the chain.
 
     async def run(self) -> None:
-        """Updates the tables in the background until canceled, so that searches rarely have to."""
+        """Keeps the permission tables up to date with the chain, until canceled."""
         await self._catch_up()
         async for height in self._backend.heights(self.height):
             if height % CHECKPOINT_BLOCKS and self._can_skip(height):
@@ -316,7 +316,7 @@ class Visibility:
                 await self._catch_up()
 
     def _can_skip(self, height: int) -> bool:
-        """Returns whether the block at `height` is known to be irrelevant without any disk read."""
+        """Returns whether the block at `height` can be skipped, judging only from memory."""
         if height <= self.height:
             return True
         fresh = self._backend.fresh(height) if height == self.height + 1 else None
@@ -341,7 +341,7 @@ class Visibility:
                 pause_s = min(2 * pause_s, RETRY_S_MAX)
 
     def _step(self, tip: int, at_ms: int) -> bool:
-        """Does one bounded step toward `tip` and `at_ms`. Returns False if no work was left."""
+        """Does one batch of permission table updates. Returns False if none were needed."""
         if self._stored is None:
             self._resume()
             return True
@@ -419,7 +419,7 @@ class Visibility:
         wanted: Callable[[], dict[bytes, int]],
         cost_max: int,
     ) -> _Decisions:
-        """Decides the `wanted` purposes of each reader, up to `cost_max`. Denies all on error."""
+        """Decides access for the `wanted` readers, up to `cost_max`. Denies all on error."""
         member, at_ms = self._submitter.member, self._submitter.next_block_ms()
         try:
             decided = _Decisions(wanted())
@@ -498,7 +498,7 @@ def _single_records(state: DecodedState, actions: Sequence[Action]) -> Iterator[
 
 
 def _groups_of(rows: Rows, owner: bytes) -> dict[GroupKey, tuple[int, int]]:
-    """Returns the `id` and `carried` columns for each record group of a patient."""
+    """Returns the ID of each of a patient's record groups, and the group set on its index rows."""
     found = rows.all("SELECT category, author, id, carried FROM grp WHERE owner = ?", (owner,))
     return {GroupKey(owner, each[0], each[1]): (each[2], each[3]) for each in found}
 

@@ -34,15 +34,15 @@ _LOG: Final = logging.getLogger("medlock.gateway")
 STALE_KEYS: Final = frozenset({"category.epoch_not_current", "category.already_open"})
 """Rejection codes that mean the chosen keys became outdated before the commit."""
 OPENED_CATEGORIES_MAX: Final = 256
-"""Maximum number of categories opened per transaction."""
+"""Maximum number of categories created per transaction."""
 
 T = TypeVar("T")
 
 
 class Destination(NamedTuple):
-    """The owner and category to write a record to. A `category` of None is the general category.
-    For the organization's own categories, `readers` lists the members that get the key (None: all).
-    """
+    """The owner and category to write a record to. A `category` of None is the owner's default, or
+    general, category. For the organization's own categories, `readers` lists the members that get
+    the key (None: all)."""
 
     owner: bytes
     category: bytes | None = None
@@ -57,7 +57,7 @@ class NewPatient(NamedTuple):
 
 
 class Written(NamedTuple, Generic[T]):
-    """A committed write. `outcome` is the return value of the `compose` function."""
+    """A committed write. `outcome` is what the callback given to `RecordWriter.write` returned."""
 
     committed: Committed
     transaction: bytes
@@ -73,10 +73,10 @@ class Draft:
         self._new: dict[bytes, tuple[Recipient, ...]] = {}
         """The key recipients for each new patient's categories."""
         self.fresh: list[CategoryKey] = []
-        """The keys of the new patients' general categories."""
+        """The keys of the default categories of the patients that this transaction registers."""
 
     def register(self, patient: NewPatient, author: Recipient) -> None:
-        """Registers a new patient with a general category that is immediately writable."""
+        """Registers a new patient and creates a default category that this draft can write to."""
         wallet = patient.demo_wallet
         if wallet is None:
             key = self.builder.register_without_keys(patient.principal, author)
@@ -88,7 +88,7 @@ class Draft:
         self._keys[Destination(patient.principal)] = key
 
     def key(self, destination: Destination) -> CategoryKey:
-        """Returns the key for `destination`, which was passed to `write` or is a new patient's."""
+        """Returns the key for `destination`. For a new patient, it may create the category."""
         if destination not in self._keys:
             owner, category, _ = destination
             self._keys[destination] = self.builder.open_category(owner, self._new[owner], category)
@@ -99,7 +99,7 @@ class Draft:
         return self.builder.put(content, self.key(destination), record)
 
     def amend(self, destination: Destination, record: bytes, version: int, content: bytes) -> None:
-        """Adds `version`, the current version plus one, to the `record` stored in `destination`."""
+        """Adds a new version of `record`. `version` must be the current version plus one."""
         self.builder.amend(record, version, content, self.key(destination))
 
     def retract(self, record: bytes, version: int) -> None:
@@ -108,8 +108,8 @@ class Draft:
 
 
 class DemoWallets:
-    """Patient wallets on a test network, the only place where a hospital generates a patient's keys
-    (ADR 0040). They are encrypted with the folder's `passphrase` file or else the node's."""
+    """Stores demo patients' wallets on a test network. Real hospitals never generate a patient's
+    keys (ADR 0040). The passphrase is the folder's `passphrase` file, or else the node's."""
 
     def __init__(self, folder: Path, keys_passphrase: bytes, random: Random) -> None:
         self._folder = folder
@@ -155,8 +155,8 @@ class RecordWriter:
         self._renewed: dict[Destination, frozenset[str]] = {}
 
     async def key_for(self, owner: bytes, category: bytes | None = None) -> CategoryKey:
-        """Returns the current write key for a category of `owner` (default: the general one),
-        opening the category or rotating its key first if necessary.
+        """Returns the current write key for `category` (None for the default category) of `owner`,
+        first creating the category or rotating its key if necessary.
 
         Raises `Rejected` (such as `owner.unknown` or `scope.erased`), `NoQuorum` or `Busy`.
         """
@@ -169,8 +169,8 @@ class RecordWriter:
         return None if name is None else await self._keyring.find(name)
 
     async def _renew(self, destination: Destination) -> None:
-        """Opens a new epoch of one of the organization's own categories if an intended reader has
-        joined the consortium. The ledger itself ends these epochs when a member leaves."""
+        """Rotates the key of one of the organization's own categories if an intended reader has
+        joined the consortium since. The ledger itself ends the epoch when a member leaves."""
         backend = self._submitter.backend
         members = frozenset(each.id for each in queries.members(backend.store.state))
         if self._renewed.get(destination) == members:
@@ -182,7 +182,7 @@ class RecordWriter:
         self._renewed[destination] = members
 
     def _outdated_epoch(self, destination: Destination) -> "_PendingOpen | None":
-        """Returns the next epoch to open if the current one misses an intended reader."""
+        """Returns the rotation to perform if an intended reader lacks the current key."""
         name = self._resolve(destination)
         sealed_to = self._keyring.recipients(name) if isinstance(name, CategoryName) else None
         if not isinstance(name, CategoryName) or sealed_to is None:
@@ -211,7 +211,7 @@ class RecordWriter:
         return NewPatient(wallet.principal, wallet)
 
     async def put(self, owner: bytes, content: bytes) -> Written[bytes]:
-        """Writes a new record to the general category of `owner`. The `outcome` is its ID."""
+        """Writes a record to the default category of `owner`. The result's `outcome` is its ID."""
         destination = Destination(owner)
         return await self.write([destination], lambda draft: draft.put(destination, content))
 
@@ -240,11 +240,11 @@ class RecordWriter:
         patients: Sequence[NewPatient] = (),
         timeout_s: float = COMMIT_S,
     ) -> Written[T]:
-        """Commits one transaction that registers `patients` and includes what `compose` adds.
+        """Commits one transaction that registers `patients` and writes records.
 
-        `compose` runs in a thread, with the keys of `destinations` and of the new patients, and
-        runs again if an epoch ends meanwhile. Raises `Rejected`, `InvalidMessage`, `Busy` or
-        `NoQuorum`. After `NoQuorum` with `submitted`, the transaction may still be committed.
+        The callback `compose` adds the records to a `Draft` that has the keys for `destinations`.
+        It runs in a thread, and again if a key is rotated meanwhile. Raises `Rejected`,
+        `InvalidMessage`, `Busy` or `NoQuorum` (after which the write may still be committed).
         """
         backend, folder = self._submitter.backend, self._wallets
         wallets = [each.demo_wallet for each in patients if each.demo_wallet is not None]
@@ -315,13 +315,13 @@ class RecordWriter:
         }
 
     async def _names_of(self, destinations: Sequence[Destination]) -> list[CategoryName]:
-        """Returns the key name for each destination, opening its category if necessary."""
+        """Returns the key name for each destination, creating its category if necessary."""
         in_thread = self._submitter.backend.in_thread
         names: dict[Destination, CategoryName] = {}
 
         def look() -> dict[Destination, _PendingOpen]:
-            """Fills `names` and returns the categories to open next. Returns at most one per owner,
-            because two destinations may resolve to the same category."""
+            """Fills `names` and returns the categories to create next. Returns at most one per
+            owner, because two destinations may resolve to the same category."""
             closed: dict[bytes, tuple[Destination, _PendingOpen]] = {}
             for each in destinations:
                 found = names.get(each) or self._resolve(each)
@@ -373,8 +373,8 @@ class RecordWriter:
         return _PendingOpen(category, _recipients(state, destination, submitter))
 
     def _general(self, state: DecodedState, owner: bytes) -> bytes | None:
-        """Returns the general category of `owner`, or None if it is ambiguous. Falls back to that
-        of the patient's hospital, so that consents for that category also cover our records."""
+        """Returns the default category of `owner`, or None if it is ambiguous. Falls back to the
+        one that the patient's hospital uses, so that consents for it also cover our records."""
         kept = self._vault.current_key(owner)
         if kept is not None:
             return kept.name.category
@@ -393,14 +393,14 @@ class RecordWriter:
 
 
 class _PendingOpen(NamedTuple):
-    """A category to open (None for a new one), or one of our own whose epoch has `ended`."""
+    """A category that needs its first key, or a new key to replace the one named by `ended`."""
 
     category: bytes | None
     recipients: tuple[Recipient, ...]
     ended: CategoryName | None = None
 
     def write_key(self, builder: TransactionBuilder, owner: bytes) -> CategoryKey:
-        """Adds the action that opens the category or its next epoch, and returns the new key."""
+        """Adds the action that creates the category or rotates its key, and returns the new key."""
         if self.ended is None:
             return builder.open_category(owner, self.recipients, self.category)
         return builder.open_next_epoch(self.ended, self.recipients)
@@ -409,7 +409,7 @@ class _PendingOpen(NamedTuple):
 def _recipients(
     state: DecodedState, destination: Destination, submitter: Submitter
 ) -> tuple[Recipient, ...]:
-    """The patient and our organization; for the organization's own categories, their readers."""
+    """Returns who gets a new key: the patient and us, or the `readers` of our own category."""
     owner = destination.owner
     if owner == submitter.owner:
         return tuple(

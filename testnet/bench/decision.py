@@ -29,8 +29,6 @@ _HOSPITAL: Final = "hospital-b"
 
 
 class _State:
-    """The ledger state, read from LevelDB."""
-
     def __init__(self, reader: KeyValueReader) -> None:
         self._reader = reader
 
@@ -42,7 +40,7 @@ class _State:
 
 
 def decision_ms() -> float:
-    """Returns the median time of `ROUNDS` decisions, in milliseconds. This call blocks."""
+    """Returns the median time of `ROUNDS` access decisions, in milliseconds. This call blocks."""
     actor = Actor(_READER, _HOSPITAL)
     target = Target(_PATIENT, _CATEGORY, organization_owner("hospital-a"), None, None)
     times: list[float] = []

@@ -21,7 +21,7 @@ from testnet.network import operating
 from testnet.state import Testnet
 
 BUNDLE_RESOURCES: Final = 70
-"""The size of a transaction bundle, which has one patient and their observations."""
+"""The number of resources in each FHIR transaction bundle: one patient and their observations."""
 CONCURRENT_BUNDLES: Final = 4
 WAIT_S: Final = 120.0
 BASE: Final = "/fhir/R4"
@@ -47,7 +47,7 @@ async def resources_per_s(testnet: Testnet, member: str, bundles: int) -> float:
 
 
 async def consented_read_ms(testnet: Testnet, home: str, away: str, count: int) -> list[float]:
-    """Returns the sorted times that `away` takes to read a record from `home` with consent.
+    """Returns the sorted times, in ms, of `count` reads by hospital `away` of a record at `home`.
 
     Each read includes logging the access on the chain. A warm-up read obtains the key grant.
     """
@@ -107,7 +107,6 @@ async def _submit(api: Client, built: BuiltTransaction) -> None:
 
 
 def _bundle(number: int) -> bytes:
-    """Returns a transaction bundle like those that a hospital system sends."""
     patient: dict[str, Any] = {
         "resourceType": "Patient",
         "identifier": [{"system": "urn:bench", "value": f"{number}-{os.urandom(8).hex()}"}],

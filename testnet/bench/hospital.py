@@ -50,7 +50,7 @@ def written_ms(number: int) -> int:
 
 
 def records_of(number: int) -> list[IndexItem]:
-    """Returns the records of patient `number`. Every tenth patient's are from another hospital."""
+    """Returns the records of synthetic patient `number`. 10% of patients are from elsewhere."""
     random, owner = Random(number), pseudonym(number)  # noqa: S311 - the same data in each run
     records = [owner + random.randbytes(16) for _ in range(PATIENT_RESOURCES)]
     author = organization_owner(_THEIRS if number % 10 == 9 else _OURS)
@@ -111,8 +111,8 @@ class _State(dict[bytes, bytes]):
 
 
 class Hospital:
-    """The database in `folder`. `READER` can see 95% of it, because half of the other hospital's
-    patients have consented."""
+    """A synthetic hospital's record index, stored in `folder`. `READER` may see 95% of the records:
+    all of the hospital's own (90%) and half of another hospital's."""
 
     def __init__(self, folder: Path) -> None:
         key = EncryptionKey(Suite.X25519.value, b"e" * 32)

@@ -49,7 +49,7 @@ class Author:
 
 
 async def open_author(testnet: Testnet, member: str) -> Author:
-    """Opens a category that is owned by and sealed to `member`."""
+    """Creates a record category for `member` and returns an `Author` that writes to it."""
     genesis = load_genesis(testnet.genesis)
     wallet = testnet.directory(member).load_wallet(NodeConfig())
     network = Network(genesis.chain_id, genesis.hash)
@@ -80,7 +80,7 @@ def bodies(transactions: Sequence[BuiltTransaction]) -> list[bytes]:
 
 
 async def post_batches(transport: Transport, made: Sequence[bytes]) -> None:
-    """Posts the bodies in order, and raises an error unless every transaction is accepted."""
+    """Posts the request bodies in `made`, and raises unless every transaction is accepted."""
     for body in made:
         call = Request("POST", "/v1/transactions/batch", {}, body, {"Content-Type": CONTENT_TYPE})
         response = await transport.call(call)

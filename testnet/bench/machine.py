@@ -29,7 +29,7 @@ def verifications_per_s() -> float:
 class VerificationMeter:
     """Measures the CPU time of a signature verification in the background, using 2% of a core.
 
-    The speed of a shared machine varies, so measurements taken far apart are compared in this unit.
+    Dividing other CPU times by this one cancels out changes in a shared machine's speed.
     """
 
     def __init__(self) -> None:
@@ -49,7 +49,7 @@ class VerificationMeter:
 
     @property
     def us(self) -> float:
-        """The mean CPU time in microseconds. Read it after the meter has stopped."""
+        """The mean CPU time per verification, in microseconds. Read it after the meter stops."""
         return self._spent_s / self._count * 1e6
 
     def _measure(self) -> None:

@@ -53,7 +53,7 @@ READ_MS: Final = 40.0
 FHIR_RESOURCES_PER_S: Final = 200.0
 ITEMS_PER_S: Final = 8_000.0
 ITEMS_FROM: Final = 10_000
-"""The baseline number of items for the growth comparison."""
+"""The number of supply chain items at which the baseline cost of an event is measured."""
 TRACE_MS: Final = 20.0
 RECALL_S: Final = 2.0
 
@@ -71,7 +71,7 @@ class Figure:
     at_most: bool = False
 
     def document(self) -> dict[str, Any]:
-        """Returns the JSON form, in which `met` is None if there is no target."""
+        """Returns the measurement as JSON. `met` tells whether it met its target, if it has one."""
         met = None
         if self.aim is not None:
             met = self.value <= self.aim if self.at_most else self.value >= self.aim
@@ -81,10 +81,10 @@ class Figure:
 async def measure(
     scale: float, grow_to: int | None, items_to: int | None, progress: Progress
 ) -> dict[str, Any]:
-    """Runs the benchmarks and returns the report. A `scale` of 1 takes about a minute.
+    """Runs the benchmarks and returns the report. `scale` multiplies the load (1 takes a minute).
 
-    `grow_to` also measures transactions on a chain of that many (1,000,000 takes ten minutes).
-    `items_to` also measures events and traces with that many supply chain items.
+    `grow_to` repeats the cost measurement after that many transactions (a million take ten
+    minutes). `items_to` also measures events and traces with that many supply chain items.
     """
     progress("measuring the machine")
     rate, processors = verifications_per_s(), cores()

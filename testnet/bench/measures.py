@@ -22,9 +22,9 @@ WAIT_S: Final = 120.0
 GROWTH_FROM: Final = 10_000
 GROWTH_STEP: Final = 10_000
 GROWTH_SAMPLES: Final = 3
-"""The median sample is used, because compaction comes in bursts."""
+"""The number of cost measurements whose median is reported, since compaction comes in bursts."""
 MANY_ACTIONS: Final = 50
-"""The size of a large transaction, such as a bundle or a hospital's nightly batch."""
+"""The number of actions in a large transaction, such as a bundle or a hospital's nightly batch."""
 IDLE_S: Final = 0.5
 IDLE_SHARE: Final = 0.4
 """The CPU usage, as a fraction of one core, below which the network counts as idle. It is well
@@ -84,7 +84,7 @@ async def load(testnet: Testnet, signed: Sequence[BuiltTransaction], records: in
 
 @dataclass(frozen=True, slots=True)
 class Cost:
-    """The CPU time of all nodes per transaction, and that of a verification during the same run."""
+    """The CPU time per transaction on all nodes, and the time of one signature verification."""
 
     cpu_us: float
     verification_us: float
@@ -92,7 +92,7 @@ class Cost:
 
     @property
     def verifications(self) -> float:
-        """The cost in signature verifications, which is independent of the machine's speed."""
+        """The CPU time per transaction, as a multiple of the time of one signature verification."""
         return self.cpu_us / self.verification_us
 
 
@@ -109,7 +109,7 @@ class Growth:
 async def growth(
     testnet: Testnet, author: Author, target: int, progress: Callable[[str], None]
 ) -> Growth:
-    """Fills the chain and measures the cost at `GROWTH_FROM` and at `target` transactions."""
+    """Measures CPU time per transaction on chains of `GROWTH_FROM` and `target` transactions."""
     names = [node.name for node in testnet.nodes]
     costs: list[Cost] = []
     for size in (GROWTH_FROM, target):
@@ -139,7 +139,7 @@ async def _cost(testnet: Testnet, author: Author, count: int, actions: int) -> C
 
 
 async def latency_ms(testnet: Testnet, author: Author, count: int) -> list[float]:
-    """Returns the sorted submit-to-receipt times of sequential transactions at a backup."""
+    """Returns the sorted commit latencies, in ms, of `count` transactions sent to a non-primary."""
     name = await _backup(testnet)
     signed = author.transactions(count, 1)
     taken: list[float] = []

@@ -41,7 +41,7 @@ class _Run(NamedTuple):
 
 
 def measure_resources(count: int, progress: Progress) -> dict[str, Any]:
-    """Returns the report for a database of at least `count` resources. This call blocks."""
+    """Benchmarks a gateway database of at least `count` FHIR resources and returns the report."""
     patients = -(-count // PATIENT_RESOURCES)
     count = patients * PATIENT_RESOURCES
     with tempfile.TemporaryDirectory(prefix="medlock-bench-") as directory_name:
@@ -66,7 +66,7 @@ def measure_resources(count: int, progress: Progress) -> dict[str, Any]:
 
 
 def _fill(folder: Path, patients: int, progress: Progress) -> float:
-    """Indexes the patients and returns the peak memory after a batch, in MB."""
+    """Indexes that many synthetic `patients` and returns the peak resident memory, in MB."""
     most_mb = 0.0
     with closing(Hospital(folder)) as hospital:
         for batch, start in enumerate(range(0, patients, BATCH_PATIENTS)):

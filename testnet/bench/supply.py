@@ -45,7 +45,7 @@ LEVELS: Final = 3
 """The number of nested containers around the traced pack."""
 PRODUCT_NUMBER: Final = 30_000
 SAMPLES: Final = 3
-"""The median sample is used."""
+"""The number of times that the cost of an event is measured. The median is reported."""
 SAMPLE_EVENTS: Final = 20
 SAMPLED_ITEMS: Final = SAMPLES * SAMPLE_EVENTS * EVENT_ITEMS
 STEP_EVENTS: Final = 50
@@ -62,11 +62,11 @@ class Goods:
     administrator: Wallet
     """The manufacturer's administrator."""
     lots: list[str] = field(default_factory=list)
-    """One lot per load run, oldest first."""
+    """The lot numbers created so far, one for each call to `commissionings`, oldest first."""
 
     @staticmethod
     async def open(testnet: Testnet) -> "Goods":
-        """Opens a category for each member and registers the manufacturer's product."""
+        """Creates an event category for each member and registers the manufacturer's product."""
         authors = {
             each: await open_author(testnet, each) for each in (MANUFACTURER, *dict.fromkeys(ROUTE))
         }
@@ -93,7 +93,7 @@ class Goods:
         return events.commissioning(MANUFACTURER, packs, lot, _EXPIRY, _now_ms())
 
     def capture(self, member: str, event: Event, tag: bytes | None = None) -> TransactionBuilder:
-        """Returns a transaction in which `member` captures `event`. Dispensing needs a `tag`."""
+        """Builds a transaction in which `member` records `event`. `tag` is a patient's hash."""
         builder = self.builder(member)
         raw = msgspec.json.encode(events.document([event], _now_ms()))
         (read,) = parse_document(raw).events
@@ -115,13 +115,12 @@ class Goods:
             raise RequestRejected(f"a benchmark event was rejected: {code}")
 
     def builder(self, member: str) -> TransactionBuilder:
-        """Returns an empty transaction builder for `member`."""
         author = self.authors[member]
         return TransactionBuilder(author.network, author.wallet, os.urandom)
 
 
 async def items_per_s(goods: Goods, count: int) -> float:
-    """Returns the number of items per second that the network commissions in `count` events."""
+    """Commits `count` commissioning events and returns the items registered per second."""
     made = await asyncio.to_thread(goods.commissionings, count)
     return (await load(goods.testnet, made, EVENT_ITEMS)).records_per_s
 
@@ -183,7 +182,7 @@ async def fill(goods: Goods, present: int, target: int, progress: Callable[[str]
 
 
 async def recall_s(goods: Goods) -> float:
-    """Returns the time from submitting a recall of the latest lot until its holders are listed."""
+    """Returns the seconds from recalling the latest lot until the API lists who has stock of it."""
     lot = names.lot(goods.product, goods.lots[-1])
     author, recall = goods.authors[MANUFACTURER], os.urandom(16)
     builder = TransactionBuilder(author.network, goods.administrator, os.urandom)
@@ -200,7 +199,7 @@ async def recall_s(goods: Goods) -> float:
 
 
 async def event_cost(goods: Goods) -> Cost:
-    """Returns the median cost of an event on all nodes. Commissions `SAMPLED_ITEMS` packs."""
+    """Returns the median CPU time that all nodes spend per event. Adds `SAMPLED_ITEMS` packs."""
     taken = [await _cost(goods, SAMPLE_EVENTS) for _ in range(SAMPLES)]
     return sorted(taken, key=lambda cost: cost.verifications)[SAMPLES // 2]
 

@@ -1,4 +1,4 @@
-"""Deterministic identifiers with valid check digits, under GS1's company prefix for examples."""
+"""Generates example GS1 identifiers with valid check digits, using GS1's demo company prefix."""
 
 from typing import Final
 
@@ -56,7 +56,7 @@ def link(name: str) -> str:
 
 
 def party(member: str) -> str:
-    """Returns the GS1 Digital Link of a member as a party."""
+    """Returns the GS1 Digital Link that identifies a member as an organization (AI 417)."""
     return link(f"417/{gln(member)}")
 
 

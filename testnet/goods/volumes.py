@@ -1,4 +1,4 @@
-"""Generates the EPCIS captures of a pallet-scale supply chain, determined by a seed and a clock."""
+"""Generates repeatable EPCIS events for pallets of goods, from manufacture to dispensing."""
 
 import random
 from collections.abc import Callable, Iterator, Sequence
@@ -19,7 +19,8 @@ _T = TypeVar("_T")
 
 @dataclass(frozen=True, slots=True)
 class Volumes:
-    """Quantities: `pallets` per lot, `cases` and `dispensed` packs per pallet, `packs` per case."""
+    """The amount of goods to generate: `pallets` per lot, `cases` per pallet and `packs` per case.
+    `dispensed` is the number of packs dispensed from each pallet."""
 
     lots: int = 1
     pallets: int = 2
@@ -43,7 +44,7 @@ class Capture:
 
 @dataclass(frozen=True, slots=True)
 class Round:
-    """Captures that can run in parallel once all earlier rounds are done."""
+    """One supply chain `step`, whose transactions can run in parallel after the previous step."""
 
     step: str
     captures: tuple[Capture, ...]
@@ -61,7 +62,7 @@ class Route:
 def rounds(
     volumes: Volumes, product: str, seed: int, now_ms: Callable[[], int], route: Route | None = None
 ) -> Iterator[Round]:
-    """Yields the rounds of each lot of the GTIN `product`. A seed always gives the same names."""
+    """Yields the supply chain steps for each lot of the GTIN `product`. `seed` fixes the IDs."""
     rng = random.Random(seed)  # noqa: S311 - demo data only
     for number in range(volumes.lots):
         yield from _lot(
@@ -196,7 +197,7 @@ def _each(
     packs: int,
     event: Callable[[str], Event],
 ) -> Round:
-    """Returns a round with one event per unit, batched into transactions."""
+    """Returns a step with one event for each pallet or case, batched into transactions."""
     return Round(
         step,
         tuple(
