@@ -63,7 +63,7 @@ def require(
 
 
 def proof_file(command: Callable[..., R]) -> Callable[..., R]:
-    """Adds FILE, `--trusted`, and `--genesis` or `--dir` to a command that verifies offline."""
+    """Adds the arguments of an offline verification: FILE, `--genesis`, `--dir`, `--trusted`."""
 
     @click.argument("file", type=EXISTING_FILE)
     @click.option("--genesis", type=EXISTING_FILE, help="The network's genesis file.")
@@ -79,13 +79,14 @@ def proof_file(command: Callable[..., R]) -> Callable[..., R]:
 
 
 def directory_instead(of: str) -> Callable[[Command], Command]:
-    """Declares `--dir` for a command that reads one of a node's public files."""
+    """Declares `--dir` as an alternative to the file argument or option named `of`."""
     text = f"A node's directory, instead of {of}."
     return path_option("--dir", "directory", envvar="MEDLOCK_DIR", help=text)
 
 
 def genesis_file(file: Path | None, directory: Path | None, usage: str) -> Path:
-    """Returns `file`, or else the genesis file in `directory`. `usage` names `file` in errors."""
+    """Returns `file`, or else the genesis file in `directory`. If both are None, raises an error
+    that suggests the command-line syntax `usage`."""
     if file is not None:
         return file
     if directory is None:
@@ -113,7 +114,7 @@ class Duration(click.ParamType[float]):
 
 
 class Fingerprint(click.ParamType[str]):
-    """A fingerprint in upper or lower case, with or without separators."""
+    """A click type for a 40-digit hex fingerprint, in any case, with or without separators."""
 
     name = "fingerprint"
 

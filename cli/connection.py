@@ -35,8 +35,8 @@ OWN_WALLETS: Final = {"service": SERVICE_WALLET, "administrator": ADMINISTRATOR_
 
 @dataclass(frozen=True, slots=True)
 class ConnectionOptions:
-    """The connection options of a command. `default_wallet` is the directory's wallet to use
-    without `--as`, or None if the command requires a personal wallet."""
+    """The options that select a command's node and wallet. `default_wallet` is the wallet in the
+    node's directory to use if `--as` is omitted, or None if `--as` is required."""
 
     api: str | None = None
     node: str | None = None
@@ -71,7 +71,7 @@ class Address:
     """The URL that sign-in assertions must name, if it differs from `base`."""
 
     def elsewhere(self, base: str) -> "Address":
-        """Returns the address `base`, dropping this node's settings if it is a different node."""
+        """Returns an `Address` for the URL `base`. TLS settings are kept only for the same URL."""
         return self if base == self.base else Address(base, None, self.timeout_s)
 
     @asynccontextmanager
@@ -102,7 +102,7 @@ class Endpoint:
         return self.address.connect(self.unlocked.wallet)
 
     def call(self, request: Callable[[Client], Awaitable[R]]) -> R:
-        """Connects and runs `request`, for a command that only queries the node."""
+        """Connects to the node, calls `request` with the API client, and returns its result."""
 
         async def connected() -> R:
             async with self.connect() as (api, _):
@@ -138,7 +138,7 @@ timeout_option = click.option(
 def connection_options(
     command: Callable[..., R], default_wallet: OwnWallet | None = "service"
 ) -> Callable[..., R]:
-    """Adds `--api`, `--node`, `--dir`, `--as` and related options, passed as one `options`."""
+    """Adds the node and wallet options, which the command receives as `ConnectionOptions`."""
 
     @functools.wraps(command)
     def wrapped(**given: Any) -> R:
@@ -167,9 +167,9 @@ def connection_options(
 
 
 def resolve(options: ConnectionOptions) -> Endpoint:
-    """Finds the node and unlocks the wallet.
+    """Finds the node and unlocks the wallet that `options` select.
 
-    In a test network, they default to the first node and its service wallet.
+    In a test network, the defaults are the first node and its service wallet.
     """
     testnet = find_testnet(options)
     directory = _node_directory(options, testnet)
@@ -184,7 +184,8 @@ def resolve(options: ConnectionOptions) -> Endpoint:
 
 
 def resolve_member(options: ConnectionOptions) -> Endpoint:
-    """Works like `resolve`, but never guesses which member of a test network should sign."""
+    """Works like `resolve`, but raises if the options name neither a wallet nor a node directory,
+    instead of signing as the first member of a test network."""
     if options.wallet is None and _node_directory(options, find_testnet(options)) is None:
         raise _no_wallet(options.default_wallet)
     return resolve(options)
@@ -315,7 +316,6 @@ def _named_directory(options: ConnectionOptions, testnet: Testnet | None) -> Dir
 
 
 def _node_directory(options: ConnectionOptions, testnet: Testnet | None) -> Directory | None:
-    """Returns the node's directory, or None if there is only `--api` or a test network."""
     directory = _named_directory(options, testnet)
     if directory is None and testnet is None and options.api is None:
         raise InvalidArgument("no node specified", fix="pass --api URL, --dir DIR or --node NAME")

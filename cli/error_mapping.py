@@ -47,7 +47,7 @@ _WHY: Final = {
     "passphrase.too_long": "a file this large is probably not a passphrase file",
     "passphrase.differs": "a typo would make the wallet unusable",
 }
-"""Reasons that replace the error's default where it would be misleading."""
+"""Replacements for an error's default "why" text, by error code."""
 
 _MEMBERS: Final = "Check the ID; medlock consortium organization list shows the members."
 _LOCATE: Final = "medlock supply locate ITEM shows where it is."
@@ -81,11 +81,11 @@ _FIX: Final = {
         "removal can be proposed with --forced."
     ),
 }
-"""Command-line fixes for errors whose API advice is written for programs."""
+"""Replacements for the API's "fix" text that suggest a `medlock` command, by error code."""
 
 
 def explain(error: Exception) -> OperatorError:
-    """Converts any exception raised by a command to the error to print."""
+    """Converts any exception raised by a command to an `OperatorError` for display."""
     match error:
         case OperatorError():
             return error
@@ -144,7 +144,7 @@ def _client_error_type(error: ClientError) -> type[OperatorError]:
 
 
 def _api_error_type(error: ApiError) -> type[OperatorError]:
-    """Chooses the error by HTTP status, which is 0 if the node is unreachable."""
+    """Returns the error class for an API error's HTTP status (0 if there was no response)."""
     if error.code in {"api.url", "api.other_address"}:
         return InvalidArgument
     if error.status == 0:

@@ -98,7 +98,8 @@ standing_option = click.option(
 
 
 def note_option(command: Callable[..., R], prompt: str | None = None) -> Callable[..., R]:
-    """Adds `--note-file` and passes its text as `note`. With `prompt`, a note is required."""
+    """Adds `--note-file` and passes the file's text to the command as `note`. If `prompt` is set,
+    the note is required, and the user is prompted for it when there is no file."""
 
     @click.option(
         "--note-file",
@@ -127,7 +128,7 @@ def until_options(command: Callable[..., R]) -> Callable[..., R]:
 
 
 def entry_document(listed: Any, /, **fields: object) -> dict[str, Any]:
-    """Returns a listed entry's `id` and fields as JSON data, with `fields` added or replaced."""
+    """Converts an item of an API list to a flat JSON object, and merges `fields` into it."""
     return {"id": listed.id.hex(), **to_document(listed.entry), **fields}
 
 
@@ -172,7 +173,7 @@ async def decrypt_note(session: Session, patient: bytes, note: bytes | None) -> 
 
 
 async def decrypt_with_wallet(session: Session, owner: bytes, note: bytes | None) -> str | None:
-    """Decrypts a note like `decrypt_note`, but never with the help of the gateway."""
+    """Decrypts a note with the wallet's own keys. Returns None if it is unreadable or erased."""
 
     async def read(digest: bytes) -> str:
         raw = await session.api.attachment(digest)

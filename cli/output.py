@@ -48,7 +48,8 @@ def wants_json() -> bool:
 
 
 def print_document(document: object, text: str | None = None) -> None:
-    """Prints `document` with `--json`, and otherwise `text` or the document's fields."""
+    """Prints `document` as JSON if `--json` was given. Otherwise prints `text`, which defaults to
+    the document's fields, one per line."""
     if wants_json():
         click.echo(_escaped(json.dumps(document, ensure_ascii=False)))
     elif text is None:
@@ -103,7 +104,7 @@ def column_table(
 def print_list(
     name: str, items: Sequence[Mapping[str, Any]], empty: str | None = None, /, **columns: Column
 ) -> None:
-    """Prints `{name: items}` with `--json`, and a `column_table` otherwise."""
+    """Prints `items` as a table or, with `--json`, as a JSON object with the key `name`."""
     print_document({name: items}, column_table(items, empty or f"no {name}", **columns))
 
 
@@ -155,7 +156,7 @@ def print_error(error: OperatorError, *, as_json: bool) -> int:
 
 
 def discard_buffer(stream: TextIO) -> None:
-    """Discards buffered output, because flushing it at exit would fail again with code 120."""
+    """Redirects a broken stream to /dev/null, so that Python's flush at exit cannot fail."""
     descriptor = os.open(os.devnull, os.O_WRONLY)
     os.dup2(descriptor, stream.fileno())
     os.close(descriptor)
@@ -188,7 +189,7 @@ class Bar:
             self._bar.stop()
 
     def to(self, done: int, label: str | None = None) -> None:
-        """Sets the amount done. Cheap enough to call for every item."""
+        """Moves the progress bar to `done` completed units. Fast enough to call per item."""
         self._done = done
         self._label = label or self._label
         if self._bar is None and self._due():

@@ -53,7 +53,7 @@ VALIDITY_MS: Final = 300_000
 """How long a transaction signed by `Client.commit` stays valid."""
 UPLOAD_CHUNK_BYTES: Final = 1 << 18
 ALERT_BLOCKS: Final = 1_000
-"""The number of recent blocks that `Client.supply_alerts` searches by default."""
+"""The number of recent blocks that `Client.supply_alerts` searches for rejected transactions."""
 
 Wait = Literal["none", "accepted", "committed"]
 Argument: TypeAlias = bytes | str | int
@@ -78,7 +78,7 @@ class Submitted(TransactionStatus, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class ProvenValue:
-    """The value of a state key (None if absent) after the certified block of `header`."""
+    """A verified state value (None if the key is absent) as of the block with this `header`."""
 
     key: bytes
     value: bytes | None
@@ -118,7 +118,7 @@ class Client:
     async def pages(
         self, endpoint: Endpoint[P], cursor: str, *path: Argument, **query: Argument | None
     ) -> AsyncIterator[P]:
-        """Yields every page of `endpoint`, sending each page's `next` as the argument `cursor`."""
+        """Yields every page of `endpoint`. `cursor` names the query argument for paging."""
         previous: Any = query.pop(cursor, None)
         while True:
             page = await self.get(endpoint, *path, **query, **{cursor: previous})
@@ -304,7 +304,7 @@ class Client:
         return max(now_ms, min(await self.time_ms(), now_ms + AHEAD_MS_MAX))
 
     async def lot(self, epc: str) -> LotHolders:
-        """Returns a lot, or a product without lots, with all of its holders."""
+        """Returns the members that have goods of the lot or product `epc`, from all pages."""
         pages = [page async for page in self.pages(endpoints.HOLDERS, "after", epc)]
         holders = tuple(holder for page in pages for holder in page.holders)
         return replace(pages[0], holders=holders, next=None)
@@ -312,8 +312,8 @@ class Client:
     async def supply_alerts(
         self, from_height: int | None = None, organization: str | None = None
     ) -> SupplyAlerts:
-        """Returns an organization's open alerts (by default the caller's), and all rejected
-        attempts since block `from_height`."""
+        """Returns an organization's open alerts (by default the caller's), and all members'
+        rejected supply chain transactions since block `from_height`."""
         if from_height is None:
             from_height = max(1, (await self.get(endpoints.TIME)).height - ALERT_BLOCKS + 1)
         found = self.pages(
@@ -324,14 +324,14 @@ class Client:
         return replace(pages[-1], attempts=attempts, from_height=from_height)
 
     async def content(self, record: bytes, version: int | None, purpose: Purpose) -> bytes:
-        """Has the caller's gateway log the access, decrypt a record and return its content. Staff
-        read this way because their wallets lack their organization's key."""
+        """Returns a record's content, which the caller's gateway decrypts after logging the access.
+        Staff read this way because their wallets lack their organization's key."""
         query = {"purpose": purpose} | ({} if version is None else {"version": str(version)})
         return (await self._get(f"/v1/records/{record.hex()}/content", query)).body
 
     async def note_text(self, patient: bytes, digest: bytes) -> str:
-        """Has the caller's gateway decrypt a note and returns its text. Privacy officers read this
-        way because their wallets lack their organization's key."""
+        """Returns a note's text, decrypted by the caller's gateway. Privacy officers read this way
+        because their wallets lack their organization's key."""
         path = f"/v1/patients/{patient.hex()}/notes/{digest.hex()}"
         return decode(_Note, await self.get_json(path)).text
 
@@ -347,7 +347,7 @@ class Client:
         return decode(_PatientMatch, (await self._transport.call(request)).document()).patient
 
     async def _earlier_attempt(self, raw: bytes, error: ApiError) -> Submitted:
-        """Checks whether an attempt whose response was lost succeeded; raises `error` if not."""
+        """Returns the result if an earlier try committed the transaction, or raises `error`."""
         is_client_error = HTTPStatus.BAD_REQUEST <= error.status < HTTPStatus.INTERNAL_SERVER_ERROR
         if error.code != "transaction.committed" and (error.attempts == 1 or not is_client_error):
             raise error

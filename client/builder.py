@@ -135,8 +135,8 @@ class ProxyScope:
 
 @dataclass(frozen=True, slots=True)
 class AccessClaim:
-    """An intended access: the reader, patient, purpose and legal basis, and either specific records
-    or a whole category of one author."""
+    """The details of an access to log: who reads which patient's data, why, and on what legal
+    basis. It covers either specific `records`, or all that `author` wrote in `category`."""
 
     patient: bytes
     actor: bytes
@@ -197,8 +197,8 @@ class TransactionBuilder:
         )
 
     def register_product(self, action: ProductRegister, recipients: tuple[Recipient, ...]) -> bytes:
-        """Adds `action` with a new key for hidden serial numbers, and returns the key. The key is
-        sealed to `recipients`, who act for the manufacturer."""
+        """Adds a product registration with a new key that hides its serial numbers. Seals the key
+        to `recipients`, who act for the manufacturer, and returns it."""
         secret = self.random(KEY_BYTES)
         sealed = seal_product_key(secret, action.gtin, self.network.chain_id, recipients)
         self._actions.append(replace(action, seals=self._attach_sealed(sealed)))
@@ -212,10 +212,10 @@ class TransactionBuilder:
     def register_patient(
         self, patient: GenesisPrincipal, patient_key: SigningKey, author: Recipient
     ) -> CategoryKey:
-        """Registers a patient, opens their general category, and returns its key.
+        """Registers a patient, creates their general category, and returns its key.
 
-        `patient_key` co-signs. The category key is sealed to the patient and to `author`, the
-        sender's organization.
+        `patient_key` co-signs the transaction. The category key is sealed to the patient and to
+        `author`, the sender's organization.
         """
         name = self._new_category(patient.id)
         key = new_category_key(name, self.random)
@@ -238,8 +238,8 @@ class TransactionBuilder:
     def reseal_key(
         self, key: CategoryKey, patient: Recipient, changed_ms: int, predecessor: str | None = None
     ) -> None:
-        """Seals `key` to the encryption key that the patient has had since `changed_ms`. The key's
-        author must be the sender or its `predecessor`."""
+        """Seals a category key again after the patient's encryption key changed at `changed_ms`.
+        Its author must be the sender, or the former member `predecessor` that it succeeded."""
         name, sealed = key.name, self._seal(key, (patient,))
         self._add_key_action(
             KeyReseal(patient.id, changed_ms, name.category, name.epoch, sealed), predecessor
@@ -248,10 +248,10 @@ class TransactionBuilder:
     def open_category(
         self, owner: bytes, recipients: tuple[Recipient, ...], category: bytes | None = None
     ) -> CategoryKey:
-        """Opens epoch 0 of a category with the sender as author, and returns its key.
+        """Creates the sender's first key (epoch 0) for one of `owner`'s categories, and returns it.
 
-        Creates a new category if `category` is None; otherwise joins one that `owner` already has
-        with other authors.
+        If `category` is None, a new category is created. Otherwise the sender becomes an additional
+        author in that category.
         """
         name = self._new_category(owner, category)
         key = new_category_key(name, self.random)
@@ -259,15 +259,15 @@ class TransactionBuilder:
         return key
 
     def rotate_category(self, key: CategoryKey, recipients: tuple[Recipient, ...]) -> CategoryKey:
-        """Opens the epoch after the current `key`, and returns the new key.
+        """Starts the epoch that follows that of `key`, and returns the new category key.
 
         `recipients` are those who may still read: the owner, the author, and readers with a
-        standing consent.
+        standing key.
         """
         return self.open_next_epoch(key.name, recipients)
 
     def open_next_epoch(self, name: CategoryName, recipients: tuple[Recipient, ...]) -> CategoryKey:
-        """Opens the epoch after `name` without needing its key, and returns the new key."""
+        """Creates and returns the category key for the epoch after the one in `name`."""
         following = CategoryName(name.owner, name.category, name.author, name.epoch + 1)
         fresh = new_category_key(following, self.random)
         seals = self._seal(fresh, recipients)
@@ -277,8 +277,8 @@ class TransactionBuilder:
     def release_key(
         self, access: bytes, key: CategoryKey, reader: Recipient, predecessor: str | None = None
     ) -> None:
-        """Grants `key` to the reader of the committed `access`. The key's author must be the sender
-        or its `predecessor`."""
+        """Grants a category key to the reader of the logged `access`. The key's author must be the
+        sender, or the former member `predecessor` that it succeeded."""
         sealed = self._seal(key, (reader,))
         self._add_key_action(
             KeyRelease(access, key.name.category, key.name.epoch, sealed), predecessor
@@ -340,8 +340,9 @@ class TransactionBuilder:
         return consent
 
     def log_access(self, claim: AccessClaim, deferred: Deferred | None = None) -> bytes:
-        """Logs an access before it happens. The access's final ID is `ledger.ids.access_id` of the
-        returned value and the timestamp of its block."""
+        """Adds an access log entry, which must be committed before the read. Returns a provisional
+        ID, which `ledger.ids.access_id` combines with the block's timestamp to get the final one.
+        """
         access = self.new_case(claim.patient)
         self._actions.append(
             AccessLog(
@@ -383,7 +384,7 @@ class TransactionBuilder:
         return emergency
 
     def propose_plan(self, patient: bytes, document: bytes) -> bytes:
-        """Proposes the care plan whose record has the reference `document`, and returns its ID."""
+        """Proposes a care plan and returns its ID. `document` is its record's `reference()`."""
         plan = self.new_case(patient)
         self._actions.append(CarePlanPropose(plan, document))
         return plan
@@ -423,8 +424,8 @@ class TransactionBuilder:
         return record
 
     def seal_event(self, event: bytes, document: bytes, key: CategoryKey) -> EventContent:
-        """Encrypts the `document` of an EPCIS event as content of the key's author, and returns the
-        content description for its `supply.capture` action."""
+        """Encrypts and attaches the `document` of an EPCIS event. Returns the category, epoch, hash
+        and key commitment that its `supply.capture` action must include."""
         name = key.name
         record = event_record(name.author, event)
         content_id = content_id_of(key, self.network.chain_id, record, 1)
@@ -443,8 +444,8 @@ class TransactionBuilder:
         )
 
     def reference(self, record: bytes, version: int = 1) -> bytes:
-        """Returns the reference to a record version in this transaction, for a care plan or goal
-        report. Use it in a separate transaction, or the chain reveals what kind of record it is."""
+        """Returns the keyed hash by which a care plan or goal report cites a record added to this
+        builder. Cite it in a separate transaction, or the chain reveals the record's type."""
         return self._references[record, version]
 
     def amend(self, record: bytes, version: int, content: bytes, key: CategoryKey) -> None:
@@ -486,7 +487,7 @@ class TransactionBuilder:
         encryption_key: EncryptionKey | None,
         overlap_ms: int,
     ) -> None:
-        """Replaces keys of `principal`. A new signing key co-signs to prove its possession."""
+        """Replaces the keys of `principal`. A new signing key also co-signs the transaction."""
         public = None if signing_key is None else signing_key.public
         self._actions.append(KeyRotate(principal, public, encryption_key, overlap_ms))
         if signing_key is not None:

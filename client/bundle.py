@@ -18,11 +18,11 @@ ENTRIES_MAX: Final = 512
 RESOURCE_BYTES_MAX: Final = 8 << 20
 
 _BUNDLE_TYPES: Final = ("transaction", "collection")
-"""Bundle types whose entries are all stored. A batch may partly fail; a searchset is a response."""
+"""The accepted bundle types. Others are not stored all-or-nothing (batch) or are query results."""
 _METHODS: Final = ("POST", "PUT")
 _TYPE_NAME: Final = re.compile(r"[A-Z][A-Za-z]{1,63}\Z")
 _ID: Final = re.compile(r"[A-Za-z0-9\-.]{1,64}\Z")
-"""FHIR R4 §2.24.0.1, id."""
+"""Matches a valid FHIR resource ID (FHIR R4 §2.24.0.1)."""
 SUBJECT_ELEMENTS: Final = ("subject", "patient", "beneficiary", "for")
 """The elements that FHIR R4 uses to identify the subject of a resource."""
 PARTY_ELEMENTS: Final[Mapping[str, tuple[str, ...]]] = MappingProxyType(
@@ -33,13 +33,13 @@ PARTY_ELEMENTS: Final[Mapping[str, tuple[str, ...]]] = MappingProxyType(
         "List": ("entry.item",),
     }
 )
-"""Elements with many possible target types. A Patient target makes that patient the subject."""
+"""Elements, by resource type, that identify the subject only if they refer to a Patient."""
 _RELATIVE: Final = re.compile(
     r"(Patient/[A-Za-z0-9\-.]{1,64})(?:/_history/[A-Za-z0-9\-.]{1,64})?\Z"
 )
 _CONDITIONAL: Final = "Patient?identifier="
 _PSEUDONYM: Final = re.compile(r"Patient/([0-9a-f]{32})(?:[0-9a-f]{32})?\Z")
-"""Matches a reference to a patient by pseudonym, or by a record id, which starts with it."""
+"""Matches a Patient reference whose ID is a pseudonym, or a record ID that starts with one."""
 _DISTINGUISHING: Final = ("resourceType", "identifier", "name", "gender", "birthDate")
 _ONE_PATIENT: Final = "a file may contain only one patient; split it into one file per patient"
 ADMINISTRATIVE_TYPES: Final = frozenset(
@@ -82,7 +82,7 @@ class Resource:
     pointer: str
 
     def content_for(self, patient: bytes) -> bytes:
-        """Returns `content` with references by patient number replaced by the pseudonym."""
+        """Returns the JSON with `Patient?identifier=` references replaced by the pseudonym."""
         reference = f"Patient/{patient.hex()}"
         members = {
             name: _referring(value, reference) if name in SUBJECT_ELEMENTS else value
@@ -157,7 +157,7 @@ def read_bundle(raw: bytes) -> Bundle:
 
 
 def _check_all_about(patient: Resource, resources: tuple[Resource, ...]) -> None:
-    """Rejects resources about other patients, because `patient` can open the whole bundle."""
+    """Rejects resources about other patients, because `patient` can decrypt the whole bundle."""
     names = set(_names_of(patient))
     others = {each.full_url for each in resources if each is not patient}
     for resource in resources:
@@ -256,7 +256,7 @@ def _names_of(patient: Resource) -> Iterator[str]:
 
 
 def _referring(value: Value, reference: str) -> Value:
-    """Replaces references by patient number in `value` with `reference`."""
+    """Replaces each `Patient?identifier=` reference in `value` with `reference`."""
     if isinstance(value, list):
         return [_referring(each, reference) for each in value]
     text = value.get("reference") if isinstance(value, dict) else None
@@ -266,7 +266,7 @@ def _referring(value: Value, reference: str) -> Value:
 
 
 def _subjects(resource: Resource) -> Iterator[tuple[str, str]]:
-    """Yields (pointer, patient name) for each patient that `resource` is about."""
+    """Yields the element path and the reference of each patient that `resource` is about."""
     for element in (*SUBJECT_ELEMENTS, *PARTY_ELEMENTS.get(resource.type, ())):
         for _, reference in objects_at(resource.value, (element,)):
             target = reference.get("reference")

@@ -25,8 +25,8 @@ _GONE: Final = frozenset({404, 410})
 
 @dataclass(frozen=True, slots=True)
 class Recapture:
-    """An event to capture, possibly for the second time. `tags` are its patient's tags under each
-    of the organization's keys (`client.dispensing`), or None if it has no patient."""
+    """The details of a new event to compare with a committed one. `tags` are the keyed hashes of
+    its patient, one per organization key (`client.dispensing`), or None without a patient."""
 
     identity: EventIdentity
     binding: bool
@@ -36,8 +36,8 @@ class Recapture:
 async def find_event(
     api: Client, event: Event, keys: Iterable[CategoryKey], author: bytes, *, binding: bool
 ) -> EventEntry | None:
-    """Returns the entry of an earlier event with the same ID, captured by the organization `author`
-    and visible either to all members or under one of `keys`."""
+    """Returns the ledger entry of an event with the same ID that `author` already captured, or
+    None. Searches events that all members can read and those encrypted under one of `keys`."""
     for name in event_names(event, keys):
         for each in comparable(binding=binding):
             number = await api.value(EVENT_NUMBER.key(name, author, each), EVENT_NUMBER)
@@ -61,15 +61,15 @@ async def find_corrected(
 
 
 def comparable(*, binding: bool) -> tuple[bool, ...]:
-    """Returns the kinds of earlier events to compare with, in order: binding (True) or statement
-    (False). An earlier statement never blocks a binding event."""
+    """Returns the `binding` values of the earlier events that a new event could duplicate. A
+    binding event (one that changes custody or status) can duplicate only another binding one."""
     return (True,) if binding else (False, True)
 
 
 async def difference(
     reader: RecordReader, api: Client, chain_id: str, recapture: Recapture, entry: EventEntry
 ) -> str:
-    """Describes how `entry` differs from the new capture, or returns "" if it is the same."""
+    """Decrypts a committed event and describes how `recapture` differs, or returns ""."""
     try:
         key = await reader.category_key(document_name(entry))
         attachment = await api.attachment(entry.content.ciphertext)

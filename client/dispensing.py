@@ -18,13 +18,12 @@ _PURPOSE: Final = b"medlock dispense tags"
 
 
 def tag_keys(wallet: Wallet) -> tuple[bytes, ...]:
-    """Returns the organization's tag keys, newest first, or none if the wallet lacks its keys."""
+    """Derives the MAC keys for patient tags, one from each organization key in the wallet."""
     return tuple(keyed(key.secret, _PURPOSE, "sha256").digest() for key in wallet.organization_keys)
 
 
 def tag_of(key: bytes, patient: str, event_id: str) -> bytes:
-    """Returns the tag for `patient` on an event. The site must always spell the name the same
-    way."""
+    """Returns the MAC that links an event to `patient`, whose spelling must never vary."""
     named = len(patient.encode()).to_bytes(4, "big") + patient.encode() + event_id.encode()
     return keyed(key, named, "sha256").digest()[:TAG_BYTES]
 
@@ -37,7 +36,7 @@ def tags_of(wallet: Wallet, patient: str, event_id: str) -> tuple[bytes, ...]:
 def patient_of(
     keys: Sequence[bytes], tag: bytes, event_id: str, patients: Iterable[str]
 ) -> str | None:
-    """Returns the one of `patients` whom an event's `tag` belongs to, or None."""
+    """Returns the patient in `patients` for whom the event's `tag` was computed, or None."""
     for patient in patients:
         for key in keys:
             if compare_digest(tag_of(key, patient, event_id), tag):

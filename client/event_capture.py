@@ -1,4 +1,5 @@
-"""Turns EPCIS events into a transaction with sealed documents and facts for the ledger's rules.
+"""Turns EPCIS events into a transaction: encrypted documents plus the public fields that rules
+check.
 
 The module does no I/O. The caller chooses and stores the key, in a member's wallet
 (`client.writing.event_target`) or a gateway's vault.
@@ -34,15 +35,15 @@ Visibility = Literal["consortium", "parties"]
 """The readers of an event's document: all members, or only the event's parties."""
 
 Facts = Callable[[EventKey, EventContent], SupplyCapture]
-"""A function that builds the capture action from the event's key and its sealed document."""
+"""A function that builds a capture action from an event's ledger key and encrypted content."""
 
 
 @dataclass(frozen=True, slots=True)
 class EventToCapture:
-    """An event ready for capture. `document` has its canonical bytes, and `id` its eventID.
+    """An event ready for capture. `document` is its canonical JSON, and `id` its eventID.
 
-    For an error declaration, `corrects` is the ledger key of the erroneous event. That key can be
-    derived from `id` only if no epoch has ended since.
+    For an error declaration, `corrects` is the ledger key of the erroneous event. It is needed
+    because the key derived from `id` changes with each epoch.
     """
 
     id: str
@@ -60,7 +61,7 @@ class CapturedEvent(Record, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class CaptureSubmission:
-    """A prepared capture. Save the author's updated `wallet` once the transaction has succeeded."""
+    """A signed transaction that captures events. Save `wallet` once it has succeeded."""
 
     transaction: BuiltTransaction
     events: tuple[CapturedEvent, ...]
@@ -68,8 +69,8 @@ class CaptureSubmission:
 
 
 def standalone(event: Event) -> tuple[str, bytes]:
-    """Returns an event's ID and its document, as canonical JSON with the applicable contexts. An
-    event without an eventID gets its content hash (CBV 2.0 §8.9), so resending it is idempotent."""
+    """Returns an event's ID and its canonical JSON, including the `@context` of its document. An
+    event without an eventID uses its content hash (CBV 2.0 §8.9), so resending it is idempotent."""
     event_id = event.event_id or event_hash_id(event)
     alone = {**event.raw, "@context": list(event.context), "eventID": event_id}
     return event_id, canonical(alone)
@@ -93,8 +94,8 @@ def readers_category(visibility: Visibility, readers: Sequence[str]) -> bytes:
 
 
 def event_key(event_id: str, key: CategoryKey) -> bytes:
-    """Returns the event's ledger key: the SHA-256 of its eventID, which anyone with the ID can
-    verify, or a hash keyed with the category key if only the event's parties may know it."""
+    """Returns the key that identifies an event on the ledger. This is the SHA-256 of its eventID if
+    all members can read the event, and otherwise a hash keyed with the category key."""
     raw = event_id.encode()
     if key.name.category == event_category():
         return sha256(raw).digest()
@@ -112,9 +113,9 @@ def event_names(event: Event, keys: Iterable[CategoryKey]) -> tuple[bytes, ...]:
 def add_event(
     builder: TransactionBuilder, event: EventToCapture, key: CategoryKey
 ) -> CapturedEvent:
-    """Adds the capture of `event` to `builder`, with its document sealed under `key`.
+    """Adds the capture of `event` to `builder`, with its document encrypted under `key`.
 
-    Errors from computing the event's facts propagate.
+    Exceptions raised by `event.facts` propagate.
     """
     facts = event.facts(event_key(event.id, key), _NO_CONTENT)
     named = own_key(facts)

@@ -30,8 +30,8 @@ _PLAIN_KEY: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,39}\Z")
 _BEFORE_VALUE: Final = re.compile(
     rb'(?:[^"\[{,]++|"[^"\\]*+(?:\\.[^"\\]*+)*+"?)*+(?:[\[{,]|\Z)', re.DOTALL
 )
-"""Matches up to the next comma or opening bracket outside a string. It matches at any position,
-even in an unterminated string, because retrying after a failed match would take quadratic time."""
+"""Matches the text through the next comma or opening bracket that is not in a string. It never
+fails, even in an unterminated string, because retrying failed matches would take quadratic time."""
 _SURROGATE: Final = re.compile("[\ud800-\udfff]")
 
 
@@ -57,7 +57,7 @@ Value: TypeAlias = "dict[str, Value] | list[Value] | str | Number | bool | None"
 
 
 class _RepeatedKey:
-    """Marks an object with a repeated key, until its position is known."""
+    """Stands in for a JSON object with a duplicate key, so that `_check` can report its path."""
 
 
 class _ConstantFound(Exception):  # noqa: N818 - internal control flow
@@ -65,7 +65,7 @@ class _ConstantFound(Exception):  # noqa: N818 - internal control flow
 
 
 def parse(raw: bytes, field: str = "") -> Value:
-    """Parses `raw`, or raises `InvalidMessage` (`json.*`) with a pointer below `field`.
+    """Parses JSON. Raises `InvalidMessage` (`json.*`) with the error's path, prefixed by `field`.
 
     Rejects invalid UTF-8, invalid JSON (RFC 8259), documents beyond `DOCUMENT_BYTES_MAX` or
     `DEPTH_MAX`, too many values, duplicate keys, and lone surrogates.
@@ -109,7 +109,7 @@ def canonical(value: Value) -> bytes:
 
 
 def below(field: str, key: str) -> str:
-    """Returns the pointer to `key` in the object at `field`. An unusual key is shown as "?"."""
+    """Appends `key` to the dotted error path `field`. A key that could leak content becomes "?"."""
     name = key if _PLAIN_KEY.match(key) else "?"
     return f"{field}.{name}" if field else name
 

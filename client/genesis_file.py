@@ -49,7 +49,7 @@ def save_card(path: Path, card: Card) -> None:
 
 
 def load_card(path: Path) -> Card:
-    """Reads a member card without `chain.card.check_card`. Raises `InvalidMessage` or `OSError`."""
+    """Reads a member card without verifying its signature. Raises `InvalidMessage` or `OSError`."""
     return _load(path, Card, _CARD_BYTES_MAX)
 
 

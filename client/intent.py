@@ -62,7 +62,7 @@ class Intent(Redacted, frozen=True):
         return BODY.decode(self.transactions[0].body).valid_until_ms
 
     def renewed(self, key: SigningKey, genesis_hash: bytes, valid_until_ms: int) -> "Intent":
-        """Returns a copy with one more attempt, identical except for its later expiry."""
+        """Returns a copy in which the transaction is also signed with a new expiry time."""
         last = BODY.decode(self.transactions[0].body)
         body = msgspec.structs.replace(last, valid_until_ms=valid_until_ms)
         fresh = SIGNED.encode(sign_transaction(body, key, genesis_hash))
@@ -81,7 +81,7 @@ _INTENT: Final = Codec[Intent](Intent, name="intent", bytes_max=PLAIN_BYTES_MAX)
 def intent_of(
     submission: BundleSubmission, bundle: bytes, wallet: Wallet, place: Path | None
 ) -> Intent:
-    """Returns the intent for a bundle `submission` that was prepared from `wallet`."""
+    """Returns the pending transaction record (`Intent`) to save before a bundle is sent."""
     updated = submission.wallet
     return Intent(
         bundle,
@@ -96,7 +96,7 @@ def intent_of(
 
 
 def capture_intent(submission: CaptureSubmission, document: bytes, wallet: Wallet) -> Intent:
-    """Returns the intent for a capture prepared from `wallet`. `document` is the input's digest."""
+    """Returns the `Intent` to save before events are sent. `document` is the input's hash."""
     return Intent(
         document,
         (submission.transaction.raw,),
@@ -110,7 +110,7 @@ def capture_intent(submission: CaptureSubmission, document: bytes, wallet: Walle
 
 
 class IntentFile:
-    """The file of one intent, next to its author's wallet."""
+    """The encrypted file that stores one pending transaction, next to its author's wallet."""
 
     def __init__(self, path: Path, wallet: Path, passphrase: bytes) -> None:
         self.path = path
@@ -119,13 +119,13 @@ class IntentFile:
 
     @staticmethod
     def for_transaction(wallet: Path, passphrase: bytes, first: bytes) -> "IntentFile":
-        """Returns the file for the intent whose first attempt has the ID `first`."""
+        """Returns the file for a pending transaction that was first signed with the ID `first`."""
         path = wallet.with_name(f".{wallet.name}.intent-{first.hex()}")
         return IntentFile(path, wallet, passphrase)
 
     @staticmethod
     def all_of(wallet: Path, passphrase: bytes) -> Iterator["IntentFile"]:
-        """Yields the unfinished intents of this wallet."""
+        """Yields the files of this wallet's pending transactions."""
         start = f".{wallet.name}.intent-"
         for path in sorted(wallet.parent.iterdir()):
             if path.name.startswith(start):
@@ -136,7 +136,7 @@ class IntentFile:
         return self.path.exists()
 
     def save(self, intent: Intent, random: Random) -> None:
-        """Writes the intent durably, with the same key derivation limits as the wallet."""
+        """Encrypts and durably writes `intent`, using the wallet's Argon2id cost settings."""
         limits = limits_of(read_bounded(self._wallet, FILE_BYTES_MAX))
         write_atomically(
             self.path, lock(_KIND, _INTENT.encode(intent), self._passphrase, limits, random)
@@ -148,7 +148,8 @@ class IntentFile:
         is_in_time: Callable[[Intent], bool],
         change: Callable[[Intent], Intent],
     ) -> Intent:
-        """Saves `change(intent)` unless another process already has. Returns the current intent."""
+        """Returns the stored intent, first replacing it with `change(intent)` unless `is_in_time`
+        accepts its expiry. Holds the wallet's lock, so that only one process renews it."""
         with locked(self._wallet):
             kept = self.load()
             if kept is None:

@@ -1,7 +1,7 @@
 """Decrypts records, starting from their ledger entry and the sealed category key.
 
-The node is trusted only to name the current entry. The ciphertext must match the entry's hash, be
-sealed as this record version, and match the author's key commitment.
+The node is trusted only to return the current entry. The ciphertext is checked against the entry's
+hash, the record's ID and version, and the author's key commitment.
 """
 
 from dataclasses import dataclass
@@ -76,7 +76,7 @@ class RecordReader:
         return open_record(attachment, listed.id, listed.entry, key, self._chain_id)
 
     async def category_key(self, name: CategoryName) -> CategoryKey:
-        """Returns a category key from the wallet, from its epoch's seals, or from a key grant.
+        """Returns a category key from the wallet, or downloads and decrypts a sealed copy.
 
         Raises `NotARecipient` if the key was sealed only to others.
         """

@@ -32,7 +32,7 @@ class Organization(Protocol):
 
 
 class WriteTarget(Protocol):
-    """The owner of new records and the source of the key to seal them with (`client.writing`)."""
+    """A destination for new records: their owner and a way to get their key (`client.writing`)."""
 
     @property
     def owner(self) -> bytes: ...
@@ -50,7 +50,7 @@ class PutRecord(Record, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class BundleSubmission:
-    """A prepared bundle. Save the author's updated `wallet` once the transaction has succeeded.
+    """A signed transaction that stores a bundle. Save `wallet` once it has succeeded.
 
     `patient_wallet` is the demo wallet of a new patient, if one was requested.
     """
@@ -79,9 +79,9 @@ def prepare_bundle(  # noqa: PLR0913 - the last two are optional
 ) -> BundleSubmission:
     """Builds and signs the transaction for a `bundle` with a new patient or no patient.
 
-    `members` supplies the encryption keys. A new patient has no keys, unless a test network
-    requests a `demo_wallet`. The organization's own records go to `own`, or else under the wallet's
-    key. Raises `InvalidMessage` if the bundle refers to a patient whom it does not contain.
+    A new patient is registered without keys unless `demo_wallet` is set. Records without a patient
+    are encrypted with the key from `own`, or else with the organization's key in the wallet. Raises
+    `InvalidMessage` if the bundle refers to a patient whom it does not contain.
     """
     author = _author(wallet, members)
     builder = TransactionBuilder(network, wallet, random)

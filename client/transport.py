@@ -34,7 +34,7 @@ PROBLEM_BYTES_MAX: Final = 1 << 16
 PROBLEM_TEXT_MAX: Final = 512
 RETRY_AFTER_S_MAX: Final = 10.0
 ASSERTION_LIFE_S: Final = 120
-"""The lifetime of an assertion. SMART allows five minutes; the margin tolerates clock skew."""
+"""The lifetime of a sign-in JWT. SMART allows five minutes; the margin tolerates clock skew."""
 TOKEN_MARGIN_S: Final = 10.0
 """How long before its expiry a token is renewed."""
 
@@ -69,7 +69,7 @@ class RetryPolicy:
 
 @dataclass(frozen=True, slots=True)
 class Response:
-    """A node's response. `attempts` counts the requests that it took."""
+    """A node's HTTP response. `attempts` is the number of requests sent, including retries."""
 
     status: int
     body: bytes
@@ -160,8 +160,8 @@ class Transport:
         return replace(response, attempts=attempts)
 
     async def token(self, scope: str | None = None) -> Token:
-        """Returns a new token for use by another program, retrying like `call`. `scope` lists
-        scopes separated by spaces; None requests all that the principal can get."""
+        """Signs in and returns a new bearer token for use by another program. `scope` is a
+        space-separated list of OAuth scopes, or None for all that the principal may have."""
         assert self._identity is not None, "signing in requires an identity"
         sign_in = partial(self._sign_in, *self._identity, scope=scope)
         return (await self._with_retries(sign_in))[0]
@@ -211,7 +211,7 @@ class Transport:
             raise _connection_error(error) from None
 
     async def _attempt(self, call: Request, deadline_s: float) -> Response:
-        """Sends one request, and repeats it immediately if the token has expired."""
+        """Sends a request. After a 401 response, signs in again and repeats it once."""
         response = await self._authorized(call, deadline_s)
         if response.status == HTTPStatus.UNAUTHORIZED and self._token is not None:
             self._token = None

@@ -46,10 +46,10 @@ def verify_state(
     lineage: Sequence[LineageStep],
     genesis: Genesis,
 ) -> None:
-    """Raises `NotVerified` unless a quorum signed that `key` has `value` (None if absent) after the
-    block of `header`.
+    """Verifies that the state key `key` had `value` (None if absent) after the block `header`.
 
-    This proves nothing about later blocks; check `header.height` to see how recent it is.
+    Raises `NotVerified` if the proof or certificate is invalid. The value may have changed in later
+    blocks; check `header.height` to see how recent it is.
     """
 
     def check() -> None:

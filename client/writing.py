@@ -1,7 +1,7 @@
 """Chooses the category key under which an author writes an owner's new records.
 
-A revocation ends an epoch in its own block. The next writer opens the following epoch, sealed to
-those who may still read, who always include the owner and the author.
+Revoking a consent ends the current epoch immediately. The next writer creates a key for a new epoch
+and seals it to those who may still read, who always include the owner and the author.
 """
 
 import time
@@ -25,9 +25,9 @@ from ledger.schema.record import EPOCH, SCOPE
 
 @dataclass(frozen=True, slots=True)
 class CategoryTarget:
-    """A category to write in. `current` names its epoch on the chain, or is None if the author has
-    not opened it (a new category, if `category` is also None). `key` is that epoch's key, or None
-    if the epoch has ended or this wallet lacks the key."""
+    """A category to write records in. `current` identifies the author's latest key for it, or is
+    None if there is none yet. `key` is that key, or None if its epoch has ended or the wallet lacks
+    it. `category` is None if a new category is to be created."""
 
     owner: bytes
     category: bytes | None
@@ -36,7 +36,7 @@ class CategoryTarget:
     recipients: tuple[Recipient, ...]
 
     def write_key(self, builder: TransactionBuilder) -> CategoryKey:
-        """Returns the key to write with, first opening the category or a new epoch if needed."""
+        """Returns the key for new records, adding an action that creates one if necessary."""
         if self.current is None:
             return builder.open_category(self.owner, self.recipients, self.category)
         if self.key is None:
@@ -47,8 +47,8 @@ class CategoryTarget:
 async def category_target(
     api: Client, reader: RecordReader, owner: bytes, category: bytes | None
 ) -> CategoryTarget:
-    """Returns the target for records about the patient `owner` in `category`, to be written with
-    the reader's wallet.
+    """Looks up the key and the recipients for writing records about the patient `owner` in
+    `category`, using the wallet of `reader`.
 
     Raises `ApiError` (404 `principal.unknown`) if the patient does not exist.
     """
@@ -75,9 +75,9 @@ async def category_target(
 async def event_target(
     api: Client, reader: RecordReader, category: bytes, readers: Sequence[Organization]
 ) -> CategoryTarget:
-    """Returns the target for events or the organization's own records, readable by `readers`.
+    """Looks up the key for writing events or organization records that `readers` can decrypt.
 
-    Uses the next epoch if the current one has ended or a member has joined since it was sealed.
+    The target starts a new epoch if the current one has ended or is not sealed to all readers.
     """
     wallet = reader.wallet
     wanted = [organization_recipient(each) for each in readers]

@@ -184,7 +184,7 @@ def _about(subject: Subject) -> str:
 
 
 def _shown(subject: Subject) -> dict[str, Any]:
-    """Returns the subject as shown to voters, with a card's fingerprint in place of its keys."""
+    """Returns a proposal's subject for display, with a fingerprint in place of public keys."""
     document: dict[str, Any] = to_document(subject)
     match subject:
         case OrganizationAdmit(card=card):
@@ -233,7 +233,7 @@ async def _fetch_from(session: Session, base: str) -> tuple[SignedReadiness, ...
 def _select_statements(
     session: Session, required_keys: Mapping[str, bytes], found: Sequence[SignedReadiness]
 ) -> tuple[SignedReadiness, ...]:
-    """Returns each required member's latest statement that is signed with its required key."""
+    """Returns the latest valid readiness statement of each member in `required_keys`."""
     latest: dict[str, SignedReadiness] = {}
     for signed in found:
         statement = signed.readiness

@@ -75,7 +75,7 @@ async def activate(session: Session, version: int, after_blocks: int, *, forced:
 
 
 def summary(found: dict[str, Any]) -> str:
-    """Describes the active and the scheduled version, given `rules` from a node's status."""
+    """Describes the active and scheduled rules versions in a node status's `rules` field."""
     active, activation = f"version {found['version']} is active", found["activation"]
     if activation is None:
         return active

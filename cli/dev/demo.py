@@ -1,7 +1,7 @@
 """`medlock testnet demo`: walks through a patient's records and consents on a test network.
 
-Each step is either a command that a member would run or a check that no command exposes. Every run
-uses a new fictitious patient.
+Each step either runs a `medlock` command or checks a result directly, such as by searching the
+nodes' disks. Every run uses a new fictitious patient.
 """
 
 import contextlib
@@ -364,7 +364,6 @@ def _verify(runner: DemoRunner) -> None:
 
 
 def _contains(directory: Path, needle: bytes) -> bool:
-    """Returns whether any file below `directory` contains `needle`."""
     for path in sorted(directory.rglob("*")):
         try:
             if path.is_file() and needle in path.read_bytes():

@@ -23,7 +23,7 @@ POLL_S: Final = 0.1
 
 @dataclass(frozen=True, slots=True)
 class StepResult:
-    """The description, command line and outcome of one step."""
+    """A finished demo step: its description, its command line and a summary of what happened."""
 
     number: int
     description: str
@@ -47,8 +47,8 @@ class StepFailed(Exception):  # noqa: N818 - named after the condition
 
 @dataclass(frozen=True, slots=True)
 class CommandResult:
-    """A command's result. `printed` is its JSON output, which a failed check also produces; `error`
-    is the code and cause of its error."""
+    """The result of running a `medlock` command. `printed` is its parsed JSON output, if any.
+    `error` is the code and cause of the error that it reported, or an empty string."""
 
     exit_code: int
     printed: Any
@@ -57,8 +57,7 @@ class CommandResult:
 
 @dataclass
 class DemoRunner:
-    """A runner that executes steps on `network`, keeps files in `folder` and reports each
-    result."""
+    """Runs demo steps on a test network and passes each step's result to `report`."""
 
     network: Testnet
     folder: Path
@@ -81,7 +80,7 @@ class DemoRunner:
         return result.printed
 
     def expect_error(self, description: str, *arguments: str, code: str) -> None:
-        """Runs a command that must fail with `code` in its error."""
+        """Runs a command that is expected to fail with the error code `code`."""
         result = self.run(*arguments)
         if result.exit_code == Exit.OK:
             self._add(description, arguments, "it succeeded", as_expected=False)
@@ -112,7 +111,7 @@ class DemoRunner:
             time.sleep(POLL_S)
 
     def check(self, description: str, passed: bool, outcome: str, otherwise: str) -> None:  # noqa: FBT001
-        """Records the result of a check that is not a command."""
+        """Records a demo step with the text `outcome` if it `passed`, or else `otherwise`."""
         self._add(description, (), outcome if passed else otherwise, as_expected=passed)
 
     def run(self, *arguments: str) -> CommandResult:
@@ -135,7 +134,7 @@ class DemoRunner:
         return CommandResult(Exit.OK, printed, "")
 
     def session(self, description: str, wallet: str, work: Callable[[Session], Any]) -> Any:
-        """Runs `work` in a session of the demo wallet. Records a step only if it fails."""
+        """Calls `work` with a session for `wallet`. An error is recorded as a failed step."""
         options = ConnectionOptions(None, None, self.network.path, wallet, None, TIMEOUT_S)
         try:
             return Invocation(options).run(work)

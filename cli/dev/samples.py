@@ -27,7 +27,7 @@ from testnet.state import PASSPHRASE, Testnet
 MANUFACTURER: Final = "manufacturer"
 HOSPITAL: Final = "hospital-a"
 PRODUCT: Final = names.gtin(10_200)
-"""A product that no demo or documentation page uses, so they cannot interfere."""
+"""The GTIN of the sample packs. It differs from those in the demos and docs, to avoid conflicts."""
 PATIENT: Final = "bed 7"
 """Hospital A's own identifier for the patient who received a pack of the recalled lot."""
 _STAFF: Final[dict[str, tuple[str, PrincipalKind, str]]] = {
@@ -35,7 +35,7 @@ _STAFF: Final[dict[str, tuple[str, PrincipalKind, str]]] = {
     "privacy/todo": ("demo-privacy-officer", "auditor", "Robin Weber"),
     "clinician/find": ("demo-doctor", "clinician", "Dr Alex Moreau"),
 }
-"""The wallet name, kind and display name of each staff user, by start page."""
+"""Maps a start page of the web app to its demo user's wallet name, kind and display name."""
 _PATIENT_FILE: Final = "demo-patient"
 """The file that stores the sample patient's pseudonym."""
 _DISTANT_EXPIRY: Final = dt.date(2039, 12, 31)
@@ -70,7 +70,7 @@ PACKS: Final = {
 
 
 def load_goods(network: Testnet) -> int:
-    """Commits the events that put `PACKS` into their states, and returns the last height."""
+    """Creates the sample packs (good, recalled and so on). Returns the last block's height."""
     now_ms = time.time_ns() // 1_000_000
     made_ms, sent_ms, received_ms, given_ms = (now_ms - days * DAY_MS for days in (9, 5, 4, 1))
     expired = PACKS["expired"].name
@@ -147,7 +147,7 @@ def demo_links(network: Testnet) -> dict[str, str]:
 
 
 def link_as(network: Testnet, name: str, page: str = "") -> str:
-    """Returns a link to `page` as demo wallet `name`, on its member's node or else hospital A's."""
+    """Returns a web app link that signs in with the demo wallet `name` and opens `page`."""
     wallet = resolve(_options(network, name)).unlocked.wallet
     own = [node for node in network.nodes if node.org == wallet.organization]
     return link((own[0] if own else network.node(HOSPITAL)).api, wallet, page)

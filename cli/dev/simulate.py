@@ -41,7 +41,7 @@ class _Simulate(click.Command):
             ctx.exit(HARNESS)
 
     def invoke(self, ctx: click.Context) -> Any:
-        """Exits with code 4 if the command itself fails, because 1 means a violation."""
+        """Runs the command. Errors exit with code 4, because 1 means an invariant violation."""
         try:
             if not __debug__:
                 raise AssertionsDisabled  # noqa: TRY301 - printed like the others
@@ -62,7 +62,7 @@ class _Simulate(click.Command):
 
 
 def _with_report(arguments: Sequence[str]) -> list[str]:
-    """Rewrites `--json FILE` to `--report FILE`, unless FILE is a scenario or a report to merge."""
+    """Rewrites `--json FILE` to `--report FILE`, unless FILE is an input of the command."""
     rewritten = list(arguments)
     if "--merge" in rewritten:
         return rewritten
@@ -182,7 +182,7 @@ def _to_json(document: object) -> str:
 
 
 def _progress(bar: Bar, total: int) -> "Callable[[Report], None]":
-    """Returns a callback that updates the bar on a terminal, or else prints occasional lines."""
+    """Returns a callback that updates the progress bar or, without a terminal, prints lines."""
     reported_s = 0.0
 
     def update(report: "Report") -> None:

@@ -56,7 +56,7 @@ from testnet.state import DEFAULT_DIRECTORY, Testnet, is_testnet, load_testnet
 
 SAMPLES: Final = Path(__file__).resolve().parents[2] / "configs" / "samples"
 PATIENT_SAMPLES: Final = SAMPLES / "patient"
-"""The samples for `demo`. A new network does not load them."""
+"""The sample records for `medlock testnet demo`. `testnet up` does not load them."""
 DEMOS: Final = {
     "patient": (run_patient_demo, PATIENT_SAMPLES),
     "supply": (run_supply_demo, SAMPLES / "supply"),

@@ -64,7 +64,8 @@ def cosign(*, link: str, file: Path, yes: bool, passphrase_fd: int | None) -> No
 async def sign_draft(
     remote: CosigningApi, opened: Cosigning, wallet: Wallet, *, confirm: bool
 ) -> int:
-    """Sends the wallet's card, then checks and signs the draft. Returns when it takes effect."""
+    """Sends the wallet's public keys to a co-signing session, then checks and signs the draft
+    transaction. Returns the time, in UTC milliseconds, at which the keys take effect."""
     own = card(wallet)
     await remote.post("card", own)
     print_progress(f"Tell the other person your fingerprint: {fingerprint(own)}")

@@ -1,4 +1,4 @@
-"""The inviting side of remote co-signing, for commands that need another person's signature."""
+"""Invites another person to co-sign a transaction on their own device, and then submits it."""
 
 import contextlib
 import os
@@ -39,10 +39,10 @@ async def submit_cosigned(
     action_for: Callable[[GenesisPrincipal, bool], CosignedAction],
     expected: str | None,
 ) -> dict[str, Any]:
-    """Invites another device to co-sign an action, and commits it.
+    """Invites another device to co-sign an action, and commits the transaction.
 
-    `action_for` builds the action from the device's card and whether it is already enrolled.
-    Returns the patient, co-signer, transaction and height.
+    `action_for(card, enrolled)` builds the action from that device's public keys and whether they
+    are on the ledger. Returns the patient, co-signer, transaction ID and height.
     """
     try:
         opened = await invite(session.api, invitation)

@@ -72,7 +72,7 @@ async def replace_own_keys(
 async def replace_by_card(
     session: Session, card: GenesisPrincipal, overlap_ms: int
 ) -> dict[str, Any]:
-    """Replaces a principal's keys with those on `card`. Requires an administrator."""
+    """Replaces a principal's public keys with those in `card`. Requires an administrator."""
     check_not_self(session, card.id)
     kind = (await session.api.principal(card.id)).kind
     if kind != card.kind:
@@ -148,9 +148,9 @@ async def replace_organization_key(
 
 
 async def gateway_service(session: Session) -> bytes | None:
-    """Returns the principal that the organization's gateway signs as, or None without a gateway.
+    """Returns the principal ID of the organization's gateway, or None if it has no gateway.
 
-    Only the organization's own node knows this, so any other node is an error.
+    Raises `InvalidArgument` if the organization has a node but the session uses a different one.
     """
     member = session.wallet.organization
     try:
@@ -180,7 +180,7 @@ async def required_gateway_service(session: Session) -> bytes:
 
 
 async def _with_accepted_keys(endpoint: Endpoint) -> Endpoint:
-    """Activates the wallet's pending keys, also in its file, if the ledger has accepted them."""
+    """Switches the wallet and its file to its new keys if the ledger has registered them."""
     wallet = endpoint.unlocked.wallet
     for seed in reversed(wallet.pending_signing_seeds):
         trial = _with_wallet(endpoint, msgspec.structs.replace(wallet, signing_seed=seed))

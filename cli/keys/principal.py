@@ -37,7 +37,7 @@ CARD_BYTES_MAX: Final = 65_536
 def _read_card(
     _context: click.Context, _parameter: click.Parameter, path: Path | None
 ) -> GenesisPrincipal | None:
-    """Reads a card, or the output of `wallet new --json`. Raises `MalformedFile`."""
+    """Reads a principal's ID and public keys from a JSON file. Raises `MalformedFile`."""
     if path is None:
         return None
     try:

@@ -141,7 +141,7 @@ def init(  # noqa: PLR0913 - one parameter per option
 
 @dataclass(frozen=True, slots=True)
 class _Setup:
-    """The directory being created. `address` is where peers can reach its node."""
+    """The settings for a new node directory. `address` is where peers can reach the node."""
 
     directory: Directory
     org: str
@@ -152,7 +152,7 @@ class _Setup:
     def create_member(
         self, name: str, role: Role, passphrase_file: Path | None, *, with_node: bool
     ) -> str:
-        """Creates a new organization's wallets, card and node keys. Returns the next steps."""
+        """Creates an organization's wallets, card and keys. Returns advice for the operator."""
         directory = self.directory
         if self._is_founder():
             raise InvalidArgument(
@@ -180,7 +180,7 @@ class _Setup:
         )
 
     def create_node(self, passphrase_file: Path | None, *, admitted: bool) -> str:
-        """Adds a node for an existing member, keeping its wallets. Returns the next steps."""
+        """Adds a node for a member, keeping its wallets. Returns advice for the operator."""
         directory = self.directory
         if directory.is_member_without_node(self.org):
             config = directory.load_config({}, {}).config
@@ -228,7 +228,7 @@ class _Setup:
         return None if file is None else find_passphrase(self.directory.keys_path, file)
 
     def _complete(self, passphrase_file: Path | None) -> None:
-        """Writes all files except the keys and the card."""
+        """Writes node.toml and, if applicable, the genesis file, address and vote record."""
         directory, settings = self.directory, dict(self.settings)
         if passphrase_file is not None:
             settings["keys.passphrase_file"] = str(passphrase_file.resolve())

@@ -180,7 +180,7 @@ def announce(
 
 @dataclass(frozen=True, slots=True)
 class _Announcer:
-    """Announces the node in `directory`, whose own API is `own`."""
+    """Publishes a node's keys and addresses on the chain. `own` is that node's own API."""
 
     directory: Directory
     config: NodeConfig
@@ -188,7 +188,7 @@ class _Announcer:
     addresses: tuple[str, ...]
 
     async def announce(self, via: Endpoint) -> dict[str, Any]:
-        """Commits the announcement through `via`, and returns the command's output."""
+        """Submits the announcement to the node `via`, and returns the command's JSON output."""
         genesis, keys = self.directory.genesis(), self.directory.load_keys(self.config)
         network = Network(genesis.chain_id, genesis.hash)
         async with via.connect() as (api, _):
@@ -234,10 +234,10 @@ class _Announcer:
     async def _readiness(
         self, session: Session, consortium: Consortium, keys: NodeKeys
     ) -> SignedReadiness:
-        """Returns the readiness statement for the newest key.
+        """Returns the readiness statement for the node's newest consensus key.
 
-        A validator's must come from its running node, proving that it has loaded the key and caught
-        up. An observer cannot catch up before it is connected, so its statement is signed here.
+        A validator's statement is fetched from its running node, to prove that it has loaded the
+        key and caught up. An observer is not connected yet, so this method signs its statement.
         """
         key = keys.consensus[-1]
         if keys.member not in consortium.validators:

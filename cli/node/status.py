@@ -180,7 +180,6 @@ async def _get_as(address: Address, wallet: Wallet, path: str) -> dict[str, Any]
 
 
 def _short(value: object) -> object:
-    """Joins a list into one comma-separated line, and returns other values unchanged."""
     return ", ".join(map(str, value)) or "-" if isinstance(value, list) else value
 
 
@@ -200,7 +199,7 @@ def _rules(found: dict[str, Any]) -> list[str]:
 
 
 def _tables(document: dict[str, Any]) -> list[str]:
-    """Returns the usage of each bounded table that is not empty."""
+    """Returns a "used of limit" line for each of the node's size-limited tables that is in use."""
     return [
         f"{each['name']}: {each['used']} of {each['limit']}"
         for each in document["tables"]

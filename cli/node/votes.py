@@ -61,7 +61,7 @@ def accept_loss_command(
 
 
 def _tip_height(directory: Directory) -> int | None:
-    """Returns the local chain's height. Raises if the store is damaged: repair that first."""
+    """Returns the stored chain's height, or None without one. Raises if the store is damaged."""
     if not directory.data_path.exists():
         return None
     with contextlib.closing(open_store(directory.data_path, directory.genesis().hash)) as store:
@@ -71,7 +71,7 @@ def _tip_height(directory: Directory) -> int | None:
 
 
 def _confirm(override: VoteOverride, *, confirmed: bool) -> None:
-    """Explains the risk and continues only if the operator confirms."""
+    """Explains the risk of voting without a vote record, and asks the operator to confirm."""
     upto = (
         "any height, because its blocks are gone too"
         if override.risky_to is None

@@ -272,7 +272,7 @@ async def _document(
 
 
 def _describe_reader(each: ListedAccess, name: str | None, wallet: Wallet) -> str:
-    """Describes the reader by name for a patient, and by ID for staff, who can look it up."""
+    """Describes who read a record. Patients see the reader's name, and staff see their ID."""
     if each.entry.actor == wallet.principal:
         return "you"
     role = f"{READERS[each.reader.kind]} {each.reader.organization or ''}".strip()

@@ -33,14 +33,14 @@ from node.operator.errors import CommitTimeout, Exit, InvalidArgument, OperatorE
 from node.operator.keys import RANDOM_PASSPHRASE
 
 EPOCH_CODES: Final = "category.epoch_"
-"""The prefix of the rejection codes for an epoch that is already open or has to be opened."""
+"""The prefix of the rejection codes for transactions that use or start the wrong key epoch."""
 VALIDITY_MS: Final = 30 * 60 * 1_000
-"""Half of the validity that the default parameters allow, to tolerate clock skew."""
+"""How long a new transaction is valid: half the default maximum, to tolerate clock skew."""
 VALIDITY_MS_MAX: Final = 2 * VALIDITY_MS
-"""The maximum validity under the default parameters. A transaction with more time left was signed
-against a node whose clock was ahead or false, and is signed again with an earlier expiry."""
+"""The longest that a transaction may be valid under the default parameters. A saved transaction
+with more time left was dated by a wrong clock, so it is signed again with an earlier expiry."""
 RENEWAL_MS: Final = 60 * 1_000
-"""A transaction with less time left is signed again with a later expiry."""
+"""A saved transaction that expires sooner than this is signed again with a later expiry."""
 DISCARDED_STATUSES: Final = frozenset(
     {
         HTTPStatus.BAD_REQUEST,
@@ -59,7 +59,7 @@ def now_ms() -> int:
 
 
 async def ledger_ms(api: Client) -> int:
-    """Returns the later of the local time and the chain's time."""
+    """Returns the later of the local time and the latest block's time, in UTC milliseconds."""
     return await api.signing_ms(now_ms())
 
 
@@ -70,10 +70,10 @@ async def validity_end_ms(api: Client) -> int:
 
 @dataclass(frozen=True, slots=True)
 class Destination:
-    """The patient and category for new records.
+    """The patient and category that new records are stored under.
 
-    Without a `patient` pseudonym, the hospital's gateway identifies the patient. A new patient gets
-    a `demo_wallet` only on a test network.
+    If `patient` is None, the hospital's gateway identifies the patient from the bundle.
+    `demo_wallet` says whether to create a wallet for a new patient on a test network.
     """
 
     patient: bytes | None = None
@@ -84,12 +84,11 @@ class Destination:
 async def put_bundle(
     endpoint: Endpoint, raw: bytes, destination: Destination | None = None
 ) -> dict[str, Any]:
-    """Commits the bundle in one transaction, and returns the output of `record put`.
+    """Commits a FHIR bundle in one transaction, and returns the JSON output of `record put`.
 
-    A new patient has no keys, except on a test network. There, the demo wallet is saved before
-    anything is sent, because its keys exist discarded else, and deleted if the ledger rejects the
-    transaction. The author's wallet is updated after the commit. If the same bundle has an
-    unfinished submission, that one is completed instead.
+    If an earlier submission of the same bundle was interrupted, it is completed instead. The
+    author's wallet is updated after the commit. On a test network, a new patient gets a demo
+    wallet, which is saved before sending and deleted if the ledger rejects the transaction.
     """
     bundle, destination = read_bundle(raw), destination or Destination()
     async with endpoint.connect() as (api, _):
@@ -110,8 +109,8 @@ async def put_bundle(
 
 @dataclass(frozen=True, slots=True)
 class _Outcomes:
-    """The outcome of an intent's attempts. `taken` is the one that was committed. `undecided` ones
-    may still be committed, because they have not expired by the chain's time."""
+    """The status of the signed copies of a saved transaction. `taken` is the copy that succeeded,
+    if any. `undecided` has the IDs of those that are neither committed nor expired."""
 
     taken: Submitted | None
     undecided: tuple[bytes, ...]
@@ -119,7 +118,7 @@ class _Outcomes:
 
 @dataclass(frozen=True, slots=True)
 class BundleSubmitter:
-    """Submits one wallet's bundles through one node. Also completes supply captures."""
+    """Submits FHIR bundles for one wallet, and resumes interrupted bundles and EPCIS captures."""
 
     endpoint: Endpoint
     api: Client
@@ -174,9 +173,9 @@ class BundleSubmitter:
         return testnet is not None and testnet.genesis_hash == self.network.genesis_hash.hex()
 
     async def _recognize(self, bundle: Bundle, claimed: bytes | None) -> bytes | None:
-        """Returns the pseudonym of the bundle's patient, or None if new or absent.
+        """Returns the pseudonym of the bundle's patient, or None if there is no known patient.
 
-        A node without a gateway does not recognize any patient.
+        The node's gateway looks the patient up. Without one, only a supplied pseudonym is used.
         """
         who = bundle.identity()
         claimed = claimed or bundle.pseudonym
@@ -209,7 +208,7 @@ class BundleSubmitter:
         return await event_target(self.api, reader, kept.name.category, await self.api.members())
 
     async def finish_earlier(self, digest: bytes) -> dict[str, Any] | None:
-        """Completes unfinished submissions, and returns the result of the one with `digest`."""
+        """Resumes interrupted submissions. Returns the output for the input hash `digest`."""
         done: dict[str, Any] | None = None
         for file in IntentFile.all_of(self.path, self.endpoint.unlocked.passphrase):
             intent = file.load()
@@ -229,10 +228,10 @@ class BundleSubmitter:
     async def finish(
         self, file: IntentFile, intent: Intent, *, sent_before: bool
     ) -> dict[str, Any]:
-        """Commits the intent, updates the author's wallet, and returns the command's output.
+        """Commits a saved transaction, updates the wallet, and returns the command's output.
 
-        On errors, the intent is kept if its outcome is unknown, and deleted if it can no longer
-        take effect.
+        After an error, `file` is kept if the transaction may still be committed, and deleted
+        otherwise.
         """
         taken = (await self._outcomes(intent)).taken if sent_before else None
         if taken is None:
@@ -256,7 +255,7 @@ class BundleSubmitter:
         return intent if is_valid(intent) else file.renew(os.urandom, is_valid, renewed)
 
     async def _submit(self, file: IntentFile, intent: Intent, *, sent_before: bool) -> Submitted:
-        """Sends the newest attempt, and returns the attempt that was committed."""
+        """Sends the newest signed copy of the transaction. Returns the copy that succeeded."""
         newest = intent.transactions[0].id
         try:
             submitted = await self.api.submit(intent.attempts[-1], intent.attachments)
@@ -288,10 +287,10 @@ class BundleSubmitter:
     async def _after_timeout(
         self, intent: Intent, newest: bytes, *, sent_before: bool
     ) -> Submitted:
-        """Handles a timeout by looking for an earlier attempt that was committed meanwhile.
+        """After a timeout, returns an earlier copy of the transaction that has been committed.
 
-        The newest attempt references the same attachments, so in that case it is never included in
-        a block, and the nodes that accepted it never reject it either.
+        If there is one, the newest copy is neither committed nor rejected, because it references
+        the same attachments. If there is none, raises `CommitTimeout`.
         """
         taken = (await self._outcomes(intent)).taken if sent_before else None
         if taken is None:
@@ -299,8 +298,8 @@ class BundleSubmitter:
         return taken
 
     async def _outcomes(self, intent: Intent) -> _Outcomes:
-        """Looks up every attempt. The chain's time is read first, so that an attempt that had
-        expired by then and is still not committed never will be."""
+        """Fetches the status of each signed copy of the transaction. The chain's time is read
+        first, so a copy that is found both expired and uncommitted can never be committed."""
         chain_ms = await self.api.time_ms()
         undecided = []
         for signed in intent.transactions:
@@ -349,7 +348,7 @@ def _demo_wallet_path(endpoint: Endpoint, submission: BundleSubmission) -> Path 
 
 
 def _abandon(file: IntentFile, intent: Intent) -> None:
-    """Deletes an intent that can no longer take effect, and the patient wallet created for it."""
+    """Deletes a failed transaction's saved file and any patient wallet created for it."""
     if intent.place is not None:
         Path(intent.place).unlink(missing_ok=True)
     file.delete()

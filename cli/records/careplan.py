@@ -162,7 +162,7 @@ async def list_command(session: Session, patient: bytes | None) -> None:
 async def _put(
     session: Session, patient: bytes, content: bytes, category: str | None
 ) -> tuple[bytes, bytes]:
-    """Commits the record and saves its key in the wallet. Returns the record's ID and reference."""
+    """Stores a care plan as a record. Returns its ID and the keyed hash that refers to it."""
     chosen = _previous_category(session, patient)
     if category is not None:
         chosen = await session.category(patient, category)
@@ -227,7 +227,7 @@ async def _content(
 async def _matches_reference(
     session: Session, reader: RecordReader, listed: ListedRecord, reference: bytes
 ) -> bool:
-    """Returns whether `reference` is that of `listed`. Needs the key but decrypts nothing."""
+    """Returns whether the keyed hash `reference` refers to the record `listed`."""
     content = listed.entry.content
     assert content is not None, "checked by the caller"
     try:

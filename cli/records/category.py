@@ -21,11 +21,10 @@ SUMMARY: Final = "emergency-summary"
 
 
 async def find_category(api: Client, wallet: Wallet, patient: bytes, name: str) -> bytes:
-    """Returns the ID for `name`, which is general, emergency-summary, or a hex ID.
+    """Returns the ID of a patient's category, given "general", "emergency-summary" or a hex ID.
 
-    The general category is the only one besides the summary that the patient's hospital opened. If
-    there are several, it is the one whose key was stored first in the patient's wallet or in that
-    of the hospital that registered them.
+    "general" is the category that the patient's hospital created, other than the emergency summary.
+    If it created several, the one whose key was added to the wallet first is used.
     """
     if name == SUMMARY:
         return emergency_summary(patient)

@@ -219,7 +219,7 @@ async def add_grant(
     *,
     standing: bool,
 ) -> bytes:
-    """Adds a consent to `builder` and returns its ID. A `standing` one includes the keys."""
+    """Adds a consent to `builder` and returns its ID. If `standing`, also grants the keys."""
     if not standing:
         return builder.grant_consent(patient, grantee, provision)
     if provision.effect == "deny":
@@ -274,7 +274,7 @@ def _grantee(consent_id: bytes, names: dict[bytes, str]) -> str:
 
 
 def _named_parts(considered: Considered) -> list[str]:
-    """Lists what makes a consent specific, most significant first."""
+    """Lists the restrictions that a consent has: clinician, category, purpose, data period."""
     specific = considered.specificity
     parts = {
         "the clinician": specific.clinician,

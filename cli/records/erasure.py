@@ -18,7 +18,7 @@ from ledger.ids import owner_of
 from ledger.schema.care import ErasureApprove
 
 UNFINISHED: Final = ("examining", "burying")
-"""The states that need another approval, since each approval erases a limited number of records."""
+"""The statuses of a partly completed erasure. Each approval erases only a batch of records."""
 
 erasure = click.Group("erasure")
 
@@ -111,7 +111,7 @@ def _forget_command(document: dict[str, Any], wallet: str | Path) -> str:
 
 
 def _keys_left(wallet: Wallet, each: ListedErasure) -> int:
-    """Counts the wallet's keys for the erased records. A patient's own wallet may keep them."""
+    """Counts the wallet's leftover keys for erased records. Always 0 for the patient's wallet."""
     patient, entry = owner_of(each.id), each.entry
     if entry.status != "erased" or entry.record is not None or wallet.principal == patient:
         return 0

@@ -1,8 +1,8 @@
-"""Decrypts records. Unless patients read their own, the access is first logged on the chain.
+"""Reads and decrypts records, logging each access on the chain unless the patient is the reader.
 
-The order matters: decide, commit the access, and only then decrypt. The author's node grants the
-key to the reader's organization once the access is committed. Clinicians' wallets do not have their
-organization's key, so they read through its gateway.
+The access is authorized, then committed, and only then is the record decrypted. The author's node
+grants the key to the reader's organization once the access is committed. Clinicians' wallets do not
+have their organization's key, so they read through its gateway.
 """
 
 import asyncio
@@ -89,9 +89,9 @@ async def _read_by_gateway(
 
 
 async def _is_logged(session: Session, listed: ListedRecord) -> bool:
-    """Returns whether the read must be logged, as it must for anyone but the patient.
+    """Returns whether to log this read, which is so for patient records read by anyone else.
 
-    This includes the authoring organization, because the patient may have denied it access.
+    Even the author's reads are logged, because the patient may have denied it access.
     """
     if listed.entry.content is None or owner_of(listed.id) == session.wallet.principal:
         return False

@@ -64,8 +64,8 @@ _UNREGISTERED: Final = frozenset({"party.unknown", "product.unknown"})
 
 @dataclass(frozen=True, slots=True)
 class CaptureOptions:
-    """The options of a capture. `binding` events change custody; others are only recorded.
-    `patient` is the site's own identifier for the patient who receives dispensed packs."""
+    """The options for capturing events. If `binding` is false, the events are recorded without
+    changing custody. `patient` is the organization's own identifier for the receiving patient."""
 
     binding: bool = True
     visibility: Visibility = "consortium"
@@ -361,7 +361,7 @@ def add_capture(
 
 
 class EventKeys:
-    """A cache of the keys that a wallet encrypts events with, one per set of readers."""
+    """Finds and caches the category keys that encrypt a wallet's events, one per set of readers."""
 
     def __init__(
         self,
@@ -372,7 +372,7 @@ class EventKeys:
         context: LedgerContext,
     ) -> None:
         self.before = wallet
-        """The wallet as it was stored, without the keys found since."""
+        """The wallet as it was loaded, before this object added any keys."""
         self.context = context
         self.reader = RecordReader(api, wallet, network.chain_id)
         self._api = api
@@ -389,9 +389,9 @@ class EventKeys:
         return found
 
     async def key_for(self, builder: TransactionBuilder, event: Event) -> CategoryKey:
-        """Returns the key for an event.
+        """Returns the category key to encrypt `event` with.
 
-        Opens the category in `builder` if it is new or not yet sealed to all of its readers.
+        If no existing key is sealed to all of the event's readers, adds a new one to `builder`.
         """
         readers = self._readers(event, self._visibility)
         category = readers_category(self._visibility, [each.id for each in readers])
@@ -401,7 +401,7 @@ class EventKeys:
         return self._keys[category]
 
     async def known_for(self, event: Event) -> tuple[CategoryKey, ...]:
-        """Returns every key that a parties-only capture of this event could have used."""
+        """Returns the keys that may have encrypted `event` if only its parties can read it."""
         readers = self._readers(event, "parties")
         category = readers_category("parties", [each.id for each in readers])
         if category not in self._looked:
@@ -420,7 +420,7 @@ class EventKeys:
         )
 
     async def shared_key(self, builder: TransactionBuilder) -> tuple[CategoryKey, bool]:
-        """Returns the consortium-wide category's key, and whether `builder` has to open it."""
+        """Returns the key for events that all members can read, and whether it is new."""
         category = readers_category("consortium", ())
         target = await event_target(self._api, self.reader, category, self.context.members)
         return target.write_key(builder), target.key is None

@@ -84,7 +84,7 @@ class _Goods:
         return text.replace(f'"{LOT}"', f'"{LOT}{self.run}"')
 
     def barcode(self, number: int, *, lot: str | None = None) -> str:
-        """Returns a pack's barcode. 310630 is the expiry date."""
+        """Returns the GS1 barcode text of pack `number`, with the expiry date 2031-06-30."""
         found = lot or LOT + self.run
         return f"(01){PRODUCT}(21){self.run}{number:04}(17)310630(10){found}"
 

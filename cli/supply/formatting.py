@@ -56,15 +56,15 @@ def as_item(text: str) -> Scanned:
 
 
 async def ledger_name(session: Session, item: Scanned) -> str:
-    """Returns the item's ledger identifier, which is a tag if its serial number is hidden.
+    """Returns the item's ledger identifier, with a keyed hash in place of a hidden serial number.
 
-    Raises `NotARecipient` if the wallet cannot compute the tag.
+    Raises `NotARecipient` if the wallet lacks the product key needed to compute that hash.
     """
     return await session.products().ledger_name(item)
 
 
 def revealed(response: dict[str, Any], hidden: str, shown: str) -> dict[str, Any]:
-    """Replaces the tag `hidden` with the identifier `shown` throughout a node's response."""
+    """Replaces the hashed item identifier `hidden` with the readable `shown` in a response."""
     return {name: _revealed(each, hidden, shown) for name, each in response.items()}
 
 
@@ -101,12 +101,12 @@ def format_amount(amount: dict[str, Any] | None) -> str:
 
 
 def format_totals(totals: Sequence[dict[str, Any]]) -> str:
-    """Formats totals by unit as `as_totals` parses them. A total without a unit counts items."""
+    """Formats per-unit totals as text such as "98, 12.5 KGM". A bare number counts items."""
     return ", ".join(format_amount(each) for each in totals) or "0"
 
 
 def as_totals(text: str, name: str) -> Totals:
-    """Parses the totals in option `name`, such as "98" or "98, 12.5 KGM"."""
+    """Parses per-unit totals such as "98, 12.5 KGM". `name` is the option to name in errors."""
     counts: dict[str, int] = {}
     for each in text.split(","):
         found = _AMOUNT.fullmatch(each.strip())
@@ -123,7 +123,7 @@ def as_totals(text: str, name: str) -> Totals:
 
 
 def expiry_ms(text: str) -> int:
-    """Returns the end of the day `text`, which is when a product with that expiry date expires."""
+    """Converts an ISO expiry date to the end of that day, in UTC milliseconds."""
     try:
         return day_after_ms(dt.date.fromisoformat(text))
     except (ValueError, OverflowError):
@@ -133,8 +133,8 @@ def expiry_ms(text: str) -> int:
 async def seal_note(
     session: Session, builder: TransactionBuilder, text: str | None, *, everybody: bool = False
 ) -> bytes | None:
-    """Seals a note, if there is one, to its author and to regulators, manufacturers and
-    wholesalers, or to every member."""
+    """Attaches `text`, if any, as an encrypted note and returns its hash. Its readers are the
+    author, regulators, manufacturers and wholesalers, or all members if `everybody` is true."""
     if text is None:
         return None
     wallet = session.wallet

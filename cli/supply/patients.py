@@ -80,7 +80,7 @@ async def patients(session: Session, recall: bytes, names: tuple[str, ...]) -> N
 
 
 def read_patients(file: Path) -> tuple[str, ...]:
-    """Reads the distinct names in a file. Raises `MalformedFile` if it is empty or not UTF-8."""
+    """Reads patient identifiers, one per line. Raises `MalformedFile` if empty or not UTF-8."""
     raw = read_bounded(file, PATIENTS_BYTES_MAX)
     if len(raw) > PATIENTS_BYTES_MAX:
         raise MalformedFile(
@@ -111,7 +111,7 @@ def read_patients(file: Path) -> tuple[str, ...]:
 
 @dataclass(slots=True)
 class _Search:
-    """Matches dispensing tags to patients, decrypting each event only once."""
+    """Finds the patient of each dispensing event by recomputing its keyed patient tag."""
 
     session: Session
     reader: RecordReader
@@ -119,7 +119,7 @@ class _Search:
     names: Sequence[str]
     products: ProductKeys
     shown: dict[str, str] = field(default_factory=dict)
-    """The label identifiers of items whose serial numbers are hidden, by ledger tag."""
+    """Maps the hashed ledger identifiers of items with hidden serial numbers to their labels."""
     known: dict[int, tuple[str | None, str | None]] = field(default_factory=dict)
 
     async def result(self, given: dict[str, Any]) -> dict[str, Any]:
@@ -140,7 +140,7 @@ class _Search:
         }
 
     async def _patient(self, result: dict[str, Any]) -> tuple[str | None, str | None]:
-        """Returns the patient, or an error code that explains why the patient is unknown."""
+        """Returns a dispensing event's patient, and an error code if the event is unreadable."""
         entry: EventEntry = from_document(EventEntry, result, "event")
         assert entry.tag is not None, "every dispensing has a tag"
         try:

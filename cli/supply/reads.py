@@ -37,7 +37,7 @@ ALERTS: Final = {
 """The description of each kind of alert."""
 MILLI: Final = 1_000
 ITEMS_SHOWN_MAX: Final = 3
-"""The number of items printed per attempt. The JSON output has all of them."""
+"""The number of items printed for each rejected transaction. The JSON output has all of them."""
 NOT_OPENED: Final = "this wallet cannot decrypt the document, or it was erased"
 UNKNOWN_CODES: Final = frozenset({"item.unknown", "lot.unknown"})
 
@@ -131,7 +131,7 @@ async def verify(session: Session, item: Scanned) -> int:
 
 
 async def known(query: Awaitable[Record], name: str) -> dict[str, Any]:
-    """Awaits `query`. Raises `NotFound` if `name` is not on the ledger."""
+    """Returns a query's result as JSON. Raises `NotFound` if the item or lot `name` is unknown."""
     try:
         return dict(to_document(await query))
     except ApiError as error:

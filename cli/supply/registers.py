@@ -138,7 +138,7 @@ async def register(  # noqa: PLR0913 - one parameter per option
 
 
 async def _own_readers(session: Session) -> tuple[Recipient, ...]:
-    """Returns the wallet's organization and, unless it is the service, the wallet itself."""
+    """Returns the recipients of a new product key: the organization and any personal wallet."""
     members = await session.api.members()
     found = [
         organization_recipient(each) for each in members if each.id == session.wallet.organization

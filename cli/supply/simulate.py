@@ -28,14 +28,14 @@ from testnet.goods.volumes import Capture, Round, Route, Volumes, rounds
 from testnet.state import Testnet, load_testnet
 
 PRODUCT_NUMBER: Final = 20_000
-"""The item reference of the fictitious product."""
+"""The number from which the fictitious product's GTIN is built."""
 TIMEOUT_S: Final = 120.0
 CONCURRENCY_MAX: Final = 256
 
 
 @dataclass(slots=True)
 class Tally:
-    """The events, packs and time of one step, summed over all rounds."""
+    """The total events, packs and seconds for one supply chain step, such as shipping."""
 
     events: int = 0
     packs: int = 0
@@ -130,7 +130,7 @@ def simulate(  # noqa: PLR0913 - one parameter per option
 async def run_simulation(
     testnet: Testnet, volumes: Volumes, seed: int, concurrency: int
 ) -> dict[str, Any]:
-    """Runs all rounds and returns their counts and durations."""
+    """Sends simulated goods through `testnet`, and returns event counts and timings by step."""
     product = names.gtin(PRODUCT_NUMBER)
     route = Route()
     tallies: dict[str, Tally] = {}

@@ -168,7 +168,7 @@ def check_seals(seals: Seals) -> Seals:
 def matching_seals(
     seals: Sequence[SealedKey], keyring: Sequence[tuple[bytes, PrivateKey]]
 ) -> list[tuple[SealedKey, PrivateKey]]:
-    """Pairs each seal addressed to `keyring` with every key, old or new, that may open it."""
+    """Returns each (sealed key, private key) pair whose recipient and cipher suite match."""
     return [
         (sealed, key)
         for recipient, key in keyring

@@ -88,8 +88,8 @@ class DataKey(Redacted, frozen=True):
 
     @property
     def reference(self) -> bytes:
-        """A hash like `commitment` with a different personalization. It cites this version on the
-        chain and is meaningful only to its readers (`ledger.schema.fields.Reference`)."""
+        """A keyed hash that other ledger entries use to cite this record version. Only those who
+        can decrypt the record can tell which one is cited (`ledger.schema.fields.Reference`)."""
         named = self.content_id.record + self.content_id.version.to_bytes(8, "big")
         return blake2b(named, key=self.secret, digest_size=32, person=b"medlock refers").digest()
 
@@ -138,7 +138,7 @@ def seal_stream(
 
 
 class ContentSealer:
-    """Encrypts content incrementally, for callers that cannot block as `seal_stream` does."""
+    """Encrypts content that the caller supplies piece by piece, such as from an async stream."""
 
     def __init__(self, size: int, data_key: DataKey, key: CategoryKey, random: Random) -> None:
         """Starts encrypting `size` bytes. `data_key` must be new, or nonces would repeat."""
@@ -201,7 +201,7 @@ def open_content(
 
 
 def reference_of(attachment: bytes, content_id: ContentId, key: CategoryKey) -> bytes:
-    """Returns the reference that cites this version on the chain, as in a care plan's `document`.
+    """Returns the keyed hash that cites this record version on the chain (`DataKey.reference`).
 
     Raises `Tampered` if the attachment does not match the content ID and key.
     """

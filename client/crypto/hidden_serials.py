@@ -1,6 +1,6 @@
-"""Translates hidden serial numbers to their on-chain tags using a wallet's product keys.
+"""Converts hidden serial numbers to the keyed hashes that stand for them on the chain.
 
-Queries use only the tags, so the node never sees a hidden serial number.
+Queries use only the hashes, so the node never sees a hidden serial number.
 """
 
 from chain.errors import InvalidMessage
@@ -52,7 +52,7 @@ class ProductKeys:
         return {gtin: secret for gtin, secret in found.items() if secret is not None}
 
     async def readable(self, event: Event) -> dict[str, bytes | None]:
-        """Returns the key of each product in `event` with hidden serials (None if unreadable)."""
+        """Maps each GTIN in `event` with hidden serials to its key, or None if unavailable."""
         found: dict[str, bytes | None] = {}
         for gtin in serials_named(event):
             try:

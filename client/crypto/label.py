@@ -27,7 +27,7 @@ _DATES: Final = (
 )
 _DATE_CHARACTERS: Final = len("2025-12-31")
 _SYSTEMS: Final = {"http://loinc.org": "loinc", "http://snomed.info/sct": "sct"}
-"""Code systems whose codes a reader can translate to plainer wording than the title."""
+"""The code systems whose codes are included in labels, with the short name used for each."""
 _ELLIPSIS: Final = "…".encode()
 _FIELDS: Final = ("resourceType", "title", *_CONCEPTS, *_DATES)
 # Decodes only the fields that a label needs, because a resource can be megabytes in size.

@@ -84,10 +84,10 @@ def open_product_key(
 
 
 def sealed_to(details: ProductDetails, organization: str | None) -> bytes | None:
-    """Returns the hex hash of the attachment that seals a product's key to `organization`.
+    """Returns the hash of the attachment that seals a product's key to `organization`.
 
-    `product` is the node's JSON for the product. Returns None if its serial numbers are not hidden.
-    Raises `NotARecipient` if the key has not been shared with the organization.
+    Returns None if the product's serial numbers are not hidden. Raises `NotARecipient` if the key
+    has not been shared with the organization.
     """
     product = details.product
     if product.seals is None or product.manufacturer == organization:

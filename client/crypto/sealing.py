@@ -39,7 +39,7 @@ _X25519_BYTES: Final = 32
 
 PRIVATE_BYTES: Final = 32
 SEALED_BYTES_MAX: Final = 2_048
-"""A sealed 32-byte key takes 80 bytes in suite 1 and 1,168 in suite 2."""
+"""The size limit of a sealed key. A 32-byte key seals to 80 bytes (suite 1) or 1,168 (suite 2)."""
 
 _SUITES: Final = {
     Suite.X25519: HpkeSuite(KEM.X25519, KDF.HKDF_SHA256, AEAD.AES_256_GCM),

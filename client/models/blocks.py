@@ -19,8 +19,8 @@ class AcceptedTransaction(Record, frozen=True):
 
 
 class CommittedTransaction(Record, frozen=True):
-    """A committed transaction with its canonical receipt. If the transaction adds a consent that
-    denies access, `exemptions` lists the accesses that remain possible."""
+    """A committed transaction with its receipt. If the transaction adds a consent that denies
+    access, `exemptions` lists the kinds of access that the denial does not block."""
 
     id: TransactionId
     height: Height
@@ -64,7 +64,7 @@ class RejectionCount(Record, frozen=True):
 
 
 class BlockSummary(Record, frozen=True):
-    """A block header with the number of `transactions`, including the `rejected` ones.
+    """A block header with its transaction count, which includes rejected transactions.
 
     `view` and `signers` come from this node's certificate; the genesis block has none. A
     certificate needs only a quorum, so a validator missing from `signers` may still have voted.
@@ -106,7 +106,7 @@ class StateEntry(Record, frozen=True):
 
 
 class StoredAttachment(Record, frozen=True):
-    """An uploaded attachment. The node deletes it unless a transaction refers to it in time."""
+    """An uploaded attachment. The node eventually deletes it if no transaction refers to it."""
 
     hash: Hash
     size: Unsigned
@@ -121,7 +121,8 @@ class TransactionPosition(Record, frozen=True):
 
 
 class PatientAlertEvent(Record, frozen=True):
-    """An action on a patient's data. `subject` is the ID of the consent, access or case."""
+    """A notification about an action on a patient's data. `subject` is the ID of the entry that it
+    concerns, such as a consent or a logged access."""
 
     kind: str
     patient: PrincipalId
@@ -130,8 +131,8 @@ class PatientAlertEvent(Record, frozen=True):
 
 
 class GoodsAlertEvent(Record, frozen=True):
-    """An action on goods, or a rejected attempt (`kind` starts with "rejected." and `code` gives
-    the reason).
+    """A notification about a supply chain action. If the ledger rejected the action, `kind` starts
+    with "rejected." and `code` gives the reason.
 
     `subject` is the ID of a recall, suspect report or verification. `things` are the affected
     items, lots and products.

@@ -18,8 +18,8 @@ from ledger.schema.succession import FormerMemberEntry
 
 
 class OrganizationSummary(Record, frozen=True):
-    """A current or `former` member. It writes, receives keys and is granted consents under the ID
-    `owner`. `acting` is the member now responsible for its tasks: itself, a successor, or null."""
+    """A current or former member. `owner` is the ID that represents it in records, key grants and
+    consents. `acting` is the member now responsible for it: itself, a successor, or null."""
 
     id: MemberId
     owner: PrincipalId
@@ -64,9 +64,9 @@ class Consortium(Record, frozen=True):
 
 
 class CountedProposal(Record, frozen=True, rename={"entry": "proposal"}):
-    """A proposal with its votes. To pass now, it would need `needed` of the `voters` eligible
-    members. Votes of members that were suspended later are still listed. `fingerprint` identifies
-    the member card if the proposal admits an organization."""
+    """A proposal with its votes. `voters` is the number of members eligible to vote, and `needed`
+    the number of votes required to pass. Votes of members that were suspended later are still
+    listed. `fingerprint` identifies the member card if the proposal admits an organization."""
 
     id: ProposalId
     entry: ProposalEntry
@@ -77,8 +77,8 @@ class CountedProposal(Record, frozen=True, rename={"entry": "proposal"}):
 
 
 class PrincipalDetails(Record, frozen=True):
-    """A principal with its public keys. `card_code` is the code on the card of a patient or proxy
-    who has current keys; it is null for staff."""
+    """A principal with its public keys. `card_code` is the QR code text (pseudonym and key
+    fingerprint) of a patient or proxy who has current keys. It is null for staff."""
 
     id: PrincipalId
     principal: PrincipalEntry
@@ -86,8 +86,8 @@ class PrincipalDetails(Record, frozen=True):
 
 
 class StaffMember(Record, frozen=True):
-    """A person, device or service of an organization. Staff with `leased` keys sign in through the
-    organization's identity provider."""
+    """A person, device or service of an organization. `leased` is true if they get temporary keys
+    by signing in through the organization's identity provider."""
 
     id: PrincipalId
     kind: PrincipalKind

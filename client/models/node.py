@@ -18,8 +18,8 @@ from client.models.paging import HexBytes
 
 
 class NetworkInfo(Record, frozen=True):
-    """The network and member that a node belongs to. `clock_ms` is the clock against which the node
-    checks assertions. `development` is true on test networks."""
+    """The network and member that a node belongs to. `clock_ms` is the node's current time, which
+    it uses to validate sign-in JWTs. `development` is true on test networks."""
 
     chain_id: ChainId
     genesis_hash: Hash
@@ -31,8 +31,8 @@ class NetworkInfo(Record, frozen=True):
 
 
 class ChainTime(Record, frozen=True):
-    """The timestamp of the node's latest block. When it is ahead of the client's clock, periods
-    such as a transaction's validity count from this timestamp."""
+    """The height and timestamp of the node's latest block. Clients compute a transaction's expiry
+    from this timestamp if it is ahead of their own clock."""
 
     height: Height
     timestamp_ms: Milliseconds
@@ -81,7 +81,7 @@ class DiskStatus(TypedDict):
 
 
 class MempoolSize(TypedDict):
-    """The transactions that are waiting to be committed."""
+    """The number and total size of the transactions that are waiting to be committed."""
 
     transactions: int
     bytes: int
@@ -90,8 +90,8 @@ class MempoolSize(TypedDict):
 class NodeStatus(TypedDict):
     """A node's position on the chain and in consensus, and its health.
 
-    `reasons` lists why the node is not ready, `tables` the usage of its bounded tables, and `rules`
-    the rules version and each peer's software version. Hashes are in hex.
+    `reasons` lists why the node is not ready. `tables` shows how full each size-limited table is.
+    `rules` has the rules version and each peer's software version. Hashes are in hex.
     """
 
     chain_id: str

@@ -30,8 +30,8 @@ class ListedRecord(Record, frozen=True, rename={"entry": "record"}):
 class RecordPreview(ListedRecord, frozen=True):
     """The current version of a record in a list. An `erased` record has no content left.
 
-    Depending on the `content` parameter, `attachment` is the whole ciphertext, or `header` is its
-    first part with the sealed kind, date and title. Both are null if the node has no copy.
+    The request's `content` parameter selects either `attachment` (the whole ciphertext) or `header`
+    (only the encrypted key, type, date and title). Both are null if the node has no copy.
     """
 
     erased: bool
@@ -113,28 +113,28 @@ class ListedAccess(Record, frozen=True, rename={"entry": "access"}):
 
 
 class AccessCountPage(Page[AccessCount], frozen=True):
-    """Partial access counts; add up all pages for the totals. `complete` is false if the period
-    starts before the oldest access that the ledger still indexes by organization."""
+    """One page of access counts, to be summed over all pages. `complete` is false if the requested
+    period includes accesses that are too old to be counted."""
 
     complete: bool
 
 
 class Appointment(Record, frozen=True):
-    """A proxy's appointment by `patient`."""
+    """An appointment that lets a proxy act for `patient`."""
 
     patient: PrincipalId
     appointment: AppointmentEntry
 
 
 class MemberAttestation(Record, frozen=True):
-    """A member's confirmation that it has erased its copies, or null if it is outstanding."""
+    """A member and its confirmation of an erasure, which is null until it has confirmed."""
 
     organization: MemberId
     attestation: AttestationEntry | None
 
 
 class ListedErasure(Record, frozen=True, rename={"entry": "erasure"}):
-    """An erasure, with one attestation for each member that stores data."""
+    """An erasure request, with each data-storing member's confirmation of the deletion."""
 
     id: CaseId
     entry: ErasureEntry
@@ -150,7 +150,7 @@ class PendingErasure(Record, frozen=True, rename={"entry": "erasure"}):
 
 
 class ExplainedDecision(Record, frozen=True):
-    """The decision that the ledger would make on an access at block time `at_ms`.
+    """Whether the ledger would permit a read at block time `at_ms`, and why.
 
     `why` is a stable code, and `explanation` is the same in English. `considered` lists the
     matching consents, most specific first. `cited` is the consent or emergency that permits the
@@ -167,8 +167,8 @@ class ExplainedDecision(Record, frozen=True):
 
 
 class MergeNotice(Record, frozen=True):
-    """A notice that `organization` has replaced the patient's ID with another one, to whose keys
-    new records are sealed."""
+    """A notice that `organization` merged this patient into a duplicate. New records are stored
+    under the other pseudonym and sealed to its keys."""
 
     organization: MemberId
     merged_ms: Milliseconds

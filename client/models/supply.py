@@ -81,11 +81,11 @@ class Shipment(Record, frozen=True):
 
 
 class HoldReason(Record, frozen=True):
-    """The reason for a quality hold. Fields that do not apply are null.
+    """The reason for a quality hold on an item. Fields that do not apply are null.
 
-    `subject` is the item itself, a container around it, its lot or its product. `reason` comes from
-    the quarantine, the suspect report or the custodian's event. `source` is the recalled lot or
-    product from which the goods were made.
+    `subject` is what the hold was placed on: the item, its container, its lot or its product.
+    `reason` comes from the quarantine, the suspect report or the custodian's event. `source` is the
+    recalled lot or product from which the goods were made.
     """
 
     hold: Hold
@@ -126,11 +126,11 @@ class ItemDetails(Record, frozen=True):
 
 
 class Finding(Record, frozen=True):
-    """A reason not to dispense, as a stable `code` and in English.
+    """A reason not to dispense a pack, as a stable `code` and an English `message`.
 
-    `organization` has the pack, is due to receive it, or dispensed or disposed of it at `at_ms`.
-    `scanner` names a scanner fault that would explain the finding. Fields that do not apply are
-    null.
+    `organization` is the member involved, such as the pack's custodian, receiver or dispenser, and
+    `at_ms` is when the pack was dispensed or disposed of. `scanner` names a barcode scanner fault
+    that would explain the finding. Fields that do not apply are null.
     """
 
     code: FindingCode
@@ -141,18 +141,18 @@ class Finding(Record, frozen=True):
 
 
 class NextStep(Record, frozen=True):
-    """The recommended action, as a stable `code` and in English."""
+    """What to do next with a scanned pack, as a stable `code` and an English `message`."""
 
     code: StepCode
     message: str
 
 
 class Verdict(Record, frozen=True):
-    """The verdict on whether the caller's organization may dispense `item`, after block `height`.
+    """Whether the caller's organization may dispense `item`, as of block `height`.
 
-    The item is `dispensable` if there are no `findings`; `reasons` explains those that are quality
-    holds. `id` (the name to use in other routes), `lot` and `expires_ms` come from the ledger and
-    are null if it has none. `not_compared` lists what the scanned code lacked: "lot" or "expiry".
+    The item is `dispensable` if there are no `findings`. `reasons` explains any quality holds.
+    `id`, `lot` and `expires_ms` are the ledger's values, or null if unknown. `not_compared` lists
+    the label fields ("lot", "expiry") that were missing from the scan and so were not checked.
     `current` is false while the node is disconnected or catching up, and so could miss a recall.
     """
 
@@ -178,7 +178,7 @@ class ItemTrace(Record, frozen=True):
 
 
 class Holder(Record, frozen=True):
-    """A quantity of goods with the same expiry and quality `holds`.
+    """One organization's share of a lot or product, grouped by expiry and quality `holds`.
 
     The goods are at `organization`, in transit from there to `receiver`, or were used up there
     (`fate` is dispensed, destroyed and so on). `held` is the part of `amount` that the custodian
@@ -196,7 +196,7 @@ class Holder(Record, frozen=True):
 
 
 class LotHolders(Record, frozen=True):
-    """The holders of a lot, or of all lots of a product, by expiry.
+    """The organizations that have goods of a lot or product, with their quantities by expiry.
 
     `lot` is null for a product unless it has goods without a lot. `reasons` explains its quality
     `holds`. `next` is the cursor of the following page, or null on the last one.
@@ -220,8 +220,8 @@ class SerialKeyShare(Record, frozen=True):
 
 
 class ProductDetails(Record, frozen=True):
-    """A product. If it has `seals`, its serial numbers are hidden, and that attachment contains
-    their key, sealed to the manufacturer. `shares` lists the other organizations with the key."""
+    """A registered product. `shares` lists the organizations, other than the manufacturer, that
+    were given the key to its hidden serial numbers."""
 
     id: Gtin
     product: ProductEntry
@@ -238,10 +238,9 @@ class LocationOwner(Record, frozen=True):
 class RecallProgress(Record, frozen=True):
     """The progress of a recall at an organization that has or had some of the goods.
 
-    `held` is in its custody or in transit to it, and `dispensed` was dispensed in full; both are
-    totals by unit, where the unit "" counts pieces. `dispensings` counts how often a patient
-    received any, including part of a pack. `acknowledgement` is null until the organization reports
-    back.
+    `held` totals the goods in its custody or in transit to it, and `dispensed` those that it fully
+    dispensed. Totals are per unit, and the unit "" counts pieces. `dispensings` counts the times
+    that a patient received any of the goods. `acknowledgement` is null until it reports back.
     """
 
     organization: MemberId
@@ -269,8 +268,8 @@ class DerivedLots(Record, frozen=True):
 
 
 class RecallDetails(Record, frozen=True):
-    """A recall and its progress. `outcomes` lists the first lots that it covers because they were
-    made from recalled goods. `cut` is true if not all lots could be examined."""
+    """A recall and its progress. `outcomes` lists lots that are recalled because they were made
+    from recalled goods, up to a limit. `cut` is true if there were too many lots to examine."""
 
     id: SupplyId
     recall: RecallEntry
@@ -280,10 +279,10 @@ class RecallDetails(Record, frozen=True):
 
 
 class Dispensing(Record, frozen=True):
-    """The quantity of a recalled lot that one event gave to a patient, in full or in part.
+    """The goods from a recalled lot that a patient received in one dispensing event.
 
-    `pieces` counts serialized goods, which are in `items` or packed inside them, and `amount` the
-    rest. Only the organization that recorded the event can find the patient from its `tag`.
+    `pieces` counts the serialized goods, which are `items` or their contents. `amount` measures
+    unserialized goods. Only the dispensing organization can identify the patient from the event.
     """
 
     lot: ItemClass
@@ -311,11 +310,11 @@ class RejectedAttempt(Record, frozen=True):
 
 
 class SupplyAlert(Record, frozen=True):
-    """A condition that needs attention.
+    """A supply chain problem that needs attention, such as a recall or an overdue shipment.
 
     `subject` is the hex ID of a recall, suspect report or verification, a shipment number, a lot,
-    or the goods on hold. `details` lists the first affected lots, items or members. `since_ms` is
-    when the condition began or, for an upcoming expiry, when the goods expire.
+    or the goods on hold. `details` lists some of the affected lots, items or members. `since_ms` is
+    when the problem began or, for an upcoming expiry, when the goods expire.
     """
 
     kind: SupplyAlertKind
@@ -325,9 +324,9 @@ class SupplyAlert(Record, frozen=True):
 
 
 class SupplyAlerts(Record, frozen=True):
-    """The open `alerts` of `organization`, and all organizations' rejected `attempts` since block
-    `from_height`, oldest first. `next` is the height at which the attempts continue, or null at the
-    tip. `cut` is true if the alerts are truncated."""
+    """An organization's open `alerts`, and all members' rejected supply chain transactions
+    (`attempts`) since block `from_height`, oldest first. `next` is the `from_height` of the next
+    page, or null on the last one. `cut` is true if the alerts are truncated."""
 
     organization: MemberId
     attempts: tuple[RejectedAttempt, ...]

@@ -47,7 +47,7 @@ class Draft(Record, frozen=True):
 
 
 class Cosignature(Record, frozen=True):
-    """A transaction approval, signed with the signing key on the card."""
+    """The co-signer's signature on a draft transaction."""
 
     signature: Signature
 
@@ -114,7 +114,7 @@ class CosigningApi:
         return decode(Cosigning, await self._api.get_json(self._path))
 
     async def wait_for(self, part: Callable[[Cosigning], T | None]) -> T:
-        """Polls the session until `part` returns a value other than None, and returns it."""
+        """Polls the session until `part(session)` is not None, and returns that value."""
         while True:
             if (found := part(await self.read())) is not None:
                 return found

@@ -102,7 +102,7 @@ def unlock(kind: Kind, raw: bytes, passphrase: bytes) -> bytes:
 
 
 def limits_of(raw: bytes) -> KdfLimits:
-    """Returns the key derivation limits in a file's header. Raises `WalletError` if malformed."""
+    """Returns the Argon2id cost settings in a file's header. Raises `WalletError` if malformed."""
     _, header = _opened(raw)
     return KdfLimits(header.operations, header.memory_bytes)
 

@@ -43,7 +43,7 @@ def with_pending_organization_key(wallet: Wallet, random: Random) -> Wallet:
 
 
 def activate_pending_keys(wallet: Wallet, entry: PrincipalEntry) -> Wallet:
-    """Returns `wallet` switched to the pending keys, if any, that the ledger `entry` lists."""
+    """Returns `wallet` switched to its pending keys if the ledger `entry` has registered them."""
     for seed in wallet.pending_signing_seeds:
         if SigningKey(seed).public == entry.signing_keys[-1].public_key:
             return replace(
@@ -58,7 +58,7 @@ def activate_pending_keys(wallet: Wallet, entry: PrincipalEntry) -> Wallet:
 
 
 def activate_organization_key(wallet: Wallet, current: EncryptionKey) -> Wallet:
-    """Returns `wallet` with the organization key `current` in use, if it has that key."""
+    """Returns `wallet` with the organization key whose public key is `current` made active."""
     return replace(wallet, organization_keys=_move_to_front(current, wallet.organization_keys))
 
 

@@ -28,10 +28,10 @@ def read_passphrase(
     confirm: bool = False,
     ask: Callable[[str], str] | None = None,
 ) -> bytes:
-    """Returns the passphrase without its trailing newline, and disables core dumps.
+    """Reads a passphrase, strips its trailing newline, and disables core dumps.
 
-    Uses `descriptor` if given, then the file in `MEDLOCK_PASSPHRASE_FILE`, then a prompt through
-    `ask` or the terminal, repeated if `confirm`. Raises `WalletError` (`passphrase.*`).
+    Reads from `descriptor` if given, or else the file in `MEDLOCK_PASSPHRASE_FILE`, or else prompts
+    for it (twice if `confirm` is true). Raises `WalletError` (`passphrase.*`).
     """
     forbid_core_dumps()
     if descriptor is not None:

@@ -85,7 +85,7 @@ class Wallet(Redacted, frozen=True):
         return next((key for key in self.category_keys if key.name == name), None)
 
     def current_key(self, owner: bytes, category: bytes | None = None) -> CategoryKey | None:
-        """Returns the newest key that this author writes under for `owner`, or None.
+        """Returns the wallet's newest key for writing `owner`'s records in `category`, or None.
 
         `category` defaults to the general category, which is the first non-event category added.
         """
