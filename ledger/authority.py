@@ -25,18 +25,18 @@ from ledger.schema.succession import HandoverOffer
 from ledger.state import EntryReader
 
 PRIVACY_OFFICER_KINDS: Final[tuple[PrincipalKind, ...]] = ("auditor",)
-"""The kinds that review emergencies and resolve disputes. A principal's kind never changes, so the
-reviewer cannot be the clinician who opened the emergency or read the record."""
+"""The kinds of principal that review emergencies and resolve disputes. A principal's kind never
+changes, so a reviewer cannot be the clinician whose access is being reviewed."""
 
 OUTSIDERS: Final = bytes(OWNER_BYTES)
-"""The placeholder owner id in indexes for cases that the patient's own hospital cannot review."""
+"""The placeholder reviewer id for emergencies and disputes that need an outside reviewer."""
 
 DATA_CONTROLLER_KINDS: Final[tuple[PrincipalKind, ...]] = ("administrator", "auditor")
-"""The kinds that decide on erasures and legal holds for an organization."""
+"""The kinds of principal that approve erasures and manage legal holds for an organization."""
 
 ALLOWED_WHILE_SUSPENDED: Final = (ErasureAttest, HandoverOffer)
-"""The actions that a suspended organization can still send. It owes both to its patients and gains
-nothing from either."""
+"""The actions that a suspended organization can still send: confirming an erasure and handing its
+keys to a successor. Both are duties to its patients."""
 
 
 def organization_of(state: EntryReader, member: str) -> OrganizationEntry:
@@ -59,24 +59,26 @@ def is_regulator(request: Request) -> bool:
 
 
 def reviewer_of(state: EntryReader, home: str | None, accused: str | None) -> str | None:
-    """Returns the member that must review an emergency or access by `accused`: the patient's
-    hospital `home` or its successor. Returns None if that member is the accused or does not exist.
+    """Returns the member that must review an access by the organization `accused`.
+
+    This is the patient's hospital (`home`) or its successor, or None if that member would be
+    reviewing itself or there is no such member.
     """
     reviewer = None if home is None else acting_for(state, home)
     return None if accused is not None and acting_for(state, accused) == reviewer else reviewer
 
 
 def reviewer_owner(reviewer: str | None) -> bytes:
-    """Returns the owner id under which a result of `reviewer_of` is indexed."""
+    """Returns the id under which a reviewer's cases are indexed, or `OUTSIDERS` for None."""
     return OUTSIDERS if reviewer is None else organization_owner(reviewer)
 
 
 def may_review(request: Request, reviewer: str | None, accused: str | None) -> bool:
-    """Returns True if the sender is a privacy officer who may review an act of `accused`.
+    """Returns True if the sender is a privacy officer who may review an access by `accused`.
 
-    No one reviews their own organization or its predecessors. Otherwise, a regulator always may. If
-    the patient's hospital is accused or has left, any treating organization may, because not every
-    consortium has a regulator.
+    No one may review their own organization or its predecessors. Apart from that, regulators and
+    the patient's hospital (`reviewer`) may. If that hospital made the access or has left, so may
+    any organization that treats patients, because not every consortium has a regulator.
     """
     if request.principal.kind not in PRIVACY_OFFICER_KINDS or request.organization is None:
         return False
@@ -90,8 +92,11 @@ def may_review(request: Request, reviewer: str | None, accused: str | None) -> b
 
 
 def is_data_controller(request: Request, home: str) -> bool:
-    """Returns True if the sender decides for the patient's hospital `home` or for a regulator. If
-    that hospital left without a successor, any treating organization qualifies."""
+    """Returns True if the sender may manage erasures and legal holds for patients of `home`.
+
+    Administrators and auditors of that hospital or of a regulator may. If the hospital left without
+    a successor, so may those of any organization that treats patients.
+    """
     if request.principal.kind not in DATA_CONTROLLER_KINDS or request.organization is None:
         return False
     controller = acting_for(request.state, home)
@@ -101,7 +106,7 @@ def is_data_controller(request: Request, home: str) -> bool:
 
 
 def sender_suspended(request: Request) -> bool:
-    """Returns True if the sender is suspended. `check_may_sign` covers the organization."""
+    """Returns True if the sender personally is suspended, regardless of their organization."""
     return SUSPENSION.get(request.state, request.sender) is not None
 
 
@@ -127,7 +132,7 @@ def check_may_sign(
 
 
 def _acts_for_suspended(state: EntryReader, principal: PrincipalEntry) -> bool:
-    """Returns False for patients and proxies, who never act for an organization."""
+    """Returns True if the principal is on the staff of a suspended organization."""
     if principal.kind in PROXY_KINDS:
         return False
     return is_organization_suspended(state, principal.organization)

@@ -21,10 +21,10 @@ class _Empty:
 
 
 def genesis_writes(genesis: Genesis) -> dict[bytes, bytes]:
-    """Returns the initial state for a genesis that has passed `check_genesis`.
+    """Returns the initial state for a genesis file that has passed `check_genesis`.
 
-    Raises `InvalidMessage` if its rules version is not supported, or if a principal's id is the
-    owner id of an organization.
+    Raises `InvalidMessage` if its rules version is not supported, or if a principal's id is
+    reserved for an organization.
     """
     rule_set(genesis.parameters.rules_version)
     state = Overlay(decoded(_Empty()))

@@ -11,7 +11,7 @@ OWNER_BYTES: Final = 16
 RANDOM_BYTES: Final = 16
 TIME_BYTES: Final = 8
 EVENT_CATEGORY: Final = b"events"
-"""The prefix of the ids of event categories."""
+"""The id prefix of the categories under which EPCIS event documents are encrypted."""
 _ORGANIZATION: Final = b"organization"
 _DEVICE: Final = b"measuring device"
 _EMERGENCY_SUMMARY: Final = b"emergency summary"
@@ -19,7 +19,7 @@ _EMERGENCY_SUMMARY: Final = b"emergency summary"
 
 @lru_cache(maxsize=MEMBERS_MAX)
 def organization_owner(member: str) -> bytes:
-    """Returns an organization's owner id: the 16 bytes that identify it in keys and ids."""
+    """Returns an organization's owner id: the 16 bytes that represent it in state keys and ids."""
     return sha256(_ORGANIZATION + member.encode("ascii")).digest()[:OWNER_BYTES]
 
 
@@ -34,7 +34,7 @@ def new_record_id(owner: bytes, random: bytes) -> bytes:
 
 
 def owner_of(record: bytes) -> bytes:
-    """Returns the owner of a record, consent or case, which is the prefix of its id."""
+    """Returns the id of the patient or organization that a record, consent or case belongs to."""
     return record[:OWNER_BYTES]
 
 
@@ -56,13 +56,12 @@ def new_consent_id(patient: bytes, grantee: bytes, random: bytes) -> bytes:
 
 
 def grantee_of(consent: bytes) -> bytes:
-    """Returns the grantee of a consent, which is the middle third of its id."""
+    """Extracts the id of the clinician or organization that a consent applies to from its id."""
     return consent[OWNER_BYTES : 2 * OWNER_BYTES]
 
 
 def access_id(access: bytes, logged_ms: int) -> bytes:
-    """Returns the id of a committed access: the id from `access.log` with the block time
-    inserted."""
+    """Returns a logged access's final id: the submitted id with the block time inserted."""
     # Big-endian, so that a patient's accesses are sorted by time.
     return b"".join(
         (access[:OWNER_BYTES], logged_ms.to_bytes(TIME_BYTES, "big"), access[OWNER_BYTES:])
@@ -75,10 +74,10 @@ def logged_ms(access: bytes) -> int:
 
 
 def event_category(parties: Iterable[bytes] = ()) -> bytes:
-    """Returns the category for events that `parties` (owner ids) may read, or all members if empty.
+    """Returns the category id for EPCIS events that only the organizations `parties` may read.
 
-    The id need not hide the parties, because the key's seals name them anyway. Its prefix lets a
-    wallet distinguish it from record categories.
+    If `parties` is empty, all members may read them. The id need not hide the parties, because the
+    sealed keys name them anyway. Its prefix distinguishes it from record categories.
     """
     named = b"".join(sorted(set(parties)))
     digest = sha256(EVENT_CATEGORY + named).digest()
@@ -86,7 +85,7 @@ def event_category(parties: Iterable[bytes] = ()) -> bytes:
 
 
 def event_record(organization: bytes, event: bytes) -> bytes:
-    """Returns the record id under which an event's document is sealed."""
+    """Returns the record id used to encrypt an organization's EPCIS event document."""
     return organization + event[:RANDOM_BYTES]
 
 

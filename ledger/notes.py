@@ -5,7 +5,7 @@ from ledger.schema.record import NOTE, NoteEntry
 
 
 def keep_note(request: Request, patient: bytes, note: bytes | None) -> None:
-    """Lists a note under its patient, so that an erasure of the patient's data finds it."""
+    """Indexes the hash of an encrypted note under its patient, so that an erasure can find it."""
     if note is not None:
         entry = NoteEntry(request.block.timestamp_ms)
         NOTE.put(request.state, patient, note, entry=entry)

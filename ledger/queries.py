@@ -27,29 +27,29 @@ _ID_BYTES: Final = 16
 
 
 def parameters(state: StateReader) -> Parameters:
-    """Returns the parameters for the block after `state`."""
+    """Returns the network parameters (limits, timeouts, rules version) for the next block."""
     return parameters_in(decoded(state))
 
 
 def parameters_in(state: EntryReader) -> Parameters:
-    """Returns the parameters, including changes in the current block if `state` is an overlay."""
+    """Returns the network parameters, including any uncommitted changes in `state`."""
     found = state.read(PARAMETERS.prefix, PARAMETERS)
     assert found is not None, "genesis writes parameters"
     return found
 
 
 def highest_parameters_in(state: EntryReader) -> Parameters:
-    """Returns each parameter's highest value so far, since data committed under it still exists."""
+    """Returns the highest value that each parameter has ever had. Old data may be that large."""
     return HIGHEST_PARAMETERS.get(state) or parameters_in(state)
 
 
 def latest_activation(state: EntryReader) -> ActivationEntry | None:
-    """Returns the latest approved activation, or None if the rules have never changed."""
+    """Returns the last approved rules version and its first height, or None if there is none."""
     return ACTIVATION.get(state)
 
 
 def pending_activation(state: EntryReader) -> ActivationEntry | None:
-    """Returns the approved activation that takes effect after the next block, or None."""
+    """Returns the rules version that is approved but not yet active, with its height, or None."""
     found = latest_activation(state)
     if found is None or found.version == parameters_in(state).rules_version:
         return None
@@ -92,8 +92,8 @@ def former_members(state: StateReader) -> tuple[FormerMemberEntry, ...]:
 
 
 def predecessors(state: StateReader, member: str | None) -> tuple[str, ...]:
-    """Returns the former members that `member` succeeded or, for None, those without a
-    successor."""
+    """Returns the former members whose successor is now `member`. Pass None to get the former
+    members that no current member succeeds."""
     view = decoded(state)
     former = (each.organization for each in former_members(state))
     return tuple(each for each in former if acting_for(view, each) == member)
@@ -105,7 +105,7 @@ def organization(state: StateReader, member: str) -> OrganizationEntry | None:
 
 
 def organization_of_owner(state: StateReader, owner: bytes) -> str | None:
-    """Returns the member id for an owner id, or None."""
+    """Returns the id of the member whose 16-byte id in state keys is `owner`, or None."""
     found = OWNER.get(decoded(state), owner)
     return None if found is None else found.organization
 
@@ -116,7 +116,7 @@ def principal(state: StateReader, principal: bytes) -> PrincipalEntry | None:
 
 
 def staff_of(state: StateReader, member: str, limit: int, after: bytes = b"") -> list[bytes]:
-    """Returns up to `limit` ids of the staff of `member`, sorted, after `after`."""
+    """Returns up to `limit` sorted ids of the staff of `member`, starting after the id `after`."""
     return [each for each, _ in STAFF.page(state, organization_owner(member), limit, after)]
 
 
@@ -129,9 +129,9 @@ def sender_keys(state: StateReader, sender: bytes, at_ms: int) -> tuple[bytes, .
 def category(
     state: StateReader, owner: bytes, category: bytes, author: bytes
 ) -> CategoryEntry | None:
-    """Returns the current epoch of K(owner, category, author).
+    """Returns the current epoch of the category key for this owner, category and author, or None.
 
-    `author` is an organization's owner id, or the patient for self-reports.
+    `author` is the 16-byte id of the organization or patient that writes the records.
     """
     return CATEGORY.get(decoded(state), owner, category, author)
 
@@ -139,7 +139,8 @@ def category(
 def categories_of(
     state: StateReader, owner: bytes, limit: int, after: tuple[bytes, bytes] | None = None
 ) -> tuple[tuple[bytes, bytes, CategoryEntry], ...]:
-    """Returns up to `limit` (category, author, entry) tuples of `owner`, sorted, after `after`."""
+    """Returns up to `limit` categories of `owner` as sorted (category, author, entry) tuples. To
+    get the next page, pass the last (category, author) pair as `after`."""
     page = CATEGORY.page(state, owner, limit, b"".join(after or ()))
     return tuple((key[:_ID_BYTES], key[_ID_BYTES:], entry) for key, entry in page)
 

@@ -20,7 +20,7 @@ class BlockContext:
 
 
 class Request:
-    """One transaction while it is being executed."""
+    """The context passed to a rule: the running transaction's sender, block and state."""
 
     __slots__ = (
         "_approvals",
@@ -56,17 +56,17 @@ class Request:
         self.action_index = 0
         """The index of the action being executed."""
         self.checked_epoch: tuple[int, bytes, bytes, int] | None = None
-        """The (action index, owner, category, epoch) of the last record write, to skip rechecks."""
+        """The last record write whose epoch was checked: (action index, owner, category, epoch)."""
         self._approvals = approvals
         self._proven: set[bytes] = set()
         patient = principal.kind == "patient"
         self.organization = None if patient else principal.organization
         """The organization that the sender acts for, or None for a patient."""
         self.author = sender if patient else organization_owner(principal.organization)
-        """The sender's 16-byte author id: the patient's id or the organization's owner id."""
+        """The 16-byte id under which the sender writes: the patient's or the organization's."""
 
     def require_proof(self, principal: bytes, public_key: bytes, field: str) -> None:
-        """Requires an approval from `principal` that proves possession of the new `public_key`."""
+        """Requires `principal` to have co-signed the transaction with their new `public_key`."""
         for approval in self._approvals:
             if approval.principal == principal and approval.public_key == public_key:
                 self._proven.add(principal)
@@ -74,12 +74,12 @@ class Request:
         raise Rejected("approval.missing", field)
 
     def require_approval(self, principal: bytes, field: str) -> None:
-        """Requires an approval from `principal`. `check_approvals` checks its key later."""
+        """Requires `principal` to have co-signed. `check_approvals` checks the key later."""
         if all(approval.principal != principal for approval in self._approvals):
             raise Rejected("approval.missing", field)
 
     def check_approvals(self) -> None:
-        """Requires every remaining approval to be signed with a valid key of its principal.
+        """Requires each co-signer to have used one of their valid keys, or a new key just proven.
 
         Otherwise the chain could show approvals that the principal never gave.
         """

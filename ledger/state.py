@@ -13,7 +13,7 @@ DECODED_ENTRIES_MAX: Final = 65_536
 
 
 class StateReader(Protocol):
-    """The state after a given block."""
+    """Read-only access to the raw keys and values of the state after one block."""
 
     def get(self, key: bytes) -> bytes | None:
         """Returns the value under `key`, or None."""
@@ -39,12 +39,12 @@ class EntryScanner(Protocol):
     """A source of decoded key ranges: a `ScannedState` or a block's `Overlay`."""
 
     def scan(self, prefix: bytes, codec: Codec[T], after: bytes = b"") -> Iterator[tuple[bytes, T]]:
-        """Yields (key, entry) for the keys that begin with `prefix`, in order, after `after`."""
+        """Yields (key, entry) in key order for keys that start with `prefix` and exceed `after`."""
         ...
 
 
 class ScannedState:
-    """An `EntryScanner` over a committed state."""
+    """Wraps a committed state so that `scan` yields decoded entries instead of bytes."""
 
     __slots__ = ("_state",)
 
@@ -52,7 +52,7 @@ class ScannedState:
         self._state = state
 
     def scan(self, prefix: bytes, codec: Codec[T], after: bytes = b"") -> Iterator[tuple[bytes, T]]:
-        """Yields (key, entry) for the keys that begin with `prefix`, in order, after `after`."""
+        """Yields (key, entry) in key order for keys that start with `prefix` and exceed `after`."""
         for key, raw in self._state.scan(prefix, after):
             yield key, codec.decode(raw)
 
@@ -134,7 +134,7 @@ class Overlay:
         self._pending[key] = (codec, entry)
 
     def write_rare(self, prefix: bytes, key: bytes, codec: Codec[T], entry: T | None) -> None:
-        """Writes an entry under a `prefix` that rules check with `is_empty`."""
+        """Like `write`, but also makes `is_empty(prefix)` False for the rest of the block."""
         # After a plain `write`, `is_empty` would miss the entry for the rest of the block.
         self._written_prefixes.add(prefix)
         self.write(key, codec, entry)
@@ -168,7 +168,7 @@ class Overlay:
             yield from _present(ahead[-1], changes[ahead.pop()])
 
     def keep(self) -> None:
-        """Keeps the current transaction's changes."""
+        """Adds the current transaction's changes to the block's, after the transaction succeeds."""
         self._kept.update(self._pending)
         self._pending.clear()
 
@@ -177,8 +177,8 @@ class Overlay:
         self._pending.clear()
 
     def encoded(self) -> dict[bytes, bytes | None]:
-        """Returns all kept changes, encoded (None deletes). They are in the order of first write,
-        which is the same on every node."""
+        """Returns the block's changes as encoded values by key (None deletes). They are in the
+        order of first write, which is the same on every node."""
         return {
             key: None if entry is None else codec.encode(entry)
             for key, (codec, entry) in self._kept.items()

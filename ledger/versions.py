@@ -28,11 +28,11 @@ class RuleSet(NamedTuple):
 
 
 RULE_SETS: Final[dict[int, RuleSet]] = {1: RuleSet("0.1.0", ACTION, check_action, RULES)}
-"""Rule sets by version, without gaps. Rules must not read this table: it differs between nodes."""
+"""The rule set of each supported version. Rules must not read this: it differs between nodes."""
 
 
 def rule_set(version: int) -> RuleSet:
-    """Returns the rules for `version`, or raises `InvalidMessage` if they are not included."""
+    """Returns the rules for `version`, or raises `InvalidMessage` if this software lacks them."""
     found = RULE_SETS.get(version)
     if found is None:
         cause = f"this software supports rules up to version {max(RULE_SETS)}, not {version}"

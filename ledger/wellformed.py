@@ -37,11 +37,11 @@ from ledger.supply.events.wellformed import check_capture, check_product, check_
 Ordered = TypeVar("Ordered", bytes, str)
 
 CITING: Final[tuple[BasisKind, ...]] = ("consent", "emergency")
-"""The bases that cite a consent or an emergency."""
+"""The grounds for an access that must come with the id of a consent or an emergency."""
 
 
 def check_action(action: Action, field: str) -> None:  # noqa: C901, PLR0912 - one visible match
-    """Raises `InvalidMessage` with a path below `field` if `action` is inconsistent."""
+    """Raises `InvalidMessage` if `action` is malformed. `field` is its path in the error."""
     match action:
         case RecordPut() | RecordAmend():
             pass  # By far the most frequent actions, so they are matched first.

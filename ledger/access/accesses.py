@@ -62,8 +62,8 @@ from ledger.schema.policies import policies
 from ledger.state import EntryReader
 
 DEFERRABLE: Final[tuple[BasisKind, ...]] = ("author", "emergency")
-"""The bases on which an organization can read without a quorum: its own records, and emergency
-summaries whose keys it has in escrow."""
+"""The grounds for reading without a quorum: the organization wrote the records, or it opened an
+emergency and already has the keys to the emergency summary."""
 
 
 def request_access(request: Request, action: AccessRequest) -> None:
@@ -121,7 +121,7 @@ def decide_request(request: Request, action: AccessDecide) -> None:
 def _check_cited_consent(
     request: Request, consent: bytes, patient: bytes, entry: RequestEntry
 ) -> None:
-    """Requires an active permission from this patient for the requester."""
+    """Requires the consent to be an active permission from the patient for the requester."""
     granted = CONSENT.get(request.state, consent)
     if granted is None:
         raise Rejected("consent.unknown", "consent")
@@ -148,7 +148,7 @@ class Claim(Protocol):
 
     @property
     def basis(self) -> BasisKind:
-        """The kind of basis claimed."""
+        """The claimed grounds for the access: author, patient, proxy, consent or emergency."""
         ...
 
     @property
@@ -158,7 +158,7 @@ class Claim(Protocol):
 
 
 def log(request: Request, action: AccessLog) -> None:
-    """Logs an access before it happens. Rejects it unless the claimed basis is active."""
+    """Adds a read to the access log in advance. Rejects it unless its claimed basis permits it."""
     patient = owner_of(action.access)
     actor = _actor(request, action)
     check_registered(request.state, patient, "access")
@@ -196,7 +196,7 @@ def log(request: Request, action: AccessLog) -> None:
 
 
 def _list_for_staff(request: Request, entry: StaffAccessEntry) -> None:
-    """Lists the access under the reader's organization, and drops the oldest beyond the limit."""
+    """Adds the access to the organization's list, dropping the oldest one if the list is full."""
     # Accesses are numbered so that the oldest can be found without a scan. A block can have many
     # accesses, and each scan would iterate over all of the block's changes.
     known = STAFF_ACCESSES.get(request.state, request.author)
@@ -283,10 +283,10 @@ def _check_deferred(
     action: AccessLog,
     deferred: Deferred,
 ) -> None:
-    """Checks an access made without a quorum against the basis that was active at the time.
+    """Checks that a read made without a quorum was permitted at the time it was made.
 
-    The access has already happened. If a later expiry or erasure rejected it, it would also keep
-    all subsequent lines of the local log off the chain.
+    A later expiry or erasure is ignored. The read has already happened, and rejecting it would also
+    keep all later lines of the node's local log off the chain.
     """
     if actor.organization is None or action.basis not in DEFERRABLE:
         raise Rejected("access.not_deferrable", "deferred")
@@ -357,7 +357,7 @@ def _open_key(access: bytes, entry: DisputeEntry) -> bytes:
 
 
 def resolve(request: Request, action: AccessResolve) -> None:
-    """Resolves a dispute. The organization that made the access cannot do so."""
+    """Records whether a disputed access was justified. The reader's organization cannot do this."""
     patient = owner_of(action.access)
     access = ACCESS.get(request.state, action.access)
     entry = DISPUTE.get(request.state, action.access)
@@ -380,7 +380,7 @@ def resolve(request: Request, action: AccessResolve) -> None:
 
 
 def introduce(request: Request, action: ReaderIntroduce) -> None:
-    """Stores the sealed name of the reader of a logged access, replacing an earlier name."""
+    """Stores the name of the person who made a logged access, encrypted for the patient."""
     access = ACCESS.get(request.state, action.access)
     if access is None:
         raise Rejected("access.unknown", "access")

@@ -26,8 +26,8 @@ _PURPOSES: Final[tuple[Purpose, ...]] = get_args(Purpose)
 
 
 def may_know_of(state: StateReader, reader: bytes, patient: bytes, at_ms: int) -> bool:
-    """Returns True if the staff member `reader` may know of `patient` at block time `at_ms`. Data
-    that belongs to an organization is visible to everyone."""
+    """Returns True if the staff member `reader` may learn that `patient` exists, as of block time
+    `at_ms`. Always returns True if `patient` is an organization's id."""
     view = decoded(state)
     if queries.organization_of_owner(view, patient) is not None:
         return True
@@ -53,18 +53,18 @@ def may_know_of(state: StateReader, reader: bytes, patient: bytes, at_ms: int) -
 
 
 def is_grantee(consent: bytes, reader: bytes, member: str) -> bool:
-    """Returns True if `consent` names `reader` or their organization. Grantees may see even a
-    denial, because an access decision lists the consents behind it."""
+    """Returns True if `consent` applies to `reader` or to their organization, `member`. They may
+    see such a consent even if it denies them access, because access decisions list it."""
     return grantee_of(consent) in {reader, organization_owner(member)}
 
 
 def _groups(
     state: DecodedState, actor: Actor, patient: bytes, home: str
 ) -> Iterator[tuple[bytes, bytes]]:
-    """Yields one (category, author) of the patient for each group that gets the same decision.
+    """Yields one (category, author) pair from each set of pairs with the same access decision.
 
-    Grouping bounds the work, since members can open any number of categories. The home hospital's
-    emergency summary comes first: it treats the patient even before it has written anything.
+    This limits the work, since a patient can have any number of categories. The emergency summary
+    of the patient's hospital comes first, even if that hospital has not written anything yet.
     """
     yield emergency_summary(patient), organization_owner(home)
     named, own = _named_categories(state, actor, patient), _own(actor)
@@ -80,7 +80,7 @@ def _groups(
 
 
 def _named_categories(state: DecodedState, actor: Actor, patient: bytes) -> set[bytes]:
-    """Returns the categories that an erasure, a revocation, or the reader's rights single out."""
+    """Returns the patient's categories for which the access decision may differ from the rest."""
     named = {emergency_summary(patient)}
     named.update(each.category for each in scope_of(state, patient).categories)
     for each in same_person(state, patient):
@@ -92,8 +92,8 @@ def _named_categories(state: DecodedState, actor: Actor, patient: bytes) -> set[
 
 
 def _record_times(state: EntryReader, actor: Actor, patient: bytes) -> Iterator[int | None]:
-    """Yields the record times to test: None for a whole category, and one per consent data
-    period."""
+    """Yields the record timestamps to try: None (no specific record), then the start of each period
+    to which one of the reader's consents is limited."""
     yield None
     for consent in _consents(state, actor, patient):
         if consent.data_period is not None:

@@ -42,7 +42,7 @@ class Case(Record, frozen=True):
 
 
 def list_case(request: Request, kind: CaseKind, case: bytes, *members: str | None) -> None:
-    """Lists a new case under each of `members`, or under the member's successor."""
+    """Adds an emergency, dispute or erasure to the history of each member or its successor."""
     entry = ListedCaseEntry(kind, case)
     for member in members:
         if member is not None:
@@ -60,8 +60,8 @@ def cases_of(
     from_ms: int = 0,
     until_ms: int | None = None,
 ) -> tuple[tuple[bytes, Case], ...]:
-    """Returns up to `limit` (cursor, case) pairs about the staff or patients of `member`, oldest
-    first. Only cases opened from `from_ms` to before `until_ms` are included."""
+    """Returns up to `limit` emergencies, disputes and erasures that involve the staff or patients
+    of `member` and began in [`from_ms`, `until_ms`), as (cursor, case) pairs, oldest first."""
     view = decoded(state)
     listed = CASE_HISTORY.scan(view, organization_owner(member), max(after, time_bytes(from_ms)))
     found: Iterator[tuple[bytes, Case]] = ((cursor, _case(view, each)) for cursor, each in listed)

@@ -1,4 +1,4 @@
-"""Rules for granting and revoking consents, which is never retroactive (invariants 2 and 3 of
+"""Rules for granting and revoking consents. Neither is retroactive (invariants 2 and 3 of
 docs/ledger.md)."""
 
 from msgspec.structs import replace
@@ -27,7 +27,7 @@ from ledger.state import EntryReader
 
 
 def grant(request: Request, action: ConsentGrant) -> None:
-    """Adds a consent. A denial also ends the epochs whose keys the grantee may have."""
+    """Adds a consent. A denial also forces new keys for future records in its categories."""
     patient, grantee = owner_of(action.consent), grantee_of(action.consent)
     require_patient(request, patient, "consent", action.categories, "consent")
     check_registered(request.state, patient, "consent")
@@ -64,8 +64,7 @@ def grant(request: Request, action: ConsentGrant) -> None:
 
 
 def _organization_of(state: EntryReader, grantee: bytes) -> bytes:
-    """Returns the owner id of the grantee, or of their organization if the grantee is a
-    clinician."""
+    """Returns the id of the organization that a consent names, or that employs its clinician."""
     principal = PRINCIPAL.get(state, grantee)
     if principal is not None and principal.kind == "clinician":
         return organization_owner(principal.organization)
@@ -116,7 +115,7 @@ def _release(
 
 
 def revoke(request: Request, action: ConsentRevoke) -> None:
-    """Ends a consent and, if it was a permission, the epochs whose keys the grantee may have."""
+    """Revokes a consent. Revoking a permission also forces new keys for its categories."""
     entry = CONSENT.get(request.state, action.consent)
     if entry is None:
         raise Rejected("consent.unknown", "consent")

@@ -115,7 +115,8 @@ class Target(Value, frozen=True):
 
 
 class Specificity(Record, frozen=True, order=True):
-    """The specificity of a consent. Fields are compared in the order of their declaration."""
+    """How narrow a consent is: whether it names a clinician, category, purpose or data period. When
+    consents conflict, these fields are compared in order and the narrower consent wins."""
 
     clinician: bool
     category: bool
@@ -124,7 +125,7 @@ class Specificity(Record, frozen=True, order=True):
 
 
 class Considered(Record, frozen=True):
-    """An active consent that applies to the access."""
+    """An active consent that was taken into account in an access decision."""
 
     consent: ConsentId
     effect: Effect
@@ -143,7 +144,7 @@ class Decision(Record, frozen=True):
 
 
 def target_of(state: EntryReader, record: bytes) -> Target | None:
-    """Returns the target of an access to `record`, or None if the record is unknown."""
+    """Returns a record's patient, category, author and time, or None if the record is unknown."""
     entry = state.read(RECORD.key(record), RECORD)
     if entry is None:
         return None
@@ -159,7 +160,7 @@ def target_of(state: EntryReader, record: bytes) -> Target | None:
 
 
 def author_of(record: bytes, entry: RecordEntry) -> bytes:
-    """Returns the 16-byte id that identifies a record's author in keys."""
+    """Returns the 16-byte id of the organization or patient that wrote the record."""
     if entry.organization is None:
         return owner_of(record)
     return organization_owner(entry.organization)
@@ -180,7 +181,7 @@ def decide(
 def decide_for_staff(
     state: EntryReader, actor: Actor, target: Target, purpose: Purpose, at_ms: int
 ) -> Decision:
-    """Decides for a staff member. The caller has already checked `blocking_reason`."""
+    """Decides whether a staff member may read `target`. Call `blocking_reason` first."""
     assert actor.organization is not None, "staff reads for an organization"
     considered = applicable_consents(state, actor, target, purpose, at_ms)
     if organization_owner(actor.organization) == target.author:
@@ -197,7 +198,7 @@ def decide_for_staff(
 
 
 def blocking_reason(state: EntryReader, actor: Actor, target: Target) -> Why | None:
-    """Returns the reason that rules out this reader or target on any basis, or None."""
+    """Returns why the read is denied regardless of consent (such as an erasure), or None."""
     reason = reader_blocking_reason(state, actor)
     if reason is not None:
         return reason
@@ -249,8 +250,8 @@ def _decide_for_person(state: EntryReader, actor: Actor, target: Target, at_ms: 
 def applicable_consents(
     state: EntryReader, actor: Actor, target: Target, purpose: Purpose, at_ms: int
 ) -> tuple[Considered, ...]:
-    """Returns the active consents that apply, most specific first, then denials first, then by id.
-    A denial applies to every merged id of the patient."""
+    """Returns the active consents that cover this read, most specific first. Ties list denials
+    first, then sort by id. Denials made under the patient's other, merged ids are included."""
     assert actor.organization is not None, "consents are for organizations and their clinicians"
     found: list[Considered] = []
     for patient, (grantee, clinician) in product(
@@ -292,14 +293,14 @@ def _specificity(entry: ConsentEntry, clinician: bool) -> Specificity:  # noqa: 
 
 
 def permits(considered: Sequence[Considered]) -> bool:
-    """Returns True if the first consent, in the order of `applicable_consents`, is a permission."""
+    """Returns True if the winning (first) consent from `applicable_consents` permits access."""
     return bool(considered) and considered[0].effect == "permit"
 
 
 def author_right(
     state: EntryReader, actor: Actor, considered: Sequence[Considered], purpose: Purpose
 ) -> Why | None:
-    """Returns the reason why the author's staff may read its records, or None if they are denied.
+    """Returns why staff may read a record that their organization wrote, or None if they may not.
 
     A denial that names the reader blocks every purpose. A denial for the whole organization does
     not block treatment if the organization has a duty to treat.
@@ -318,12 +319,12 @@ def author_right(
 
 
 def has_duty_to_treat(state: EntryReader, member: str) -> bool:
-    """Returns True if `member` may read its own records for treatment despite a denial."""
+    """Returns True if `member` may read records it wrote for treatment, even without consent."""
     return policies(state).duty_to_treat and treats_patients(state, member)
 
 
 def exemptions(state: EntryReader, consent: bytes, entry: ConsentEntry) -> tuple[Exemption, ...]:
-    """Returns the ways in which a denied grantee can still read. A permission has none."""
+    """Returns the kinds of access that a denial does not block. Empty if the consent permits."""
     grantee = grantee_of(consent)
     principal = PRINCIPAL.get(state, grantee)
     owner = OWNER.get(state, grantee)
@@ -342,7 +343,7 @@ def exemptions(state: EntryReader, consent: bytes, entry: ConsentEntry) -> tuple
 
 
 def deciding(considered: Sequence[Considered]) -> tuple[Considered, ...]:
-    """Returns the consents that tie for most specific, and therefore decide together."""
+    """Returns the most specific consents in `considered`, which determine the decision."""
     return tuple(each for each in considered if each.specificity == considered[0].specificity)
 
 

@@ -85,7 +85,7 @@ def open_emergency(request: Request, action: EmergencyOpen) -> None:
 def _index_unreviewed(
     request: Request, emergency: bytes, entry: EmergencyEntry, case: CaseEntry | None
 ) -> None:
-    """Lists an emergency under its reviewer and under its opener. None removes it from both."""
+    """Adds an emergency to both indexes of pending reviews, or removes it if `case` is None."""
     state, opener = request.state, organization_owner(entry.organization)
     reviewer = reviewer_owner(entry.reviewer)
     EMERGENCY_REVIEW.put(state, reviewer, entry.review_by_ms, emergency, entry=case)
@@ -93,9 +93,9 @@ def _index_unreviewed(
 
 
 def overdue_review(state: EntryScanner, organization: bytes, at_ms: int) -> bytes | None:
-    """Returns the emergency whose review by `organization` is most overdue, or None.
+    """Returns the id of the emergency whose review by `organization` is most overdue, or None.
 
-    An overdue review blocks only the reviewer, because no one else can remedy it.
+    An organization with an overdue review cannot open emergencies. No one else is affected.
     """
     # The first key has the earliest deadline.
     for key, named in state.scan(EMERGENCY_REVIEW.prefix + organization, EMERGENCY_REVIEW):
@@ -106,8 +106,8 @@ def overdue_review(state: EntryScanner, organization: bytes, at_ms: int) -> byte
 
 
 def _recent(request: Request, rules: Policies, now_ms: int) -> int:
-    """Counts the organization's unreviewed emergencies within the surge window. Raises `Rejected`
-    if it has too many unreviewed emergencies in total."""
+    """Counts the unreviewed emergencies that the sender's organization opened in the last
+    `emergency_surge_ms`. Raises `Rejected` if it has too many unreviewed ones in total."""
     prefix = EMERGENCY_UNREVIEWED.prefix + request.author
     listed = islice(request.state.scan(prefix, EMERGENCY_UNREVIEWED), rules.emergencies_max)
     times = [

@@ -17,7 +17,7 @@ EMPTY: Final = LocalLogEntry(ZERO_HASH, 0)
 
 
 class LocalAccess(Record, frozen=True):
-    """One line of the log: the access as it will be committed, and the node's local time.
+    """A read in a node's local log: the fields of its `access.log` action and the node's time.
 
     The encoding is hashed, so adding a field would invalidate the logs that nodes have on disk.
     """
@@ -38,7 +38,7 @@ LOCAL_ACCESS: Final = Codec[LocalAccess](LocalAccess, name="local_access", bytes
 
 
 def local_access(action: AccessLog, deferred: Deferred) -> LocalAccess:
-    """Returns the log line for an access. It excludes `deferred.head`, which is derived from it."""
+    """Builds the local log line for a read made without a quorum, omitting the line's own hash."""
     return LocalAccess(
         deferred.previous,
         deferred.accessed_ms,
@@ -54,5 +54,5 @@ def local_access(action: AccessLog, deferred: Deferred) -> LocalAccess:
 
 
 def next_head(action: AccessLog, deferred: Deferred) -> bytes:
-    """Returns the hash of the log after this access, which `deferred.head` must equal."""
+    """Returns the hash of the local log once this access has been appended to it."""
     return sha256(LOCAL_ACCESS.encode(local_access(action, deferred))).digest()

@@ -1,7 +1,6 @@
 """Queries about one patient's consents, accesses, care plans and erasures.
 
-Pages are in key order: accesses by time, everything else by id. Simple lists need no function here;
-use `Table.page`.
+Accesses are sorted by time, and everything else by id. For simple lists, use `Table.page`.
 """
 
 from collections import deque
@@ -64,7 +63,7 @@ _FIRST_WINDOW_MS: Final = 3_600_000
 
 
 class Release(NamedTuple):
-    """A category key sealed to `reader`, which is an organization's owner id or a person's id."""
+    """A key grant: a category key sealed to `reader`, which is an organization or a person."""
 
     category: bytes
     author: bytes
@@ -76,24 +75,24 @@ class Release(NamedTuple):
 def decision(
     state: StateReader, actor: Actor, target: Target, purpose: Purpose, at_ms: int
 ) -> Decision:
-    """Decides whether `actor` may read `target` at block time `at_ms`, on any `StateReader`."""
+    """Decides whether `actor` may read `target` for `purpose` at block time `at_ms`."""
     return decide(decoded(state), actor, target, purpose, at_ms)
 
 
 def target(state: StateReader, record: bytes) -> Target | None:
-    """Returns the target of an access to `record`, or None if the record is unknown."""
+    """Returns a record's patient, category, author and time, or None if the record is unknown."""
     return target_of(decoded(state), record)
 
 
 def consent(state: StateReader, consent: bytes) -> ConsentEntry | None:
-    """Returns a consent, even if it has ended."""
+    """Returns the consent with this id, even if it has expired or been revoked, or None."""
     return CONSENT.get(decoded(state), consent)
 
 
 def exemptions_from(
     state: StateReader, consent: bytes, entry: ConsentEntry
 ) -> tuple[Exemption, ...]:
-    """Returns the ways in which the grantee of a denial can still read."""
+    """Returns the kinds of access, such as emergency access, that a denial does not block."""
     return exemptions(decoded(state), consent, entry)
 
 
@@ -119,8 +118,8 @@ def accesses_of(
 def newest_accesses_of(
     state: StateReader, patient: bytes, limit: int, after: bytes, period: Period
 ) -> tuple[tuple[bytes, AccessEntry], ...]:
-    """Returns the same accesses as `accesses_of`, newest first. The state can only be scanned
-    forward, so this scans growing windows back from the end of `period`, which should be recent."""
+    """Like `accesses_of`, but newest first. Since the state can only be scanned forward, this
+    searches ever longer intervals before the end of `period`, which should be close to now."""
     low, high = time_bytes(period.start_ms), time_bytes(period.end_ms)
     end_ms = period.end_ms
     if after:
@@ -142,7 +141,7 @@ def _position(access: bytes) -> bytes:
 def _logged(
     state: StateReader, patient: bytes, low: bytes, high: bytes
 ) -> Iterator[tuple[bytes, bytes]]:
-    """Yields the patient's (access id, encoded entry) pairs strictly between two positions."""
+    """Yields (access id, encoded entry) for accesses strictly between two `_position` keys."""
     prefix = ACCESS.prefix + patient
     found = (
         (key.removeprefix(ACCESS.prefix), raw)
@@ -155,8 +154,8 @@ def _logged(
 def _with_moved(
     state: StateReader, patient: bytes, own: list[tuple[bytes, bytes]], low: bytes, high: bytes
 ) -> list[tuple[bytes, AccessEntry]]:
-    """Merges `own` with the accesses to moved records between two positions, oldest first. An
-    access to a record that was moved away and back appears once, as it was logged."""
+    """Adds the accesses to misfiled records to `own`, the patient's own accesses, and sorts them by
+    time. `low` and `high` are exclusive `_position` bounds. Each access appears once."""
     moved = _moved_accesses(decoded(state), patient)
     found = {access: entry for access, entry in moved if low < _position(access) < high}
     found |= {access: ACCESS.decode(raw) for access, raw in own}
@@ -188,7 +187,7 @@ def appointments_of(
 def epoch(
     state: StateReader, owner: bytes, category: bytes, author: bytes, epoch: int
 ) -> EpochEntry | None:
-    """Returns a current or earlier epoch of K(owner, category, author), or None."""
+    """Returns the start time and sealed key of one epoch of a category key, or None."""
     found = EPOCH.get(decoded(state), owner, category, author, epoch)
     if found is not None or epoch > 0:
         return found
@@ -209,7 +208,7 @@ def releases_of(
 
 
 def release_cursor(patient: bytes, release: Release) -> bytes:
-    """Returns the value of `after` that continues a listing after `release`."""
+    """Returns the cursor that makes `releases_of` continue after the key grant `release`."""
     number = release.epoch.to_bytes(_EPOCH_BYTES, "big")
     return b"".join((patient, release.category, release.author, number, release.reader))
 
@@ -226,7 +225,7 @@ def emergency(state: StateReader, emergency: bytes) -> EmergencyEntry | None:
 
 
 def in_surge(state: StateReader, entry: EmergencyEntry) -> bool:
-    """Returns True if the organization had opened unusually many emergencies shortly before."""
+    """Returns True if this emergency was one of unusually many that its organization opened."""
     return entry.recent >= policies(decoded(state)).emergency_surge
 
 
@@ -259,9 +258,9 @@ def erasure(state: StateReader, erasure: bytes) -> ErasureEntry | None:
 def attestations(
     state: StateReader, erasure: bytes
 ) -> tuple[tuple[str, AttestationEntry | None], ...]:
-    """Returns each organization's attestation of an erasure, with None for those still missing.
+    """Returns (member id, confirmation that it deleted the data or None) pairs for an erasure.
 
-    Every member with a node must attest, unless it was admitted after the content was erased.
+    Every member with a node must confirm, unless it was admitted after the content was erased.
     """
     view = decoded(state)
     entry = ERASURE.get(view, erasure)
@@ -282,9 +281,9 @@ def attestations(
 def erased_hashes(
     state: StateReader, erasure_id: bytes, limit: int, after: bytes = b""
 ) -> tuple[bytes, ...]:
-    """Returns up to `limit` of the distinct hashes that an erasure covers, sorted, after `after`.
+    """Returns the hashes of up to `limit` attachments that nodes must delete for an erasure.
 
-    The result is empty until the erasure completes. Nodes delete these attachments, then attest.
+    They are sorted and greater than `after`. The result is empty until the erasure completes.
     """
     entry = erasure(state, erasure_id)
     if entry is None or entry.status != "erased":
@@ -300,12 +299,12 @@ def is_erased(state: StateReader, digest: bytes) -> bool:
 
 
 def local_log(state: StateReader, member: str) -> LocalLogEntry:
-    """Returns the committed head of an organization's local log of deferred accesses."""
+    """Returns the last hash and the count of the reads that `member` logged without a quorum."""
     return LOCAL_LOG.get(decoded(state), organization_owner(member)) or EMPTY
 
 
 class _Moved(NamedTuple):
-    """A record's current location, and an earlier one that it had from `since_ms` on."""
+    """A record that was moved between patients. It was filed under `before` at `since_ms`."""
 
     record: bytes
     now: Target

@@ -40,11 +40,11 @@ from ledger.state import DecodedState, StateReader, decoded
 T = TypeVar("T")
 
 EXAMINED_MAX: Final = 10_000
-"""The maximum number of accesses examined for one page."""
+"""The maximum number of access log entries that one call to `staff_accesses` scans."""
 
 
 class ListedEmergency(NamedTuple):
-    """A listed emergency, with the cursor that continues after it."""
+    """An emergency in a query result. Pass `cursor` as `after` to get the results that follow."""
 
     cursor: bytes
     emergency: bytes
@@ -52,7 +52,7 @@ class ListedEmergency(NamedTuple):
 
 
 class ListedDispute(NamedTuple):
-    """A listed dispute, with the cursor that continues after it."""
+    """A disputed access in a query result. Pass `cursor` as `after` to get the next results."""
 
     cursor: bytes
     access: bytes
@@ -60,15 +60,16 @@ class ListedDispute(NamedTuple):
 
 
 class StaffAccesses(NamedTuple):
-    """A page of accesses, oldest first. `following` is the number to continue from, or None."""
+    """A page of reads by an organization's staff, oldest first. Pass `following` as `first` to
+    `staff_accesses` to get the next page. It is None on the last page."""
 
     accesses: tuple[tuple[bytes, AccessEntry], ...]
     following: int | None
 
 
 class AccessCount(Record, frozen=True):
-    """The number of accesses with this purpose and basis. `deferred` accesses were made without a
-    quorum and committed later."""
+    """The number of logged reads with the same purpose and grounds (`basis`). `deferred` is True
+    for reads that were made without a quorum and committed later."""
 
     purpose: Purpose
     basis: BasisKind
@@ -119,8 +120,8 @@ def disputes_open(
 def erasures_open(
     state: StateReader, member: str, limit: int, after: bytes = b""
 ) -> tuple[tuple[bytes, bytes, ErasureEntry], ...]:
-    """Returns up to `limit` unfinished erasures for `member` as (cursor, id, entry), oldest
-    first."""
+    """Returns up to `limit` unfinished erasures of the patients that `member` is responsible for,
+    as (cursor, id, entry) tuples, oldest first."""
     view = decoded(state)
     cursors = _cursors(view, ERASURE_OPEN, _homes(view, member), after)
     return tuple(islice(_indexed(view, cursors, ERASURE), limit))
@@ -129,8 +130,8 @@ def erasures_open(
 def holds_open(
     state: StateReader, member: str, limit: int, after: bytes = b""
 ) -> tuple[tuple[bytes, bytes, HoldEntry], ...]:
-    """Returns up to `limit` active legal holds for `member` as (cursor, id, entry), oldest
-    first."""
+    """Returns up to `limit` active legal holds on the patients that `member` is responsible for, as
+    (cursor, id, entry) tuples, oldest first."""
     view = decoded(state)
     cursors = _cursors(view, HOLD_OPEN, _homes(view, member), after)
     return tuple(islice(_indexed(view, cursors, HOLD), limit))
@@ -139,8 +140,10 @@ def holds_open(
 def given_keys(
     state: StateReader, member: str, limit: int, after: bytes, *, from_ms: int, until_ms: int | None
 ) -> tuple[tuple[bytes, GivenKeysEntry], ...]:
-    """Returns up to `limit` (cursor, entry) pairs for the activations and recoveries that the staff
-    of `member` signed from `from_ms` to before `until_ms`, oldest first."""
+    """Lists the times that staff of `member` set a patient's first keys or began a key recovery.
+
+    Returns up to `limit` (cursor, entry) pairs in [`from_ms`, `until_ms`), oldest first.
+    """
     start = max(after, time_bytes(from_ms))
     found = GIVEN_KEYS.page(state, organization_owner(member), limit, start)
     return tuple(takewhile(lambda each: until_ms is None or each[1].given_ms < until_ms, found))
@@ -149,7 +152,7 @@ def given_keys(
 def _indexed(
     state: DecodedState, cursors: Iterator[bytes], table: Table[T, bytes]
 ) -> Iterator[tuple[bytes, bytes, T]]:
-    """Yields (cursor, id, entry) for each cursor of an index by time and id."""
+    """Yields (cursor, id, entry in `table`) for cursors that consist of a time and an id."""
     for cursor in cursors:
         entry = table.get(state, cursor[TIME_BYTES:])
         assert entry is not None, "the index names entries that exist"
@@ -157,7 +160,7 @@ def _indexed(
 
 
 def _can_substitute(state: DecodedState, member: str) -> bool:
-    """Returns True if `member` can replace a patient's hospital that is accused or has left."""
+    """Returns True if `member` may review cases that a patient's own hospital cannot review."""
     return treats_patients(state, member) or organization_of(state, member).role == "regulator"
 
 
@@ -170,7 +173,7 @@ def _homes(state: DecodedState, member: str) -> list[bytes]:
 
 
 def _reviewers(state: DecodedState, member: str) -> list[bytes]:
-    """Returns the owner ids under which cases for `member` to review may be indexed."""
+    """Returns the index keys (owner ids) to search for cases that `member` may have to review."""
     if not _can_substitute(state, member):
         return [organization_owner(member)]
     reviewers = dict.fromkeys((member, *(each.organization for each in former_members(state))))
@@ -180,7 +183,7 @@ def _reviewers(state: DecodedState, member: str) -> list[bytes]:
 def _reviews_case(
     state: DecodedState, member: str, reviewer: str | None, accused: str | None
 ) -> bool:
-    """Returns True if `member` must review a case that is indexed under one of its `_reviewers`."""
+    """Returns True if `member` must review a case against `accused`, assigned to `reviewer`."""
     is_accused = accused is not None and acting_for(state, accused) == member
     return not is_accused and reviewer_of(state, reviewer, accused) in {member, None}
 
@@ -188,7 +191,7 @@ def _reviews_case(
 def _cursors(
     state: DecodedState, index: Table[Any, bytes, int, bytes], owners: list[bytes], after: bytes
 ) -> Iterator[bytes]:
-    """Yields the (time + id) cursors that an index has under any of `owners`, in time order."""
+    """Yields the cursors (time + id) of the `index` entries of all `owners`, in time order."""
     ranges = (index.scan(state, owner, after) for owner in owners)
     yield from merge(*((cursor for cursor, _ in each) for each in ranges))
 
@@ -217,10 +220,10 @@ def staff_accesses(
     until_ms: int | None = None,
     first: int = 0,
 ) -> StaffAccesses:
-    """Returns up to `limit` accesses by the staff of `member`, or only by `actor`, logged from
-    `from_ms` to before `until_ms`, starting at number `first`.
+    """Returns up to `limit` reads by the staff of `member` logged in [`from_ms`, `until_ms`).
 
-    The number of accesses examined is bounded, so a short page is not necessarily the last.
+    `actor` selects one staff member, and `first` is the previous page's `following`. Each call
+    scans a limited number of entries, so a short page is not necessarily the last.
     """
     view = decoded(state)
     owner = organization_owner(member)
@@ -246,7 +249,7 @@ def staff_accesses(
 
 
 def access_counts(page: StaffAccesses) -> tuple[AccessCount, ...]:
-    """Counts the accesses of a page by purpose and basis."""
+    """Counts the reads in `page`, grouped by purpose, grounds and whether they were logged late."""
     counted = Counter(
         (entry.purpose, entry.basis, entry.deferred is not None) for _, entry in page.accesses
     )
@@ -254,8 +257,7 @@ def access_counts(page: StaffAccesses) -> tuple[AccessCount, ...]:
 
 
 def lists_all_accesses(state: StateReader, member: str, from_ms: int) -> bool:
-    """Returns False if staff accesses since `from_ms` may have been dropped from the bounded
-    list."""
+    """Returns True if `staff_accesses` is complete since `from_ms`. Old entries get dropped."""
     owner = organization_owner(member)
     for key, raw in state.scan(STAFF_ACCESS.prefix + owner):
         oldest_ms = logged_ms(STAFF_ACCESS.decode(raw).access)
@@ -264,7 +266,7 @@ def lists_all_accesses(state: StateReader, member: str, from_ms: int) -> bool:
 
 
 def _first_from(state: DecodedState, owner: bytes, end: int, from_ms: int) -> int:
-    """Returns the number of the first listed access at or after `from_ms`, by binary search."""
+    """Returns the sequence number of the organization's first access at or after `from_ms`."""
     low, high = 0, end
     while from_ms and low < high:
         middle = (low + high) // 2

@@ -21,7 +21,7 @@ from ledger.state import Overlay
 
 
 def changed(present: Parameters, subject: ParametersChange) -> Parameters:
-    """Returns the parameters with `subject` applied. Its names must be in `PARAMETER_RANGES`."""
+    """Returns the `present` parameters with a proposal's new values, which must be changeable."""
     return replace(present, **{each.name: each.value for each in subject.values})
 
 
@@ -43,7 +43,7 @@ def check_change(request: Request, subject: ParametersChange, field: str) -> Non
 
 
 def change(request: Request, subject: ParametersChange) -> None:
-    """Sets the parameters for the next block."""
+    """Applies an approved parameter change, which takes effect with the next block."""
     state = request.state
     proposed = changed(parameters_in(state), subject)
     highest = Parameters(*map(max, astuple(highest_parameters_in(state)), astuple(proposed)))
@@ -52,7 +52,7 @@ def change(request: Request, subject: ParametersChange) -> None:
 
 
 def check_activation(request: Request, subject: RulesActivate, field: str) -> None:
-    """Requires the version to be the next one, and not already approved."""
+    """Rejects a proposed rules version unless it follows the active one and is not yet approved."""
     active = parameters_in(request.state).rules_version
     pending = pending_activation(request.state)
     if subject.version <= (active if pending is None else pending.version):
@@ -62,14 +62,14 @@ def check_activation(request: Request, subject: RulesActivate, field: str) -> No
 
 
 def schedule(request: Request, subject: RulesActivate) -> None:
-    """Records the height at which the version takes effect."""
+    """Records the height at which an approved rules version takes effect."""
     height = request.block.height + subject.after_blocks
     entry = ActivationEntry(subject.version, subject.release, height)
     ACTIVATION.put(request.state, entry=entry)
 
 
 def end_block(state: Overlay, block: BlockContext) -> None:
-    """Switches the rules version in the parameters if the next block is its first."""
+    """Activates the approved rules version if it is scheduled to start with the next block."""
     pending = pending_activation(state)
     if pending is not None and pending.height == block.height + 1:
         following = replace(parameters_in(state), rules_version=pending.version)

@@ -33,8 +33,7 @@ HANDOVER_KINDS: Final = ("administrator", "service")
 
 
 def check_departure(state: Overlay, subject: OrganizationRelease, field: str) -> None:
-    """Rejects the removal of a validator, of a member with goods, or with an unsuitable
-    successor."""
+    """Rejects a member's removal if it is a validator, has goods, or its successor is unfit."""
     member, here = subject.organization, f"{field}.organization"
     current = VALIDATOR_SET.get(state)
     assert current is not None, "genesis writes validators"
@@ -95,8 +94,8 @@ def offer(request: Request, action: HandoverOffer) -> None:
 
 
 def accept(request: Request, action: HandoverAccept) -> None:
-    """Records the successor's confirmation of the latest offer. The rules cannot read attachments,
-    so without it a member could leave behind unusable keys."""
+    """Records that the successor can decrypt the keys that a departing member handed over. The
+    rules cannot check this themselves, because they cannot read attachments."""
     if not _signs_for(request, _succession(request, action.proposal).successor):
         raise Rejected("handover.not_party", "proposal")
     entry = HANDOVER.get(request.state, action.proposal)
@@ -106,7 +105,7 @@ def accept(request: Request, action: HandoverAccept) -> None:
 
 
 def _succession(request: Request, proposal: bytes) -> OrganizationRelease:
-    """Returns the subject of an open removal proposal that names a successor."""
+    """Returns the member removal in `proposal`, which must be open and name a successor."""
     entry = PROPOSAL.get(request.state, proposal)
     if entry is None:
         raise Rejected("proposal.unknown", "proposal")
@@ -122,7 +121,7 @@ def _signs_for(request: Request, member: str | None) -> bool:
 
 
 def give_inherited(request: Request, action: KeyInherited) -> None:
-    """Lets a successor grant or reseal a former member's key."""
+    """Lets a former member's successor grant one of that member's category keys to a reader."""
     successor = acting_for(request.state, action.author)
     if successor is None or successor == action.author or successor != request.organization:
         raise Rejected("successor.other", "author")

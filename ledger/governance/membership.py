@@ -28,16 +28,16 @@ from ledger.schema.identity import ORGANIZATION, VALIDATOR_SET
 from ledger.state import EntryReader, EntryScanner
 
 READY_HEIGHTS_MAX: Final = 1_000
-"""The maximum number of blocks that a ready node may lag behind."""
+"""The maximum number of blocks that a node may lag behind and still count as ready to vote."""
 READY_MS_MAX: Final = 600_000
-"""The maximum difference between a ready node's clock and block time."""
+"""The maximum difference between the timestamp of a readiness statement and block time."""
 
 
 def announce(request: Request, action: NodeAnnounce) -> None:
     """Registers a member's node. A validator votes with the new key from the next height on.
 
-    A validator that changes its key must have caught up. Otherwise proof of possession is enough,
-    because a node cannot connect and catch up until its certificate is on the chain.
+    A validator that changes its key must have caught up with the chain. Other nodes only prove that
+    they have the key, because a node cannot connect until its TLS certificate is on the chain.
     """
     if request.principal.kind != "administrator":
         raise Rejected("node.not_administrator", "node")
@@ -85,10 +85,10 @@ def check_removable(request: Request, member: str, field: str) -> None:
 
 
 def count_ready(request: Request, subject: Subject, shown: Sequence[SignedReadiness]) -> int:
-    """Counts the statements in `shown` that prove a node needed by `subject` is ready.
+    """Counts the nodes that a vote's readiness statements (`shown`) prove to be ready.
 
-    Stale statements do not count, nor do nodes that lack the approved or proposed rules version,
-    since they would halt. Unneeded statements are rejected to keep them off the chain.
+    Stale statements do not count, nor do nodes that lack the approved or proposed rules version.
+    Raises `Rejected` for a statement that the proposal's `subject` does not need.
     """
     required, version = (
         _required_statements(request.state, subject),
@@ -122,7 +122,7 @@ def admit(request: Request, subject: ValidatorAdmit, ready: int) -> None:
 
 
 def remove(request: Request, subject: ValidatorRemove, ready: int) -> None:
-    """Removes a validator if a quorum of the remaining validators is ready, or if forced."""
+    """Removes a validator. Unless the proposal is `forced`, a quorum of the rest must be ready."""
     remaining = _without(_validators(request.state), subject.organization)
     if not subject.forced and ready < quorum(len(remaining)):
         raise Rejected("validator.not_ready", "readiness")
@@ -130,7 +130,7 @@ def remove(request: Request, subject: ValidatorRemove, ready: int) -> None:
 
 
 def check_upgraded(request: Request, subject: RulesActivate, ready: int) -> None:
-    """Requires all validators to support the rules version, or a quorum if it is forced."""
+    """Requires all validators (a quorum, if `subject.forced`) to support the new rules version."""
     validators = _validators(request.state)
     if ready < (validators.quorum if subject.forced else validators.n):
         raise Rejected("rules.not_ready", "readiness")
@@ -144,7 +144,7 @@ def _version_needed(state: EntryReader, subject: Subject) -> int:
 
 
 def _required_statements(state: EntryReader, subject: Subject) -> Mapping[str, bytes]:
-    """Returns the members whose readiness statements `subject` needs, with their consensus keys."""
+    """Maps each member that must send a readiness statement for a proposal to its consensus key."""
     match subject:
         case ValidatorAdmit():
             node = organization_of(state, subject.organization).node

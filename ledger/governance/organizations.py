@@ -35,7 +35,7 @@ def check_joining(state: Overlay, member: Member, field: str) -> None:
 
 
 def check_admissible(state: Overlay, member: Member, field: str) -> None:
-    """Runs `check_joining`, plus the cross-member checks that `check_genesis` does for founders."""
+    """Rejects a new member if its ids or node keys are taken, or if the consortium is full."""
     check_joining(state, member, field)
     if member.node is not None:
         check_node_unique(state, member.id, member.node, f"{field}.node")
@@ -44,7 +44,7 @@ def check_admissible(state: Overlay, member: Member, field: str) -> None:
 
 
 def add_member(state: Overlay, member: Member) -> None:
-    """Writes the organization, its node and its principals. It does not become a validator."""
+    """Adds an organization, its node and its principals to the state, but not as a validator."""
     owner = organization_owner(member.id)
     entry = OrganizationEntry(
         member.id, member.name, member.role, member.encryption_key, member.node

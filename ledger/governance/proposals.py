@@ -63,8 +63,8 @@ def open_proposal(request: Request, action: ProposalOpen) -> None:
 
 
 def vote(request: Request, action: ProposalVote) -> None:
-    """Records a vote, and applies the proposal if it reaches the threshold. A deciding vote that
-    lacks required readiness statements is rejected and can be cast again."""
+    """Records a vote, and applies the proposal once enough members are in favor. If the deciding
+    vote lacks required readiness statements, it is rejected and can be cast again."""
     member = _require_administrator(request)
     entry = PROPOSAL.get(request.state, action.proposal)
     if entry is None:
@@ -95,7 +95,7 @@ def vote(request: Request, action: ProposalVote) -> None:
 def count_votes(
     state: EntryScanner, proposal: bytes, subject: Subject, rules: VotingRules
 ) -> Count:
-    """Counts the votes on a proposal, excluding suspended members and the member concerned."""
+    """Counts the votes on a proposal, excluding suspended members and the member it is about."""
     members = _members(state)
     barred = set(_ids(state, SUSPENSION))
     if (member := _abstainer(subject, len(members))) is not None:
@@ -113,8 +113,8 @@ def _members(state: EntryScanner) -> list[bytes]:
 
 
 def _abstainer(subject: Subject, members: int) -> str | None:
-    """Returns the member that may not vote on `subject`. With only two members, both vote on
-    validator changes and removals, since no member may decide alone."""
+    """Returns the member that a proposal is about, which may not vote on it, or None. If there are
+    only two members, both vote on validator changes and removals, so that neither decides alone."""
     both = OrganizationRelease | ValidatorAdmit | ValidatorRemove
     if isinstance(subject, both) and members == VOTES_MIN:
         return None
@@ -149,7 +149,7 @@ def _require_administrator(request: Request) -> str:
 
 
 def _check_subject(request: Request, subject: Subject, field: str) -> None:
-    """Rejects a subject that cannot be applied to the current state or would change nothing."""
+    """Rejects a proposed change that cannot be applied to the current state or has no effect."""
     state, member = request.state, concerned(subject)
     if member is not None and not isinstance(subject, OrganizationAdmit):
         _check_member(request, member, f"{field}.organization")

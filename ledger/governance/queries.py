@@ -17,17 +17,17 @@ def proposal(state: StateReader, proposal: bytes) -> ProposalEntry | None:
 def proposals(
     state: StateReader, limit: int, after: bytes = b""
 ) -> tuple[tuple[bytes, ProposalEntry], ...]:
-    """Returns up to `limit` (id, entry) pairs by id, including decided and expired proposals."""
+    """Returns up to `limit` proposals of any status as (id, entry) pairs, sorted by id."""
     return PROPOSAL.page(state, b"", limit, after)
 
 
 def votes_on(state: StateReader, proposal: bytes) -> tuple[VoteEntry, ...]:
-    """Returns all votes on a proposal, including those that no longer count."""
+    """Returns all votes on a proposal, even those of members since suspended or removed."""
     return tuple(vote for _, vote in VOTE.scan(state, proposal))
 
 
 def count_on(state: StateReader, proposal: bytes, entry: ProposalEntry) -> Count:
-    """Counts the votes on a proposal against the current membership."""
+    """Counts the votes on a proposal, including only members that are currently eligible."""
     return count_votes(ScannedState(state), proposal, entry.subject, voting_rules(decoded(state)))
 
 

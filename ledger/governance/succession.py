@@ -1,7 +1,7 @@
 """Looks up former members and their successors.
 
-Entries and indexes keep a former member's id, because there can be millions of them. To find who
-has a right or an obligation now, pass that id to `acting_for`.
+State entries keep referring to a former member, because there can be millions of them. To find the
+member that is now responsible for such an entry, call `acting_for`.
 """
 
 from chain.errors import Rejected
@@ -22,8 +22,8 @@ def check_not_former(state: EntryReader, member: str, field: str) -> None:
 
 
 def acting_for(state: EntryReader, member: str) -> str | None:
-    """Returns the member that now has the rights and obligations of `member`: itself or its last
-    successor. Returns None if the line of succession ended."""
+    """Returns the member that now has the rights and obligations of `member`: itself or its latest
+    successor. Returns None if it left and no current member succeeds it."""
     # A successor was still a member when its predecessor left, so there are no cycles.
     while (left := former_member(state, member)) is not None:
         if left.successor is None:

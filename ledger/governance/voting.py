@@ -1,4 +1,4 @@
-"""Counts the votes on a proposal, independently of its subject."""
+"""Counts the votes on a proposal. The count is the same for every kind of proposal."""
 
 from collections.abc import Collection, Mapping
 from typing import Final, NamedTuple
@@ -7,8 +7,8 @@ from ledger.schema.fields import ProposalStatus, Side
 from ledger.schema.policies import VotingRules
 
 VOTES_MIN: Final = 2
-"""The minimum number of votes, so that one of two members cannot suspend the other. A consortium
-with a single member needs just one, or it could never admit a second."""
+"""The fewest votes that can pass a proposal, so that one of two members cannot suspend the other. A
+consortium with a single member needs just one, or it could never admit a second."""
 
 
 class Count(NamedTuple):
@@ -21,7 +21,7 @@ class Count(NamedTuple):
 
     @property
     def status(self) -> ProposalStatus:
-        """The proposal's status. It is declined once too few voters remain to reach `needed`."""
+        """The proposal's status. It is declined as soon as it can no longer get enough votes."""
         if self.in_favor >= self.needed:
             return "enacted"
         return "declined" if self.voters - self.against < self.needed else "open"
@@ -33,7 +33,7 @@ def count(
     votes: Mapping[bytes, Side],
     rules: VotingRules,
 ) -> Count:
-    """Counts the votes of `members` (owner ids), excluding those who are `barred`."""
+    """Tallies the `votes` of `members`, ignoring members in `barred`, who may not vote."""
     voters = [member for member in members if member not in barred]
     sides = [votes.get(voter) for voter in voters]
     share = len(voters) * rules.numerator // rules.denominator + 1

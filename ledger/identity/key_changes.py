@@ -1,5 +1,5 @@
-"""The effects of a patient's or proxy's new encryption key: every epoch that the old key can open
-ends, and keys granted to it can be granted again (ADR 0040)."""
+"""Handles a change of a patient's or proxy's encryption key (ADR 0040). Category keys that the old
+key can decrypt are no longer used for new records, and can be granted again to the new key."""
 
 from typing import Final
 
@@ -22,7 +22,8 @@ WEIGHT: Final = 3 + HELD_PATIENTS_MAX
 
 
 def record_change(request: Request, person: bytes, kind: PrincipalKind) -> None:
-    """Ends the epochs of `person`, and of the patients whose data they have read as a proxy."""
+    """Records that `person` has a new encryption key. This forces new category keys for their own
+    records and for the patients whose keys they received as a proxy."""
     change = KeyChangeEntry(request.block.timestamp_ms)
     KEY_CHANGE.put(request.state, person, entry=change)
     if kind == "patient":
@@ -51,13 +52,14 @@ def changed_ms(state: EntryReader, person: bytes) -> int:
 
 
 def is_released(state: EntryReader, state_key: bytes, reader: bytes) -> bool:
-    """Returns True if a key grant exists under `state_key` for the reader's current key."""
+    """Returns True if the key grant at `state_key` exists and uses the reader's current key."""
     release = state.read(state_key, RELEASE)
     return release is not None and release.released_ms > changed_ms(state, reader)
 
 
 def write_release(request: Request, patient: bytes, state_key: bytes, entry: ReleaseEntry) -> None:
-    """Writes a key grant. A replaced grant is kept as a note, so that an erasure still finds it."""
+    """Stores a key grant. If it replaces an earlier grant, that grant's attachment is listed under
+    the patient, so that an erasure still deletes it."""
     replaced = request.state.read(state_key, RELEASE)
     if replaced is not None:
         keep_note(request, patient, replaced.sealed)

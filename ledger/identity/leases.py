@@ -1,5 +1,5 @@
-"""Short-lived signing keys for staff who sign in through their organization's identity provider
-(invariant 19 of docs/ledger.md).
+"""Leases: short-lived signing keys for staff who sign in through their organization's identity
+provider (invariant 19 of docs/ledger.md).
 
 An administrator chooses the kinds of staff that a service may lease keys to. The service checks
 with the provider before each lease. The ledger cannot verify that; it only ensures that leases
@@ -27,7 +27,7 @@ LEASE_MS_MAX: Final = 300_000
 
 
 def delegate(request: Request, action: LeaseDelegate) -> None:
-    """Sets the kinds of staff that a service may lease keys to."""
+    """Sets the kinds of staff for whom a service may issue short-lived signing keys."""
     if request.principal.kind != "administrator":
         raise Rejected("principal.not_administrator", "service")
     check_not_leased(request, "service")
@@ -39,8 +39,8 @@ def delegate(request: Request, action: LeaseDelegate) -> None:
 
 
 def lease(request: Request, action: KeyLease) -> None:
-    """Sets a key's expiry, enrolling its principal if necessary. If the principal has too many
-    keys, the oldest lease ends."""
+    """Issues or renews a staff member's short-lived signing key, enrolling them if necessary. If
+    they then have too many keys, the oldest is dropped."""
     delegation = DELEGATION.get(request.state, request.sender)
     if delegation is None or action.kind not in delegation.kinds:
         raise Rejected("lease.not_delegated", "kind")
@@ -67,5 +67,5 @@ def lease(request: Request, action: KeyLease) -> None:
 
 
 def may_lease(entry: PrincipalEntry, member: str, kind: str) -> bool:
-    """Returns True if `member` enrolled this principal through a lease, as `kind`."""
+    """Returns True if the principal is `member` staff of this `kind` and uses short-lived keys."""
     return entry.leased and (entry.organization, entry.kind) == (member, kind)

@@ -1,9 +1,9 @@
 """Rules for merging duplicate patients and separating mixed-up ones (invariant 17 of
 docs/ledger.md).
 
-After a merge, each id keeps its records, consents and proxies, so no one gains access. Denials
-apply to all merged ids, so their epochs end. A separation ends the epochs that both people could
-read, and the authors then move the misfiled records.
+After a merge, each id keeps its records, consents and proxies, so no one gains access, and denials
+apply to all merged ids. Merges and separations both force new category keys. After a separation,
+the authors move the misfiled records.
 """
 
 from collections.abc import Iterable
@@ -35,7 +35,7 @@ from ledger.state import EntryReader
 
 
 def merge(request: Request, action: PatientMerge) -> None:
-    """Links a patient, and all ids merged into that patient earlier, to the surviving id."""
+    """Merges a duplicate patient id, and any ids already merged into it, into `action.into`."""
     _check_staff(request, action.actor, (action.patient, action.into))
     if action.patient == action.into:
         raise Rejected("patient.same", "into")
@@ -62,8 +62,8 @@ def _has_keys(state: EntryReader, patient: bytes) -> bool:
 
 
 def _check_not_separated(request: Request, action: PatientMerge, earlier: Iterable[bytes]) -> None:
-    """Rejects a merge that would indirectly join two separated people. Merging them directly is
-    allowed, because that corrects a mistaken separation."""
+    """Rejects a merge that would indirectly join two patients recorded as different people. Merging
+    them directly is allowed, because that corrects a mistaken separation."""
     joined = same_person(request.state, action.into)
     for patient in (action.patient, *earlier):
         for link in links_of(request.state, patient):
@@ -123,7 +123,7 @@ def ciphertexts(state: EntryReader, record: bytes, current: RecordEntry) -> Iter
 
 
 def links_of(state: EntryReader, patient: bytes) -> tuple[PatientLink, ...]:
-    """Returns the patient's links to other patients."""
+    """Returns the links that record the patient's merges with and separations from other ids."""
     entry = PATIENT_LINKS.get(state, patient)
     return () if entry is None else entry.links
 
@@ -135,7 +135,7 @@ def survivor(state: EntryReader, patient: bytes) -> bytes:
 
 
 def same_person(state: EntryReader, patient: bytes) -> tuple[bytes, ...]:
-    """Returns all ids of the same person as `patient`, with the surviving id first."""
+    """Returns `patient` and all ids merged with it. The id that is still in use comes first."""
     used = survivor(state, patient)
     return (used, *(each.other for each in links_of(state, used) if each.kind == "replaces"))
 
@@ -146,7 +146,7 @@ def are_separated(state: EntryReader, one: bytes, other: bytes) -> bool:
 
 
 def _check_staff(request: Request, actor: bytes, patients: Iterable[bytes]) -> None:
-    """Requires the sender and `actor` to be registrars at the hospital of all `patients`."""
+    """Requires the sender and `actor` to be staff who may manage `patients` at their hospital."""
     for patient in patients:
         home = check_registered(request.state, patient, "patient").organization
         if request.organization is None or acting_for(request.state, home) != request.organization:

@@ -48,14 +48,14 @@ def add_staff(state: Overlay, principal: bytes, entry: PrincipalEntry) -> None:
 
 
 def check_not_leased(request: Request, field: str) -> None:
-    """Rejects a sender with a leased key, who could otherwise extend their privileges beyond the
-    lease or lock out the administrators who can end it."""
+    """Rejects a sender who uses a short-lived (leased) key. They could otherwise make their access
+    permanent, or lock out the administrators who can end it."""
     if request.principal.leased:
         raise Rejected("lease.needs_wallet", field)
 
 
 def check_new(state: Overlay, principal: bytes, field: str) -> None:
-    """Rejects an id that belongs to a principal or is an organization's owner id."""
+    """Rejects an id for a new principal if a principal or an organization already uses it."""
     if PRINCIPAL.get(state, principal) is not None:
         raise Rejected("principal.exists", field)
     if OWNER.get(state, principal) is not None:
@@ -63,7 +63,7 @@ def check_new(state: Overlay, principal: bytes, field: str) -> None:
 
 
 def rotate(request: Request, action: KeyRotate) -> None:
-    """Replaces a principal's keys. Old signing keys expire after the overlap."""
+    """Replaces a principal's keys. Old signing keys stay valid for `action.overlap_ms`."""
     entry = PRINCIPAL.get(request.state, action.principal)
     if entry is None:
         raise Rejected("principal.unknown", "principal")
@@ -100,8 +100,7 @@ def _check_not_just_replaced(request: Request) -> None:
 
 
 def _check_administrator_of(request: Request, principal: bytes, entry: PrincipalEntry) -> None:
-    """Requires the sender to administer this staff member. Patients' keys change only by
-    recovery."""
+    """Requires `principal` to be staff, and the sender an administrator of their organization."""
     administrator = request.principal
     if (
         administrator.kind != "administrator"
@@ -118,7 +117,7 @@ def _check_administrator_of(request: Request, principal: bytes, entry: Principal
 def _rotated_keys(
     keys: tuple[ValidKey, ...], new: bytes, now_ms: int, overlap_ms: int
 ) -> tuple[ValidKey, ...]:
-    """Returns the unexpired `keys`, capped at the end of the overlap, followed by `new`."""
+    """Returns the still-valid `keys`, set to expire within `overlap_ms`, followed by `new`."""
     end_ms = now_ms + overlap_ms
     overlapping = []
     for key in keys:

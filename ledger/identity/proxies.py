@@ -23,7 +23,7 @@ from ledger.schema.identity import PRINCIPAL, PrincipalEntry, ValidKey
 from ledger.state import EntryReader
 
 PROXY_KINDS: Final[tuple[PrincipalKind, ...]] = ("patient", "proxy")
-"""The kinds that can be appointed as proxies: people who act for themselves, never staff."""
+"""The kinds of principal that can be appointed as proxies. Staff cannot be."""
 
 
 def appoint(request: Request, action: ProxyAppoint) -> None:
@@ -51,7 +51,7 @@ def appoint(request: Request, action: ProxyAppoint) -> None:
 
 
 def check_start(request: Request, valid_from_ms: int | None, field: str) -> int:
-    """Returns the start of a validity period, by default the block time. Rejects an earlier one."""
+    """Returns `valid_from_ms`, or the block time if it is None. Rejects a start in the past."""
     if valid_from_ms is None:
         return request.block.timestamp_ms
     if valid_from_ms < request.block.timestamp_ms:
@@ -101,7 +101,7 @@ def require_patient(
 ) -> None:
     """Requires the sender to be `patient`, or a proxy with `permission` for `categories`.
 
-    `categories` is None if the action involves none, and empty if it involves all.
+    Pass None if the action involves no category, and an empty tuple if it involves all of them.
     """
     if request.sender == patient:
         if request.principal.kind != "patient":

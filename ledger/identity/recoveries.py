@@ -42,12 +42,12 @@ from ledger.schema.recovery import (
 from ledger.state import EntryReader, StateReader
 
 OVERRULE_MS_MAX: Final = 30 * 24 * 3_600_000
-"""The time limit for overruling an objection. The announced keys may belong to an impostor, so they
-must not stay one signature away from activation indefinitely."""
+"""How long a privacy officer has to overrule an objection to a key recovery. The new keys may
+belong to an impostor, so it must not remain possible to activate them indefinitely."""
 
 
 def activate(request: Request, action: PatientActivate) -> None:
-    """Sets a patient's first keys. There is no waiting period, because no one could object yet."""
+    """Sets a patient's first keys. Unlike a key recovery, this takes effect immediately."""
     check_may_give_keys(request.state, request.principal, action.patient, first=True)
     request.require_proof(action.patient, action.signing_key, "signing_key")
     _install(request, action.patient, action)
@@ -55,8 +55,7 @@ def activate(request: Request, action: PatientActivate) -> None:
 
 
 def open_recovery(request: Request, action: RecoveryOpen) -> None:
-    """Starts the waiting period. The old keys stay valid during it, so that the patient can
-    object."""
+    """Starts a key recovery. The patient can object with the old keys during a waiting period."""
     check_may_give_keys(request.state, request.principal, action.patient, first=False)
     request.require_proof(action.patient, action.signing_key, "signing_key")
     entry = RecoveryEntry(
@@ -75,7 +74,7 @@ def open_recovery(request: Request, action: RecoveryOpen) -> None:
 
 
 def _list(request: Request, patient: bytes, *, is_recovery: bool) -> None:
-    """Lists the action for privacy officers, since a patient's keys allow reading without a log."""
+    """Logs an activation or recovery for audit, since a patient's keys allow unlogged reads."""
     entry = GivenKeysEntry(patient, request.sender, request.block.timestamp_ms, is_recovery)
     request.state.write(given_keys_key(request.author, entry), GIVEN_KEYS, entry)
 
@@ -83,8 +82,8 @@ def _list(request: Request, patient: bytes, *, is_recovery: bool) -> None:
 def check_may_give_keys(
     state: EntryReader, sender: PrincipalEntry, patient: bytes, *, first: bool
 ) -> None:
-    """Requires `sender` to act for the patient's hospital, and the patient to have no keys if and
-    only if `first` is set."""
+    """Checks that `sender` may set a patient's keys for the patient's hospital. The patient must
+    have no keys yet if `first` is True, and must already have keys otherwise."""
     entry = check_registered(state, patient, "patient")
     if not _acts_for(state, sender, entry.organization):
         raise Rejected("recovery.not_hospital", "patient")
@@ -95,8 +94,8 @@ def check_may_give_keys(
 
 
 def cancel(request: Request, action: RecoveryCancel) -> None:
-    """Cancels a pending recovery; the patient keeps their keys. The hospital can also withdraw a
-    recovery after an objection, so that the objection cannot be overruled."""
+    """Cancels a pending key recovery; the patient keeps their keys. The hospital can also withdraw
+    a recovery after an objection, so that the objection cannot be overruled."""
     entry = RECOVERY.get(request.state, action.patient)
     if (
         entry is not None
@@ -114,14 +113,14 @@ def cancel(request: Request, action: RecoveryCancel) -> None:
 
 
 def may_object(state: EntryReader, patient: bytes, person: bytes, at_ms: int) -> bool:
-    """Returns True if `person` is the patient or one of their guardians."""
+    """Returns True if `person` may object to a key recovery, as the patient or their guardian."""
     entry = APPOINTMENT.get(state, patient, person)
     return person == patient or (entry is not None and entry.guardian and is_active(entry, at_ms))
 
 
 def overrule(request: Request, action: RecoveryOverrule) -> None:
-    """Restarts the waiting period without the right to object. Otherwise a thief could lock the
-    patient out permanently."""
+    """Overrules an objection to a key recovery and restarts the wait, with no further objections
+    allowed. Otherwise a thief with the old keys could lock the patient out permanently."""
     entry = RECOVERY.get(request.state, action.patient)
     if entry is None or entry.status != "objected":
         raise Rejected("recovery.not_objected", "patient")
@@ -142,7 +141,7 @@ def overrule(request: Request, action: RecoveryOverrule) -> None:
 
 
 def complete(request: Request, action: RecoveryComplete) -> None:
-    """Replaces the patient's keys with the announced ones, without an overlap."""
+    """Completes a key recovery. The new keys take effect and the old ones expire immediately."""
     entry = _waiting(request, action.patient)
     _check_same(entry, action.signing_key)
     if request.sender != action.patient:
@@ -155,8 +154,8 @@ def complete(request: Request, action: RecoveryComplete) -> None:
 
 
 def reseal(request: Request, action: KeyReseal, predecessor: bytes | None = None) -> None:
-    """Grants an epoch to the patient's current key. Patients may read all of their own data, so no
-    access is logged. `predecessor` works as in `categories.release`."""
+    """Grants a category key to a patient's new encryption key, without logging an access. If the
+    sender acts as a former member's successor, `predecessor` is that member's owner id."""
     author = predecessor or request.author
     if request.principal.kind not in RELEASER_KINDS:
         raise Rejected("key.not_author", "patient")
@@ -175,8 +174,8 @@ def reseal(request: Request, action: KeyReseal, predecessor: bytes | None = None
 
 
 def due(state: StateReader, member: str, at_ms: int, limit: int) -> tuple[WaitingEntry, ...]:
-    """Returns up to `limit` recoveries of a hospital and its predecessors that are due at
-    `at_ms`."""
+    """Returns up to `limit` key recoveries whose waiting period has ended by `at_ms`, and that
+    `member` or one of its predecessors started."""
     ranges = (
         (entry for _, entry in RECOVERY_WAITING.scan(state, organization_owner(each)))
         for each in (member, *predecessors(state, member))

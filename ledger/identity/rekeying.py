@@ -1,8 +1,8 @@
 """Rules for replacing an organization's encryption key (invariant 18 of docs/ledger.md).
 
-The ledger cannot see who a category key is sealed to, so all epochs of all authors end. They end
-immediately, and again after the overlap, during which transactions sealed to the old key may still
-arrive. Each author opens a new epoch before their next write.
+The ledger cannot see who a category key is sealed to, so every author must start a new epoch before
+their next write. Epochs end immediately, and again after a grace period (the overlap), during which
+transactions sealed to the old key may still arrive.
 """
 
 from typing import Final
@@ -28,12 +28,12 @@ _NONE: Final = RekeyingsEntry(())
 
 
 def rekeyings(state: EntryReader) -> RekeyingsEntry:
-    """Returns each member's latest key replacement."""
+    """Returns the time at which each member last replaced its encryption key."""
     return state.read(REKEYINGS.prefix, REKEYINGS) or _NONE
 
 
 def check_interval(last: Rekeying | None, at_ms: int) -> None:
-    """Rejects a replacement that comes too soon after the member's `last` one."""
+    """Rejects a member's new encryption key if its `last` one was set less than an hour ago."""
     if last is not None and at_ms < last.replaced_ms + INTERVAL_MS_MIN:
         raise Rejected("organization.rekey_too_soon", "encryption_key")
 
@@ -56,7 +56,8 @@ def rekey(request: Request, action: OrganizationRekey) -> None:
 
 
 def end_all_epochs(request: Request, member: str, overlap_ms: int) -> None:
-    """Ends all epochs now and after the overlap, so the member's old key opens no later records."""
+    """Ends all category key epochs, now and again after `overlap_ms`, so that the member's old
+    encryption key cannot decrypt later records."""
     now_ms = request.block.timestamp_ms
     others = (each for each in rekeyings(request.state).members if each.organization != member)
     made = Rekeying(member, now_ms, now_ms + overlap_ms)

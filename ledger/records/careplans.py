@@ -1,7 +1,7 @@
-"""Rules for care plans, which a clinician proposes, the patient responds to, and both report on.
+"""Rules for care plans. A clinician proposes one, the patient responds, and both report progress.
 
-The chain refers to a plan's content by a keyed reference. Only readers can tell which record it is,
-and therefore which category contains care plans.
+The chain stores only a keyed hash of the id of the record that contains the plan. Only that
+record's readers can tell which record it is, and therefore which category contains care plans.
 """
 
 from typing import Final
@@ -42,7 +42,7 @@ def propose(request: Request, action: CarePlanPropose) -> None:
 
 
 def revise(request: Request, action: CarePlanRevise) -> None:
-    """Adds the next version, which starts without a response."""
+    """Adds the next version of a care plan, to which the patient must respond again."""
     _check_clinician(request)
     entry = _current(request, action.plan)
     if request.organization != entry.organization:
@@ -76,7 +76,7 @@ def _current(request: Request, plan: bytes) -> CarePlanEntry:
 
 
 def respond(request: Request, action: CarePlanRespond) -> None:
-    """Records the patient's response to the current version, replacing an earlier response."""
+    """Records the patient's response to a care plan's current version, replacing an earlier one."""
     entry = _current(request, action.plan)
     patient = owner_of(action.plan)
     require_patient(request, patient, "care", None, "plan")

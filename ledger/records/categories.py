@@ -1,4 +1,4 @@
-"""Rules for opening and rotating category keys, and for granting them to readers whose access is
+"""Rules for creating and rotating category keys, and for granting them to readers whose access is
 already logged (invariant 4 of docs/ledger.md)."""
 
 from typing import Final
@@ -35,7 +35,7 @@ RELEASER_KINDS: Final[tuple[PrincipalKind, ...]] = (
 
 
 def open_category(request: Request, action: CategoryOpen) -> None:
-    """Opens the first epoch of a category key, with the sender as its author."""
+    """Registers an author's first key (epoch 0) for a category, so that it can write records."""
     _check_author(request)
     check_owner(request, action.owner, "owner")
     check_open(request.state, action.owner, (action.category,), "category")
@@ -52,7 +52,7 @@ def _check_author(request: Request) -> None:
 
 
 def rotate(request: Request, action: CategoryRotate) -> None:
-    """Starts the next epoch. The previous key still decrypts old records, but not new ones."""
+    """Starts a category key's next epoch. The old key cannot decrypt later records."""
     _check_author(request)
     check_open(request.state, action.owner, (action.category,), "category")
     key = CATEGORY.key(action.owner, action.category, request.author)
@@ -70,15 +70,15 @@ def rotate(request: Request, action: CategoryRotate) -> None:
 
 
 def _keep_first(request: Request, action: CategoryRotate, current: CategoryEntry) -> None:
-    """Writes the entry for epoch 0 if it is missing, so that its seals survive the rotation."""
+    """Saves epoch 0 in the epoch table if it is missing, so that rotation does not lose its key."""
     state_key = EPOCH.key(action.owner, action.category, request.author, FIRST_EPOCH)
     if request.state.read(state_key, EPOCH) is None:
         request.state.write(state_key, EPOCH, EpochEntry(0, current.seals))
 
 
 def release(request: Request, action: KeyRelease, predecessor: bytes | None = None) -> None:
-    """Grants a category key to the reader of a committed access whose basis is still active. The
-    key belongs to the sender, or to a `predecessor` that the sender succeeded."""
+    """Grants a category key to the reader of a logged access, if that access is still permitted. If
+    the sender acts as a former member's successor, `predecessor` is that member's owner id."""
     author = predecessor or request.author
     if request.principal.kind not in RELEASER_KINDS:
         raise Rejected("key.not_author", "access")
@@ -109,7 +109,7 @@ def release(request: Request, action: KeyRelease, predecessor: bytes | None = No
 def _basis_still_permits(
     request: Request, action: KeyRelease, author: bytes, access: AccessEntry
 ) -> bool:
-    """Returns True if the cited basis still lets the reader see something under this key."""
+    """Returns True if the logged access is still permitted for some data that this key encrypts."""
     targets = [Target(owner_of(action.access), action.category, author, None, None)]
     if access.records:
         found = [target_of(request.state, record) for record in access.records]

@@ -1,6 +1,6 @@
-"""Finds every attachment hash in an erasure's scope by scanning the state.
+"""Scans the state for the hashes of all attachments that an erasure covers.
 
-The rules use this to write tombstones, and nodes to find the attachments to delete.
+The rules use this to write tombstones, and nodes use it to find the attachments to delete.
 """
 
 from collections.abc import Iterator
@@ -29,9 +29,9 @@ _HASH_BYTES: Final = 32
 
 
 class Found(NamedTuple):
-    """An entry in the scope. `hash` identifies its attachment, if it has one.
+    """A state entry that an erasure covers, and the `hash` of its attachment, if it has one.
 
-    Resuming from `walk` continues after this entry.
+    Pass the cursor `walk` to `walk_scope` to continue after this entry.
     """
 
     walk: Walk
@@ -45,7 +45,7 @@ _Range = tuple[bytes, Codec[Any]]
 def walk_scope(
     state: EntryScanner, erasure: bytes, entry: ErasureEntry, walk: Walk
 ) -> Iterator[Found]:
-    """Yields the entries in an erasure's scope after `walk`, in a deterministic order."""
+    """Yields the state entries that an erasure covers, resuming after the cursor `walk`."""
     after = walk.after
     ranges = _ranges(erasure, entry)
     for place in range(walk.place, len(ranges)):

@@ -1,7 +1,7 @@
 """Rules for requesting, approving and attesting erasures (invariant 6 of docs/ledger.md).
 
-The chain keeps hashes forever, and members delete the attachments behind them. An erasure closes
-its scope and writes a tombstone for every hash in it. Each member then attests the deletion.
+The chain keeps hashes forever, so members delete the attachments instead. An erasure blocks access
+to the data and writes a tombstone for each attachment. Each member then confirms the deletion.
 """
 
 from typing import Final
@@ -40,8 +40,7 @@ from ledger.schema.record import RecordEntry
 from ledger.state import EntryReader
 
 STEP_HASHES_MAX: Final = 64
-"""The maximum number of tombstones per `erasure.approve`. Its weight in `ledger.rules` covers
-them."""
+"""The maximum number of tombstones that one `erasure.approve` writes. Its weight includes them."""
 STEP_ENTRIES_MAX: Final = 256
 """The maximum number of entries that one `erasure.approve` reads."""
 ATTESTER_KINDS: Final = ("administrator", "service")
@@ -89,7 +88,7 @@ def _open_key(home: str, erasure: bytes, entry: ErasureEntry) -> bytes:
 
 
 def approve(request: Request, action: ErasureApprove) -> None:
-    """Approves an erasure, or runs its next step."""
+    """Approves an erasure or, if it is already approved, processes its next batch of entries."""
     entry = ERASURE.get(request.state, action.erasure)
     if entry is None:
         raise Rejected("erasure.unknown", "erasure")
@@ -110,7 +109,7 @@ def approve(request: Request, action: ErasureApprove) -> None:
 
 
 def is_on_hold(state: EntryReader, erasure: bytes, entry: ErasureEntry) -> bool:
-    """Returns True if a legal hold blocks approval. An erasure that has started is not affected."""
+    """Returns True if a legal hold prevents approving this erasure. False once it is approved."""
     category = entry.category
     if entry.record is not None:
         target = target_of(state, entry.record)
@@ -120,7 +119,7 @@ def is_on_hold(state: EntryReader, erasure: bytes, entry: ErasureEntry) -> bool:
 
 
 def _begin(request: Request, erasure: bytes, entry: ErasureEntry) -> ErasureEntry:
-    """Closes the scope first, so that nothing is added while its entries are processed."""
+    """Starts an erasure by blocking reads and writes of the data that it covers."""
     if is_on_hold(request.state, erasure, entry):
         raise Rejected("erasure.on_hold", "erasure")
     if entry.record is None:
@@ -132,8 +131,8 @@ def _begin(request: Request, erasure: bytes, entry: ErasureEntry) -> ErasureEntr
 
 
 def _examine(request: Request, erasure: bytes, entry: ErasureEntry) -> ErasureEntry:
-    """Looks for records that are still under retention. If the first step finds one, the action is
-    rejected. If a later step does, the erasure is refused and the scope reopens."""
+    """Checks the next batch of records for unexpired retention periods. One in the first batch
+    rejects the action; one in a later batch refuses the erasure and unblocks the data."""
     walk = entry.walk
     for seen, found in enumerate(walk_scope(request.state, erasure, entry, walk), start=1):
         if _is_retained(request, found):
@@ -164,7 +163,7 @@ def _refuse(request: Request, erasure: bytes, entry: ErasureEntry) -> ErasureEnt
 
 
 def _write_tombstones(request: Request, erasure: bytes, entry: ErasureEntry) -> ErasureEntry:
-    """Writes tombstones, up to the limits of one step."""
+    """Writes tombstones for the next batch of attachments that the erasure covers."""
     walk, hashes = entry.walk, entry.hashes
     for seen, found in enumerate(walk_scope(request.state, erasure, entry, walk), start=1):
         if found.hash is not None and TOMBSTONE.get(request.state, found.hash) is None:

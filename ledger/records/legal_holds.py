@@ -81,7 +81,7 @@ def holds_on(state: EntryReader, patient: bytes) -> tuple[HeldScope, ...]:
 
 
 def is_held(state: EntryReader, patient: bytes, category: bytes | None) -> bool:
-    """Returns True if a legal hold blocks erasing the category or, for None, all of the data."""
+    """Returns True if a legal hold blocks erasing `category`. None means all categories."""
     return any(
         category is None or each.category is None or each.category == category
         for each in holds_on(state, patient)

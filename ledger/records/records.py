@@ -34,7 +34,7 @@ def put(request: Request, action: RecordPut) -> None:
 
 
 def amend(request: Request, action: RecordAmend) -> None:
-    """Adds the next version, under the current epoch of the author's category key."""
+    """Adds the next version of a record, encrypted with the author's current category key."""
     _check_writer(request)
     current = _current(request, action)
     content = _content(request, action)
@@ -68,7 +68,7 @@ def _current(request: Request, action: RecordAmend | RecordRetract) -> RecordEnt
 
 
 def _is_author(request: Request, record: bytes, entry: RecordEntry) -> bool:
-    """Returns True for the patient of a self-report, or the organization that wrote the record."""
+    """Returns True if the sender, or the sender's organization, wrote the record."""
     if entry.organization is None:
         return request.sender == owner_of(record)
     return request.organization == entry.organization
@@ -108,7 +108,6 @@ def _check_epoch(request: Request, owner: bytes, action: RecordPut | RecordAmend
 def _add_version(
     request: Request, record: bytes, current: RecordEntry, content: RecordContent | None
 ) -> None:
-    """Archives `current` and replaces it with the next version."""
     RECORD_VERSION.put(request.state, record, current.version, entry=current)
     request.state.write(RECORD.key(record), RECORD, _version(request, current.version + 1, content))
 

@@ -1,8 +1,8 @@
-"""Tracks which epochs of a patient's category keys are current, and which scopes are erased.
+"""Tracks which epochs of a patient's category keys are current, and which categories are erased.
 
 A revocation must end the epochs of all authors in the same block, with a bounded number of writes
 (invariant 4 of docs/ledger.md). It therefore writes one timestamp to the patient's `ScopeEntry`,
-and only epochs opened after that time are current. An erasure closes its scope in the same entry.
+and only epochs that start after that time are current. The same entry marks erased data.
 """
 
 from collections.abc import Sequence
@@ -27,7 +27,7 @@ _UNTOUCHED: Final = ScopeEntry(0, False, ())
 
 
 def scope_of(state: EntryReader, patient: bytes) -> ScopeEntry:
-    """Returns the patient's `ScopeEntry`, or an empty one if nothing was revoked or erased."""
+    """Returns the patient's revocation times and erased categories. Empty if there are none."""
     return SCOPE.get(state, patient) or _UNTOUCHED
 
 
@@ -41,7 +41,7 @@ def is_erased(scope: ScopeEntry, category: bytes | None) -> bool:
 
 
 def check_open(state: EntryReader, patient: bytes, categories: Categories, field: str) -> None:
-    """Raises `Rejected` if the patient or any of `categories` is erased."""
+    """Raises `Rejected` if all of the patient's data, or any of `categories`, is erased."""
     scope = SCOPE.get(state, patient)
     if scope is None:
         return
@@ -62,8 +62,8 @@ def set_tombstone(request: Request, erased: bytes, entry: TombstoneEntry) -> Non
 def check_fresh(
     state: EntryReader, owner: bytes, category: bytes, author: bytes, epoch: int, at_ms: int
 ) -> None:
-    """Rejects an erased category, or an epoch that a revocation or a member's key replacement has
-    ended as of block time `at_ms`."""
+    """Rejects a write if its category is erased, or if its key's `epoch` has ended by block time
+    `at_ms` because of a revocation or a member's new encryption key."""
     fresh_after_ms = rekeyings(state).fresh_after_ms(at_ms)
     scope = state.read(SCOPE.key(owner), SCOPE)
     if scope is not None:
@@ -78,14 +78,14 @@ def check_fresh(
 
 
 def revoked_ms(scope: ScopeEntry, category: bytes) -> int:
-    """Returns the last time that the patient's epochs of `category` were ended, or 0."""
+    """Returns the block time at which the keys of `category` were last invalidated, or 0."""
     own = [each.fresh_after_ms for each in scope.categories if each.category == category]
     return max([scope.fresh_after_ms, *own])
 
 
 def note_opening(request: Request, owner: bytes, category: bytes, seals: bytes) -> None:
-    """Records when epoch 0 was opened, if any epochs have been ended. An epoch without an entry
-    counts as older than every revocation."""
+    """Records when a new category's first key was created, if any revocation precedes it. Without
+    this entry, the key would count as older than the revocation and could not be used."""
     if SCOPE.get(request.state, owner) is None and not rekeyings(request.state).members:
         return
     entry = EpochEntry(request.block.timestamp_ms, seals)
@@ -93,7 +93,7 @@ def note_opening(request: Request, owner: bytes, category: bytes, seals: bytes) 
 
 
 def end_epochs(request: Request, patient: bytes, categories: Categories) -> None:
-    """Ends every existing epoch of `categories`, or of all categories if it is empty."""
+    """Forces new keys for the patient's future records in `categories` (all, if it is empty)."""
     now_ms = request.block.timestamp_ms
     scope = scope_of(request.state, patient)
     if not categories:
@@ -108,7 +108,7 @@ def end_epochs(request: Request, patient: bytes, categories: Categories) -> None
 
 
 def close(request: Request, patient: bytes, category: bytes | None, *, erased: bool) -> None:
-    """Closes a scope for an erasure, or reopens it if the erasure is refused."""
+    """Sets or clears the `erased` flag of a patient's category, or of all their data if None."""
     scope = scope_of(request.state, patient)
     if category is None:
         changed = ScopeEntry(scope.fresh_after_ms, erased, scope.categories)

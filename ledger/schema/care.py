@@ -47,7 +47,8 @@ class EmergencyReview(Record, frozen=True, tag="emergency.review"):
 
 
 class CarePlanPropose(Record, frozen=True, tag="careplan.propose"):
-    """Creates version 1 of a care plan. Only readers of the plan's record can resolve `document`.
+    """Creates version 1 of a care plan. `document` is a keyed hash of the id of the record that
+    contains the plan, so only that record's readers can find it.
 
     Sender: a clinician.
     """
@@ -103,7 +104,7 @@ class ErasureRequest(Record, frozen=True, tag="erasure.request"):
 
 
 class ErasureApprove(Record, frozen=True, tag="erasure.approve"):
-    """Approves or continues an erasure. Each step is bounded, so a large scope takes several.
+    """Approves or continues an erasure. A large erasure takes several of these actions.
 
     Sender: an administrator or auditor of the patient's hospital or of a regulator.
     """
@@ -194,7 +195,7 @@ CaseKind = Literal["emergency", "dispute", "erasure"]
 
 
 class ListedCaseEntry(Record, frozen=True):
-    """A case in an organization's history. A dispute is identified by the id of its access."""
+    """A reference to an emergency, an erasure or (by the id of its access) a dispute."""
 
     kind: CaseKind
     case: Annotated[bytes, Meta(min_length=32, max_length=40)]
@@ -227,7 +228,7 @@ ErasureStatus = Literal["requested", "examining", "burying", "erased", "refused"
 
 
 class Walk(Record, frozen=True):
-    """An erasure's cursor: the last processed key, and the index (`place`) of its key range."""
+    """An erasure's progress: the key range being scanned (`place`) and the last key processed."""
 
     place: Unsigned
     after: bytes
@@ -236,9 +237,9 @@ class Walk(Record, frozen=True):
 class ErasureEntry(Record, frozen=True):
     """The erasure of a record, a category or, if neither is set, all of a patient's data.
 
-    Approval closes the scope. In status `examining`, records are checked for unexpired retention
-    periods; if one is found, the status becomes `refused` and the scope reopens. In status
-    `burying`, tombstones are written. Members attest once the status is `erased`.
+    Approval blocks access to the data. In status `examining`, records are checked for unexpired
+    retention periods; if one is found, the status becomes `refused` and the block is lifted. In
+    status `burying`, tombstones are written. Members attest once the status is `erased`.
     """
 
     category: CategoryId | None
@@ -300,7 +301,7 @@ EMERGENCY_LATEST: Final = Table(
 EMERGENCY_REVIEW: Final = Table(
     "emergency-review/", CaseEntry, binary("reviewer") + uint64("deadline") + binary("emergency")
 )
-"""Pending reviews. The deadline precedes the id because `emergency.open` reads only the first key.
+"""Emergencies awaiting review, by reviewer and then deadline, so that the most overdue is first.
 The reviewer is all zeros (`authority.OUTSIDERS`) if the patient's hospital cannot review."""
 EMERGENCY_UNREVIEWED: Final = Table(
     "emergency-unreviewed/",
@@ -346,6 +347,6 @@ CASE_HISTORY: Final = Table(
 
 
 def case_history_key(organization: bytes, opened_ms: int, listed: ListedCaseEntry) -> bytes:
-    """Returns the key of a case in an organization's history."""
+    """Returns the state key that lists an emergency, dispute or erasure under an organization."""
     # Senders choose ids, so cases of different kinds can share one. The hash covers the kind too.
     return CASE_HISTORY.key(organization, opened_ms, sha256(CASE_HISTORY.encode(listed)).digest())

@@ -49,7 +49,7 @@ class ProxyAppoint(Record, frozen=True, tag="proxy.appoint"):
 
     `keys` is required if the proxy is not already a patient or a proxy. `powers` lists the
     permissions, and `categories` limits them (empty means all). By default the appointment starts
-    with this block and lasts until revoked. A `guardian` may object to a recovery.
+    with this block and lasts until revoked. A `guardian` may object to a key recovery.
 
     Sender: the patient. The proxy co-signs.
     """
@@ -148,7 +148,7 @@ class AccessLog(Record, frozen=True, tag="access.log"):
 
 
 class ReaderIntroduce(Record, frozen=True, tag="reader.introduce"):
-    """Tells the patient who made a logged access.
+    """Tells the patient the name of the person who read their records.
 
     `note` is the reader's name, sealed to the patient. It applies to all accesses by that reader.
 
@@ -170,7 +170,7 @@ class AccessDispute(Record, frozen=True, tag="access.dispute"):
 
 
 class AccessResolve(Record, frozen=True, tag="access.resolve"):
-    """Resolves a dispute.
+    """Resolves a dispute by recording whether the access was justified.
 
     Sender: an auditor of the patient's hospital or of a regulator, never of the organization that
     made the access. If the patient's hospital made it, an auditor of any other treating
@@ -219,7 +219,7 @@ class ProxyForEntry(Record, frozen=True):
 
 
 class ConsentEntry(Record, frozen=True):
-    """A consent as granted. `revoked_ms` is set when it is revoked."""
+    """A patient's consent as stored in the state. `revoked_ms` is set when it is revoked."""
 
     effect: Effect
     purposes: Purposes
@@ -239,9 +239,9 @@ class ConsentEntry(Record, frozen=True):
 
 
 class ConsentsEntry(Record, frozen=True):
-    """A patient's consents for one grantee that are neither revoked nor known to have expired.
+    """The ids of a patient's unrevoked consents for one organization or clinician.
 
-    Access decisions read this list. A proof that the entry is absent proves that there are none.
+    Access decisions read this list. Expired consents stay in it until the next one is granted.
     """
 
     consents: Annotated[tuple[ConsentId, ...], Meta(max_length=ACTIVE_CONSENTS_MAX)]
@@ -287,10 +287,10 @@ class AccessedContent(Record, frozen=True):
 
 
 class AccessEntry(Record, frozen=True):
-    """A logged access. `organization` is None for a patient or a proxy.
+    """An entry in the access log. `organization` is None if the reader is a patient or a proxy.
 
-    If `records` is empty, the access covers the whole category and author in `contents`. Otherwise
-    `contents` lists the distinct category keys of the records. `signer` signed on behalf of
+    `contents` lists the (category, author) pairs that were read. `records` lists the individual
+    records, or is empty if a whole category was read. `signer` signed on behalf of the reader,
     `actor`. The time of the access is part of its id.
     """
 
@@ -333,7 +333,7 @@ class ReaderEntry(Record, frozen=True):
 
 
 class LocalLogEntry(Record, frozen=True):
-    """The committed head and length of an organization's local log of deferred accesses."""
+    """The last hash and the count of the reads that an organization logged without a quorum."""
 
     head: Hash
     entries: Unsigned
@@ -348,7 +348,7 @@ CONSENT: Final = Table("consent/", ConsentEntry, binary("consent"))
 ACTIVE_CONSENTS: Final = Table(
     "consents-in-force/", ConsentsEntry, binary("patient") + binary("grantee")
 )
-"""A patient's active consents for one grantee. Access decisions read this index."""
+"""The ids of a patient's active consents for each organization or clinician."""
 ACCESS_REQUEST: Final = Table("access-request/", RequestEntry, binary("request"))
 """Access requests and the patients' decisions."""
 ACCESS: Final = Table("access/", AccessEntry, binary("access"))
@@ -361,9 +361,9 @@ DISPUTE_OPEN: Final = Table(
 """Unresolved disputes. The resolver is all zeros (`authority.OUTSIDERS`) if the patient's hospital
 cannot resolve the dispute."""
 LOCAL_LOG: Final = Table("local-log/", LocalLogEntry, binary("organization"))
-"""The committed head of each organization's local log of deferred accesses."""
+"""The last hash and the count of the reads that each organization logged without a quorum."""
 READER: Final = Table("reader/", ReaderEntry, binary("patient") + binary("reader"))
-"""Readers' names, sealed to the patient."""
+"""The names of the people who read a patient's records, encrypted for the patient."""
 STAFF_ACCESS: Final = Table(
     "staff-access/", StaffAccessEntry, binary("organization") + uint64("number")
 )

@@ -39,7 +39,7 @@ class OrganizationAdmit(Record, frozen=True, tag="organization.admit"):
 
 class OrganizationRelease(Record, frozen=True, tag="organization.release"):
     """Removes a member permanently. Either a `successor` takes over its patients and keys, or
-    `loss` describes what is lost."""
+    `loss` describes what the consortium loses because there is no successor."""
 
     organization: MemberId
     successor: MemberId | None
@@ -89,7 +89,7 @@ class ParametersChange(Record, frozen=True, tag="parameters.change"):
 
 
 class RulesActivate(Record, frozen=True, tag="rules.activate"):
-    """Activates rules `version`, `after_blocks` blocks after the deciding vote.
+    """Switches to a new rules version, `after_blocks` blocks after the vote that approves it.
 
     `release` tells operators the first software version that includes these rules. With `forced`,
     only a quorum of validators, rather than all, must show that they support them.
@@ -115,8 +115,7 @@ Subject: TypeAlias = (
 
 
 def concerned(subject: Subject) -> str | None:
-    """Returns the organization that `subject` is about, or None if it affects the whole
-    consortium."""
+    """Returns the organization that a proposal is about, or None if it affects all members."""
     match subject:
         case OrganizationAdmit():
             return subject.card.id
@@ -194,7 +193,7 @@ class VoteEntry(Record, frozen=True):
 
 
 class ActivationEntry(Record, frozen=True):
-    """An approved activation. `height` is the first block that uses rules `version`."""
+    """A rules version approved by vote. `height` is the first block that uses it."""
 
     version: RulesVersion
     release: VersionName

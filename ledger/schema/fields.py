@@ -23,25 +23,26 @@ Epoch = Annotated[int, Meta(ge=0, le=2**32 - 1)]
 """An epoch of a category key, starting at 0."""
 
 KeyCommitment = Annotated[bytes, Meta(min_length=32, max_length=32, extra=HEX)]
-"""BLAKE2b(record ‖ version, key=DEK). It ensures that all readers decrypt the same content."""
+"""A hash of a record's id and version, keyed with the record's data encryption key (BLAKE2b). It
+ensures that all readers decrypt the same content."""
 
 Reference = Annotated[bytes, Meta(min_length=32, max_length=32, extra=HEX)]
-"""A keyed hash of a record id. Resolving it takes the record's key (`client.crypto.content`)."""
+"""A keyed hash of a record id. Only holders of the record's key can tell which record it is."""
 
 ConsentId = Annotated[bytes, Meta(min_length=48, max_length=48, extra=HEX)]
-"""The patient's id, the grantee (a clinician or an organization's owner id) and 16 random bytes."""
+"""A consent's id: the patient's id, the clinician's or organization's id, and 16 random bytes."""
 
 CaseId = Annotated[bytes, Meta(min_length=32, max_length=32, extra=HEX)]
 """Identifies a request, access, emergency, plan, erasure or legal hold: patient id + 16 bytes."""
 
 AccessId = Annotated[bytes, Meta(min_length=40, max_length=40, extra=HEX)]
-"""The patient's id, the block time (8 bytes, big-endian) and 16 random bytes. Sorts by time."""
+"""A logged access's id: the patient's id, the block time (8 bytes) and 16 random bytes."""
 
 Cited = Annotated[bytes, Meta(min_length=32, max_length=48, extra=HEX)]
 """The id of the consent or emergency that an access is based on."""
 
 ProposalId = Annotated[bytes, Meta(min_length=16, max_length=16, extra=HEX)]
-"""16 random bytes, with no owner prefix."""
+"""A proposal's id: 16 random bytes."""
 
 ItemId = Annotated[bytes, Meta(min_length=16, max_length=16, extra=HEX)]
 

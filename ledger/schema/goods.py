@@ -41,7 +41,7 @@ from ledger.schema.table import (
 )
 
 BizStep = Annotated[str, Meta(min_length=1, max_length=64, pattern=r"^[!-~]+\Z")]
-"""A CBV 2.0 business step without its URI prefix, or `other` for a user-defined step."""
+"""An EPCIS business step (CBV 2.0) without its URI prefix, or `other` if user-defined."""
 Disposition = Annotated[str, Meta(min_length=1, max_length=64, pattern=r"^[!-~]+\Z")]
 
 
@@ -76,7 +76,7 @@ class ProductRegister(Record, frozen=True, tag="product.register"):
 
 
 class ProductShare(Record, frozen=True, tag="product.share"):
-    """Seals the key for a product's hidden serial numbers to another organization.
+    """Gives another organization the key that hides a product's serial numbers on the chain.
 
     Sender: an administrator or service of the product's manufacturer.
     """
@@ -87,8 +87,8 @@ class ProductShare(Record, frozen=True, tag="product.share"):
 
 
 class EventContent(Record, frozen=True):
-    """A reference to an event's document, sealed under a category key of the sender's organization.
-    Its record id is `ledger.ids.event_record`."""
+    """A reference to an encrypted EPCIS event document and to the category key that encrypts it.
+    `ledger.ids.event_record` returns its record id."""
 
     category: CategoryId
     epoch: Unsigned
@@ -154,16 +154,15 @@ HELD_BY_EVENT: Final = 32
 HELD_QUARANTINED: Final = (
     HELD_BY_CUSTODIAN | HELD_BY_MANUFACTURER | HELD_BY_REGULATOR | HELD_BY_EVENT
 )
-"""The quality hold bits in `holds`. Three quarantine bits record the role that placed the
-quarantine; the fourth is set by an adverse event from the custodian. Items that are unpacked from a
-held container inherit its bits. Expiry and recalls are looked up on lots and products instead."""
+"""The bits of `holds` that mean quarantine: one each for the custodian, the manufacturer and a
+regulator, and one that is set when the custodian's own event reports a problem. Unpacked items
+inherit their container's bits. Expiry and recalls are looked up on lots and products instead."""
 EventNumber = Unsigned
-"""An event's position in chain order, starting at 1."""
+"""The sequence number of an EPCIS event on the chain, starting at 1."""
 
 
 class History(Record, frozen=True):
-    """The events of an item or lot: the latest in `events`, and earlier ones in `pages` full
-    pages."""
+    """An item's or lot's latest event numbers, and how many `pages` of older ones are stored."""
 
     events: tuple[EventNumber, ...]
     pages: Unsigned
@@ -176,8 +175,8 @@ class PartyEntry(Record, frozen=True):
 
 
 class Recalled(Record, frozen=True):
-    """A recall of a lot or product, possibly lifted since. `source` is the recalled lot or product
-    that this one was made from, or None if the recall names it directly."""
+    """A recall that affects a lot or product, even if it was later lifted. `source` is the recalled
+    lot or product that this one was made from, or None if the recall names it directly."""
 
     recall: SupplyId
     source: ItemClass | None
@@ -198,9 +197,12 @@ class ProductEntry(Record, frozen=True):
 
 
 class LotEntry(Record, frozen=True):
-    """A lot, or a product without lots. `pieces` and `amount` are the commissioned totals, and
-    `unit` is set once there is an amount. A lot without a `gtin` stands for the output of a
-    transformation that is not a registered product (see `ledger.supply.outcomes`)."""
+    """A lot, or a product without lots.
+
+    `pieces` counts its commissioned packs, and `amount` is its commissioned quantity without serial
+    numbers, in `unit`. `gtin` is None for the output of a transformation that is not a registered
+    product (see `ledger.supply.outcomes`).
+    """
 
     gtin: Gtin | None
     expires_ms: Milliseconds | None
@@ -213,8 +215,8 @@ class LotEntry(Record, frozen=True):
 
 
 class Packed(Record, frozen=True):
-    """An item's container, with the container's `generation` and exposure at the time of
-    packing."""
+    """The container that an item is in. At the time of packing, the container had been emptied
+    `generation` times and had spent `exposure_ms` outside the temperature range."""
 
     container: Item
     generation: Unsigned
@@ -243,7 +245,7 @@ class ItemEntry(Record, frozen=True):
 
 
 class Content(Record, frozen=True):
-    """A quantity of one lot: serialized `pieces` plus an unserialized `amount`."""
+    """A quantity of one lot: `pieces` packs with serial numbers, plus an `amount` without them."""
 
     item_class: ItemClass
     pieces: Unsigned
@@ -259,6 +261,8 @@ class Span(Record, frozen=True):
 
 class ContainerEntry(Record, frozen=True):
     """The contents of a container and the devices attached to it.
+
+    Exposure is the total time spent outside the temperature range.
 
     - `contents`: totals by lot across all packing levels, sorted
     - `loose`: the unserialized amounts directly inside
@@ -285,8 +289,7 @@ class ContainerEntry(Record, frozen=True):
 
 
 class EmptiedEntry(Record, frozen=True):
-    """The state of a container when it was emptied. The state of its former contents derives from
-    it."""
+    """A snapshot of a container when it was emptied. The items that were inside inherit it."""
 
     custodian: MemberId
     holds: Unsigned
@@ -296,9 +299,8 @@ class EmptiedEntry(Record, frozen=True):
 
 
 class HoldingEntry(Record, frozen=True):
-    """The quantity of a lot at one location. `packed` is the part of `amount` that is in
-    containers, and `held` the part of the remainder that the custodian's events put on quality
-    hold."""
+    """The quantity of a lot at one location. `packed` is the part of `amount` in containers. `held`
+    is the unpacked amount that the custodian's events have put on quality hold."""
 
     pieces: Unsigned
     amount: Amount | None
@@ -307,8 +309,8 @@ class HoldingEntry(Record, frozen=True):
 
 
 class OutcomeEntry(Record, frozen=True):
-    """A link from a lot to a lot made from it. `events` counts the unreversed transformations.
-    `next` is the following link in the list, or "" at the end."""
+    """A linked-list node for a lot that was made from another lot. `events` counts the
+    transformations between the two that were not reversed. `next` names the next lot, or is ""."""
 
     next: str
     events: Unsigned
@@ -324,9 +326,8 @@ class DispensingEntry(Record, frozen=True):
 class ShipmentEntry(Record, frozen=True):
     """A shipment, identified by the number of its shipping event.
 
-    `open` is the part that has not been received, and `items` the number of outermost items in that
-    part. `received` lists the latest receiving events. `void` is true if the sender voided the
-    rest.
+    `open` lists the goods not yet received, and `items` counts the outermost items among them.
+    `received` lists the latest receiving events. `void` is true if the sender canceled the rest.
     """
 
     sender: MemberId
@@ -374,32 +375,32 @@ class EventEntry(Record, frozen=True):
 
 
 class NumberEntry(Record, frozen=True):
-    """A count or an event number. Indexes that need only the key store 0."""
+    """A stored count or event number. It is 0 in index tables where only the key matters."""
 
     number: Unsigned
 
 
 class PageEntry(Record, frozen=True):
-    """One page of a history, oldest event first."""
+    """A page of older event numbers from an item's or lot's history, oldest first."""
 
     events: Annotated[tuple[EventNumber, ...], Meta(max_length=RECENT_EVENTS_MAX)]
 
 
 class AttachedEntry(Record, frozen=True):
-    """The item that a device is attached to."""
+    """The item that a measuring device is attached to, and since when."""
 
     container: Item
     since_ms: Milliseconds
 
 
 class LooseEntry(Record, frozen=True):
-    """A loose amount in a shipment that has not been received yet."""
+    """A quantity of unpacked goods without serial numbers that is still in transit."""
 
     amount: Amount
 
 
 class ShareEntry(Record, frozen=True):
-    """The key for hidden serial numbers, sealed to an organization."""
+    """The key that hides a product's serial numbers on the chain, sealed to one organization."""
 
     sealed: Hash
     shared_ms: Milliseconds
@@ -414,7 +415,7 @@ PARTY: Final = Table("party/", PartyEntry, text("GLN"))
 PRODUCT: Final = Table("product/", ProductEntry, text("GTIN"))
 """Registered products."""
 PRODUCT_SHARE: Final = Table("product-share/", ShareEntry, text("GTIN") + binary("organization"))
-"""Keys for hidden serial numbers, sealed to the organizations they were shared with."""
+"""The keys that hide products' serial numbers, sealed to each organization that may use them."""
 LOT: Final = Table("lot/", LotEntry, text("class"))
 """Lots, and products without lots."""
 LOT_EXPIRY: Final = Table("lot-expiry/", NumberEntry, uint64("expiry") + text("class"))
@@ -432,8 +433,8 @@ HOLDING: Final = Table("holding/", HoldingEntry, terminated("class") + text("loc
 STOCKED: Final = Table("stocked/", NumberEntry, text("member"))
 """The number of lots that each member has in stock."""
 OUTCOME: Final = Table("outcome/", OutcomeEntry, terminated("source") + text("class"))
-"""Linked lists of the lots made from a source: a lot, or any lot of a product (`01/GTIN/`).
-The entry with an empty class is the head of the list."""
+"""The lots that were made from each source lot or product (`01/GTIN/`), as linked lists. The entry
+with an empty class is the head of its list."""
 DISPENSING: Final = Table(
     "dispensing/", DispensingEntry, terminated("class") + terminated("member") + uint64("event")
 )
@@ -459,7 +460,7 @@ EVENT: Final = Table("event/", EventEntry, uint64("number"))
 EVENT_NUMBER: Final = Table(
     "event-number/", NumberEntry, binary("event key") + binary("organization") + _BINDING
 )
-"""The number of the event that an organization captured under an event key."""
+"""The sequence number of each captured event, by the hash of its eventID and its organization."""
 EVENT_COUNT: Final = Table("events", NumberEntry, SINGLETON)
 """The number of captured events."""
 ATTACHED_DEVICE: Final = Table("device/", AttachedEntry, binary("device"))

@@ -26,7 +26,7 @@ StaffKind = Literal["administrator", "clinician", "device", "service", "auditor"
 LeasedKind = Literal["administrator", "auditor", "clinician"]
 """The kinds of staff who can sign in through their organization's identity provider."""
 LeasedKinds = Annotated[tuple[LeasedKind, ...], Meta(max_length=3)]
-"""A sorted list of distinct kinds."""
+"""A sorted list of distinct kinds of staff who can sign in through an identity provider."""
 
 
 class PrincipalEnroll(Record, frozen=True, tag="principal.enrol"):
@@ -69,7 +69,7 @@ class OrganizationRekey(Record, frozen=True, tag="organization.rekey"):
 
 
 class LeaseDelegate(Record, frozen=True, tag="lease.delegate"):
-    """Allows a service to lease signing keys to exactly these `kinds` of staff.
+    """Sets the `kinds` of staff for whom a service may issue short-lived (leased) signing keys.
 
     Sender: an administrator with a wallet (not a leased key).
     """
@@ -129,7 +129,7 @@ class OrganizationEntry(Record, frozen=True):
 
 
 class OwnerEntry(Record, frozen=True):
-    """The member that an owner id belongs to."""
+    """Maps an organization's owner id (its 16-byte id in state keys) back to its member id."""
 
     organization: MemberId
 
@@ -166,14 +166,14 @@ class StaffEntry(Record, frozen=True):
 
 
 class DelegationEntry(Record, frozen=True):
-    """The kinds of staff that a service may lease keys to."""
+    """The kinds of staff for whom a service may issue short-lived signing keys."""
 
     kinds: LeasedKinds
 
 
 class Rekeying(Record, frozen=True):
-    """The time at which a member replaced its encryption key or left, and the end of the
-    overlap."""
+    """The time at which a member replaced its encryption key or left. Transactions sealed to its
+    old key may still arrive until `overlap_until_ms`."""
 
     organization: MemberId
     replaced_ms: Milliseconds
@@ -181,17 +181,17 @@ class Rekeying(Record, frozen=True):
 
 
 class RekeyingsEntry(Record, frozen=True):
-    """The latest `Rekeying` of each member that has one, oldest first."""
+    """The time at which each member last replaced its encryption key or left, oldest first."""
 
     members: Annotated[tuple[Rekeying, ...], Meta(max_length=MEMBERS_MAX)]
 
     def of(self, member: str) -> Rekeying | None:
-        """Returns the latest rekeying of `member`, or None."""
+        """Returns the latest key replacement or departure of `member`, or None."""
         return next((each for each in self.members if each.organization == member), None)
 
     def fresh_after_ms(self, at_ms: int) -> int:
-        """Returns the time after which an epoch must have been opened to be current at block time
-        `at_ms`, or 0 if no member has replaced its key."""
+        """Returns the cutoff that members' key replacements impose as of block time `at_ms`, or 0.
+        Only category key epochs that started after it can be used for new records."""
         latest_ms = 0
         for each in self.members:
             over = each.overlap_until_ms <= at_ms
@@ -212,7 +212,7 @@ VALIDATOR_SET: Final = Table("validators", Validators, SINGLETON)
 ORGANIZATION: Final = Table("organization/", OrganizationEntry, text("member"))
 """Current and former members."""
 OWNER: Final = Table("organization-owner/", OwnerEntry, binary("organization"))
-"""The member id for each owner id."""
+"""Maps each organization's owner id (its 16-byte id in state keys) to its member id."""
 REKEYINGS: Final = Table("rekeyings", RekeyingsEntry, SINGLETON)
 """The times at which members replaced their encryption keys or left."""
 PRINCIPAL: Final = Table("principal/", PrincipalEntry, binary("principal"))
@@ -220,6 +220,6 @@ PRINCIPAL: Final = Table("principal/", PrincipalEntry, binary("principal"))
 STAFF: Final = Table("staff/", StaffEntry, binary("organization") + binary("principal"))
 """Each organization's staff, devices and services."""
 DELEGATION: Final = Table("delegation/", DelegationEntry, binary("service"))
-"""The kinds of staff that each service may lease keys to."""
+"""The kinds of staff for whom each service may issue short-lived signing keys."""
 SUSPENSION: Final = Table("suspension/", SuspensionEntry, binary("organization or principal"))
 """Suspended organizations and principals."""

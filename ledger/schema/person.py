@@ -53,14 +53,14 @@ class RecordMove(Record, frozen=True, tag="record.move"):
 PersonAction: TypeAlias = PatientMerge | PatientSeparate | RecordMove
 
 LINKS_MAX: Final = 16
-"""The maximum number of links from one patient to others."""
+"""The maximum number of other ids that one patient can be merged with or separated from."""
 
 LinkKind = Literal["replaced-by", "replaces", "separated"]
-"""The kind of a link. The first two values are those of FHIR's Patient.link."""
+"""How two patient ids are related. The first two values come from FHIR's Patient.link."""
 
 
 class PatientLink(Record, frozen=True):
-    """A patient's relationship to `other`, and the hospital and staff member who recorded it."""
+    """A merge with or separation from the patient `other`, and who recorded it."""
 
     other: PrincipalId
     kind: LinkKind
@@ -70,8 +70,8 @@ class PatientLink(Record, frozen=True):
 
 
 class PatientLinksEntry(Record, frozen=True):
-    """A patient's links, sorted by the other id. At most one is `replaced-by`, and a replaced
-    patient has no `replaces` links."""
+    """A patient's merges and separations, sorted by the other patient's id. A patient who was
+    merged into another has one `replaced-by` link and no `replaces` links."""
 
     links: Annotated[tuple[PatientLink, ...], Meta(max_length=LINKS_MAX)]
 

@@ -27,7 +27,7 @@ Count = Annotated[int, Meta(ge=0, le=10**12)]
 
 
 class RecallOpen(Record, frozen=True, tag="recall.open"):
-    """Recalls lots or whole products and, with `outcomes`, everything that was made from them.
+    """Recalls lots or whole products and, if `outcomes` is set, all lots made from them.
 
     If one action cannot cover everything, sending it again continues the recall.
 
@@ -42,8 +42,10 @@ class RecallOpen(Record, frozen=True, tag="recall.open"):
 
 
 class RecallAcknowledge(Record, frozen=True, tag="recall.acknowledge"):
-    """Reports an organization's response to a recall, replacing an earlier one: the quantities in
-    its custody and dispensed, and the numbers of patients identified (`resolved`) and notified.
+    """Reports an organization's response to a recall, replacing its earlier response.
+
+    `held` and `dispensed` are the recalled quantities that it still has and has dispensed.
+    `resolved` and `notified` count the affected patients that it has identified and notified.
 
     Sender: any staff except devices.
     """
@@ -66,9 +68,9 @@ class RecallClose(Record, frozen=True, tag="recall.close"):
 
 
 class QuarantinePlace(Record, frozen=True, tag="quarantine.place"):
-    """Quarantines an item, a lot or a product.
+    """Quarantines an item, a lot or a product (the `subject`).
 
-    Each organization can place one quarantine per subject, which is on hold while any remains.
+    Each organization can place one quarantine on it. It stays on hold until all are lifted.
 
     Sender: any staff, except devices, of the manufacturer, a regulator or (for an item) the
     custodian.
@@ -154,15 +156,16 @@ QualityAction: TypeAlias = (
 
 
 class Ahead(Record, frozen=True):
-    """A recall's cursor into derived lots: the link to `outcome` from the class at `position`."""
+    """Where a recall's search for derived lots resumes: at the lot `outcome`, which was made from
+    the recalled lot or product with the index `position`."""
 
     position: Unsigned
     outcome: str
 
 
 class RecallEntry(Record, frozen=True):
-    """A recall. `lifted` means that it was closed as a mistake. `covered` counts its `CoveredEntry`
-    rows, and `ahead` is None once all derived lots have been found."""
+    """A recall. `lifted` means that it was closed as a mistake. `covered` counts the lots and
+    products it covers so far. `ahead` is where the search for derived lots resumes, or None."""
 
     organization: MemberId
     scope: tuple[ItemClass, ...]
@@ -176,14 +179,14 @@ class RecallEntry(Record, frozen=True):
 
 
 class CoveredEntry(Record, frozen=True):
-    """A lot or product that a recall covers. `source` has the same meaning as in `Recalled`."""
+    """A lot or product that a recall covers, and the recalled `source` it came from, if any."""
 
     item_class: ItemClass
     source: ItemClass | None
 
 
 class AcknowledgementEntry(Record, frozen=True):
-    """An organization's latest `RecallAcknowledge`."""
+    """An organization's latest response to a recall: quantities affected and patients notified."""
 
     held: Totals
     dispensed: Totals
@@ -217,8 +220,8 @@ class ExcursionEntry(Record, frozen=True):
 
 
 class SuspectEntry(Record, frozen=True):
-    """A suspect report. It is open while `cleared` matches the item's `SuspicionEntry`, so a single
-    write closes all reports when the item is found to be genuine."""
+    """A suspect report. `cleared` is how often the item had been found genuine when it was
+    reported. The report closes when that count (`SuspicionEntry`) increases."""
 
     organization: MemberId
     item: Item
@@ -265,7 +268,7 @@ QUARANTINE: Final = Table(
 EXCURSION: Final = Table("excursion/", ExcursionEntry, text("item"))
 """The latest temperature excursion of each item."""
 EVENT_EXCURSION: Final = Table("event-excursion/", NumberEntry, uint64("event") + text("item"))
-"""The excursions that each event revealed."""
+"""The items for which each EPCIS event revealed a temperature excursion."""
 SUSPECT: Final = Table("suspect/", SuspectEntry, binary("report"))
 """Reports of suspect items."""
 SUSPECT_HOLD: Final = Table("suspect-hold/", SuspectEntry, text("item or class"))

@@ -11,7 +11,7 @@ from ledger.schema.table import Table, binary, uint32
 
 
 class CategoryOpen(Record, frozen=True, tag="category.open"):
-    """Opens epoch 0 of the category key K(owner, category, author), with the sender as the author.
+    """Registers the sender's first key (epoch 0) for a category, so that it can write records.
 
     `owner` is a patient or the sender's organization (`ledger.ids.organization_owner`). The key is
     sealed in the attachment `seals`.
@@ -62,8 +62,7 @@ class RecordRetract(Record, frozen=True, tag="record.retract"):
 
 
 class CategoryRotate(Record, frozen=True, tag="category.rotate"):
-    """Starts the next epoch of the sender's category key, sealed in `seals` to the remaining
-    readers.
+    """Starts the next epoch of the sender's category key. The attachment `seals` has the new key.
 
     Sender: any staff, or a patient for their own data.
     """
@@ -132,7 +131,7 @@ SCOPED_CATEGORIES_MAX: Final = 256
 
 
 class CategoryScope(Record, frozen=True):
-    """The equivalent of `ScopeEntry` for a single category."""
+    """Whether a category is erased, and the time after which its key epochs must have started."""
 
     category: CategoryId
     fresh_after_ms: Milliseconds
@@ -142,8 +141,8 @@ class CategoryScope(Record, frozen=True):
 class ScopeEntry(Record, frozen=True):
     """The effect of revocations and erasures on a patient's categories.
 
-    An epoch is current only if it was opened after both the patient's and the category's
-    `fresh_after_ms`, so one write ends the epochs of all authors. An `erased` scope stays closed.
+    A key epoch can be used for new records only if it started after both the patient's and the
+    category's `fresh_after_ms`. `erased` blocks all reads and writes of the patient's data.
     """
 
     fresh_after_ms: Milliseconds
@@ -169,7 +168,7 @@ class ReleaseEntry(Record, frozen=True):
 
 
 class NoteEntry(Record, frozen=True):
-    """A sealed note about a patient. Its hash is part of the key."""
+    """The time at which an action referenced an encrypted note. Its hash is in the state key."""
 
     named_ms: Milliseconds
 
@@ -183,11 +182,11 @@ RECORD: Final = Table("record/", RecordEntry, binary("record"))
 RECORD_VERSION: Final = Table("record-version/", RecordEntry, binary("record") + uint32("version"))
 """Earlier versions of records."""
 SCOPE: Final = Table("scope/", ScopeEntry, binary("patient"))
-"""Each patient's ended epochs and erased categories."""
+"""For each patient, when their category keys were last invalidated and what has been erased."""
 EPOCH: Final = Table(
     "epoch/", EpochEntry, binary("owner") + binary("category") + binary("author") + uint32("epoch")
 )
-"""Every epoch of a category key, written from the first rotation or revocation onward."""
+"""The epochs of each category key. Epoch 0 is stored only after a rotation or revocation."""
 RELEASE: Final = Table(
     "release/",
     ReleaseEntry,

@@ -23,8 +23,8 @@ class PatientActivate(Record, frozen=True, tag="patient.activate"):
 
 
 class RecoveryOpen(Record, frozen=True, tag="recovery.open"):
-    """Announces keys that will replace a patient's after a waiting period, superseding an earlier
-    recovery.
+    """Starts a key recovery, in which new keys replace a patient's lost ones after a waiting
+    period. It supersedes any earlier recovery.
 
     Sender: an administrator, clinician or service of the patient's hospital. The new key co-signs.
     """
@@ -44,9 +44,9 @@ class RecoveryCancel(Record, frozen=True, tag="recovery.cancel"):
 
 
 class RecoveryOverrule(Record, frozen=True, tag="recovery.overrule"):
-    """Overrules a thief's objection within 30 days, and restarts the waiting period.
+    """Overrules an objection to a key recovery, such as one by a thief who has the old keys.
 
-    `signing_key` identifies the recovery.
+    This is possible for 30 days and restarts the wait. `signing_key` identifies the recovery.
 
     Sender: an auditor of a regulator or of another organization that treats patients.
     """
@@ -95,8 +95,8 @@ HELD_PATIENTS_MAX: Final = 32
 
 
 class RecoveryEntry(Record, frozen=True):
-    """A patient's latest recovery. `actor` of `organization` verified the patient's identity. The
-    recovery is pending until `due_ms`; `ended_ms` is set when it leaves the status `waiting`."""
+    """A patient's latest key recovery. The staff member `actor` verified the patient's identity.
+    The waiting period ends at `due_ms`. `ended_ms` is when it was completed or canceled."""
 
     organization: MemberId
     actor: PrincipalId
@@ -110,7 +110,7 @@ class RecoveryEntry(Record, frozen=True):
 
 
 class WaitingEntry(Record, frozen=True):
-    """A pending recovery."""
+    """A patient's key recovery that the hospital can complete at `due_ms`."""
 
     patient: PrincipalId
     signing_key: PublicKey
@@ -118,8 +118,7 @@ class WaitingEntry(Record, frozen=True):
 
 
 class GivenKeysEntry(Record, frozen=True):
-    """A record that `actor` activated a patient's keys or opened a recovery, whatever its
-    outcome."""
+    """An audit entry: staff member `actor` set a patient's first keys or began a key recovery."""
 
     patient: PrincipalId
     actor: PrincipalId
@@ -140,11 +139,11 @@ class HeldKeysEntry(Record, frozen=True):
 
 
 RECOVERY: Final = Table("recovery/", RecoveryEntry, binary("patient"))
-"""Each patient's latest recovery."""
+"""Each patient's latest key recovery."""
 RECOVERY_WAITING: Final = Table(
     "recovery-waiting/", WaitingEntry, binary("hospital") + uint64("deadline") + binary("patient")
 )
-"""Each hospital's pending recoveries, earliest deadline first."""
+"""Each hospital's pending key recoveries, in the order in which their waiting periods end."""
 GIVEN_KEYS: Final = Table(
     "given-keys/",
     GivenKeysEntry,
@@ -154,16 +153,16 @@ GIVEN_KEYS: Final = Table(
     + binary("signer")
     + binary("is recovery"),
 )
-"""The activations and recoveries signed by a hospital's staff. The key includes every field of the
-entry, so that no entry can overwrite another."""
+"""An audit log of hospital staff setting a patient's first keys or starting a key recovery. The
+state key includes every field of the entry, so that no entry can overwrite another."""
 KEY_CHANGE: Final = Table("key-change/", KeyChangeEntry, binary("patient or proxy"))
 """The time of each person's latest encryption key change. Earlier key grants use an old key."""
 HELD_KEYS: Final = Table("held-keys/", HeldKeysEntry, binary("proxy"))
-"""The patients whose epochs must end when a proxy's key changes."""
+"""The patients whose category keys each proxy has. They need new keys if the proxy's changes."""
 GIVEN_KEYS_CURSOR_BYTES: Final = 8 + 16 + 16 + 1
 
 
 def given_keys_key(hospital: bytes, entry: GivenKeysEntry) -> bytes:
-    """Returns the key under which `entry` is listed for a hospital."""
+    """Returns the state key for an entry in a hospital's audit log of patient key changes."""
     kind = bytes([entry.is_recovery])
     return GIVEN_KEYS.key(hospital, entry.given_ms, entry.patient, entry.actor, kind)

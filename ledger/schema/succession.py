@@ -54,13 +54,13 @@ SuccessionAction: TypeAlias = HandoverOffer | HandoverAccept | KeyInherited
 
 
 class AdmissionEntry(Record, frozen=True):
-    """The time at which a vote admitted an organization. Founding members have no such entry."""
+    """The time at which an organization was admitted by vote. Founding members have none."""
 
     admitted_ms: Milliseconds
 
 
 class HandoverEntry(Record, frozen=True):
-    """The latest handover offer for a proposal."""
+    """A departing member's sealed keys, and whether its successor has accepted them."""
 
     encryption_key: EncryptionKey
     sealed: Hash

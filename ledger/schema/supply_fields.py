@@ -22,18 +22,17 @@ READINGS_MAX: Final = 64
 DEVICES_MAX: Final = 16
 RECALLED_MAX: Final = 64
 UNITS_MAX: Final = 64
-"""The maximum number of different units in one total."""
+"""The maximum number of different units of measure in one `Totals` value."""
 MIXED_LOTS_MAX: Final = 64
 """The maximum number of lots in one container."""
 EVENT_LOTS_MAX: Final = 256
 """The maximum number of lots that one event moves."""
 EVENT_CONTAINERS_MAX: Final = 256
-"""The maximum number of containers around the items whose quality holds one event changes."""
+"""The maximum number of enclosing containers that one event updates when quality holds change."""
 NESTED_LEVELS_MAX: Final = 8
 """The maximum number of nested containers around one item."""
 LOT_AMOUNT_MAX: Final = 10**9
-"""The maximum total amount of a lot, in units. In millionths, it still fits an `Amount`'s
-mantissa."""
+"""The maximum total amount of a lot. It fits an `Amount` even with six decimal places."""
 EXPONENT_MIN: Final = -6
 """Amounts have a resolution of one millionth of a unit. Clients round finer values."""
 
@@ -49,13 +48,13 @@ Gtin = Annotated[str, Meta(pattern=r"^[0-9]{14}\Z")]
 Gln = Annotated[str, Meta(pattern=r"^[0-9]{13}\Z")]
 
 EventKey = Hash
-"""The SHA-256 of an event's eventID, keyed if only the event's parties may recognize it."""
+"""The SHA-256 hash of an EPCIS eventID. A keyed hash is used if the id must stay private."""
 
 SupplyId = Annotated[bytes, Meta(min_length=16, max_length=16, extra=HEX)]
 """The id of a recall, report or verification: 16 random bytes."""
 
 DispenseTag = Annotated[bytes, Meta(min_length=16, max_length=16, extra=HEX)]
-"""A keyed tag that only the dispensing site can match to a patient."""
+"""An opaque tag on a dispensing event. Only the dispensing site can match it to a patient."""
 
 EventKind = Literal["object", "aggregation", "transaction", "transformation", "association"]
 EventAction = Literal["ADD", "OBSERVE", "DELETE"]
@@ -67,12 +66,11 @@ MilliCelsiusRange = tuple[MilliCelsius, MilliCelsius]
 ENDS: Final = "-"
 CONDITIONS_MAX: Final = 80
 Condition = Annotated[str, Meta(max_length=64, pattern=r"^-?[A-Za-z_]+\Z")]
-"""A persistent disposition that an event sets or (if prefixed with `ENDS`) unsets, or a sensor
-alert."""
+"""An EPCIS persistent disposition or a sensor alert. A leading "-" unsets the disposition."""
 
 
 class Amount(Record, frozen=True):
-    """`mantissa` × 10^`exponent` of a UN/CEFACT Recommendation 20 unit. The unit "" counts pieces.
+    """A quantity of `mantissa` × 10^`exponent`. `unit` is a UN/CEFACT code, or "" for pieces.
 
     The mantissa has no trailing zero unless the exponent is 0, so each value has one encoding.
     """
@@ -103,7 +101,7 @@ class ClassQuantity(Record, frozen=True):
 
 
 class LotFacts(Record, frozen=True):
-    """The lot that an event commissions. Its items count as expired from `expires_ms` (UTC) on."""
+    """A lot number and the time (UTC) from which the lot's items count as expired."""
 
     lot: Annotated[str, Meta(min_length=1, max_length=20, pattern=_PRINTABLE)]
     expires_ms: Milliseconds | None
@@ -121,9 +119,9 @@ class Reading(Record, frozen=True):
 
 
 ItemGroups = Annotated[tuple[ItemGroup, ...], Meta(max_length=GROUPS_MAX)]
-"""Groups with distinct stems, sorted by stem, with at most `NAMES_MAX` names in total."""
+"""An event's items, grouped and sorted by name prefix. At most `NAMES_MAX` items in total."""
 ClassQuantities = Annotated[tuple[ClassQuantity, ...], Meta(max_length=QUANTITIES_MAX)]
-"""Quantities of distinct classes, sorted by class."""
+"""Amounts of lots or products, sorted by name, with each one listed only once."""
 
 Status = Literal[
     "active",

@@ -32,7 +32,7 @@ def time_bytes(time: int) -> bytes:
 
 
 class KeyFormat(Generic[*Parts]):
-    """The parts of a table's keys, as (name, format, encoder). Combine formats with `+`."""
+    """The layout of a table's keys: a (name, format, encoder) tuple per part. Join with `+`."""
 
     def __init__(self, *parts: tuple[str, str, Callable[[Any], bytes]]) -> None:
         self.parts = parts
@@ -71,10 +71,10 @@ def uint64(name: str) -> KeyFormat[int]:
 
 
 class Table(Codec[E], Generic[E, *Parts]):
-    """The state entries under one key prefix. A table is also the codec for its entries.
+    """The state entries under one key prefix. A table also encodes and decodes its entries.
 
-    `key(*parts)` builds a key. Code that runs once per record or supply item passes that key to
-    `state.read` and `state.write` directly, which saves the extra call in `get` and `put`.
+    `key(*parts)` builds a key. Performance-critical code passes that key to `state.read` and
+    `state.write` directly, which saves the extra call in `get` and `put`.
     """
 
     def __init__(self, prefix: str, entry: type[E], key: KeyFormat[*Parts]) -> None:
@@ -112,10 +112,11 @@ class Table(Codec[E], Generic[E, *Parts]):
     def scan(
         self, state: StateReader, owner: bytes = b"", after: bytes = b""
     ) -> Iterator[tuple[bytes, E]]:
-        """Yields (id, entry) in key order for the keys that begin with `owner`, after id `after`.
+        """Yields (id, entry) in key order for keys that start with `owner`, resuming after id
+        `after`.
 
-        If keys have one part, the id is that part, which includes `owner`. If they have several,
-        `owner` stands for the leading parts and the id is the rest of the key.
+        If the table's keys have one part, the id is that whole part. If they have several, `owner`
+        is the encoded leading parts and the id is the rest of the key.
         """
         base = self.prefix + owner if len(self.parts) > 1 else self.prefix
         for key, raw in state.scan(self.prefix + owner, base + after if after else b""):
@@ -124,5 +125,5 @@ class Table(Codec[E], Generic[E, *Parts]):
     def page(
         self, state: StateReader, owner: bytes, limit: int, after: bytes = b""
     ) -> tuple[tuple[bytes, E], ...]:
-        """Returns the first `limit` results of `scan`."""
+        """Returns the first `limit` (id, entry) pairs of `scan(state, owner, after)`."""
         return tuple(islice(self.scan(state, owner, after), limit))
