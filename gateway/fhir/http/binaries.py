@@ -45,7 +45,7 @@ from storage.errors import QuotaExceeded
 SECURITY_CONTEXT: Final = "X-Security-Context"
 """The header that names the patient of a raw upload, as "Patient/…" (FHIR R4 §2.16.2)."""
 COMMIT_S: Final = 60.0
-"""How long to wait for a quorum to receive a large attachment."""
+"""The commit timeout for a raw upload, in seconds. A quorum must receive the attachment first."""
 _MEDIA_TYPE: Final = re.compile(
     r"[\w.+-]{1,100}/[\w.+-]{1,100}(;\s?[\w-]{1,40}=[\w.:+-]{1,60}){0,4}\Z"
 )
@@ -61,8 +61,7 @@ _BASE64_GROUP_BYTES: Final = 3 << 14
 
 @dataclass(frozen=True, slots=True, repr=False)
 class _Uploaded:
-    """Sealed content in the node's attachment store, with the details that its transaction
-    needs."""
+    """An encrypted upload in the attachment store: its keys, ciphertext hash and size in bytes."""
 
     data_key: DataKey
     key: CategoryKey
@@ -171,7 +170,6 @@ async def _resolved(context: RequestContext, resource: Resource) -> Resource:
 
 
 async def _destination(context: RequestContext, resource: Resource) -> Destination:
-    """Returns the patient and category of a Binary, using the rules for transactions."""
     entry = SingleWrite(0, None, resource, Request("POST", "Binary"))
     return await TransactionWriter(context, [entry]).destination()
 

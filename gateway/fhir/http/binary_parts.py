@@ -1,7 +1,7 @@
-"""Splits a streamed Binary into its media type, its data and its other members.
+"""Splits a streamed Binary resource into its media type, its data and its other JSON fields.
 
-Canonical JSON sorts members, so a Binary almost always starts with "contentType" and "data". Any
-other Binary is read into memory. This module knows nothing about HTTP.
+Canonical JSON sorts fields by name, so a Binary almost always starts with "contentType" and "data".
+Any other Binary is read into memory. This module knows nothing about HTTP.
 """
 
 import base64
@@ -29,7 +29,7 @@ Resource = dict[str, Value]
 
 
 def head_and_tail(media_type: str, rest: Resource) -> tuple[bytes, bytes]:
-    """Returns a Binary's canonical JSON before and after its data. `rest` has the later members."""
+    """Returns the JSON before and after a Binary's base64 data. `rest` holds its other fields."""
     before, _, after = canonical({"contentType": media_type, "data": "", **rest}).partition(
         _DATA + b'"'
     )
@@ -37,13 +37,13 @@ def head_and_tail(media_type: str, rest: Resource) -> tuple[bytes, bytes]:
 
 
 class BinaryParts:
-    """A reader for one Binary. Call `open`, then either `as_bytes` or `as_fhir` once."""
+    """Parses one streamed Binary. Call `open`, then either `as_bytes` or `as_fhir` once."""
 
     def __init__(self, chunks: AsyncIterator[bytes], backend: Backend) -> None:
         self._chunks = chunks
         self._backend = backend
         self._members: Resource = {}
-        """The members read so far, excluding streamed data."""
+        """The JSON fields read so far, excluding streamed data."""
         self._first_data: bytes | None = None
         """The first chunk of the data, or None if the whole Binary was read into memory."""
 
@@ -82,7 +82,7 @@ class BinaryParts:
         yield opening + (await self._backend.in_thread(lambda: canonical(whole)))[1:]
 
     async def _data(self) -> AsyncIterator[bytes]:
-        """Yields the JSON-escaped base64 text, then reads the remaining members."""
+        """Yields the JSON-escaped base64 text of `data`, then parses the JSON fields after it."""
         chunk = self._first_data
         if chunk is None:
             data = self._members.get("data")
@@ -114,8 +114,7 @@ class BinaryParts:
 
 
 def _decoded(text: bytes) -> tuple[bytes, bytes]:
-    """Decodes the complete base64 groups in `text`. Also returns the rest, which may end in the
-    middle of an escape."""
+    """Decodes JSON-escaped base64. Returns the bytes and any incomplete text left at the end."""
     for each in _WHITE_SPACE:
         text = text.replace(each, b"")
     text = text.replace(b"\\/", b"/")

@@ -73,7 +73,7 @@ async def _transaction(context: RequestContext, parsed: BundleRequest) -> list[E
 
 
 def _for_bundle(error: FhirProblem) -> FhirProblem:
-    """Points the issues of a ledger or network error at the whole bundle."""
+    """Returns a copy of `error` in which every issue gives "Bundle" as its location."""
     issues = (replace(each, expression=("Bundle",)) for each in error.issues)
     return FhirProblem(error.status, *issues, headers=error.headers)
 
@@ -125,7 +125,8 @@ async def _batch_entry(context: RequestContext, entry: Entry) -> EntryResponse:
 
 
 async def _read_all(context: RequestContext, entries: Sequence[Entry]) -> list[EntryResponse]:
-    """Runs reads concurrently, so that their log entries share blocks. Raises the first error."""
+    """Runs read entries concurrently, so that the access log needs fewer blocks. Raises the first
+    error that occurs."""
     responses = []
     for start in range(0, len(entries), BATCH_CONCURRENCY):
         some = [_read(context, each) for each in entries[start : start + BATCH_CONCURRENCY]]
@@ -154,7 +155,7 @@ async def _read(context: RequestContext, entry: Entry) -> EntryResponse:
 def _interaction(
     context: RequestContext, entry: Entry
 ) -> tuple[ReadInteraction, Mapping[str, str]]:
-    """Returns the interaction and path arguments for the entry's URL, after checking scopes."""
+    """Returns the read interaction and path parameters for an entry's URL. Checks token scopes."""
     assert entry.request is not None, "entries without a request are rejected earlier"
     place, path = entry.request_expression("url"), entry.request.path
     method = "POST" if entry.request.method == "POST" else "GET"

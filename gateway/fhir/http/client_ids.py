@@ -35,8 +35,8 @@ def is_client_id(fhir_id: str) -> bool:
 
 
 def ledger_id(gateway: Gateway, resource_type: str, fhir_id: str) -> str:
-    """Returns the ledger id for an alias, or `fhir_id` itself if it is not a known alias. Prefers a
-    record that is not deleted. Blocks."""
+    """Returns the ledger id for a client-assigned id, or `fhir_id` itself if no record has it. If
+    several records have it, prefers one that is not deleted. Does blocking I/O."""
     if not is_client_id(fhir_id):
         return fhir_id
     records = gateway.record_index.with_suffix(_suffix(gateway, resource_type, fhir_id))
@@ -44,14 +44,14 @@ def ledger_id(gateway: Gateway, resource_type: str, fhir_id: str) -> str:
 
 
 def exists(gateway: Gateway, resource_type: str, own_id: str) -> bool:
-    """Returns whether a resource that is not deleted has this alias. Blocks."""
+    """Returns whether a non-deleted resource has the client-assigned id `own_id`. Blocking."""
     record = to_record(ledger_id(gateway, resource_type, own_id))
     return record is not None and _is_current(gateway, record)
 
 
 def new_record(gateway: Gateway, owner: bytes, resource_type: str, own_id: str) -> bytes:
-    """Returns a new record id for this alias. Part of it is random, because the ledger never reuses
-    an id but an alias can be reused after a delete."""
+    """Returns a new record id for the client-assigned id `own_id`. Part of it is random, because
+    the ledger never reuses an id but a client may reuse its own after a delete."""
     fresh = gateway.submitter.random(16 - SUFFIX_BYTES)
     return new_record_id(owner, fresh + _suffix(gateway, resource_type, own_id))
 
@@ -67,7 +67,8 @@ def _is_current(gateway: Gateway, record: bytes) -> bool:
 
 
 def resolve_urls(gateway: Gateway, entries: Sequence[Entry]) -> list[Entry]:
-    """Replaces aliases in request URLs with ledger ids. A PUT to a new alias gets no id. Blocks."""
+    """Replaces client-assigned ids in the entries' request URLs with ledger ids. For a PUT that
+    creates a resource, `request.id` becomes None. Does blocking I/O."""
     resolved, seen = [], set()
     for entry in entries:
         request = entry.request
@@ -92,7 +93,7 @@ def resolve_urls(gateway: Gateway, entries: Sequence[Entry]) -> list[Entry]:
 
 
 def resolve_references(context: RequestContext, entries: Sequence[Entry]) -> list[Entry]:
-    """Replaces aliases with ledger ids in references that point outside the bundle. Blocks."""
+    """Replaces client-assigned ids with ledger ids in references to stored resources. Blocking."""
     base, look_up = context.base, cache(partial(ledger_id, context.gateway))
     inside = {
         (each.resource["resourceType"], each.resource.get("id"))
@@ -122,7 +123,7 @@ def resolve_references(context: RequestContext, entries: Sequence[Entry]) -> lis
 
 
 def _is_from_elsewhere(entry: Entry, base: str) -> bool:
-    """Returns whether the entry's relative references mean another server (FHIR R4 §2.36.4.1)."""
+    """Returns whether the entry's `fullUrl` is on another server (FHIR R4 §2.36.4.1)."""
     return entry.full_url is not None and not entry.full_url.startswith((f"{base}/", "urn:"))
 
 
@@ -133,8 +134,10 @@ def parse_search(
     *,
     lenient: bool = False,
 ) -> Query:
-    """Like `parse_query`, but resolves aliases in the criteria. Links keep the aliases, because a
-    ledger id would reveal the patient's pseudonym to a caller who finds nothing. Blocks."""
+    """Parses a search, replacing client-assigned ids in its criteria with ledger ids. Blocking.
+
+    Paging links keep the client's ids, because a ledger id reveals the patient's pseudonym.
+    """
     gateway = context.gateway
     look_up = cache(partial(ledger_id, gateway))
 

@@ -42,11 +42,10 @@ Resource = dict[str, Value]
 
 
 class OmittedRecords:
-    """The records that the caller may see but that failed to open during one search.
+    """Tracks the records left out of a search result because they could not be read.
 
-    Any member can write an unreadable record, and any author's node can be down. Neither may hide
-    the patient's other records or look like an empty result. `undecided` mirrors
-    `RowFilter.incomplete`.
+    A record may be corrupt, or its author's node may be down. The search then returns the other
+    records with a warning. `undecided` is true if some consents have not been evaluated yet.
     """
 
     def __init__(self) -> None:
@@ -59,7 +58,7 @@ class OmittedRecords:
     def keep_opened(
         self, outcomes: Iterable[tuple[bytes, Opened | ReadError]]
     ) -> dict[bytes, Opened]:
-        """Returns the records that opened, and remembers those that should have but did not."""
+        """Returns the decrypted records, and notes any unavailable, corrupt or oversized ones."""
         opened = {}
         for record, outcome in outcomes:
             self._errors.pop(record, None)
@@ -70,8 +69,7 @@ class OmittedRecords:
         return opened
 
     def raise_if_unavailable(self) -> None:
-        """Raises `Unavailable` if a record may open later. Call this instead of returning
-        nothing."""
+        """Raises `Unavailable` if an omitted record is only temporarily unavailable."""
         for error in self._errors.values():
             if isinstance(error, Unavailable):
                 raise error
@@ -143,7 +141,7 @@ class RequestContext:
         return replace(self.fresh(), call=replace(self.call, arguments=arguments), entry=entry)
 
     def fresh(self) -> "RequestContext":
-        """Returns a copy with no omitted records, because batch entries share one context."""
+        """Returns a copy with an empty `omitted` list, so that batch entries don't share one."""
         return replace(self, omitted=OmittedRecords())
 
     async def in_thread(self, work: Callable[[], T]) -> T:
@@ -155,14 +153,14 @@ class RequestContext:
 
     @contextmanager
     def view(self) -> Iterator[View]:
-        """Opens a view of the record index for a response that lists resources, and so must warn if
-        it is incomplete. Blocks."""
+        """Opens the caller's view of the record index. If the view is incomplete, flags this in
+        `omitted` so that the response includes a warning. Does blocking I/O."""
         with self.gateway.record_index.view(self.requester) as view:
             self.omitted.undecided |= view.row_filter.incomplete
             yield view
 
     def may(self, permissions: str, resource_type: str) -> bool:
-        """Returns whether the token's scopes grant `permissions` on `resource_type`."""
+        """Returns whether the token's scopes grant `permissions` (such as "rs") on the type."""
         return self.call.authenticated.has_fhir_scope(permissions, resource_type)
 
     def require(self, permissions: str, resource_type: str, expression: str) -> None:
@@ -211,7 +209,7 @@ class RequestContext:
 
 
 def base_of(call: Call) -> str:
-    """Returns the base URL to use in responses. It only ever has one of this node's host names."""
+    """Returns the FHIR base URL for responses, always with one of this node's own host names."""
     return f"{call.api.base_url(call.request)}{BASE}"
 
 
@@ -243,7 +241,7 @@ def as_handler(
 
 
 def compressed(body: bytes) -> bytes:
-    """Compresses `body` with gzip at a fast level. Blocks."""
+    """Compresses `body` with gzip at a fast level. Call this from a worker thread."""
     return gzip.compress(body, compresslevel=3, mtime=0)
 
 

@@ -55,7 +55,7 @@ def respond(error: Exception) -> web.Response:
 
 
 def to_problem(error: Exception) -> FhirProblem:  # noqa: PLR0911 - one branch per error type
-    """Converts any exception to a `FhirProblem` in which every issue has an expression."""
+    """Converts any exception to a `FhirProblem` in which every issue has an error location."""
     match error:
         case FhirProblem():
             return _with_expression(error)
@@ -122,7 +122,8 @@ def unknown(expression: str = "http.id") -> FhirProblem:
 
 
 def denied(decision: Decision, expression: str = "http.id") -> FhirProblem:
-    """Returns the error for a denied read, listing the consents considered, deciding one first."""
+    """Returns the error for a denied read. It lists the consents that were evaluated, starting with
+    the one that decided the result."""
     error = from_denial(decision, expression)
     considered = tuple(
         Issue(
@@ -154,7 +155,7 @@ def _of_problem(found: Problem) -> FhirProblem:
 
 
 def _place(found: Problem) -> str:
-    """Returns the expression for a header or parameter, as "http.<name>" (FHIR R4 §2.28.9.1)."""
+    """Returns the error's location in the request, as "http.<name>" (FHIR R4 §2.28.9.1)."""
     kind, _, name = found.field.partition(".")
     if kind in {"header", "path", "query"} and name:
         return f"http.{name}"

@@ -1,7 +1,7 @@
 """`Patient/{id}/$everything`, which returns all of a patient's records that the caller may see.
 
-The first request logs one access per category and author before opening anything. Filters and later
-pages are served from the record index, like a search.
+The first request logs one access per category and author before decrypting anything. Filters and
+later pages are served from the record index, like a search.
 """
 
 from collections.abc import Iterator, Mapping
@@ -39,12 +39,13 @@ _CARE_DATES: Final = (
     "authored",
     "created",
 )
-"""The first of these search parameters that a type has gives the date of care."""
+"""Date parameters, by priority. `start` and `end` filter on the first one that a type has."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Parameters:
-    """Parsed parameters. `count` 0 means no paging; `outside` matches the dates to exclude."""
+    """The parsed parameters of `$everything`. A `count` of 0 disables paging. `outside` is a FHIR
+    date search value that matches the records to exclude."""
 
     owner: bytes
     since_ms: int | None
@@ -55,7 +56,7 @@ class _Parameters:
 
 @dataclass(frozen=True, slots=True, repr=False)
 class _Page:
-    """One page of opened records, out of `total`."""
+    """One page of decrypted records. `total` is the number of records on all pages."""
 
     records: tuple[bytes, ...]
     opened: Mapping[bytes, Opened]
@@ -100,8 +101,8 @@ async def _page(
 
 
 async def _opened(context: RequestContext, owner: bytes) -> dict[bytes, Opened]:
-    """Opens and indexes every record of the patient that the caller may see, including those under
-    merged pseudonyms. Logs one access per category and author."""
+    """Decrypts and indexes every record of the patient that the caller may see, including those
+    under merged pseudonyms. Logs one access per category and author."""
     persons = await pseudonyms(context, [owner])
     opened: list[Opened] = []
     denied: list[Denied] = []
@@ -136,7 +137,7 @@ def _records(context: RequestContext, parameters: _Parameters) -> tuple[bytes, .
 
 
 def _outside(context: RequestContext, view: View, parameters: _Parameters) -> Iterator[bytes]:
-    """Yields the records of care that ended before `start` or began after `end`."""
+    """Yields the records whose clinical date is entirely outside the requested date range."""
     for each in set(parameters.types or SUPPORTED) - LASTING_TYPES:
         known = parameters_of(each)
         name = next((name for name in _CARE_DATES if name in known), None)

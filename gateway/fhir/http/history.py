@@ -37,7 +37,7 @@ _PARAMETERS: Final = ("_at", "_count", "_since", "_page")
 
 @dataclass(frozen=True, slots=True)
 class _Selection:
-    """Selects `count` versions written since `since_ms` that were current at some point in `at`."""
+    """The filters of a history request: `_count`, `_since` (in Unix ms) and `_at`."""
 
     count: int
     since_ms: int | None
@@ -52,7 +52,7 @@ class _Selection:
         )
 
     def numbers(self, state: StateReader, record: bytes) -> range:
-        """Returns the selected version numbers, oldest first. Timestamps never decrease."""
+        """Returns the record's version numbers that match `_since` and `_at`, oldest first."""
         current = queries.record(state, record)
         every = range(1, 1 if current is None else current.version + 1)
 
@@ -169,8 +169,8 @@ def _bundle(
 def _entry(
     context: RequestContext, version: Version, outcome: Opened | ReadError | None
 ) -> Resource | None:
-    """Returns the history entry, or None if the caller may not see this version. A version that
-    fails to open is still listed, with the reason in `response.outcome`."""
+    """Returns the Bundle entry for a version, or None if the caller may not see it. A version that
+    cannot be read is still listed, with the reason in `response.outcome`."""
     url = f"{version.type}/{record_id(version.record)}"
     method, status = ("POST", "201") if version.version == 1 else ("PUT", "200")
     if version.deleted:

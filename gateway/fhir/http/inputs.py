@@ -23,7 +23,8 @@ _LISTS: Final = frozenset({"_type", "type", "profile"})
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Inputs:
-    """Parameter values in URL syntax. The accessors raise `FhirProblem` (400) for invalid ones."""
+    """The parameters of an operation or history request, as query-string values. The accessors
+    raise `FhirProblem` (400) for invalid values."""
 
     context: RequestContext
     values: Mapping[str, str]
@@ -49,7 +50,7 @@ class Inputs:
         return Inputs(context, values)
 
     def instant(self, name: str) -> int | None:
-        """Returns an instant in Unix milliseconds. A space is read as an unescaped plus sign."""
+        """Parses parameter `name` as an instant in Unix ms. A space is read as an unescaped "+"."""
         if name not in self.values:
             return None
         at_ms = to_milliseconds(self.values[name].replace(" ", "+"))
@@ -58,7 +59,7 @@ class Inputs:
         return at_ms
 
     def date(self, name: str) -> DateRange | None:
-        """Returns a date of any precision. The gateway's time zone applies if it has none."""
+        """Parses parameter `name` as a date range, by default in the gateway's time zone."""
         if name not in self.values:
             return None
         found = parse_date(self.values[name], self.context.gateway.time_zone)
@@ -67,7 +68,7 @@ class Inputs:
         return found
 
     def count(self, most: int) -> int | None:
-        """Returns `_count`, capped at `most`."""
+        """Returns the page size requested with `_count`, capped at `most`, or None if absent."""
         text = self.values.get("_count")
         if text is None:
             return None
@@ -76,11 +77,11 @@ class Inputs:
         return min(int(text), most)
 
     def position(self) -> Position | None:
-        """Returns the position at which the page starts, or None for the first page."""
+        """Returns the paging cursor from the `_page` token, or None for the first page."""
         return open_position(self.values[PAGE], *self._binding()) if PAGE in self.values else None
 
     def links(self, following: Position | None) -> list[Value]:
-        """Returns Bundle.link for this page and, if there is one, the page at `following`."""
+        """Returns the Bundle's "self" link, plus a "next" link if given the cursor `following`."""
         pages = {"self": self.values.get(PAGE)}
         if following is not None:
             pages["next"] = seal_position(following, *self._binding())

@@ -73,8 +73,6 @@ _NO_OWNER: Final = bytes(16)
 
 @dataclass(frozen=True, slots=True, repr=False)
 class LedgerResource:
-    """A resource built from a ledger entry."""
-
     resource: Resource
     version: int
     updated_ms: int
@@ -82,7 +80,7 @@ class LedgerResource:
 
 @dataclass(frozen=True, slots=True, repr=False)
 class LedgerFound:
-    """One page of ledger resources."""
+    """One page of Consent, AuditEvent or Provenance search results."""
 
     found: SearchResult
     resources: tuple[Resource, ...]
@@ -97,7 +95,7 @@ class _Candidate:
 
 
 class _ResourceBuilder:
-    """Builds ledger resources from one state, and decides which of them the requester may see."""
+    """Builds Consents, AuditEvents and Provenances from ledger state, and checks who sees them."""
 
     def __init__(
         self, context: RequestContext, state: DecodedState, view: View | None = None
@@ -119,17 +117,20 @@ class _ResourceBuilder:
         return self._known[patient]
 
     def may_see_access(self, access: bytes, entry: AccessEntry) -> bool:
-        """Allows accesses to known patients and, for a privacy officer, those by their staff."""
+        """Returns whether the requester may see an access log entry. They must pass `may_know_of`
+        for its patient, or be a privacy officer of the organization that made the access."""
         is_own = self._is_auditing and entry.organization == self.our_member
         return is_own or self.may_know_of(owner_of(access))
 
     def may_see_consent(self, consent: bytes) -> bool:
-        """Allows consents of known patients, and those naming the requester or our member."""
+        """Returns whether the requester may see a consent. It must name them or this node's
+        organization, or they must pass `may_know_of` for its patient."""
         is_named = is_grantee(consent, self._reader, self.our_member)
         return is_named or self.may_know_of(owner_of(consent))
 
     def may_see_request(self, request: bytes, entry: RequestEntry) -> bool:
-        """Allows requests to known patients, and those made by our organization."""
+        """Returns whether the requester may see an access request. This node's organization must
+        have made it, or they must pass `may_know_of` for its patient."""
         return entry.organization == self.our_member or self.may_know_of(owner_of(request))
 
     def consent(self, consent: bytes, entry: ConsentEntry) -> Resource:
@@ -164,7 +165,7 @@ class _ResourceBuilder:
 
 
 async def read(context: RequestContext, resource_type: str, fhir_id: str) -> LedgerResource:
-    """Returns the resource with this id, or raises `FhirProblem` (404)."""
+    """Returns the Consent, AuditEvent or Provenance with this id, or raises `FhirProblem` (404)."""
     if resource_type == "Provenance":
         return await _read_provenance(context, fhir_id)
 
@@ -211,7 +212,7 @@ def _ledger_resource(resource: Resource) -> LedgerResource:
 
 
 def exists(state: EntryReader, resource_type: str, fhir_id: str) -> bool:
-    """Returns whether the ledger resource exists, whether or not the requester may see it."""
+    """Returns whether a Consent, AuditEvent or Provenance exists, ignoring permissions."""
     match resource_type:
         case "AuditEvent":
             access = to_access(fhir_id)
@@ -262,7 +263,7 @@ def to_access_request(context: RequestContext, step: Step) -> AccessRequest:
 
 
 def requested_consent(context: RequestContext, request: AccessRequest) -> LedgerResource:
-    """Returns the Consent for a committed access request. Blocks."""
+    """Returns the `proposed` Consent that represents a committed access request. Blocking."""
     with context.call.backend.store.snapshot() as snapshot:
         state = DecodedState(snapshot)
         entry = ACCESS_REQUEST.get(state, request.request)
@@ -271,7 +272,7 @@ def requested_consent(context: RequestContext, request: AccessRequest) -> Ledger
 
 
 async def find(context: RequestContext, query: Query, position: Position | None) -> LedgerFound:
-    """Returns the page of `query` at `position`."""
+    """Searches Consents, AuditEvents or Provenances. Returns the page after cursor `position`."""
     _check_simple(query)
     _check_audit(context, query)
     if query.type == "Provenance":
@@ -339,7 +340,7 @@ def _candidates(builder: _ResourceBuilder, view: View, query: Query) -> Iterator
 
 
 def _consents(builder: _ResourceBuilder, view: View, owner: bytes) -> Iterator[_Candidate]:
-    """Yields the visible consents and requests of `owner`, or of all patients if it is empty."""
+    """Yields a patient's visible consents and access requests. An empty `owner` means everyone."""
     for key, raw in view.state.scan(CONSENT.prefix + owner):
         consent = key.removeprefix(CONSENT.prefix)
         if builder.may_see_consent(consent):
@@ -351,8 +352,7 @@ def _consents(builder: _ResourceBuilder, view: View, owner: bytes) -> Iterator[_
 
 
 def _check_audit(context: RequestContext, query: Query) -> None:
-    """Raises `FhirProblem` unless an AuditEvent search names a patient or is a privacy
-    officer's."""
+    """Raises `FhirProblem` if anyone but a privacy officer searches all patients' AuditEvents."""
     named = scope_of(query).owners or any(name == "_id" for name, _ in query.used)
     if query.type != "AuditEvent" or named or context.call.may(Scope.LEDGER_AUDIT):
         return
@@ -447,8 +447,8 @@ async def _read_provenance(context: RequestContext, fhir_id: str) -> LedgerResou
 
 
 async def _type_for(context: RequestContext, record: bytes) -> str:
-    """Returns a record's resource type. If it is not indexed, the record is opened and the access
-    logged. Raises the same errors as `AuditedReader.open`."""
+    """Returns a record's resource type. If the record is not indexed, decrypts it and logs the
+    access. Raises the same errors as `AuditedReader.open`."""
     decision = await context.gateway.reader.decision(context.requester, record)
     if decision is not None and not decision.permit:
         raise Erased if decision.why == "scope.erased" else Denied(decision)
@@ -493,7 +493,8 @@ async def _find_provenance(
 
 
 async def _targets(context: RequestContext, query: Query) -> list[bytes]:
-    """Returns the records whose Provenance is requested. Raises `FhirProblem` if there are none."""
+    """Returns the ids of the records whose Provenance the query asks for. Raises `FhirProblem` if
+    the query has no `target`, `patient` or `_id` parameter."""
     named = [
         found[0]
         for name, value in query.used
@@ -552,8 +553,7 @@ def _provenances(context: RequestContext, records: Sequence[bytes]) -> list[_Can
 
 
 async def provenance_of(context: RequestContext, query: Query, page: Page) -> list[Resource]:
-    """Returns the Provenance that `_revinclude=Provenance:target` adds for each version on a
-    page."""
+    """Returns a Provenance for each result on `page`, if `_revinclude` asks for them."""
     wanted = any(each.source == "Provenance" for each in query.revincludes)
     if not wanted or not context.may("r", "Provenance"):
         return []

@@ -3,16 +3,16 @@
 from typing import Final
 
 DOCUMENT_BYTES_MAX: Final = 8 << 20
-"""The largest resource or bundle, as JSON."""
+"""The maximum size of a resource or bundle, in bytes of JSON."""
 SEARCH_FORM_BYTES_MAX: Final = 1 << 16
 EVERYTHING_RECORDS_MAX: Final = 10_000
 """The most records that `$everything` returns. Clients can narrow it with `_type` or `_since`."""
 LEDGER_SCAN_MAX: Final = 5_000
-"""The most consents or accesses that one search examines."""
+"""The most consents or access log entries that one search examines."""
 HISTORY_VERSIONS_MAX: Final = 100
 """The most versions on one page of history."""
 BINARY_BYTES_MAX: Final = 256 << 20
-"""The largest Binary. The consortium's limit for attachments may be lower."""
+"""The maximum size of a Binary in bytes. The consortium's limit for attachments may be lower."""
 CHUNK_BYTES: Final = 1 << 16
 """The most bytes of a stream written at a time."""
 CHUNK_S_MAX: Final = 30.0

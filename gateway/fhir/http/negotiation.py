@@ -21,7 +21,7 @@ JSON_TYPES: Final = (FHIR_JSON, "application/json")
 PURPOSE_HEADER: Final = "Purpose-Of-Use"
 DEFAULT_PURPOSE: Final[Purpose] = "TREAT"
 FORMATS: Final = frozenset({"json", "application/json", FHIR_JSON, "application/fhir json"})
-"""Values of `_format`. Many clients do not escape "+", which a query string decodes as a space."""
+"""The accepted `_format` values. One has a space, because many clients do not escape "+"."""
 _ACCEPTED: Final = frozenset({*JSON_TYPES, "application/*", "*/*"})
 ReturnPreference = Literal["minimal", "representation", "OperationOutcome"]
 
@@ -68,7 +68,8 @@ def check_binary_format(request: web.Request) -> None:
 
 
 def wants_resource(request: web.Request, media_type: str) -> bool:
-    """Returns whether the client wants a Binary as a resource (FHIR R4, binary.html#rest)."""
+    """Returns whether the client wants a Binary as FHIR JSON rather than raw bytes (FHIR R4,
+    binary.html#rest). `media_type` is the type of the raw bytes."""
     weights = _weights(request, "Accept")
     own = media_type.partition(";")[0].strip().lower()
     weight = max(weights.get(each, 0) for each in JSON_TYPES if each == FHIR_JSON or each != own)

@@ -23,7 +23,7 @@ STATEMENT_DATE: Final = "2026-12-25"
 """The date on which the capability statement last changed."""
 _MODES: Final = frozenset({"create", "update", "delete"})
 _SUMMARY_OF_CARE: Final = "http://loinc.org|34133-9"
-"""The default document type for `$docref`."""
+"""The default document type for `$docref`: the LOINC code for a summary of care."""
 
 
 async def metadata(call: Call) -> web.Response:
@@ -40,7 +40,7 @@ async def metadata(call: Call) -> web.Response:
 
 @lru_cache(maxsize=16)
 def _statement(base: str, token_endpoint: str, version: str, *, cors: bool) -> tuple[bytes, bytes]:
-    """Returns the statement, plain and gzipped. It is cached because anyone may request it."""
+    """Returns the CapabilityStatement as JSON and gzipped JSON. Cached, since it needs no login."""
     parameters = {name: _parameters(name) for name in SUPPORTED}
     includes = {
         name: [f"{name}:{each.name}" for each in found if each.kind == "reference"]

@@ -25,7 +25,8 @@ from gateway.records.reading import Opened
 
 
 async def as_updates(context: RequestContext, entries: Sequence[Entry]) -> Sequence[Entry]:
-    """Replaces each patch with an update. Raises `FhirProblem` or `ReadError`."""
+    """Applies each PATCH entry to its stored resource, and replaces the entry with a PUT of the
+    result. Raises `FhirProblem` or `ReadError`."""
     patches = [
         (each, each.request) for each in entries if each.request and each.request.method == "PATCH"
     ]

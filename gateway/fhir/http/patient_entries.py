@@ -48,7 +48,8 @@ _MATCHED_ANOTHER: Final = (
 
 
 class PatientEntries:
-    """Implements `ownership.People` for one transaction. `new` lists the patients to register."""
+    """Matches the Patients in one transaction to known patients, and assigns their pseudonyms.
+    Implements `ownership.People`. `new` lists the patients that must be registered."""
 
     def __init__(self, context: RequestContext, entries: Sequence[Entry]) -> None:
         self.new: list[NewPatient] = []
@@ -91,7 +92,9 @@ class PatientEntries:
         return (*known, *self._entries_by_number.get(number, ()))
 
     def duplicate_of(self, entry: Entry) -> tuple[str, bool] | None:
-        """Implements `People`. A Patient tagged for another category is not a duplicate."""
+        """Returns the id of a stored Patient that the entry duplicates, and whether the caller may
+        update it. Returns None if there is none in the category that the entry would be stored in.
+        """
         person = self._people[entry.index]
         try:
             records = self._gateway.known_patients.records_of(person)
@@ -111,7 +114,7 @@ class PatientEntries:
         return None
 
     def assign(self, entry: Entry) -> bytes:
-        """Returns the pseudonym for the Patient that `entry` creates, reusing a known patient's."""
+        """Returns the pseudonym for the entry's Patient: an existing one if known, or a new one."""
         person = self._people[entry.index]
         numbers = self._gateway.known_patients.numbers(person)
         before = [each for number in numbers for each in self._numbered.get(number, ())]
@@ -131,7 +134,7 @@ class PatientEntries:
         return patient
 
     def pseudonym(self, index: int) -> bytes:
-        """Returns the pseudonym that `assign` gave to entry `index`."""
+        """Returns the pseudonym that `assign` chose for the bundle entry at `index`."""
         return self._pseudonyms[index]
 
     def is_new(self, patient: bytes) -> bool:
@@ -139,7 +142,7 @@ class PatientEntries:
         return patient in self._new
 
     def check_update(self, step: Step, record: bytes, version: int) -> None:
-        """Checks that an updated Patient is the same person as in the current `version`."""
+        """Raises `FhirProblem` (409) if an update would turn a Patient into a different person."""
         person = self._people.get(step.entry.index)
         if person is None:
             return
@@ -156,8 +159,8 @@ class PatientEntries:
             raise _conflict(step.entry, other, *_OVERWRITTEN) from None
 
     def check_found(self, step: Step) -> None:
-        """Checks that a conditional create matched the same person, because the rest of the bundle
-        will be filed under the matched Patient."""
+        """Raises `FhirProblem` (409) if a conditional create of a Patient matched a different
+        person. Otherwise the rest of the bundle would be stored in that person's records."""
         person = self._people.get(step.entry.index)
         record = None if step.id is None else to_record(step.id)
         if person is None or record is None:
@@ -168,7 +171,8 @@ class PatientEntries:
             raise _conflict(step.entry, other, *_MATCHED_ANOTHER) from None
 
     def check_references(self, entry: Entry, found: Mapping[Lookup, Sequence[str]]) -> None:
-        """Checks that a conditional reference to the subject uses an identifying patient number."""
+        """Raises `FhirProblem` (412) if the entry refers to its patient by a search on anything but
+        an identifying patient number. `found` maps each search to the ids that it matched."""
         for each in subjects(entry.resource or {}):
             condition = conditional(each.reference)
             matches = () if condition is None else found.get(Lookup(*condition), ())

@@ -1,9 +1,9 @@
-"""Restricts searches by people to the patients that they name.
+"""Requires human users to identify the patient whose records they search.
 
-Being a hospital's patient is itself health information. A person must therefore name the patient,
-and finds nothing about others through any type, chain or include. The node's log records who
-searched, the types and parameter names (never values), and the number of matches. Results are also
-logged on the chain as reads. Services may search everything that their organization may see.
+Being a hospital's patient is itself health information, so a user finds nothing about other
+patients through any type, chain or include. The node's log records who searched, the types and
+parameter names (never values), and the number of matches. Results are also logged on the chain as
+reads. Service accounts may search everything that their organization may see.
 """
 
 import logging
@@ -51,14 +51,17 @@ _DAY_MS_MAX: Final = 2 * 86_400_000
 """The widest range that counts as one day, which can exceed 24 hours when clocks go back."""
 _LETTERS_MIN: Final = 2
 NAMED_PATIENTS_MAX: Final = 50
-"""Details that match more patients than this identify no one: `name=mr` matches almost all."""
+"""The most patients that a user's search may identify. `name=mr` would match almost everyone."""
 
 
 def find(
     context: RequestContext, view: View, query: Query, position: Position | None = None
 ) -> SearchResult:
-    """Returns the page of `query` at `position`. A person sees only the patients that the query
-    names. Raises `FhirProblem` (403) if it names too many, or none for a clinical type."""
+    """Runs a search and returns the page after the cursor `position`.
+
+    A human user sees only the patients that the query identifies. Raises `FhirProblem` (403) if it
+    identifies too many, or if it searches a clinical type and identifies none.
+    """
     if not _is_person(context):
         return view.find(query, position)
     by_type = [replace(query, type=each, types=()) for each in query.types] or [query]
@@ -88,14 +91,14 @@ def find(
 
 
 def check_names_patient(context: RequestContext, view: View, query: Query) -> None:
-    """Raises `FhirProblem` (403) if a person searches a clinical type without naming a patient."""
+    """Raises `FhirProblem` (403) if a human user searches a clinical type without a patient."""
     if _is_person(context) and not _names_patient(view.state, query):
         _check_administrative(query)
 
 
 def lists_patients(context: RequestContext, types: Iterable[str]) -> bool:
-    """Returns whether a history of `types` may include patients' records. Raises `FhirProblem`
-    (403) if a person requests the history of a clinical type."""
+    """Returns whether history results may include patients' records, as they do for services.
+    Raises `FhirProblem` (403) if a human user requests the history of a clinical type."""
     if _is_person(context) and not ADMINISTRATIVE_TYPES.issuperset(types):
         raise problem(
             403,
@@ -108,7 +111,8 @@ def lists_patients(context: RequestContext, types: Iterable[str]) -> bool:
 
 
 def log_search(context: RequestContext, query: Query, found: int) -> None:
-    """Logs a person's search. All types are logged, because `_has` can reach patients from any."""
+    """Writes a human user's search and its number of matches to the node's log. Searches of every
+    type are logged, because `_has` can reach patients from any type."""
     if _is_person(context):
         _log(context, query, f"{found} found")
 
@@ -189,7 +193,7 @@ def _filters(resource_type: str, criterion: Criterion) -> Iterator[tuple[str, Fi
 
 
 def _relevant_branches(chain: Chain) -> list[tuple[str, Criterion]]:
-    """Returns the relevant branches. For a compartment parameter, only Patient is relevant."""
+    """Returns the chain's (target type, criterion) pairs, only Patient's for a patient link."""
     return [
         each for each in chain.branches if each[0] == "Patient" or not chain.parameter.compartment
     ]

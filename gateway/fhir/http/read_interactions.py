@@ -12,8 +12,8 @@ from gateway.fhir.http.context import RequestContext, Resource
 class ReadInteraction:
     """A read-only interaction at `path`, relative to the FHIR base.
 
-    It requires the scope letters in `permissions` for `resource_type`, which defaults to the type
-    in the path. If `permissions` is empty, `work` checks the scopes itself.
+    `permissions` lists the SMART permissions (such as "rs") needed on `resource_type`, which
+    defaults to the type in the path. If it is empty, the handler `work` checks scopes itself.
     """
 
     path: str

@@ -64,7 +64,7 @@ def type_and_id(context: RequestContext) -> tuple[str, str]:
 
 @dataclass(frozen=True, slots=True, repr=False)
 class FoundVersion:
-    """A version of a resource that has been authorized, logged and opened."""
+    """A decrypted version of a resource. The read has already been authorized and logged."""
 
     resource: Resource
     version: int
@@ -121,7 +121,7 @@ async def read_version(
 
 
 async def resolved_id(context: RequestContext, resource_type: str, fhir_id: str) -> str:
-    """Resolves a client-assigned id to its ledger id, once the record index is complete."""
+    """Resolves a client-assigned id to its ledger id, waiting for indexing to finish first."""
     if not is_client_id(fhir_id):
         return fhir_id
     await context.gateway.index_status.wait_until_complete()
@@ -129,7 +129,7 @@ async def resolved_id(context: RequestContext, resource_type: str, fhir_id: str)
 
 
 async def resolve_record(context: RequestContext, resource_type: str, fhir_id: str) -> bytes:
-    """Returns the record for `Type/id`, where a Patient's id may be a pseudonym. Raises
+    """Returns the record id for `Type/id`, where a Patient's id may be a pseudonym. Raises
     `FhirProblem` (404) if the id is not a record id or the record has a different type."""
     record_index = context.gateway.record_index
     fhir_id = await resolved_id(context, resource_type, fhir_id)
@@ -149,7 +149,8 @@ async def resolve_record(context: RequestContext, resource_type: str, fhir_id: s
 
 
 async def patient_record(context: RequestContext, owner: bytes) -> bytes:
-    """Returns the newest Patient record of a pseudonym. Raises the errors of `open_missing`."""
+    """Returns the id of the newest Patient record for the pseudonym `owner`. Raises the same errors
+    as `open_missing`."""
     context = context.fresh()
     await open_missing(context, owner)
     record_index = context.gateway.record_index
@@ -166,7 +167,7 @@ async def patient_record(context: RequestContext, owner: bytes) -> bytes:
 
 
 async def opened_resource(context: RequestContext, resource_type: str, opened: Opened) -> Resource:
-    """Returns the resource in `opened`. Raises `FhirProblem` (404) if its type differs."""
+    """Parses a decrypted record. Raises `FhirProblem` (404) if it is not a `resource_type`."""
     resource = await context.in_thread(lambda: to_response_resource(context.gateway, opened))
     if resource["resourceType"] != resource_type:
         raise unknown()

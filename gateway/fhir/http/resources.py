@@ -1,7 +1,7 @@
-"""Converts opened records to FHIR resources with the server's id, version and timestamp.
+"""Converts decrypted records to FHIR resources with the server's id, version and timestamp.
 
-A CarePlan includes the patient's response from the ledger. Only a reader who can open the plan can
-work out which response belongs to it.
+A CarePlan includes the patient's response from the ledger. Only a reader who can decrypt the plan
+can work out which response belongs to it.
 """
 
 from typing import Final, Literal
@@ -43,14 +43,14 @@ _KINDS: Final[dict[str, _Kind]] = {
 
 
 class Parties:
-    """Looks up and caches the members and principals that resources refer to, in one state."""
+    """Looks up the members and principals that resources refer to, and caches the results."""
 
     def __init__(self, state: StateReader) -> None:
         self._state = state
         self._known: dict[bytes, Party] = {}
 
     def party(self, named: bytes) -> Party:
-        """Returns the principal with this id, or the organization with this owner id."""
+        """Returns the principal or organization whose id is `named`."""
         if named not in self._known:
             member = queries.organization_of_owner(self._state, named)
             if member is not None:
@@ -67,7 +67,7 @@ class Parties:
 
 
 def resource_of(opened: Opened) -> Resource:
-    """Returns the resource in `opened`, safe to display. Raises `Unreadable` if it is not FHIR."""
+    """Parses a decrypted record and sanitizes its narrative. Raises `Unreadable` if not FHIR."""
     try:
         value = parse(opened.content)
     except InvalidMessage as error:
@@ -82,8 +82,8 @@ def resource_of(opened: Opened) -> Resource:
 
 
 def to_response_resource(gateway: Gateway, opened: Opened) -> Resource:
-    """Returns the resource with ledger data added: the patient's response to a CarePlan, or a
-    Patient's links to merged patients. Blocks."""
+    """Parses a decrypted record and adds ledger data: the patient's response to a CarePlan, or a
+    Patient's links to merged patients. Does blocking I/O."""
     resource = resource_of(opened)
     if resource["resourceType"] == "Patient":
         chain = decoded(gateway.submitter.backend.store.state)
@@ -105,8 +105,8 @@ def to_response_resource(gateway: Gateway, opened: Opened) -> Resource:
 
 
 def document_reference(gateway: Gateway, opened: Opened) -> bytes | None:
-    """Returns the keyed hash that identifies this version on the chain. It needs the record's
-    key."""
+    """Returns the keyed hash by which the ledger's care plan entries refer to this record version,
+    or None if the record's key or content is unavailable."""
     content, key = opened.entry.content, gateway.keyring.search(opened.name)
     if content is None or key is None:
         return None

@@ -1,7 +1,7 @@
-"""Runs a query: indexes missing records, searches, logs the access, then opens the results.
+"""Runs a search: indexes missing records, queries the index, logs the access, then decrypts.
 
-Each request is decided against one state. If a consent changes before the access is logged, the
-request starts over, so a page never reveals records that the reader may no longer see.
+Permissions are checked against one state snapshot. If a consent changes before the access is
+logged, the request starts over, so a page never reveals records that are no longer visible.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -36,13 +36,13 @@ from ledger.schema.person import LINKS_MAX
 from ledger.state import decoded
 
 ATTEMPTS_MAX: Final = 3
-"""The number of attempts for a request whose consents or records keep changing."""
+"""The most times that a request is tried when consents or records change while it runs."""
 
 
 @dataclass(frozen=True, slots=True)
 class Scope:
-    """The owners and records that a query names. The whole record index is searched, but only their
-    records are opened and added to it first."""
+    """The owners and records that a query refers to by id. Their records are decrypted and indexed
+    before the search runs."""
 
     owners: tuple[bytes, ...]
     records: tuple[bytes, ...]
@@ -50,7 +50,7 @@ class Scope:
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Page:
-    """A page of opened results. `denials` covers patients for whom access was denied entirely."""
+    """A page of decrypted search results. `denials` explains each patient who was fully denied."""
 
     found: SearchResult
     opened: Mapping[bytes, Opened]
@@ -77,7 +77,7 @@ def scope_of(query: Query) -> Scope:
 
 
 def _ids(criterion: Criterion) -> Iterable[tuple[str, str]]:
-    """Yields (type, id) pairs. The type is "" for `_id` and "Patient" for a patient reference."""
+    """Yields (type, id) for each id in a criterion: type "" for `_id`, "Patient" for a patient."""
     if not isinstance(criterion, Filter) or criterion.modifier:
         return
     for operand in criterion.operands:
@@ -110,10 +110,8 @@ async def pseudonyms(context: RequestContext, owners: Sequence[bytes]) -> tuple[
 
 
 async def open_missing(context: RequestContext, owner: bytes) -> dict[bytes, Opened]:
-    """Logs, opens and indexes the visible records of `owner` that are not indexed yet.
-
-    Raises `Unknown`, `Erased`, or `Denied` if there are records but none is visible.
-    """
+    """Decrypts and indexes the visible records of `owner` that are not indexed yet, logging the
+    reads. Raises `Unknown`, `Erased`, or `Denied` if there are records but none is visible."""
     record_index = context.gateway.record_index
 
     def missing() -> tuple[bytes, ...]:
@@ -124,7 +122,7 @@ async def open_missing(context: RequestContext, owner: bytes) -> dict[bytes, Ope
 
 
 async def open_and_index(context: RequestContext, records: Sequence[bytes]) -> dict[bytes, Opened]:
-    """Opens and indexes the visible `records`. Those that fail to open go to `context.omitted`."""
+    """Decrypts and indexes the visible `records`. Failures are recorded in `context.omitted`."""
     found: dict[bytes, Opened] = {}
     while records:
         outcomes = await context.gateway.reader.outcomes(context.requester, records)
@@ -140,7 +138,7 @@ async def open_and_index(context: RequestContext, records: Sequence[bytes]) -> d
 
 
 async def index_opened(context: RequestContext, opened: Sequence[Opened]) -> bool:
-    """Adds opened records to the record index. Returns False if all were already indexed."""
+    """Adds decrypted records to the record index. Returns False if all were already indexed."""
     record_index = context.gateway.record_index
 
     def work(part: Sequence[Opened]) -> bool:
@@ -161,7 +159,7 @@ async def index_opened(context: RequestContext, opened: Sequence[Opened]) -> boo
 
 
 async def find(context: RequestContext, query: Query, position: Position | None) -> Page:
-    """Returns the page of `query` at `position`, with all of its records logged and opened."""
+    """Runs a search, then logs and decrypts the page of results after the cursor `position`."""
     scope = scope_of(query)
     for _ in range(ATTEMPTS_MAX):
         opened, denials = await _opened_for(context, scope)
@@ -210,9 +208,9 @@ def _found(context: RequestContext, query: Query, position: Position | None) -> 
 async def read_page(
     context: RequestContext, records: Sequence[bytes], opened: Mapping[bytes, Opened]
 ) -> dict[bytes, Opened] | None:
-    """Logs and opens `records`, or returns None if any has changed since the search.
+    """Logs the reads of `records` and decrypts them. Returns None if any changed since the search.
 
-    Records in `opened` are already logged. Records in `context.omitted` are skipped.
+    Records in `opened` are already decrypted. Records in `context.omitted` are skipped.
     """
     omitted = context.omitted
     wanted = [each for each in records if each not in opened and each not in omitted]
@@ -230,8 +228,8 @@ async def read_page(
 async def match_conditions(
     context: RequestContext, conditions: Sequence[Lookup]
 ) -> dict[Lookup, tuple[str, ...]]:
-    """Returns the ids of up to two visible matches for each condition, under the usual search
-    rules. A Patient who was merged into another counts only if nothing else matches."""
+    """Runs each search in `conditions` as the caller, and returns at most two matching ids for
+    each. A Patient who was merged into another counts only if nothing else matches."""
 
     def fetch() -> dict[Lookup, tuple[str, ...]]:
         queries = {each: _query(context, each) for each in conditions}

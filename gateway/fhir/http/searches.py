@@ -76,8 +76,8 @@ def _patient_parameter(resource_type: str) -> str:
 
 
 def searchable_types(context: RequestContext, parameter: str = "_id") -> list[str]:
-    """Returns the record types that have `parameter` and that the token may search. Raises
-    `FhirProblem` (403) if there are none."""
+    """Returns the resource types that support the search `parameter` and that the token may search,
+    excluding `LEDGER_TYPES`. Raises `FhirProblem` (403) if there are none."""
     types = [
         name
         for name, support in SUPPORTED.items()
@@ -128,7 +128,7 @@ async def search(
 
 
 def requester_bytes(context: RequestContext) -> bytes:
-    """Returns the caller and purpose of use, to which paging links are bound."""
+    """Returns the caller's id and purpose of use as bytes, to tie a page token to that caller."""
     return context.requester.principal + context.requester.purpose.encode()
 
 
@@ -217,7 +217,7 @@ def _links(
 
 
 def _url(context: RequestContext, query: Query, page: str | None) -> str:
-    """Returns a URL with only the parameters used, so the client can see which were ignored."""
+    """Returns the search URL for the token `page`, leaving out parameters that were ignored."""
     pairs = [*query.used] if page is None else [*query.used, (PAGE, page)]
     url = context.base if query.types else f"{context.base}/{query.type}"
     return f"{url}?{urlencode(pairs, quote_via=quote, safe=',:|/')}" if pairs else url
@@ -271,8 +271,8 @@ class Included:
 async def ledger_includes(
     context: RequestContext, query: Query, resources: Sequence[Resource]
 ) -> Included:
-    """Resolves `_include` for a page of ledger resources. As in any search, only records that the
-    requester may see are included, and each is logged before it is opened."""
+    """Returns the records that `_include` adds to Consent, AuditEvent or Provenance results. Only
+    records that the requester may see are included, and each read is logged before decryption."""
     includes = [each for each in query.includes if each.source == query.type]
     if not includes or not resources:
         return Included((), truncated=False)
@@ -293,8 +293,7 @@ async def ledger_includes(
 def _named(
     context: RequestContext, view: View, includes: Sequence[Include], resource: Resource
 ) -> Iterator[bytes]:
-    """Yields the referenced records that are indexed, visible, and covered by the token's
-    scopes."""
+    """Yields the ids of the visible records that `resource` refers to through `includes`."""
     references = extract(resource).references
     for include in includes:
         names = references if include.parameter is None else (include.parameter.name,)
@@ -308,7 +307,7 @@ def _named(
 
 
 def _record(view: View, kind: str, fhir_id: str) -> bytes | None:
-    """Returns the record with this id. A Patient may also be identified by pseudonym."""
+    """Returns the record id for a FHIR id. A Patient's FHIR id may also be a pseudonym."""
     owner = to_pseudonym(fhir_id) if kind == _PATIENT else None
     if owner is None:
         return to_record(fhir_id)

@@ -46,7 +46,7 @@ VERSION_CONFLICT: Final = "record.version_out_of_order"
 
 @dataclass(frozen=True, slots=True, repr=False)
 class StepResult:
-    """The result of one step. `resource` is the sealed form, or None if nothing was written."""
+    """The result of one bundle entry. `resource` is as stored, or None if nothing was written."""
 
     step: Step
     status: int
@@ -58,7 +58,7 @@ class StepResult:
 
 @dataclass(frozen=True, slots=True, repr=False)
 class _Change:
-    """A step that writes a record. `destination` is None for a retraction."""
+    """A pending write of one record version. `destination` is None for a delete."""
 
     step: Step
     record: bytes
@@ -68,7 +68,7 @@ class _Change:
 
 
 class TransactionWriter:
-    """Builds and commits one transaction."""
+    """Builds and commits one ledger transaction from a list of bundle entries."""
 
     def __init__(self, context: RequestContext, entries: Sequence[Entry]) -> None:
         self._exchange = context
@@ -77,8 +77,8 @@ class TransactionWriter:
         self._patients = PatientEntries(context, self._entries)
 
     async def destination(self) -> Destination:
-        """Returns the owner and category for the single resource being created, for callers that
-        write it themselves. Raises `FhirProblem` like `execute`."""
+        """Returns the owner and category under which the only entry's resource would be stored,
+        without writing it. Raises `FhirProblem` for the same reasons as `execute`."""
         found = await match_conditions(self._exchange, lookups(self._entries))
         _, (change,), _ = await self._exchange.in_thread(lambda: self._compose(found))
         assert change.destination is not None, "the entry creates a resource"
@@ -211,7 +211,7 @@ class TransactionWriter:
         return steps, changes, drafts
 
     def _check_put_creates(self, step: Step) -> None:
-        """Checks a PUT that found no resource to replace."""
+        """Rejects a PUT of a new resource if it has If-Match or duplicates a stored resource."""
         request, place = step.entry.request, step.entry.request_expression
         assert request is not None, "a step has a request"
         if request.new_client_id is not None:
@@ -271,7 +271,8 @@ class TransactionWriter:
         return _Change(step, record, entry.version + 1, destination, canonical(step.resource))
 
     def _existing_record(self, state: DecodedState, step: Step) -> tuple[bytes, RecordEntry]:
-        """Returns the record to change. Raises `FhirProblem` unless our organization wrote it."""
+        """Returns the id and ledger entry of the record that `step` updates or deletes. Raises
+        `FhirProblem` unless it exists and our organization wrote it."""
         assert step.id is not None, "an update or delete has a target"
         record = self._record_of(step)
         entry = None if record is None else queries.record(state, record)
@@ -337,8 +338,8 @@ class TransactionWriter:
         return StepResult(step, 201, fhir_id, stored.version, stored.updated_ms, stored.resource)
 
     def _update_index(self, changes: Sequence[_Change], updated_ms: int) -> None:
-        """Updates the vault and the record index. The transaction is already committed, so failures
-        are only logged; the data can be recovered from the chain."""
+        """Adds committed changes to the vault and the record index. Failures are only logged,
+        because the data can be recovered from the chain."""
         gateway = self._gateway
         try:
             deleted = [each.record for each in changes if each.step.action == "delete"]
@@ -369,7 +370,7 @@ class TransactionWriter:
 
 def _without_ledger_data(entry: Entry) -> Entry:
     """Strips the ledger data that reads add to a Patient, CarePlan or Goal. Clients send it back
-    with their updates, and it must not be sealed."""
+    with their updates, and it must not be stored in the record."""
     resource = entry.resource
     if resource is not None and resource.get("resourceType") == "Patient":
         return replace(entry, resource=without_links(resource))
@@ -417,10 +418,10 @@ def _stored_category(state: DecodedState, record: bytes) -> bytes | None:
 async def unchanged_records(
     context: RequestContext, updates: Mapping[bytes, tuple[str, bytes]]
 ) -> dict[bytes, RecordEntry]:
-    """Returns the current entry of each record whose content already equals its update.
+    """Finds the updates that change nothing, and returns their records' current ledger entries.
 
-    `updates` maps records to (type, content). Learning that content is unchanged amounts to reading
-    it, so the read is checked and logged, and a caller who may not read always gets a new version.
+    `updates` maps record ids to (type, content). The comparison reveals the stored content, so it
+    is authorized and logged as a read. Records that the caller may not read count as changed.
     """
     backend = context.call.backend
     contents = Contents(backend.attachments, context.gateway.submitter.network.chain_id)

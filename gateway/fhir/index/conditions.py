@@ -34,8 +34,10 @@ _T = TypeVar("_T")
 
 
 class Source(NamedTuple):
-    """SQL that lists a criterion's matches. `select` yields the `id` of each visible match,
-    possibly repeated. The row count of `probe` estimates its cost. `ordered` means sorted by `id`.
+    """SQL that lists the resources matching one search criterion.
+
+    `select` yields the `id` of each visible match, possibly repeated, and sorted if `ordered` is
+    true. `probe` is a simpler query whose row count estimates the cost of `select`.
     """
 
     select: str
@@ -44,8 +46,8 @@ class Source(NamedTuple):
 
 
 class _Lookup(NamedTuple):
-    """A filter as alternative conditions on `table`, which has the alias `v`. `param` is set for
-    tables whose primary key starts with `id`, and applies to all alternatives."""
+    """A search filter as SQL conditions on `table` (alias `v`), of which any one must hold. If set,
+    `param` is the value that the table's `param` column must also have."""
 
     table: str
     alternatives: list[str]
@@ -120,11 +122,11 @@ class Conditions:
         return f"NOT {fits}" if wanted.modifier == "not" else fits
 
     def of_type(self, resource_type: str) -> Source:
-        """Returns the source that lists all resources of a type."""
+        """Returns SQL that lists all visible resources of a type."""
         return self._list("terms", f"v.key = {self._keys.type(resource_type)}", ordered=True)
 
     def source(self, resource_type: str, criterion: Criterion) -> Source | None:
-        """Returns the source that lists the matches of `criterion`, or None if no index can."""
+        """Returns SQL that lists the matches of `criterion`, or None if no index supports it."""
         match criterion:
             case Filter() if (
                 criterion.parameter is not LAST_UPDATED and criterion.modifier != "not"
@@ -227,7 +229,7 @@ class Conditions:
         return f"v.value >= {bind(low)} AND v.value < {bind(low + LAST_CHARACTER)}"
 
     def _date(self, wanted: DateOperand) -> str:
-        """Returns SQL for a date prefix (§3.1.1.4.5), as a range on one of the two date indexes."""
+        """Returns the SQL condition for a date comparison such as `ge2024` (FHIR R4 §3.1.1.4.5)."""
         low, high = map(self._sql.bind, wanted.range)
         return {
             "eq": f"v.low >= {low} AND v.low < {high} AND v.high + 0 <= {high}",
@@ -242,8 +244,8 @@ class Conditions:
         }[wanted.prefix]
 
     def _quantity(self, wanted: NumberOperand) -> str:
-        """Returns SQL for a number (§3.1.1.4.6). `eq` and `ne` use its implied precision, `ap`
-        allows 10%, and the other prefixes compare exactly."""
+        """Returns the SQL condition for a number or quantity (FHIR R4 §3.1.1.4.6). `eq` and `ne`
+        use the number's implied precision, `ap` allows 10%, and other prefixes compare exactly."""
 
         def bind(number: Decimal) -> str:
             return self._sql.bind(sortable(number))
@@ -275,7 +277,7 @@ class Conditions:
                 yield from (number for number, its in self._by_id(code) if its == resource_type)
 
     def _by_id(self, name: str) -> list[tuple[int, str]]:
-        """Returns (`id`, type) of the visible resources with this FHIR id or Patient pseudonym."""
+        """Returns (row id, type) for each visible resource with this FHIR id or pseudonym."""
         if name not in self._named:
             sql, keys = self._sql, [self._keys.fhir_id(name)]
             if OWNER_HEX.match(name):
@@ -293,8 +295,8 @@ class Conditions:
         return self._named[name]
 
     def _reference_keys(self, wanted: Filter) -> set[int]:
-        """Returns the reference keys that match a filter: its literal values, and every name of the
-        visible resources that they point to."""
+        """Returns the `refers.key` values that match a reference filter: the hashes of the given
+        references, and of every other way to refer to the same visible resources."""
         parameter, keys, targets = wanted.parameter, set[int](), list[int]()
         for operand in _operands(wanted, ReferenceOperand):
             types = (operand.type,) if operand.type else ("", *(parameter.targets or TYPES))
@@ -312,8 +314,8 @@ class Conditions:
         return keys
 
     def _patients(self, parameter: Parameter, operand: ReferenceOperand) -> Iterable[bytes]:
-        """Returns the pseudonyms that a patient reference covers. It may give a pseudonym or the id
-        of a Patient, which need not be visible, but not a visible record of another type."""
+        """Returns all pseudonyms of the patient that `operand` refers to by pseudonym or Patient
+        id. Returns none if the id belongs to a visible resource of another type."""
         name = operand.name
         if (
             parameter.compartment
@@ -345,7 +347,8 @@ def _union_all(selects: tuple[str, ...]) -> str:
 
 
 def _updated(wanted: DateOperand, number: str) -> str:
-    """Returns SQL for `_lastUpdated`, which is a range of `id` because ids start with the time."""
+    """Returns the SQL condition for `_lastUpdated`. Row ids start with a timestamp, so this is a
+    range on the id column named by `number`."""
     low, high = map(first_id, wanted.range)
     match wanted.prefix:
         case "eq" | "ap":

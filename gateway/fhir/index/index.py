@@ -31,7 +31,7 @@ from gateway.fhir.model.search.index import Group, SearchItem
 
 TABLES: Final = ("resource", "history", *LISTS, *DETAILS)
 _RECORDS_PER_STATEMENT: Final = 500
-"""The most records in one statement."""
+"""The most records that one SQL statement looks up."""
 _PLACE: Final = (1 << TIME_SHIFT) - 1
 _SEALED: Final = b"index entry"
 
@@ -56,7 +56,8 @@ class PastVersion(NamedTuple):
 
 
 class Index:
-    """The search index of `organization` (an owner id). `keyed` overrides the database's hash."""
+    """The search index of one organization, given by its owner id. `keyed` optionally replaces the
+    database's keyed hash function for indexed values."""
 
     def __init__(self, database: Database, organization: bytes, keyed: Hash | None = None) -> None:
         database.declare(SCHEMA)
@@ -70,7 +71,7 @@ class Index:
         return int(rows.value("SELECT count(has) FROM resource"))
 
     def known(self, rows: Rows, records: Sequence[bytes]) -> dict[bytes, IndexedRecord]:
-        """Returns those of `records` that are in the index."""
+        """Returns the `IndexedRecord` for each of `records` that is in the index, by record id."""
         found = {}
         for start in range(0, len(records), _RECORDS_PER_STATEMENT):
             part = records[start : start + _RECORDS_PER_STATEMENT]
@@ -90,11 +91,11 @@ class Index:
         return [record for (record,) in rows.all(select, (suffix, self._organization))]
 
     def entry(self, rows: Rows, number: int) -> Entry:
-        """Returns the entry of the searchable resource whose `id` is `number`."""
+        """Returns the search values of the searchable resource with the row id `number`."""
         return self.unpack(rows.value("SELECT entry FROM entries WHERE id = ?", (number,)))
 
     def entries(self, rows: Rows, patient: bytes, resource_type: str, author: bytes) -> list[Entry]:
-        """Returns the entries for a patient's resources of one type and author."""
+        """Returns the search values of each of a patient's resources of one type and author."""
         found = rows.all(
             "SELECT id FROM resource WHERE record BETWEEN ? AND ? AND type = ? AND author = ?"
             " AND has IS NOT NULL",
@@ -117,8 +118,11 @@ class Index:
         return self.database.keys.seal(packed, _SEALED) if is_clear else packed
 
     def add(self, rows: Rows, listings: Iterable[SearchItem], groups: Mapping[Group, int]) -> None:
-        """Adds the current versions of records, replacing older ones. `groups` gives each one's
-        `grp`. Raises `InvalidMessage` for an entry from another edition."""
+        """Indexes the given record versions, replacing older ones.
+
+        `groups` maps each item's access group to its number in the `grp` column. Raises
+        `InvalidMessage` if an item's search values were extracted under different indexing rules.
+        """
         latest = {each.record: each for each in listings}
         for known in self.known(rows, list(latest)).values():
             self._delete(rows, known)
@@ -149,7 +153,7 @@ class Index:
             _insert(rows, table, values)
 
     def _numbered(self, rows: Rows, listings: Iterable[SearchItem]) -> dict[int, SearchItem]:
-        """Assigns each item its `id`, or the next free one with the same timestamp, and sorts."""
+        """Returns the items by new row id, in order. On a collision, uses the next free id."""
         numbered: dict[int, SearchItem] = {}
         wanted = [(self.keys.place(each.record, each.updated_ms), each) for each in listings]
         while wanted:
@@ -164,7 +168,7 @@ class Index:
         return dict(sorted(numbered.items()))
 
     def withdraw(self, rows: Rows, known: IndexedRecord) -> None:
-        """Deletes a record's values so that no search finds it, but keeps its type and group."""
+        """Removes a record from search results, but keeps its row in the `resource` table."""
         if not known.searchable:
             return
         rows.many("DELETE FROM terms WHERE key = ? AND id = ?", self._terms(rows, known.id))
@@ -180,7 +184,7 @@ class Index:
         return [(key, number) for key, _ in terms_of(self.keys, self.entry(rows, number))]
 
     def set_history(self, rows: Rows, record: bytes, versions: Iterable[PastVersion]) -> None:
-        """Replaces the history of an indexed record."""
+        """Replaces the list of past versions that is stored for an indexed record."""
         resource_type = self.known(rows, [record])[record].type
         rows.run("DELETE FROM history WHERE record = ?", (record,))
         rows.many(
@@ -205,7 +209,7 @@ class Index:
         self.remove(rows, [record for record, its in found if category in {None, its}])
 
     def regroup(self, rows: Rows, owner: bytes, category: bytes, author: bytes, grp: int) -> None:
-        """Sets `grp` in all rows of the records with this owner, category and author."""
+        """Moves the records with this owner, category and author to the access group `grp`."""
         found = rows.all(
             "SELECT id, has FROM resource WHERE record BETWEEN ? AND ? AND category = ?"
             " AND author = ? AND grp <> ?",
@@ -221,20 +225,20 @@ class Index:
             )
 
     def edition(self, rows: Rows) -> str | None:
-        """Returns the edition that was last passed to `clear`."""
+        """Returns the version of the indexing rules that built this index, or None if unset."""
         edition: str | None = rows.value("SELECT edition FROM index_edition")
         return edition
 
     def clear(self, rows: Rows, edition: str) -> None:
-        """Empties the index. `edition` identifies the rules that will be used to refill it."""
+        """Empties the index and stores `edition`, the version of the rules that will refill it."""
         for table in (*TABLES, "index_edition"):
             rows.run(f"DELETE FROM {table}")
         rows.run("INSERT INTO index_edition VALUES (?)", (edition,))
 
 
 def _insert(rows: Rows, table: str, values: Sequence[Values]) -> None:
-    """Inserts many rows per statement, because the thread waits for the GIL after each one. Batch
-    sizes are powers of two, so that few statements need preparing."""
+    """Inserts rows in batches, because the thread waits for the GIL after each statement. Batch
+    sizes are powers of two, so that few distinct statements need preparing."""
     start = 0
     while left := len(values) - start:
         count = min(1 << left.bit_length() - 1, 256)

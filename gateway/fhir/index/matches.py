@@ -1,8 +1,8 @@
 """Plans a query, and returns a sorted page of its matches.
 
-The criterion with the shortest list drives the query, and the others are checked for each row.
-Results follow `_sort` (FHIR R4 §3.1.1.5.1), then newest first. A resource sorts by its lowest
-value, or its highest in descending order. Resources without a value come last.
+The criterion with the fewest matches is scanned, and the others are checked for each row. Results
+follow `_sort` (FHIR R4 §3.1.1.5.1), then newest first. A resource sorts by its lowest value, or its
+highest in descending order. Resources without a value come last.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -22,24 +22,25 @@ from gateway.fhir.model.search.references import reference_key
 from gateway.fhir.model.search.text import fold
 
 PROBED_ROWS_MAX: Final = 10_000
-"""The most rows counted when estimating the length of a list."""
+"""The most rows counted when estimating how many resources match a criterion."""
 SHORT_ROWS: Final = 200
-"""A list this short is used without looking for a shorter one."""
+"""If a criterion has at most this many matches, the planner stops looking for a better one."""
 SORTED_ENTRIES_MAX: Final = 10_000
 """The most matches that can be sorted by values that the tables store only as hashes."""
 _ENTRIES_PER_STATEMENT: Final = 200
 
 
 class _Plan(NamedTuple):
-    """The SQL for one type. `select` yields each match once and ends with a condition. `number` is
-    the expression for `id` in further conditions and in ORDER BY."""
+    """The SQL for one resource type. `select` yields each match once and ends in a WHERE clause
+    that can be extended. `number` is the SQL expression for the row id."""
 
     select: str
     number: str
 
 
 class Matches:
-    """The visible matches of `query`. With a `position`, only those that existed on page one."""
+    """The resources that match `query` and are visible to the reader. Given the paging cursor
+    `position`, excludes those written after the first page was served."""
 
     def __init__(self, statements: Statements, query: Query, position: Position | None) -> None:
         self._sql = statements
@@ -102,8 +103,8 @@ class Matches:
         return self._walk(1, None, descending=True)[0] >> TIME_SHIFT
 
     def page(self, count: int) -> list[int]:
-        """Returns the `id` of the first `count` matches after the position. Raises `SearchProblem`
-        if there are too many to sort."""
+        """Returns the row ids of the next `count` matches after the paging cursor. Raises
+        `SearchProblem` if there are too many to sort."""
         after = None if self._position is None else id_at(self._sql, self._position)
         if all(each.parameter is LAST_UPDATED for each in self._sort):
             return self._walk(count, after, descending=not self._sort or self._sort[0].descending)
@@ -115,7 +116,7 @@ class Matches:
 
     @property
     def _offset(self) -> int:
-        """The start of a sorted page, used if the previous page's last match no longer exists."""
+        """The number of matches to skip if the previous page's last match no longer exists."""
         return 0 if self._position is None else self._position.offset - 1
 
     def _walk(self, count: int, after: int | None, *, descending: bool) -> list[int]:
@@ -142,8 +143,8 @@ class Matches:
         return [each for (each,) in found]
 
     def _with_keys(self, only: int | None = None) -> str:
-        """Returns SQL for all matches, or `only` one, with their sort keys as `k0`, `k1` and so
-        on."""
+        """Returns SQL that selects matches with sort keys `k0`, `k1`, etc. `only` picks a row
+        id."""
         selects = []
         for resource_type, (select, number) in self._whole.items():
             keys = ", ".join(
@@ -171,7 +172,7 @@ class Matches:
         return f"(SELECT {value} WHERE id = found.id AND param + 0 = {param})"
 
     def _beyond(self, after: int, values: Sequence[int | str | None]) -> str:
-        """Returns SQL that is true for rows of `_with_keys` that sort after the given row."""
+        """Returns SQL that is true for rows sorted after row id `after` with sort keys `values`."""
         condition = f"id < {after}"
         for place, value in reversed(list(enumerate(values))):
             key = f"k{place}"
@@ -213,8 +214,8 @@ class Matches:
 
 
 def id_at(sql: Statements, position: Position) -> int:
-    """Returns the `id` after which a page starts, even if that resource is gone. Page tokens omit
-    it, because an `id` can reveal that a hidden resource took the previous one."""
+    """Returns the row id of the previous page's last resource, even if it has since been removed.
+    Page tokens omit row ids, because an id collision could reveal a hidden resource."""
     found = sql.all(f"SELECT id FROM resource WHERE record = {sql.bind(position.after)}")
     if found and found[0][0] >> TIME_SHIFT == position.after_ms:
         return int(found[0][0])
@@ -222,7 +223,8 @@ def id_at(sql: Statements, position: Position) -> int:
 
 
 def _flat(criteria: Iterable[Criterion]) -> Iterator[Criterion]:
-    """Splits composites with one alternative into their filters, so that each can drive a query."""
+    """Yields the criteria, splitting single-valued composites into filters that can use an
+    index."""
     for each in criteria:
         if isinstance(each, Composite) and len(each.alternatives) == 1:
             yield from each.alternatives[0]

@@ -27,11 +27,11 @@ from gateway.fhir.model.search.query import Query
 from ledger.ids import OWNER_BYTES
 
 SEARCH_S_MAX: Final = 10.0
-"""The time limit for all statements of one request."""
+"""The time limit for all SQL statements of one request, in seconds."""
 TOTAL_MAX: Final = 10_000
 """The most matches counted unless the query asks for an accurate total."""
 ITERATIONS_MAX: Final = 3
-"""The most rounds of `:iterate`."""
+"""The most times that `_include:iterate` or `_revinclude:iterate` is applied."""
 
 
 class _Resource(NamedTuple):
@@ -41,13 +41,13 @@ class _Resource(NamedTuple):
 
 
 class Search:
-    """Queries for one reader in one snapshot. Methods raise `SearchProblem` if too costly."""
+    """Searches the index as one reader. Methods raise `SearchProblem` if a query is too costly."""
 
     def __init__(self, index: Index, rows: Rows, visible: ReaderFilter) -> None:
         self._statements = partial(Statements, index, rows, visible)
 
     def find(self, query: Query, position: Position | None = None) -> SearchResult:
-        """Returns the page of `query` at `position`, or the first page if that is None."""
+        """Returns the page of results after the cursor `position`, or the first page if None."""
         sql = self._statements()
         matches = Matches(sql, query, position)
         if query.summary == "count":
@@ -80,9 +80,10 @@ class Search:
     def compartment(
         self, owner: bytes, since_ms: int | None = None, types: Sequence[str] = ()
     ) -> tuple[bytes, ...]:
-        """Returns a patient's visible records: hospitals' Patient resources, then the newest first.
+        """Returns the ids of a patient's visible records. Patient resources written by
+        organizations come first, and the rest follow newest first.
 
-        `since_ms` excludes older versions. `types`, if not empty, restricts the resource types.
+        `since_ms` excludes records last updated earlier. `types`, if given, restricts the types.
         """
         sql = self._statements()
         low, high = map(sql.bind, records_of(owner))
@@ -98,8 +99,8 @@ class Search:
     def history(
         self, types: Iterable[str], since_ms: int | None, count: int, position: Position | None
     ) -> History:
-        """Returns `count` versions of visible records of `types` since `since_ms`, newest first.
-        Here `Position.offset` is the version number of the previous page's last entry."""
+        """Returns one page of `count` record versions written since `since_ms`, newest first. In
+        the cursor `position`, `offset` is the version number of the previous page's last entry."""
         sql = self._statements()
         within, rest = f"v.id >= {first_id(since_ms or 0)}", "1 = 1"
         if position is not None:
@@ -150,7 +151,7 @@ def find_among(
 
 
 def _unkeyed(*parts: bytes | str) -> int:
-    """Hashes without a key, so that ids, and therefore pages, are consistent across requests."""
+    """Hashes without a secret key, so that temporary indexes sort the same in every request."""
     return int.from_bytes(blake2b(ascii(parts).encode(), digest_size=8).digest(), "big") >> 1
 
 
@@ -178,7 +179,7 @@ def _resources(sql: Statements, numbers: Sequence[int]) -> list[_Resource]:
 def _newest(
     sql: Statements, versions: str, resource_type: str, count: int
 ) -> list[tuple[int, Version]]:
-    """Returns the newest `count` of `versions` with their timestamps, sorting only their blocks."""
+    """Returns (timestamp in ms, version) for the `count` newest rows of the subquery `versions`."""
     newest = sql.all(f"SELECT id FROM {versions} ORDER BY id DESC LIMIT {count}")
     if not newest:
         return []
@@ -226,7 +227,8 @@ def _round(
     seen: set[int],
     limit: int,
 ) -> list[int]:
-    """Returns the unseen ids that `statements` reach, adding them to `seen` up to `limit`."""
+    """Runs the include queries once for each resource, and returns the row ids not yet in `seen`.
+    Adds them to `seen`, stopping when it holds `limit` ids."""
     fresh = []
     for resource in resources:
         for select in filter(None, (each(resource.type) for each in statements)):
@@ -240,7 +242,7 @@ def _round(
 
 
 def _targets(sql: Statements, include: Include, resource_type: str) -> str | None:
-    """Returns SQL for the resources that `_include` adds to one resource, whose `id` is `?`."""
+    """Returns SQL that lists what `_include` adds for one resource. It takes the row id as `?`."""
     parameters = _parameters(sql, include, include.target)
     if resource_type != include.source or not parameters:
         return None
@@ -255,7 +257,7 @@ def _targets(sql: Statements, include: Include, resource_type: str) -> str | Non
 
 
 def _referrers(sql: Statements, include: Include, resource_type: str) -> str | None:
-    """Returns SQL for the resources that `_revinclude` adds to one resource, whose `id` is `?`."""
+    """Returns SQL that lists what `_revinclude` adds for a resource, given its row id as `?`."""
     parameters = _parameters(sql, include, resource_type)
     if include.target not in {"", resource_type} or not parameters:
         return None
@@ -267,8 +269,8 @@ def _referrers(sql: Statements, include: Include, resource_type: str) -> str | N
 
 
 def _parameters(sql: Statements, include: Include, target: str) -> dict[int, tuple[str, ...]]:
-    """Returns the `param` and target types of each of an include's reference parameters that can
-    point to `target` ("" for any type)."""
+    """Returns the reference parameters of `include` that can point to type `target` ("" for any),
+    as a map from their `param` column value to their target types."""
     named = [include.parameter] if include.parameter else parameters_of(include.source).values()
     return {
         sql.keys.parameter(include.source, each.name): (target,) if target else each.targets

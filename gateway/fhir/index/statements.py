@@ -17,8 +17,8 @@ from gateway.fhir.index.index import Index
 from gateway.fhir.model.search.problem import SearchProblem
 
 PARTS_MAX: Final = 20_000
-"""The size limit for one query's statements, in values. Neither engine can be interrupted promptly
-while it is parsing."""
+"""The complexity limit for one search's SQL, where each value counts as 1. It is needed because
+neither SQLite nor PostgreSQL can be interrupted promptly while parsing."""
 PARTS_OF_TABLE: Final = 10
 """The cost of one subquery, counted against `PARTS_MAX`."""
 _BOUND: Final = re.compile(r"\$(\d+)")
@@ -39,7 +39,7 @@ EVERYTHING: Final = ReaderFilter(lambda _: "1 = 1")
 
 
 class Statements:
-    """The statements of one query in one snapshot. Raises `SearchProblem` if they grow too big."""
+    """Builds and runs one search's SQL. Raises `SearchProblem` if it exceeds `PARTS_MAX`."""
 
     def __init__(self, index: Index, rows: Rows, visible: ReaderFilter) -> None:
         self.index = index
@@ -50,8 +50,8 @@ class Statements:
         self._parts = 0
 
     def all(self, statement: str, *last: int) -> list[tuple[Any, ...]]:
-        """Returns the rows of `statement`. `last` fills its `?` marks, which follow bound
-        values."""
+        """Runs `statement` and returns its rows. `last` supplies values for any trailing `?`
+        marks."""
         values = [self._values[int(each)] for each in _BOUND.findall(statement)]
         return self._rows.all(_BOUND.sub("?", statement), [*values, *last])
 
@@ -76,14 +76,14 @@ class Statements:
         return f"t{self._parts}"
 
     def spend(self, parts: int) -> None:
-        """Charges `parts` against `PARTS_MAX`."""
+        """Adds `parts` to the query's complexity. Raises `SearchProblem` above `PARTS_MAX`."""
         self._parts += parts
         if self._parts > PARTS_MAX:
             cause = "too many values and chains; split the query into several searches"
             raise SearchProblem("search.too_complex", "query", cause, "too-costly")
 
     def permits(self, alias: str) -> str:
-        """Returns SQL that is true if the reader may see the row of a list or `resource` table."""
+        """Returns SQL that is true if the reader may see the current row of the table `alias`."""
         condition = f"({self.visible.condition(alias)})"
         if self.visible.patients:
             return condition
@@ -99,7 +99,7 @@ class Statements:
 
 
 def exists(tables: str, condition: str) -> str:
-    """Returns an `EXISTS` clause that neither engine rewrites as a join."""
+    """Returns an `EXISTS` clause that neither SQLite nor PostgreSQL rewrites as a join."""
     return f"EXISTS (SELECT 1 FROM {tables} WHERE {condition} LIMIT 1 OFFSET 0)"
 
 

@@ -1,7 +1,7 @@
 """The tables of the search index, and the rows that a resource has in them.
 
-An `id` is a version's timestamp plus 20 bits of a keyed hash of its record, so every list is
-already in result order. `grp` is repeated in the lists so that checking permissions needs no join.
+A row `id` is a version's timestamp plus 20 bits of a keyed hash of its record id, so rows sort by
+time. The access group (`grp`) is repeated across tables so that permission checks need no join.
 Codes, identifiers, references and parameter names are stored as keyed hashes.
 """
 
@@ -93,7 +93,7 @@ SCHEMA: Final = Schema(
     ),
 )
 LISTS: Final = ("terms", "refers", "names", "texts", "dates")
-"""The tables that can drive a search. Their first column is `id` and their last is `grp`."""
+"""The tables that can be searched by value. Their first column is `id` and their last is `grp`."""
 DETAILS: Final = ("entries", "displays", "numbers")
 """The tables that are only read by `id`, which is their first column."""
 
@@ -112,17 +112,17 @@ Values: TypeAlias = tuple[int | str | bytes | None, ...]
 
 
 class Keys:
-    """Computes the hashes under which values are stored and looked up."""
+    """Computes the keyed hashes that the search index stores in place of plaintext values."""
 
     def __init__(self, keyed: Hash) -> None:
         self._hash = keyed
 
     def place(self, record: bytes, updated_ms: int) -> int:
-        """Returns the preferred `id` for a version. Another version may already have it."""
+        """Returns the preferred row id for a record version. It may collide with another's."""
         return first_id(updated_ms) | self._hash("place", record) >> (63 - TIME_SHIFT)
 
     def type(self, resource_type: str) -> int:
-        """Returns the term that all resources of a type share."""
+        """Returns the `terms.key` hash under which all resources of a type are listed."""
         return self._hash("type", resource_type)
 
     def parameter(self, resource_type: str, name: str) -> int:
@@ -130,11 +130,11 @@ class Keys:
         return self._hash("parameter", resource_type, name)
 
     def value(self, resource_type: str, name: str, value: str) -> int:
-        """Returns the term for a code or an exact string."""
+        """Returns the `terms.key` hash for a code or exact string of the parameter `name`."""
         return self._hash("value", resource_type, name, value)
 
     def any_code(self, resource_type: str, name: str, system: str) -> int:
-        """Returns the term that all codes of a system share."""
+        """Returns the `terms.key` hash that matches any code from `system` in parameter `name`."""
         return self._hash("system", resource_type, name, system)
 
     def word(self, text: str) -> int:
@@ -142,24 +142,24 @@ class Keys:
         return self._hash("word", text) if text else 0
 
     def literal(self, resource_type: str, name: str) -> int:
-        """Returns the key of a literal reference. `resource_type` is "" for a URI."""
+        """Returns the hash of the reference "resource_type/name". The type is "" for a URI."""
         return self._hash("literal", resource_type, name)
 
     def compartment(self, owner: bytes) -> int:
-        """Returns the key that links all of a patient's records to their Patient resources."""
+        """Returns the hash that links all of a patient's records to their Patient resources."""
         return self._hash("compartment", owner)
 
     def fhir_id(self, name: str) -> int:
-        """Returns the key of a resource whose FHIR id is not its record id."""
+        """Returns the hash for looking up a resource whose FHIR id differs from its record id."""
         return self._hash("id", name)
 
     def chosen(self, resource_type: str, own_id: str, owner: bytes, author: bytes) -> int:
-        """Returns the key of an id that an author chose. `resource_type` is "" for a UUID."""
+        """Returns the hash of a resource id that its author assigned. The type is "" for a UUID."""
         return self._hash("chosen", resource_type, own_id, owner, author)
 
 
 class Indexed(NamedTuple):
-    """The inputs from which a resource's rows are computed."""
+    """A resource to index: its record id, author and extracted search values."""
 
     record: bytes
     author: bytes
@@ -171,7 +171,7 @@ class Indexed(NamedTuple):
 
 
 def first_id(at_ms: int) -> int:
-    """Returns the lowest `id` for a timestamp, which is clamped to the supported range."""
+    """Returns the lowest row id for a time in Unix ms, clamping it to the supported range."""
     return min(max(at_ms, 0), TIME_MS_MAX) << TIME_SHIFT
 
 
@@ -181,7 +181,7 @@ def records_of(owner: bytes) -> tuple[bytes, bytes]:
 
 
 def storable(text: str) -> str:
-    """Replaces characters that an engine cannot store, and truncates for PostgreSQL's indexes."""
+    """Returns `text` truncated to fit an index, with characters the database rejects replaced."""
     return _UNSTORABLE.sub("\ufffd", text[:TEXT_CHARACTERS_MAX])
 
 
@@ -196,18 +196,18 @@ def sortable(number: Decimal) -> str:
 
 @lru_cache(maxsize=256)
 def places(resource_type: str) -> Mapping[str, int]:
-    """Returns the 1-based position of each of a type's parameters in the `has` column."""
+    """Returns the 1-based position of each of a type's search parameters in the `has` column."""
     return {name: place for place, name in enumerate(sorted(parameters_of(resource_type)), 1)}
 
 
 def has(entry: Entry) -> str:
-    """Returns the value of the `has` column for `entry`."""
+    """Returns one digit per search parameter of the type: 1 if the resource has it, else 0."""
     present = entry.present()
     return "".join(["1" if name in present else "0" for name in places(entry.type)])
 
 
 def rows_of(keys: Keys, resource: Indexed) -> dict[str, set[Values]]:
-    """Returns a resource's rows by table, without `id` and `grp`."""
+    """Returns a resource's index rows by table name, without the `id` and `grp` columns."""
     entry = resource.entry
     return {
         "terms": terms_of(keys, entry),
@@ -229,8 +229,8 @@ def rows_of(keys: Keys, resource: Indexed) -> dict[str, set[Values]]:
 
 
 def terms_of(keys: Keys, entry: Entry) -> set[Values]:
-    """Returns the (key, system) rows of `terms`. That table is the largest and has no index on
-    `id`, so its rows are recomputed in order to update or delete them."""
+    """Returns a resource's (key, system) rows for the `terms` table. That table has no index on
+    `id`, so updates and deletes also use this to find the rows."""
     terms: set[Values] = {(keys.type(entry.type), 0)}
     for name, tokens in (*entry.tokens.items(), *entry.identifiers.items()):
         for system, code in tokens:
@@ -264,7 +264,7 @@ def _numbers(keys: Keys, entry: Entry) -> Iterator[Values]:
 
 
 def _names(keys: Keys, resource: Indexed) -> Iterator[int]:
-    """Yields the key of every name by which other resources can refer to `resource`."""
+    """Yields a hash for each way in which other resources can refer to `resource`."""
     record, author, fhir_id, entry, *_ = resource
     owner = record[:OWNER_BYTES]
     yield keys.literal(entry.type, fhir_id or record.hex())
@@ -280,10 +280,10 @@ def _names(keys: Keys, resource: Indexed) -> Iterator[int]:
 
 
 def _refers(keys: Keys, resource: Indexed) -> Iterator[Values]:
-    """Yields (param, key) for every name that a reference in `resource` could mean.
+    """Yields a (param, key) row for each possible target of each reference in `resource`.
 
-    An author-chosen id matches only that author's resources, for the same patient or the author
-    itself; a UUID may also match ours. No member can hijack a reference by reusing an id.
+    An author-assigned id matches only the same author's resources, owned by the same patient or by
+    the author. A UUID may also match our own. So no member can hijack a reference by reusing an id.
     """
     record, author, _, entry, organization, public = resource
     owner = record[:OWNER_BYTES]
@@ -303,7 +303,7 @@ def _refers(keys: Keys, resource: Indexed) -> Iterator[Values]:
 
 
 def _is_assigned(name: str, resource: Indexed) -> bool:
-    """Returns whether a gateway assigned this id, in which case no chosen id can override it."""
+    """Returns whether the id `name` was assigned by a gateway, not by the resource's author."""
     return name.startswith((resource.record[:OWNER_BYTES].hex(), resource.author.hex()))
 
 

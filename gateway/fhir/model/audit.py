@@ -48,10 +48,10 @@ def audit_event(
     dispute: DisputeEntry | None = None,
     type_of: TypeOf = lambda _: None,
 ) -> Resource:
-    """Returns the AuditEvent for a logged access.
+    """Returns the AuditEvent for an access log entry. `actor` is the person or service that read.
 
-    `observer` is the reader's organization, or the responding node's if patients read their own
-    record. `signer` is listed if it signed on behalf of `actor`.
+    `observer` is the actor's organization, or this node's if a patient read their own records.
+    `signer` is listed too if it signed on behalf of `actor`.
     """
     at_ms = logged_ms(access)
     found: Resource = {
@@ -116,7 +116,7 @@ def _patient_entity(access: bytes, entry: AccessEntry) -> Resource:
 
 
 def _entities(entry: AccessEntry, type_of: TypeOf) -> tuple[Resource, ...]:
-    """Returns one entity per record or, if no records are named, one per category and author."""
+    """Returns the AuditEvent entities: one per record read, or else one per category and author."""
     kind, role = coding(_ENTITY_TYPE, "2", "System Object"), coding(_OBJECT_ROLE, "4")
     if entry.records:
         return tuple(

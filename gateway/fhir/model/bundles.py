@@ -31,9 +31,9 @@ class Request:
     """A parsed Bundle.entry.request.
 
     `type` and `id` are the first two URL segments, and `rest` any further ones ("_history/2").
-    `query` is the condition or search after "?". `if_match` is the version that the client expects,
-    and `based_on` the version that a patch was applied to. `own_id` is the target's client-assigned
-    id. `claimed_id` is the ledger id for the id in the resource of a conditional update.
+    `query` is the text after "?". `if_match` is the version that the client expects. `based_on` is
+    the version that a patch was applied to. `own_id` is the target's client-assigned id. For a
+    conditional update, `claimed_id` is the body's `id`, resolved to a ledger id.
     """
 
     method: Method
@@ -56,12 +56,12 @@ class Request:
 
     @property
     def new_client_id(self) -> str | None:
-        """The client-assigned id, if no resource has it yet and this PUT therefore creates one."""
+        """The client-assigned id if this PUT creates a new resource, and otherwise None."""
         return self.own_id if self.id is None else None
 
     @property
     def is_read(self) -> bool:
-        """Whether the request is read-only, as searches and operations are even by POST."""
+        """Whether the request is read-only. This includes searches and operations sent by POST."""
         last = self.path.rpartition("/")[2]
         is_query = self.method == "POST" and (last == "_search" or last.startswith("$"))
         return is_query or self.method in _READING
@@ -110,8 +110,8 @@ _HTTP_EXPRESSIONS: Final[Mapping[str, str]] = {
 
 @dataclass(frozen=True, slots=True, repr=False)
 class SingleWrite(Entry):
-    """A standalone create, update or delete. It is processed as a transaction with one entry, but
-    its issues point to HTTP headers and the resource, because the client sent no bundle."""
+    """A create, update or delete sent without a bundle. It is processed as a transaction with one
+    entry, but error locations name HTTP headers and the resource instead of a bundle entry."""
 
     @property
     def resource_expression(self) -> str:

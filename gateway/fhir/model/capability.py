@@ -1,4 +1,4 @@
-"""Builds the CapabilityStatement (FHIR R4 §5.3) from the tables that the gateway itself uses."""
+"""Builds the CapabilityStatement (FHIR R4 §5.3) from the supported types and search parameters."""
 
 from collections.abc import Mapping, Sequence
 from typing import Final, Protocol
@@ -18,7 +18,7 @@ _VALIDATE: Final = "http://hl7.org/fhir/OperationDefinition/Resource-validate"
 
 
 class SearchParameter(Protocol):
-    """A search parameter to announce. `kind` is its FHIR search-param-type."""
+    """A search parameter as listed in the CapabilityStatement. `kind` is its search-param-type."""
 
     @property
     def name(self) -> str: ...
@@ -38,10 +38,10 @@ def capability_statement(  # noqa: PLR0913 - one argument per fact about the nod
     includes: Mapping[str, Sequence[str]] | None = None,
     reverse_includes: Mapping[str, Sequence[str]] | None = None,
 ) -> Resource:
-    """Returns the statement of the gateway at `base`, which runs Medlock `version`.
+    """Returns the CapabilityStatement for the gateway at URL `base`, running Medlock `version`.
 
-    `search` has each type's parameters. `includes` and `reverse_includes` have the values that
-    `_include` and `_revinclude` accept, such as "Observation:subject".
+    `search` has each type's search parameters. `includes` and `reverse_includes` have the values
+    that `_include` and `_revinclude` accept, such as "Observation:subject".
     """
     resources: list[Value] = [
         _resource(

@@ -17,12 +17,12 @@ from ledger.schema.care import CarePlanEntry, GoalReportEntry
 PLAN: Final = "care-plan"
 REPORT: Final = "goal-report"
 _SERVER_MANAGED: Final = (EXTENSION + PLAN, EXTENSION + REPORT)
-"""A tuple, not a set, because another member may have sealed an unhashable list as a URL."""
+"""The URLs of server-added extensions. Not a set, because a malformed URL may be unhashable."""
 
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """A progress report on a goal. `document` refers to the report, if the reader can open it."""
+    """A progress report on a goal. `document` is a FHIR reference to its content, if readable."""
 
     entry: GoalReportEntry
     reported_by: Party
@@ -48,7 +48,7 @@ def with_answer(
 
 
 def with_reports(resource: Resource, reports: Sequence[Report]) -> Resource:
-    """Adds one extension to a Goal for each report, in order."""
+    """Returns the Goal with one extension added for each progress report, in order."""
     return _extended(resource, *(_report(each) for each in reports))
 
 

@@ -15,7 +15,7 @@ from gateway.fhir.model.references import references, relative
 from ledger.ids import emergency_summary, owner_of
 
 EMERGENCY_SUMMARY: Final = "emergency-summary"
-"""The tag code (meta.tag, system `names.CATEGORY`) for the category that emergency access opens.
+"""The tag code (meta.tag, system `names.CATEGORY`) that puts a resource in the emergency summary.
 Other codes are the patient's category ids, as 32 hex digits."""
 
 
@@ -33,12 +33,12 @@ def tagged_category(owner: bytes, resource: Resource) -> bytes | None:
 def categories(
     written: Mapping[bytes, Step], stored: Callable[[bytes], bytes | None]
 ) -> dict[bytes, bytes | None]:
-    """Returns the category of each record that a transaction creates; None is the general one.
+    """Returns the category for each new record of a transaction, or None for the general category.
 
-    `written` has its creates and updates by record, and `stored` returns an existing record's
-    category. An untagged Binary follows its securityContext, or else the resources that attach it;
-    `FhirProblem` (422) is raised if their categories differ. An untagged Medication follows the
-    resources that refer to it, if they share a category.
+    `written` maps record ids to creates and updates. `stored` returns an existing record's
+    category. An untagged Binary takes the category of its securityContext, or else of the resources
+    that attach it (422 if they differ). An untagged Medication takes the category of the resources
+    that refer to it, if they agree.
     """
     found = {
         record: tagged_category(owner_of(record), step.resource or {})

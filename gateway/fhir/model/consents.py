@@ -81,8 +81,8 @@ _PROVISION_ACCEPTED: Final = frozenset(
 
 @dataclass(frozen=True, slots=True)
 class Grant:
-    """The arguments of `builder.grant_consent`, parsed from an `active` Consent. `grantee` is a
-    clinician's id or an `organization_owner`."""
+    """A consent to grant, parsed from an `active` Consent resource. `grantee` is the id of the
+    clinician or organization (`organization_owner`) that it applies to."""
 
     patient: bytes
     grantee: bytes
@@ -91,7 +91,7 @@ class Grant:
 
 @dataclass(frozen=True, slots=True)
 class Draft:
-    """The arguments of an access.request, parsed from a `proposed` Consent."""
+    """A request for a patient's consent, parsed from a `proposed` Consent resource."""
 
     patient: bytes
     purposes: tuple[Purpose, ...]
@@ -156,8 +156,8 @@ def request_resource(request: bytes, entry: RequestEntry, organization: Member) 
 
 
 def to_grant(resource: Resource, zone: tzinfo = UTC) -> Grant:
-    """Parses a valid `active` Consent. Raises `FhirProblem` (422) listing everything that the
-    ledger cannot express."""
+    """Converts a validated `active` Consent to a `Grant`. Raises `FhirProblem` (422) listing every
+    element that a ledger consent cannot represent."""
     reader = _ConsentReader(resource, zone)
     reader.expect_status("active")
     reader.frame()
@@ -211,7 +211,7 @@ class _ConsentReader:
             raise FhirProblem(422, *self._issues)
 
     def expect_status(self, *expected: str) -> None:
-        """Fails immediately on any other status, which would be a different kind of request."""
+        """Raises `FhirProblem` (422) unless the Consent's status is one of `expected`."""
         if self._resource.get("status") not in expected:
             raise problem(
                 422,
@@ -408,7 +408,8 @@ def _text(value: Value, name: str) -> str | None:
 
 
 def period(start_ms: int | None, end_ms: int | None) -> Resource:
-    """Returns the Period for [`start_ms`, `end_ms`). A bound that is None or extreme is open."""
+    """Returns a FHIR Period for [`start_ms`, `end_ms`), omitting None, 0 and `FOREVER_MS`
+    bounds."""
     found: Resource = {}
     if start_ms:
         found["start"] = instant(start_ms)

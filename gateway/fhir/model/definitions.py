@@ -11,10 +11,10 @@ from gateway.fhir.model.supported import KNOWN_TYPES
 
 
 class Element(Struct, frozen=True):
-    """One JSON member of a type. `kind` is its FHIR type; "Resource" is any of `KNOWN_TYPES`.
+    """One JSON field of a FHIR type. `kind` is the field's own FHIR type.
 
-    `choice` is the name before [x] in a choice of types. `targets` are the types that a Reference
-    may point to; empty means any.
+    For a choice element such as value[x], `choice` is the base name ("value"). `targets` are the
+    types that a Reference may point to; empty means any.
     """
 
     name: str
@@ -32,7 +32,7 @@ class Element(Struct, frozen=True):
 
 
 class Definition(Struct, frozen=True, dict=True):
-    """The elements of one type. Each choice in `required_choices` must have a value."""
+    """The elements of a FHIR type. `required_choices` names its mandatory [x] elements."""
 
     name: str
     members: tuple[Element, ...]
@@ -41,7 +41,7 @@ class Definition(Struct, frozen=True, dict=True):
 
     @cached_property
     def elements(self) -> Mapping[str, Element]:
-        """The members, by name."""
+        """The type's elements, by JSON field name."""
         return {each.name: each for each in self.members}
 
 

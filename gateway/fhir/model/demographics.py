@@ -21,7 +21,7 @@ FAMILIES_MAX: Final = 16
 _NUMBER_TYPES: Final = frozenset({"MR", "PI"})
 _NUMBER_TYPE_SYSTEM: Final = "http://terminology.hl7.org/CodeSystem/v2-0203"
 _SEXES: Final = frozenset({"female", "male", "other"})
-"""`unknown` is left out because it contradicts nothing."""
+"""The `gender` codes that are compared. "unknown" is left out, since it could be any of them."""
 
 _Number = Annotated[str, Meta(max_length=NUMBER_CHARACTERS_MAX)]
 
@@ -39,8 +39,8 @@ class Demographics(Redacted, frozen=True):
     sex: Annotated[str, Meta(max_length=6)]
 
     def similarity_keys(self) -> tuple[str, ...]:
-        """Returns keys shared by people with the same family name, birth date and sex, or none if
-        any of these is unknown. A shared key suggests a duplicate but does not prove one."""
+        """Returns one "family name|birth date|sex" string per family name, for finding possible
+        duplicate patients. Returns none if the full birth date or the sex is unknown."""
         if len(self.birth_date) < len("1970-01-01") or not self.sex:
             return ()
         return tuple(f"{each}|{self.birth_date}|{self.sex}" for each in self.families)
@@ -86,17 +86,17 @@ def contradictions(one: Demographics, other: Demographics) -> tuple[str, ...]:
 
 
 def issued_by(numbers: Iterable[str], systems: Collection[str]) -> frozenset[str]:
-    """Returns those of `numbers` that were issued by one of `systems`."""
+    """Returns the patient numbers whose issuer is one of the identifier `systems`."""
     return frozenset(each for each in numbers if each.rpartition("|")[0] in systems)
 
 
 def identity_conflicts(
     current: Demographics, new: Demographics, systems: Collection[str], *, correcting: bool
 ) -> tuple[str, ...]:
-    """Returns the elements showing that `new` is a different person from `current`, if any.
+    """Returns the Patient elements which show that `new` and `current` are different people.
 
-    If both have patient numbers, they must share one, which may be a former number. Nothing else
-    may differ, except for one element if the writer is `correcting` a version that they have read.
+    If both have patient numbers from `systems`, they must share one, even a former one. Birth date,
+    sex and family name must agree, except that one of them may change if `correcting` is true.
     """
     before = issued_by(current.numbers, systems)
     after = issued_by(new.numbers, systems)

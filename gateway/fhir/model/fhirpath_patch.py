@@ -50,8 +50,7 @@ def too_costly(text: str) -> FhirProblem:
 
 @dataclass(frozen=True, slots=True, repr=False, eq=False)
 class _Node:
-    """A value of type `kind`. Unless it is the root, it is item `index` of `element` in
-    `parent`."""
+    """A value of FHIR type `kind` inside the resource being patched, with its location."""
 
     value: Value
     kind: str
@@ -72,13 +71,14 @@ class _Node:
         return [each for each in known if name in (each.name, each.choice)]
 
     def items(self, element: Element) -> list[tuple[Value, Value]]:
-        """Returns the element's values, each paired with its id and extensions from `_name`."""
+        """Returns (value, extras) for each repetition of a child element. The extras are a
+        primitive's id and extensions, from the JSON field with a leading underscore."""
         assert isinstance(self.value, dict), "only objects have elements"
         values, extras = (_listed(self.value.get(at + element.name)) for at in ("", "_"))
         return list(zip_longest(values, extras))
 
     def store(self, element: Element, items: list[tuple[Value, Value]]) -> None:
-        """Writes back values in the form that `items` returns."""
+        """Replaces a child element's content with the given (value, extras) pairs."""
         assert isinstance(self.value, dict), "only objects have elements"
         for column, name in enumerate((element.name, f"_{element.name}")):
             values = [each[column] for each in items]
@@ -232,7 +232,7 @@ def _list_of(nodes: list[_Node]) -> tuple[_Node, Element, list[tuple[Value, Valu
 
 
 def _value(elements: list[Element], part: Resource) -> tuple[Element, Value]:
-    """Returns the element among `elements` that accepts the value in `part`, and that value."""
+    """Returns the value in the patch parameter `part`, and which of `elements` has its type."""
     kind, value = _typed(part)
     fitting = [each for each in elements if len(elements) == 1 or each.kind.lower() == kind.lower()]
     if not fitting:

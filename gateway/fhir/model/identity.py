@@ -49,7 +49,7 @@ def to_pseudonym(text: str) -> bytes | None:
 
 
 def to_owner(text: str) -> bytes | None:
-    """Returns the owner that a record id starts with, or the patient of a pseudonym."""
+    """Parses a record id or pseudonym, and returns the id of its patient or organization."""
     record = to_record(text)
     return to_pseudonym(text) if record is None else owner_of(record)
 

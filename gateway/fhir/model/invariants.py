@@ -21,8 +21,8 @@ _LOCAL_LINK: Final = re.compile(r"""["'](#[A-Za-z0-9\-.]{1,64})["']""")
 
 
 def violations(kind: str, value: Resource, path: str) -> Iterator[Issue]:
-    """Yields an issue for each invariant of type `kind` that `value` violates. An undecidable
-    invariant, such as one for a range from grams to ounces, is not a violation."""
+    """Yields an issue for each invariant of the FHIR type `kind` that `value` violates. Skips those
+    that cannot be evaluated, such as the order of a range from grams to ounces."""
     for invariant, evaluate in _generated(kind):
         if evaluate(value) == [False]:
             where = f"{path}.{invariant.element}" if invariant.element else path

@@ -96,7 +96,7 @@ def concept(system: str, code: str, display: str = "") -> Resource:
 
 
 def extension(name: str, **value: Value) -> Resource:
-    """Returns a Medlock extension with one value, given by its FHIR name: valueCode="accept"."""
+    """Returns a Medlock extension. Pass its value as a keyword, such as valueCode="accept"."""
     return {"url": EXTENSION + name, **value}
 
 

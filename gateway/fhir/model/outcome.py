@@ -173,8 +173,8 @@ class FhirProblem(Exception):  # noqa: N818 - named like the API's `Problem`
         return outcome(self.issues)
 
     def inside(self, place: str) -> "FhirProblem":
-        """Returns a copy in which each expression starts with `place`, such as
-        "Bundle.entry[3].resource", instead of the resource type."""
+        """Returns a copy with its error locations moved under `place`. For example,
+        "Patient.gender" becomes "Bundle.entry[3].resource.gender"."""
         issues = (
             replace(each, expression=tuple(_moved(x, place) for x in each.expression) or (place,))
             for each in self.issues
@@ -218,7 +218,7 @@ def issue_type(status: int) -> IssueType:
 
 
 def from_invalid(error: InvalidMessage, root: str = "") -> FhirProblem:
-    """Returns the error for malformed input. `root` is the type to prefix to the error's field."""
+    """Converts a parsing error to a 400 or 413. `root` is the resource type for its location."""
     status = 413 if error.code in _TOO_LARGE else 400
     explained = INVALID.get(error.code)
     expression = _expression(error.field, root)
@@ -233,8 +233,8 @@ def from_invalid(error: InvalidMessage, root: str = "") -> FhirProblem:
 
 
 def from_rejected(error: Rejected, *expression: str) -> FhirProblem:
-    """Returns the error for a write that the ledger rejected. `expression` locates it in the
-    request; the rejection's own field is in the transaction, which a FHIR client never sees."""
+    """Converts a ledger rejection to a `FhirProblem`. `expression` gives the error's location in
+    the FHIR request, because the client never sees the ledger transaction."""
     explained = REJECTIONS.get(error.code)
     status, code = _of_rejection(error.code)
     return problem(

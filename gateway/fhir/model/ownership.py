@@ -19,26 +19,26 @@ from gateway.fhir.model.references import references, type_of
 SHAREABLE_TYPES: Final = ADMINISTRATIVE_TYPES | {"Device", "Group"}
 """The types that can belong to an organization, whose records every member can read."""
 _REVEALING_TYPES: Final = frozenset({"Device", "Medication"})
-"""Shareable types that reveal something about a patient when written for just that patient."""
+"""Types that an organization can own, but that reveal health data if specific to one patient."""
 
 
 @dataclass(frozen=True, slots=True)
 class NewPatient:
-    """Ownership by the patient that entry `index` of this bundle creates."""
+    """An owner who is a new patient, created by the bundle entry at `index`."""
 
     index: int
 
 
 @dataclass(frozen=True, slots=True)
 class KnownPatient:
-    """Ownership by the existing patient with the pseudonym `patient`."""
+    """An owner who is an existing patient, with the pseudonym `patient`."""
 
     patient: bytes
 
 
 @dataclass(frozen=True, slots=True)
 class OwnOrganization:
-    """Ownership by the gateway's organization, which lets every member open the record."""
+    """The gateway's own organization as an owner. Every member can read its records."""
 
 
 Owner = NewPatient | KnownPatient | OwnOrganization
@@ -52,8 +52,8 @@ class People(Protocol):
         ...
 
     def numbered(self, system: str, value: str) -> Collection[int | bytes] | None:
-        """Returns the bundle entries and pseudonyms that have this patient number, or None if
-        `system` does not identify patients."""
+        """Returns the patients who have this patient number, as bundle entry indexes or pseudonyms.
+        Returns None if `system` is not configured as an issuer of patient numbers."""
         ...
 
     def duplicate_of(self, entry: Entry) -> tuple[str, bool] | None:
@@ -63,7 +63,7 @@ class People(Protocol):
 
 
 class Referent(NamedTuple):
-    """The target of a reference: an `entry` of the bundle, or a record owned by `stored`."""
+    """The target of a reference: a bundle `entry` index, or the owner id of a `stored` record."""
 
     type: str | None
     entry: int | None = None
@@ -78,7 +78,8 @@ class PatientReference(NamedTuple):
 
 
 def subjects(resource: Resource) -> Iterator[PatientReference]:
-    """Yields each reference from `resource` to its patient. A URN may turn out not to be one."""
+    """Yields the references that may name the resource's patient, including URNs of unknown
+    type."""
     for path, each, _ in _mentions(resource):
         text = each.get("reference")
         if isinstance(text, str) and type_of(text) in {None, "Patient"}:
@@ -86,7 +87,7 @@ def subjects(resource: Resource) -> Iterator[PatientReference]:
 
 
 def _mentions(resource: Resource) -> Iterator[tuple[str, Resource, bool]]:
-    """Yields (path, Reference, must be a patient) for each element that can name the subject."""
+    """Yields (path, Reference, is_subject) for each element that may refer to the patient."""
     for path, each in objects_at(resource, SUBJECT_ELEMENTS):
         yield path, each, True
     parties = PARTY_ELEMENTS.get(str(resource.get("resourceType")), ())
@@ -106,9 +107,11 @@ def attachment_urls(value: Value) -> Iterator[str]:
 
 @dataclass(slots=True)
 class _Evidence:
-    """The evidence in one resource about its patient. `binding` references, with their FHIRPaths,
-    point to the patient or their records. `hints` decide nothing, but rule out a guess that they
-    contradict. `unclear` means that the resource mentions someone who could be any patient."""
+    """What one resource says about which patient it belongs to.
+
+    `binding` references determine the patient. `hints` can only rule out a guess. `unclear` is true
+    if the resource mentions an unidentified person.
+    """
 
     binding: list[tuple[Referent, str]] = field(default_factory=list)
     hints: list[Referent] = field(default_factory=list)
@@ -125,16 +128,16 @@ class Ownership:
         locate: Callable[[str, Entry], Referent],
         people: People,
     ) -> None:
-        """`written` has the entries that create or update, and `stored` the owners of entries that
-        already exist, both by index. `locate` resolves a reference in an entry."""
+        """Takes the create and update entries (`written`) and the owner ids of existing resources
+        (`stored`), both by entry index. `locate` resolves a reference in an entry."""
         self._written, self._stored, self._locate, self._people = written, stored, locate, people
         self._owners = {index: self._stored_owner(owner) for index, owner in stored.items()}
         self._evidence: dict[int, _Evidence] = {}
         self._problems: dict[int, FhirProblem] = {}
 
     def owners(self, arriving: Collection[int]) -> dict[int, Owner]:
-        """Returns the owners of the new resources. `arriving` are the entries with a new or resent
-        Patient. Raises `FhirProblem`, including for an update that changes the patient."""
+        """Returns each new resource's owner by entry index. `arriving` has the indexes of entries
+        that create a Patient. Raises `FhirProblem` if an owner is ambiguous or would change."""
         for index in arriving:
             self._owners.setdefault(index, NewPatient(index))
         self._each(self._read, [i for i, e in self._written.items() if _type(e) != "Patient"])
@@ -221,7 +224,7 @@ class Ownership:
         return found
 
     def _numbered(self, mention: Resource) -> dict[Owner | None, Referent] | None:
-        """Returns the people with the Reference's identifier, or None if not a patient number."""
+        """Returns the patients with a Reference's patient number, or None if it has none."""
         match mention.get("identifier"):
             case {"system": str(system), "value": str(value)}:
                 holders = self._people.numbered(system, value)
@@ -236,7 +239,7 @@ class Ownership:
         return {self._person(self._owner(each)): each for each in found}
 
     def _follow_references(self) -> None:
-        """Propagates owners along binding references, through any number of entries."""
+        """Gives each resource the same owner as the record it refers to, transitively."""
         waiting: defaultdict[int | None, list[int]] = defaultdict(list)
         ready = self._open()
         for index in ready:
@@ -275,8 +278,8 @@ class Ownership:
         self._follow_references()
 
     def _guess(self, index: int, only: Owner | None) -> None:
-        """Assigns an undecided resource to the bundle's `only` patient, so that one key opens
-        everything sent together, or else to the organization if its type allows that."""
+        """Picks an owner for a resource that names no patient. This is the bundle's `only` patient
+        if there is one, or else the organization if the resource's type allows that."""
         entry = self._written[index]
         if self._evidence[index].unclear:
             raise _no_patient(entry.resource_expression)
@@ -325,7 +328,8 @@ def _type(entry: Entry) -> str:
 
 
 def _is_shared(entry: Entry) -> bool:
-    """Returns whether the entry is written for reuse by later bundles about other patients."""
+    """Returns whether the entry is a PUT or conditional create of a type that patients can
+    share."""
     request = entry.request
     assert request is not None, "entries without a request are rejected earlier"
     findable = request.if_none_exist is not None or request.method == "PUT"

@@ -38,7 +38,7 @@ def patch_in(resource: Resource) -> Value:
 
 
 def patched(resource: Resource, patch: Value) -> Resource:
-    """Returns a patched, unvalidated copy of `resource`. Numbers keep their digits.
+    """Returns a patched, unvalidated copy of `resource`. Decimals keep their exact precision.
 
     Raises `FhirProblem`: 400 for a malformed patch, 409 if a `test` fails, 413 if it exceeds a
     limit, and 422 if it does not apply or changes the type or id. Raises `InvalidMessage` if the

@@ -21,7 +21,7 @@ from gateway.fhir.model.references import Form, conditional, form_of, references
 from gateway.fhir.model.rewriting import Target, Use, by_table, rewrite, split_suffix
 
 LOOKUPS_MAX: Final = 3_000
-"""The most distinct conditions in one bundle."""
+"""The most distinct searches that one bundle's conditional requests and references may use."""
 
 Action = Literal["create", "update", "delete", "keep", "read"]
 """The action of a step. `keep` is a conditional create that found a match and writes nothing."""
@@ -31,7 +31,7 @@ _ORDER: Final[Mapping[str, int]] = {"DELETE": 0, "POST": 1, "PUT": 2, "GET": 3, 
 
 @dataclass(frozen=True, slots=True)
 class Lookup:
-    """A condition: a search of `type` with `query`, as the client wrote it."""
+    """The search in a conditional request or reference: a resource `type` and a query string."""
 
     type: str
     query: str
@@ -39,7 +39,7 @@ class Lookup:
 
 @dataclass(frozen=True, slots=True)
 class ExternalReference:
-    """A reference, at `expression`, to a resource outside the bundle that must exist."""
+    """A reference to a stored resource, which must exist. `expression` is its FHIRPath location."""
 
     type: str
     id: str
@@ -49,8 +49,8 @@ class ExternalReference:
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Step:
-    """The action for one entry. `resource` is ready to be sealed, `owner` is set for a create, and
-    `id` is the new or existing id."""
+    """The planned action for one bundle entry. `resource` has its references resolved, `owner` is
+    set only for a create, and `id` is the resource's new or existing id."""
 
     entry: Entry
     action: Action
@@ -77,7 +77,8 @@ records start with their pseudonym."""
 
 
 def lookups(entries: Sequence[Entry]) -> tuple[Lookup, ...]:
-    """Returns the distinct conditions in `entries`. Raises `FhirProblem` (413) for too many."""
+    """Returns the searches that conditional entries need. Raises `FhirProblem` (413) if too
+    many."""
     found = dict.fromkeys(each for entry in entries for each in _conditions(entry))
     if len(found) > LOOKUPS_MAX:
         raise problem(
@@ -180,7 +181,7 @@ class _Planning:
         return action, existing_id
 
     def one(self, resource_type: str, query: str, place: str) -> str | None:
-        """Returns the id that matches a condition, or None. Several matches are a conflict."""
+        """Returns the id that a conditional search found, or None. Several are an error."""
         matches = self.found[Lookup(resource_type, query)]
         if len(matches) > 1:
             self.conflicts.append(
@@ -227,7 +228,7 @@ class _Planning:
                 self.names[name] = entry.index
 
     def publish(self, ids: Mapping[int, str]) -> None:
-        """Maps the names of the entries' resources to their ids on this server."""
+        """Fills `targets` with the final "Type/id" for each entry's fullUrl and bundle-local id."""
         for name, index in self.names.items():
             fhir_id = ids.get(index, self.actions[index][1])
             resource = self.by_index[index].resource
@@ -273,7 +274,7 @@ class _Planning:
         return ownership.owners([each.index for each in arriving])
 
     def locate(self, reference: str, source: Entry) -> Referent:
-        """Resolves `reference`, which occurs in `source`."""
+        """Resolves a reference in the entry `source` to a bundle entry or a stored record."""
         index = self.entry_of(reference, source)
         if index is not None:
             return Referent(str((self.by_index[index].resource or {})["resourceType"]), index)
@@ -355,7 +356,7 @@ def _conditions(entry: Entry) -> Iterator[Lookup]:
 
 
 def _candidate_names(reference: str, source: Entry) -> Iterator[str]:
-    """Yields the entry names that `reference` can match when it occurs in `source`."""
+    """Yields each fullUrl or "Type/id" that a reference in the entry `source` could mean."""
     bare = split_suffix(reference)[0].partition("/_history/")[0]
     if form_of(bare) is not Form.RELATIVE:
         yield bare

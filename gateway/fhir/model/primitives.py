@@ -11,7 +11,7 @@ from client.fhir_json import Number, Value
 
 STRING_LENGTH_MAX: Final = 1 << 20
 DECIMAL_EXPONENT_MAX: Final = 400
-"""Larger exponents overflow in many clients, and no measurement needs them."""
+"""The largest exponent allowed in a decimal. Larger ones overflow in many clients."""
 
 _YEAR: Final = r"([0-9]{4})"
 _MONTH: Final = r"(0[1-9]|1[0-2])"
@@ -42,7 +42,7 @@ class Fault(NamedTuple):
 
 
 def fault(kind: str, value: Value) -> Fault | None:
-    """Returns why `value` is not a valid `kind`, without quoting it, or None if it is valid."""
+    """Returns why `value` is invalid for the FHIR primitive type `kind`, or None if it is valid."""
     if kind == "boolean":
         valid = isinstance(value, bool)
         return None if valid else Fault(json_type=True, text="expected true or false")

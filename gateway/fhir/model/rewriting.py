@@ -18,7 +18,7 @@ from gateway.fhir.model.outcome import Issue
 Resource = dict[str, Value]
 
 Use = Literal["reference", "uri", "link"]
-"""The place where a candidate occurs: Reference.reference, a URI element, or a narrative link."""
+"""Where a rewritable URL occurs: in Reference.reference, a URI element, or a narrative link."""
 
 _URIS: Final = frozenset({"uri", "url", "oid", "uuid", "canonical"})
 _SUFFIX: Final = re.compile(r"[#|]")
@@ -30,14 +30,14 @@ _LINK: Final = re.compile(
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """The replacement text for a candidate, and the type of the resource that it points to."""
+    """The new text for a rewritten reference, and the type of the resource that it points to."""
 
     text: str
     type: str
 
 
 Replace = Callable[[str, Use, str], "Target | Issue | None"]
-"""Maps (candidate, use, FHIRPath) to a replacement, an issue, or None to keep the candidate."""
+"""A callback from (URL, use, FHIRPath) to a replacement, an issue, or None to keep the URL."""
 
 
 @dataclass(slots=True)
@@ -126,9 +126,10 @@ class _Rewriting:
 
 
 def rewrite(resource: Resource, path: str, replace: Replace) -> tuple[Resource, list[Issue]]:
-    """Applies `replace` throughout `resource`, whose FHIRPath is `path`, and collects issues.
+    """Returns `resource` with each reference, URI and link passed through `replace`, and any
+    issues.
 
-    The argument is not modified. The result shares its unchanged parts.
+    `path` is the resource's FHIRPath, for error locations. The original is not modified.
     """
     definition = resource_definition(str(resource.get("resourceType")))
     assert definition is not None, "the resource was validated"
@@ -145,7 +146,7 @@ def split_suffix(text: str) -> tuple[str, str]:
 
 
 def by_table(targets: Mapping[str, Target], text: str) -> Target | None:
-    """Looks up `text` in `targets`, preserving its suffix. Returns None if it is not there."""
+    """Returns the replacement for the URL `text`, keeping any "#" or "|" suffix, or None."""
     name, suffix = split_suffix(text)
     found = targets.get(name)
     return None if found is None else Target(found.text + suffix, found.type)

@@ -25,7 +25,7 @@ class StoredRecord:
     resource: dict[str, Value]
 
     def names(self) -> Iterator[str]:
-        """Yields the references that can point to this record: by server id or by sealed id."""
+        """Yields the references that can point to this record, by server id or author-given id."""
         kind, own_id = self.resource.get("resourceType"), self.resource.get("id")
         yield f"{kind}/{record_id(self.record)}"
         if isinstance(own_id, str):
@@ -35,18 +35,18 @@ class StoredRecord:
 
 @dataclass(frozen=True, slots=True)
 class Separation:
-    """The result of a separation. `moved` belong to the other person, with Patient resources last.
-    `unclear` could belong to either person, and stay where they are."""
+    """How to split two people's mixed-up records. `moved` go to the other person, with Patient
+    resources last. `unclear` records could belong to either person, and are not moved."""
 
     moved: tuple[bytes, ...]
     unclear: tuple[bytes, ...]
 
 
 def separate_records(records: Sequence[StoredRecord], chosen: Collection[bytes]) -> Separation:
-    """Determines which records belong to the other person, given that `chosen` do.
+    """Splits records that two people share under one pseudonym. `chosen` are known to be misfiled.
 
-    A resource follows the Patient that it is about. If it names neither, it follows the Patient
-    written in the same transaction, or else the resources that refer to it.
+    A resource goes with the Patient that it is about. Failing that, it goes with the Patient
+    written in the same transaction, or else with the resources that refer to it.
     """
     patients = [each for each in records if _is_patient(each)]
     sides: dict[bytes, bool] = {each.record: each.record in chosen for each in patients}
@@ -69,7 +69,6 @@ def separate_records(records: Sequence[StoredRecord], chosen: Collection[bytes])
 
 
 def _sides(pairs: Iterable[tuple[str | bytes, bool]]) -> dict[str | bytes, set[bool]]:
-    """Returns the sides on which each name occurs."""
     found: dict[str | bytes, set[bool]] = {}
     for name, side in pairs:
         found.setdefault(name, set()).add(side)
@@ -82,7 +81,7 @@ def _decide(
     known: Mapping[str | bytes, set[bool]],
     names: Callable[[StoredRecord], Iterable[str | bytes]],
 ) -> None:
-    """Assigns a side to each undecided record whose `names` occur on only one side."""
+    """Assigns each undecided record to a person if its `names` point to only that person."""
     for each in records:
         found = {side for name in names(each) for side in known.get(name, ())}
         if len(found) == 1:
@@ -90,7 +89,7 @@ def _decide(
 
 
 def with_new_ids(content: bytes, moved: Mapping[bytes, bytes]) -> bytes:
-    """Replaces the ids of `moved` records and of their patient in `content` with the new ones."""
+    """Rewrites the record ids and pseudonyms in `content`. `moved` maps old record ids to new."""
     ids = {record_id(old).encode(): record_id(new).encode() for old, new in moved.items()}
     for old, new in moved.items():
         ids[pseudonym(owner_of(old)).encode()] = pseudonym(owner_of(new)).encode()

@@ -37,8 +37,8 @@ _CODES_NAMED_MAX: Final = 40
 _UNREAD: Final = frozenset(
     {"fhir.wrong_json_type", "fhir.no_type", "fhir.unknown_type", "fhir.nested_contained"}
 )
-"""Issues whose values are not traversed, and so are not bounded by `ELEMENTS_MAX`. Invariants are
-not evaluated on the objects that contain them."""
+"""Error codes for values that validation skips, and that may therefore be arbitrarily large.
+Invariants are not evaluated on the objects that contain such values."""
 
 Resource = dict[str, Value]
 
@@ -311,7 +311,7 @@ class _Walk:
     def _extended(
         self, member: Value, owner: Resource, element: Element, path: str, depth: int
     ) -> None:
-        """Validates `_name`, which has the id and extensions of a primitive (FHIR R4 §2.6.2.3)."""
+        """Validates a primitive's id and extensions, as in `_birthDate` (FHIR R4 §2.6.2.3)."""
         if not element.many:
             self._extension(member, path, depth)
             return

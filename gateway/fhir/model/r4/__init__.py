@@ -17,9 +17,9 @@ Expression: TypeAlias = list[Any]
 
 
 class Path(Struct, frozen=True, omit_defaults=True):
-    """The location of a parameter's values, as JSON member names that descend through arrays.
+    """The location of a search parameter's values in a resource, as a sequence of JSON field names.
 
-    `where` keeps only objects with that (member, value), and `then` continues from them. If
+    `where` keeps only objects with that (field, value), and `then` continues the path from them. If
     `presence` is true, only the existence of a value matters.
     """
 
@@ -41,8 +41,8 @@ class Parameter(Struct, frozen=True, omit_defaults=True):
     """A search parameter of one resource type.
 
     `targets` are the types that a reference can point to; empty means any. `value_set` supplies the
-    system of a bare code. `compartment` marks references to the record's subject, which also match
-    its owner. `identifier` marks Identifier tokens. A composite matches if any of its `pairs` does.
+    system of a bare code. `compartment` is true for a reference to the resource's patient, and
+    `identifier` for a token of type Identifier. A composite matches if any of its `pairs` does.
     """
 
     name: str
@@ -57,9 +57,9 @@ class Parameter(Struct, frozen=True, omit_defaults=True):
 
 
 class ResourceType(Struct, frozen=True):
-    """A resource type. `mandatory` and `summary` (Σ) list JSON members, and `choices` maps each
-    member of a choice of types to the choice's name. `compartment` lists the parameters that put a
-    resource in a patient's compartment."""
+    """The definition of a resource type. `mandatory` and `summary` list its required and summary
+    fields. `choices` maps a field such as "valueString" to its base name, "value". `compartment`
+    lists the search parameters that put a resource in a patient's compartment."""
 
     mandatory: frozenset[str]
     summary: frozenset[str]
@@ -69,7 +69,7 @@ class ResourceType(Struct, frozen=True):
 
 
 class Invariant(Struct, frozen=True, omit_defaults=True):
-    """A constraint of severity "error". `element` is the one to report, or "" for the object."""
+    """A FHIR constraint of severity "error". `element` names the child to report, if any."""
 
     key: str
     text: str
@@ -78,9 +78,9 @@ class Invariant(Struct, frozen=True, omit_defaults=True):
 
 
 class Definitions(Struct, frozen=True):
-    """The content of definitions.json. `common` has the parameters of all types, and `bindings` the
-    required value set by type and element. `value_sets` has the codes by system, which are empty
-    for systems that HL7 does not maintain."""
+    """The content of definitions.json. `common` lists the search parameters that all types share.
+    `bindings` names the required value set for each type and element. `value_sets` lists the codes
+    of each system, or none if HL7 does not maintain that system."""
 
     source: str
     common: tuple[Parameter, ...]

@@ -12,22 +12,21 @@ Modifier: TypeAlias = Literal["", "exact", "contains", "not", "text", "identifie
 
 
 class TokenOperand(NamedTuple):
-    """A token. `system` is None for any system and "" for none; `code` is folded, or None for
-    any."""
+    """A token to search for. None matches any `system` or `code`; "" means no system."""
 
     system: str | None
     code: str | None
 
 
 class TextOperand(NamedTuple):
-    """A string or uri, both as written and folded."""
+    """A string or URI to search for, as written and with case and accents removed (`folded`)."""
 
     written: str
     folded: str
 
 
 class DateOperand(NamedTuple):
-    """A date. For the "ap" prefix, `range` has already been widened."""
+    """A date range to search for. For the "ap" (approximately) prefix, it is already widened."""
 
     prefix: Prefix
     range: DateRange
@@ -43,8 +42,7 @@ class NumberOperand(NamedTuple):
 
 
 class ReferenceOperand(NamedTuple):
-    """A reference. If `type` is "", `name` is a URI if it has a colon, or else an id of any
-    type."""
+    """A reference to search for. If `type` is "", `name` is a URI or an id of any type."""
 
     type: str
     name: str
@@ -55,7 +53,7 @@ Operand: TypeAlias = TokenOperand | TextOperand | DateOperand | NumberOperand | 
 
 @dataclass(frozen=True, slots=True)
 class Filter:
-    """Matches if any operand matches any of the resource's values, or, for "not", if none does."""
+    """A search criterion that matches if one of the parameter's values matches an operand."""
 
     parameter: Parameter
     modifier: Modifier
@@ -72,7 +70,7 @@ class Composite:
 
 @dataclass(frozen=True, slots=True)
 class Missing:
-    """Matches if the resource lacks the element or, when `absent` is false, has it."""
+    """A search with the `:missing` modifier. `absent` is true for `:missing=true`."""
 
     parameter: Parameter
     absent: bool
@@ -80,7 +78,8 @@ class Missing:
 
 @dataclass(frozen=True, slots=True)
 class Chain:
-    """Matches if the target of `parameter` has a branch's type and matches its criterion."""
+    """A chained search such as `subject.name=x`. `branches` has a criterion for each target
+    type."""
 
     parameter: Parameter
     branches: tuple[tuple[str, "Criterion"], ...]
@@ -88,7 +87,7 @@ class Chain:
 
 @dataclass(frozen=True, slots=True)
 class Has:
-    """Matches if a resource of `type` that matches `criterion` refers to this one by
+    """A `_has` search: a resource of `type` must match `criterion` and point here by
     `parameter`."""
 
     type: str
@@ -105,8 +104,8 @@ class SortKey(NamedTuple):
 
 
 class Include(NamedTuple):
-    """Follows `parameter` (None for every reference) from resources of type `source` to those of
-    type `target` ("" for any). `_revinclude` follows it backward."""
+    """An `_include` or `_revinclude`. `parameter` is the reference (None for all) that leads from
+    resources of type `source` to those of type `target` ("" for any)."""
 
     source: str
     parameter: Parameter | None
@@ -115,7 +114,7 @@ class Include(NamedTuple):
 
 
 def depth(criterion: Criterion) -> int:
-    """Returns the number of references between the resource and the compared value."""
+    """Returns how many references a chained or `_has` criterion follows, or 0 for a plain one."""
     match criterion:
         case Filter() | Composite() | Missing():
             return 0

@@ -15,11 +15,11 @@ from gateway.fhir.model.search.parameters import TABLE_EDITION
 ENTRY_BYTES_MAX: Final = 65_536
 
 Token: TypeAlias = tuple[str, str]
-"""(system, folded code). The system is "" if there is none."""
+"""An indexed token: (system, case-folded code). The system is "" if there is none."""
 Reference: TypeAlias = tuple[str, str]
 """(type, id) for a relative reference, or ("", text) for a URN, absolute URL or canonical."""
 Quantity: TypeAlias = tuple[str, str, str, str, str]
-"""(low, high, system, code, unit). The bounds are decimals, or "" if open."""
+"""An indexed quantity: (low, high, system, code, unit). A bound is a decimal, or "" if open."""
 
 
 class Entry(Record, frozen=True, gc=False):
@@ -54,8 +54,8 @@ _READ: Final = msgspec.msgpack.Decoder(Entry).decode
 
 
 def decode_entry(raw: bytes) -> Entry:
-    """Decodes and validates an entry. Raises `InvalidMessage` if it is malformed, or if it is from
-    another edition (`search.edition`) and must be extracted again."""
+    """Decodes and validates an index entry. Raises `InvalidMessage` if it is malformed, or if it
+    was built under different indexing rules (`search.edition`)."""
     entry = ENTRY.decode(raw)
     if entry.edition != TABLE_EDITION:
         raise InvalidMessage(

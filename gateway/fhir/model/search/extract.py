@@ -135,7 +135,8 @@ class _Extraction:
     def _take_pairs(
         self, pair: Pair, table: Mapping[str, Parameter], resource: dict[str, Value]
     ) -> None:
-        """Indexes the values in each repetition of an element under that repetition's codes."""
+        """Indexes a composite's code and value pairs, such as those of each
+        Observation.component."""
         coded, valued = sorted(map(table.__getitem__, pair.names), key=code_first)
 
         def pairs(read: Callable[[tuple[Value, ...]], Iterable[_T]]) -> Iterator[tuple[_Code, _T]]:
@@ -182,8 +183,8 @@ class _Extraction:
 
 @cache
 def _searched(resource_type: str) -> tuple[tuple[Parameter, frozenset[str]], ...]:
-    """Returns a type's extractable parameters, each with the members that can hold its values. That
-    set is empty for `presence` parameters, for which absence is itself a value."""
+    """Returns a type's search parameters, each with the top-level fields that can hold its values.
+    The set is empty if the parameter must be indexed even when its fields are absent."""
     return tuple(
         (
             each,

@@ -9,7 +9,7 @@ INCLUDED_MAX: Final = 1_000
 """The most included resources on one page."""
 
 Group: TypeAlias = tuple[bytes, bytes, bytes]
-"""The unit of an access decision: owner, category and author, 16 bytes each."""
+"""An access group: records with the same (owner, category, author) ids, 16 bytes each."""
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -35,10 +35,10 @@ class SearchItem:
 
 
 class Position(NamedTuple):
-    """The start of the next page: after the version of record `after` written at `after_ms`.
+    """A paging cursor. The previous page ended with the record `after`, written at `after_ms`.
 
-    If that match is gone, a sorted search falls back on its rank, `offset`. Versions newer than
-    `bound_ms` are ignored, so that pages stay consistent.
+    If that record no longer matches, a sorted search resumes at `offset` instead. Versions newer
+    than `bound_ms` are ignored, so that pages stay consistent.
     """
 
     bound_ms: int

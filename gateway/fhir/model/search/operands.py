@@ -30,8 +30,9 @@ _URI: Final = re.compile(r"[A-Za-z][A-Za-z0-9+.\-]*:\S+\Z")
 
 
 class OperandReader:
-    """Parses the values of one query. References under `base`, the gateway's URL, count as
-    relative. "ap" is measured from `now_ms`, and `zone` applies to dates without a time zone."""
+    """Parses search parameter values. References under `base`, the gateway's URL, count as
+    relative. `now_ms` is the current time, for approximate dates. `zone` is the default time zone.
+    """
 
     def __init__(self, now_ms: int, base: str | None, zone: tzinfo) -> None:
         self._zone = zone
@@ -41,8 +42,9 @@ class OperandReader:
     def read(
         self, name: str, kind: Kind, modifier: Modifier, resource_type: str, text: str
     ) -> tuple[Operand, ...]:
-        """Parses the comma-separated values in `text` as `kind`. `resource_type` comes from a
-        reference's type modifier. Raises `SearchProblem` for the parameter `name`."""
+        """Parses the comma-separated values of the search parameter `name`, whose type is `kind`.
+        `resource_type` is the type in a modifier such as `subject:Patient`. Raises `SearchProblem`.
+        """
         read = self._reader(kind, modifier, resource_type)
         return tuple(read(name, part) for part in alternatives(name, text))
 
@@ -89,7 +91,8 @@ class OperandReader:
 
 
 def alternatives(name: str, text: str) -> list[str]:
-    """Splits `text` at commas, keeping escapes. Raises `SearchProblem` for the parameter `name`."""
+    """Splits a search value at unescaped commas. Raises `SearchProblem` for empty or excess
+    parts."""
     parts = split(text, ",")
     if len(parts) > ALTERNATIVES_MAX:
         raise SearchProblem(

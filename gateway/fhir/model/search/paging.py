@@ -37,8 +37,8 @@ _PAGE: Final = Codec[_Page](_Page, name="page", bytes_max=256)
 def seal_position(
     position: Position, digest: bytes, key: bytes, now_ms: int, reader: bytes = b""
 ) -> str:
-    """Returns a token for `position` in the query with `digest`. It is valid only for `reader`,
-    which identifies the caller and purpose. `key` is `KEY_BYTES` long."""
+    """Encodes a paging cursor as a token authenticated with `key`. It is valid only for the query
+    whose hash is `digest`, and for the caller and purpose of use in `reader`."""
     body = _PAGE.encode(_Page(digest, now_ms, *position))
     return seal_page(body, key, _DOMAIN, reader)
 
@@ -46,8 +46,8 @@ def seal_position(
 def open_position(
     token: str, digest: bytes, key: bytes, now_ms: int, reader: bytes = b""
 ) -> Position:
-    """Returns the position in `token`. Raises `SearchProblem` unless `seal_position` created it
-    with the same arguments within the last `AGE_MS_MAX`."""
+    """Decodes a page token into a paging cursor. Raises `SearchProblem` unless `seal_position`
+    created it with the same arguments within the last `AGE_MS_MAX`."""
     body = open_page(token, key, _DOMAIN, reader)
     if body is None:
         raise _wrong()

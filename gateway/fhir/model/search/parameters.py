@@ -18,7 +18,7 @@ from gateway.fhir.model.r4 import Parameter as Parameter  # noqa: PLC0414 - expo
 _EXTRACTION: Final = 2
 """The version of the extraction rules. Increment it whenever they change."""
 TABLE_EDITION: Final = crc32(TEXT, _EXTRACTION)
-"""A checksum of the definitions and `_EXTRACTION`. Entries of other editions are re-extracted."""
+"""A checksum of the indexing rules. Index entries with a different one are rebuilt."""
 
 ID: Final = Parameter("_id", "token")
 LAST_UPDATED: Final = Parameter("_lastUpdated", "date")
@@ -56,14 +56,14 @@ def reference_types(parameter: Parameter) -> tuple[str, ...]:
 
 
 def qualified(parameter: Parameter, system: str | None, code: str) -> Parameter:
-    """Returns the derived parameter for the values that are paired with a folded `code`, such as an
-    identifier's type or a component's code. A `system` of None matches any."""
+    """Returns a synthetic search parameter for the values of `parameter` that occur with a given
+    code, such as an identifier's type or a component's code. A `system` of None matches any."""
     name = f"{parameter.name}${json.dumps([system, code])}"
     return Parameter(name, parameter.kind, targets=parameter.targets)
 
 
 def unqualified(name: str) -> str:
-    """Returns the base name of a derived parameter, or `name` itself if it is not derived."""
+    """Returns a search parameter's name without the suffix that `qualified` adds."""
     return name.partition("$")[0]
 
 

@@ -22,6 +22,5 @@ class SearchProblem(InvalidMessage):
 
 
 def expression(name: str) -> str:
-    """Returns the expression for a parameter. An unusual name may be personal data, so it is
-    "?"."""
+    """Returns the error location "http.<name>", hiding names that could be personal data as "?"."""
     return f"http.{name if _PLAIN_NAME.match(name) else '?'}"

@@ -294,7 +294,8 @@ class _Parser:
         return Filter(parameter, checked, tuple(resolved))
 
     def _resolve_aliases(self, parameter: Parameter, operand: Operand) -> list[Operand]:
-        """Resolves a client-assigned id in a reference. Without a type, it may match several."""
+        """Resolves a client-assigned id in a reference. An untyped id may give one result per
+        type."""
         if not isinstance(operand, ReferenceOperand):
             return [operand]
         any_of = ("Patient",) if parameter.compartment else reference_types(parameter)
@@ -504,7 +505,7 @@ def of_type(parameter: Parameter, name: str, text: str) -> Filter | Composite:
 
 
 def phonetic(parameter: Parameter, name: str, text: str) -> Composite:
-    """Parses words into filters that each require a similar-sounding word in a name."""
+    """Parses a phonetic name search into filters on the Soundex code of each word."""
     found = tuple(
         tuple(
             Filter(parameter, "", (TextOperand(one, one),)) for one in soundex_codes(unescape(each))
@@ -517,8 +518,8 @@ def phonetic(parameter: Parameter, name: str, text: str) -> Composite:
 
 
 def combined(queries: Sequence[Query]) -> Query:
-    """Merges one search, parsed for each of several types, into one query (FHIR R4 §3.1.1.2).
-    Raises `SearchProblem` unless its parameters mean the same for all types."""
+    """Combines per-type queries into one search across those types (FHIR R4 §3.1.1.2). Raises
+    `SearchProblem` unless each parameter means the same for all of the types."""
     first, *others = queries
     if not others:
         return first

@@ -74,7 +74,7 @@ def parse_date(text: str, zone: tzinfo = UTC) -> DateRange | None:
 
 @cache
 def zone_edition(zone: tzinfo) -> str:
-    """Returns a digest of when days start in `zone`. Stored ranges are stale if it changes.
+    """Returns a fingerprint of the time zone's UTC offsets, to detect stale indexed dates.
 
     The zone's name would not work: its rules change over time, and the system zone may be unnamed.
     """

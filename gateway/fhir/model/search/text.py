@@ -29,7 +29,7 @@ def fold_code(code: str) -> str:
 
 
 def soundex_codes(text: str) -> list[str]:
-    """Returns the American Soundex code of each word. Words in other scripts are only folded."""
+    """Returns each word's American Soundex code. Non-ASCII words are only normalized by `fold`."""
     found = []
     for word in _WORD.findall(fold(text).replace("'", "").replace("’", "")):
         digits = "".join(digit for digit, _ in groupby(word.translate(_SOUNDS)))
