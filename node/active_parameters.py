@@ -20,7 +20,7 @@ _LOG: Final = logging.getLogger("medlock.node")
 
 
 class ActiveParameters:
-    """The parameters at the tip. A new instance is read after each block that changes them."""
+    """The consortium's parameters at the tip. A new instance is created whenever they change."""
 
     def __init__(self, store: Store, software: SoftwareVersion) -> None:
         """Raises `OperatorError` if `software` does not implement the rules of the next height."""

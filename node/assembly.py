@@ -47,8 +47,8 @@ def begin_chain(store: Store, genesis: Genesis) -> None:
 
 
 def assemble(parts: Parts, keys: Sequence[SigningKey], votes: VoteStore) -> MemberNode:
-    """Builds a node. At each height it votes with whichever of `keys` the validator set names for
-    it, and otherwise observes.
+    """Builds a node. At each height, it votes if the validator set lists one of its consensus
+    `keys`, and otherwise acts as an observer.
 
     If the vote record is lost, the node abstains until voting is safe. Raises `OperatorError` if
     the next block requires a newer software version.

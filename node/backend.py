@@ -124,7 +124,7 @@ class Backend(Protocol):
         """Returns the evidence of equivocation that the node has stored."""
 
     def can_commit(self) -> bool:
-        """Returns False while the node is cut off, so that nothing submitted to it can commit."""
+        """Returns whether the node is a member, is caught up and can reach a quorum."""
 
     def readiness(self) -> tuple[SignedReadiness, ...]:
         """Returns a signed readiness statement for each of this node's consensus keys.
@@ -136,4 +136,4 @@ class Backend(Protocol):
         """Drops and blocks connections to `members`. For development only."""
 
     def heal_links(self) -> None:
-        """Undoes `cut_links`. For development only."""
+        """Allows the peer connections that `cut_links` blocked. For development only."""

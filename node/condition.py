@@ -37,11 +37,11 @@ SILENT: Final = CUT_OFF | {"votes.lost", "votes.unknown"}
 BEHIND_S: Final = 2.0
 """How long a node may lag before that is reported. Brief lags are normal."""
 STALLED_TIMEOUTS: Final = 20
-"""The stall threshold in view 0 timeouts: enough for four primaries to fail in a row."""
+"""How many view timeouts without a block count as a stall: enough for four failed primaries."""
 RECENT_S: Final = 600.0
 """How long a rejected proposal continues to be reported."""
 UNACCEPTED_MIN: Final = 2
-"""How many proposals in a row must fail, since any view change can cost one."""
+"""How many of this node's proposals must fail in a row to be reported. One failure is normal."""
 
 
 class Reason(Value, frozen=True):
@@ -79,7 +79,8 @@ FORMER: Final = Reason(
 
 
 class Refused(NamedTuple):
-    """A block at `height` that this node rejected with `code` and a quorum decided `ago_s` ago."""
+    """A block that a quorum decided `ago_s` seconds ago, although this node rejected it
+    (`code`)."""
 
     height: int
     code: str
@@ -87,7 +88,7 @@ class Refused(NamedTuple):
 
 
 class Unaccepted(NamedTuple):
-    """This node's last `blocks` proposals all failed, the latest of them `ago_s` seconds ago."""
+    """The number of this node's proposals that failed in a row, and the seconds since the last."""
 
     blocks: int
     ago_s: float
@@ -142,8 +143,8 @@ def is_any(found: Sequence[Reason], codes: Collection[str]) -> bool:
 def common_offset(offsets_ms: Collection[int], faulty_max: int) -> int:
     """Returns how many milliseconds the peers' clocks are ahead of this node's.
 
-    This is the median, rounded toward zero, which `faulty_max` Byzantine nodes cannot skew. With
-    fewer than twice that many samples they could, so the result is then 0.
+    This is the median offset, rounded toward zero. Returns 0 if there are fewer than `2 *
+    faulty_max` samples, because Byzantine nodes could then control the median.
     """
     if not offsets_ms or len(offsets_ms) < 2 * faulty_max:
         return 0
@@ -193,7 +194,7 @@ def _participation_problems(facts: Facts, behind_s: float) -> Iterator[Reason]:
 
 
 def _disagreements(facts: Facts) -> Iterator[Reason]:
-    """Yields the reasons that the node, although taking part, fails to agree with the others."""
+    """Yields the signs of disagreement with peers: a stall, clock skew or rejected proposals."""
     if facts.stalled_s is not None and facts.stalled_s >= STALLED_TIMEOUTS * facts.timeout_s:
         yield Reason(
             "transactions.stalled",

@@ -21,10 +21,10 @@ async def failing(
     *,
     passing: tuple[type[Exception], ...] = (),
 ) -> list[tuple[Sequence[T], Exception]]:
-    """Runs `work` on `items`, bisecting on failure, and returns the items that fail on their own.
+    """Runs `work` on `items` and returns the items that make it fail, found by bisection.
 
-    Each is returned as a sequence of at most one item, with its exception. Exceptions of the
-    `passing` types and local faults (`is_local`) propagate. `work` must be idempotent.
+    Each is returned as a sequence of at most one item, with its exception. Exceptions of the types
+    in `passing` and faults of this machine (`is_local`) propagate. `work` must be idempotent.
     """
     try:
         await work(items)

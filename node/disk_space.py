@@ -65,7 +65,7 @@ class Growth:
         self._bytes_a_day = 0.0
 
     def observe(self, now_s: float, used_bytes: int) -> None:
-        """Takes a sample if one is due."""
+        """Records the disk's used bytes and updates the growth rate, at most once an hour."""
         if self._samples and now_s - self._samples[-1][0] < _HOUR_S:
             return
         self._samples.append((now_s, used_bytes))
@@ -79,7 +79,7 @@ class Growth:
         self._bytes_a_day = max(rates, default=0.0)
 
     def days_for(self, size: int) -> int | None:
-        """Returns the whole days until `size` more bytes are used, or None without known growth."""
+        """Returns the days until usage grows by `size` bytes, or None if it is not growing."""
         if self._bytes_a_day <= 0:
             return None
         return min(int(max(size, 0) / self._bytes_a_day), DAYS_LEFT_MAX)
@@ -102,12 +102,12 @@ class DiskSpace:
 
     @property
     def level(self) -> DiskLevel:
-        """The level found by the latest check."""
+        """How much space the latest check found: "enough", "scarce", "low" or "full"."""
         return "enough" if self.report is None else self.report.level
 
     def check(self) -> None:
-        """Measures the disk and creates the reserve file if it is missing and space allows. Blocks,
-        and raises E028 if the disk is too full to run a node."""
+        """Measures free space, and creates the emergency reserve file if it is missing and fits.
+        Does blocking I/O. Raises `DiskFull` (E028) if the disk is too full to run a node."""
         if not self._reserve_bytes:
             return
         total, free = disk_capacity(self._path, self._quota_bytes)
@@ -192,8 +192,8 @@ class DiskAwareBackend(NodeBackend):
 
 
 def is_essential(raw: bytes) -> bool:
-    """Returns whether a transaction has only essential actions. A malformed one counts as
-    essential, so that admission reports the real error."""
+    """Returns whether a transaction has only `ESSENTIAL_ACTIONS`, which are accepted on a nearly
+    full disk. Also true if it is malformed, so that admission reports the real error."""
     try:
         kinds = {kind_of(each) for each in BODY.decode(SIGNED.decode(raw).body).actions}
     except InvalidMessage:

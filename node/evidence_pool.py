@@ -30,7 +30,7 @@ EARLY_S_MAX: Final = 86_400.0
 
 
 class EvidencePool:
-    """This node's evidence. It is rare, so it is written to disk directly from the event loop."""
+    """The evidence of equivocation that this node has. It is rare, so it is saved synchronously."""
 
     def __init__(
         self,
@@ -42,7 +42,8 @@ class EvidencePool:
         metrics: Metrics,
         deliver: Callable[[str, bytes], None],
     ) -> None:
-        """`deliver` passes a packet to the engine as if a member had relayed it."""
+        """`deliver(member, packet)` passes a consensus packet to the engine as if from that
+        peer."""
         self._me = me
         self._genesis = genesis
         self._store = store
@@ -54,7 +55,7 @@ class EvidencePool:
         )
         """For each peer, evidence for heights whose validators are unknown, with arrival times."""
         self._known: dict[str, dict[bytes, Evidence]] = defaultdict(dict)
-        """The stored evidence, by author and slot."""
+        """The stored evidence, by the member that equivocated and then by the vote's position."""
         for raw in store.evidence():
             evidence = EVIDENCE.decode(raw)
             self._known[evidence.author][evidence.slot] = evidence
@@ -78,7 +79,8 @@ class EvidencePool:
         return tuple(found)
 
     def usage(self) -> tuple[Usage, ...]:
-        """Returns the usage of the tables that peers can fill."""
+        """Returns the size and limit of the stored evidence and of the evidence for future
+        heights."""
         early = sum(map(len, self._early.values()))
         rows = (
             ("kept evidence", len(self), EVIDENCE_AUTHOR_MAX, len(self._known)),
@@ -110,7 +112,8 @@ class EvidencePool:
             self._add(member, evidence)
 
     def decided(self) -> None:
-        """Verifies early evidence after a commit has revealed the next height's validators."""
+        """Verifies evidence that was received in advance, once its height's validators are
+        known."""
         for member, early in self._early.items():
             due = [each for each in early if self._can_check(each[1])]
             for each in due:
@@ -118,7 +121,7 @@ class EvidencePool:
             self._add_valid(member, [evidence for _, evidence in due])
 
     def expire(self) -> None:
-        """Drops evidence for heights that were not reached in time."""
+        """Drops unverified evidence for future heights once it is `EARLY_S_MAX` seconds old."""
         before_s = asyncio.get_running_loop().time() - EARLY_S_MAX
         for early in self._early.values():
             while early and early[0][0] < before_s:

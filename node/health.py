@@ -68,7 +68,7 @@ class Health:
         return reasons(self._facts())
 
     def check_voting(self) -> None:
-        """Raises `NotReady` if this node would not vote on the next block, however briefly."""
+        """Raises `NotReady` if this node cannot vote on the next block, even due to a brief lag."""
         for reason in reasons(self._facts(), behind_s=0.0):
             if reason.code in SILENT:
                 raise NotReady(reason.cause)

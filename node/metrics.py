@@ -15,13 +15,12 @@ _SECONDS = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 
 
 
 class TableCollector(Collector):
-    """Reports the usage of each bounded table at scrape time."""
+    """A Prometheus collector for the size and limit of each bounded queue and cache."""
 
     def __init__(self, tables: Iterable[Usage]) -> None:
         self._tables = tables
 
     def collect(self) -> Iterator[GaugeMetricFamily]:
-        """Yields the usage and limit gauges."""
         used = GaugeMetricFamily(
             "medlock_table_used",
             "Current usage of a bounded table",

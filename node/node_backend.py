@@ -23,9 +23,9 @@ from p2p.mesh import Channel
 
 T = TypeVar("T")
 BACKLOG_BLOCKS: Final = 2
-"""Submissions are delayed once this many full blocks of this member's transactions wait."""
+"""Submissions are delayed once this member's pending transactions would fill this many blocks."""
 BACKLOG_S: Final = 1.0
-"""The longest delay. Without a quorum the mempool eventually fills and rejects submissions."""
+"""The longest time that a submission is delayed because of a backlog in the mempool."""
 
 
 class NodeBackend:

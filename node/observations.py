@@ -1,6 +1,6 @@
-"""Tracks a node's recent history: its verdicts, its proposals, its lag and late attachments.
+"""Tracks the blocks that a node validated and proposed, its lag, and its overdue attachments.
 
-`node.condition` draws the conclusions. The caller supplies the time, in monotonic seconds.
+`node.condition` decides from these whether the node is ready. Times are in monotonic seconds.
 """
 
 from collections import deque
@@ -10,13 +10,13 @@ from typing import Final
 from node.condition import Refused, Unaccepted
 
 ATTACHMENT_GRACE_S: Final = 10.0
-"""The grace period for attachments, as a block can be decided while they are still in transit."""
+"""How long a committed attachment may be missing before it is reported; it may be in transit."""
 RECENT_ATTACHMENTS_MAX: Final = 256
 """The most attachments that get a grace period. Any others count as late immediately."""
 
 
 class Observations:
-    """A node's history since it started. It counts as behind until it has heard from its peers."""
+    """Recent events that affect a node's readiness. A newly started node counts as behind."""
 
     def __init__(self, now_s: float) -> None:
         self._behind_since: float | None = float("-inf")
@@ -31,7 +31,7 @@ class Observations:
         self._recent: deque[tuple[float, bytes]] = deque(maxlen=RECENT_ATTACHMENTS_MAX)
 
     def record_verdict(self, block_hash: bytes, code: str | None) -> None:
-        """Records a validation result (None if valid). A later one replaces an earlier one."""
+        """Records the error code with which this node rejected a block, or None if it was valid."""
         self._verdicts[block_hash] = code
 
     def proposed(self, block_hash: bytes) -> None:
@@ -54,7 +54,7 @@ class Observations:
         self._recent.extend((now_s, each) for each in missing)
 
     def behind_s(self, now_s: float, *, is_behind: bool) -> float | None:
-        """Returns how long successive calls have found the node behind, or None if it is not."""
+        """Records whether the node is behind now. Returns for how many seconds, or None if not."""
         if not is_behind:
             self._behind_since = None
             return None
@@ -67,14 +67,15 @@ class Observations:
         return now_s - self._last_block_s
 
     def refused(self, now_s: float) -> Refused | None:
-        """Returns the latest decided block that this node validated, if it had rejected it."""
+        """Describes the last decided block that this node validated, or None if it found it
+        valid."""
         if self._refused is None:
             return None
         height, code, at_s = self._refused
         return Refused(height, code, now_s - at_s)
 
     def unaccepted(self, now_s: float) -> Unaccepted | None:
-        """Returns this node's run of failed proposals since its last successful one."""
+        """Returns how many of this node's latest proposals failed in a row, or None if none did."""
         if not self._unaccepted_count:
             return None
         return Unaccepted(self._unaccepted_count, now_s - self._unaccepted_s)

@@ -1,4 +1,4 @@
-"""Forwards mesh events to a node and contains errors in its handlers."""
+"""Forwards peer connection events to a node, so that one bad message does not stop the node."""
 
 from collections.abc import Awaitable
 
@@ -9,7 +9,7 @@ from p2p.mesh import Channel
 
 
 class PeerEvents:
-    """Implements `NetworkEvents`. The mesh is created first, so set `node` before it runs."""
+    """Forwards `NetworkEvents` to a node. Set `node` before the network is started."""
 
     node: MemberNode
 

@@ -65,8 +65,8 @@ class Reloader:
         runner: Runner,
         readdress: Callable[[Mapping[str, str]], None],
     ) -> None:
-        """`config` is the running configuration, and `reread` loads the current one. `readdress`
-        receives the peer addresses that override those on the chain."""
+        """`config` is the configuration in use, and `reread` loads it again from disk. `readdress`
+        is called with the peer addresses that override those on the chain."""
         self._directory = directory
         self._config = config
         self._reread = reread

@@ -48,7 +48,7 @@ def warnings_of(
     activation: ActivationEntry | None,
     peers: Sequence[PeerView],
 ) -> Iterator[NodeWarning]:
-    """Yields warnings about upcoming rules and peers that `software` is incompatible with."""
+    """Yields a warning for each incompatible peer, and for upcoming rules that `software` lacks."""
     if activation is not None and activation.version > software.rules_version:
         yield NodeWarning(
             "software.too_old",

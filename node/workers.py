@@ -23,7 +23,7 @@ CHOSEN: Final = ContextVar[Workers]("workers")
 
 @contextmanager
 def using(workers: Workers) -> Iterator[None]:
-    """Uses `workers` for the current task and any tasks that it starts."""
+    """Makes `Backend.in_thread` use `workers` in the current task and any tasks that it starts."""
     token = CHOSEN.set(workers)
     try:
         yield
@@ -38,7 +38,6 @@ class ThreadWorkers:
         self._pool = ThreadPoolExecutor(threads, thread_name_prefix="medlock")
 
     async def run(self, work: Callable[[], T]) -> T:
-        """Runs `work` in a thread and returns its result."""
         return await asyncio.get_running_loop().run_in_executor(self._pool, work)
 
     def close(self) -> None:

@@ -1,1 +1,1 @@
-"""The HTTP API of a node: one table of routes, and what every request passes on its way in."""
+"""A node's HTTP API: its routes, authentication and server."""

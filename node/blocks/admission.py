@@ -35,8 +35,8 @@ QUOTA_EXCEEDED: Final = "the quota for attachments that are not yet committed is
 
 
 def account_of(member: str, principal: bytes = bytes(PARTY_BYTES)) -> bytes:
-    """Returns the account that a pending attachment is charged to (`PendingAttachment.owner`). Each
-    member has one share of the quota, however many principals it enrolls."""
+    """Returns the quota account for uncommitted attachments (`PendingAttachment.owner`). All
+    principals of a member share that member's part of the storage quota."""
     return organization_owner(member) + principal
 
 
@@ -48,8 +48,8 @@ class Offered(Value, frozen=True):
 
 
 class Admitted(Value, frozen=True):
-    """An admitted transaction whose sender belongs to `member` and signed with `key`. `kept` are
-    its newly stored inline attachments, and `missing` those that this node lacks."""
+    """A transaction that passed admission. Its sender belongs to `member` and signed with `key`.
+    `kept` and `missing` are the hashes of its newly stored and its still absent attachments."""
 
     prepared: Prepared
     key: bytes
@@ -69,7 +69,7 @@ class _Validated(Value, frozen=True):
 
 
 class OnChain(Value, frozen=True):
-    """The outcome for a transaction that is already committed. This is not an error."""
+    """The admission result for a transaction that is already committed. This is not an error."""
 
     transaction_id: bytes
 
@@ -175,7 +175,8 @@ class Admission:
         return _Validated(prepared, key, sender.organization, inline, missing)
 
     def _repeated(self, prepared: Prepared) -> OnChain | InvalidMessage:
-        """Returns the outcome for a transaction that names an already committed attachment."""
+        """Returns `OnChain` if this transaction committed its attachments, or an error if another
+        did."""
         if self._store.find_transaction(prepared.id) is not None:
             return OnChain(prepared.id)  # It was committed during validation.
         refs = [ref.hash for ref in prepared.transaction.attachments]
@@ -188,7 +189,7 @@ class Admission:
         )
 
     def _authenticate(self, prepared: Prepared, keys: Sequence[bytes]) -> bytes:
-        """Verifies the signature and co-signatures, and returns the one of `keys` that signed."""
+        """Verifies the signature and co-signatures, and returns the key that the sender used."""
         message = signing_payload(prepared.signed, self._genesis.hash)
         for key in keys:
             if verify(key, prepared.signature, message):
@@ -245,7 +246,8 @@ class Admission:
 
 
 def _check(state: DecodedState, context: BlockContext, prepared: Prepared) -> None:
-    """Raises `Rejected` if the ledger would, unless the rejection must be recorded as evidence."""
+    """Raises `Rejected` if the transaction violates a ledger rule, unless the attempt must be
+    recorded on the chain as evidence."""
     try:
         check(state, context, prepared)
     except Rejected as error:

@@ -69,10 +69,10 @@ def _verify(validators: ValidatorSet, member: str, signature: bytes, covered: by
 
 
 def proof_of(message: Message, height: int) -> Certificate | None:
-    """Returns the certificate for `height` that a Status carries, if any.
+    """Returns the commit certificate for `height` that a Status message carries, if any.
 
-    Only the author is responsible for it: a relaying peer may be at another height, where it cannot
-    verify the certificate.
+    Only the message's author is penalized for a bad certificate: a relaying peer may be at another
+    height, where it cannot verify the certificate.
     """
     tip = message.tip if isinstance(message, Status) else None
     return tip if tip is not None and tip.height == height else None

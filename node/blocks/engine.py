@@ -66,18 +66,18 @@ from storage.votes import Condition, VoteStore
 PACKET_BYTES_MEMBER_MAX = 64 << 20
 """The queue limit for one peer's packets. Excess packets are dropped and later retransmitted."""
 CHECK_BYTES = 16 << 10
-"""The queue cost of each signature or transaction in a packet. Verification takes time, during
-which other peers' packets wait."""
+"""The bytes charged to a peer's queue limit for each signature or transaction in a packet, because
+other peers' packets wait while these are verified."""
 CHECKS_COUNTED_MAX = 1_024
-"""Caps a packet's cost, so that the largest block and the largest NewView of 100 validators still
-fit in the sender's share."""
+"""The most signatures and transactions charged for one packet, so that the largest block and the
+largest NewView of 100 validators still fit in a peer's queue."""
 OWN_INPUTS_MAX = 1_000
 """The expected bound on queued local results and connection events, which are never dropped."""
 INLINE_CHECKS_MAX = 8
-"""The most checks that run on the event loop. They take under half a millisecond, about as long as
-a handoff to a thread."""
+"""The most signatures and transactions in a packet that are verified on the event loop instead of
+in a thread. They take under half a millisecond, about as long as a handoff to a thread."""
 VALIDATED_BLOCKS_MAX = 8
-"""How many executed candidates are cached for one height. There is one per view."""
+"""How many executed proposals are cached for one height. Each view can add one."""
 
 
 class PacketReceived(Value, frozen=True):
@@ -89,7 +89,7 @@ class PacketReceived(Value, frozen=True):
 
 
 class BlockValidated(Value, frozen=True, gc=True):
-    """The response to `Validate`. Needs `gc` because an error's traceback refers to the engine."""
+    """The result of validating a block. Needs `gc` because a traceback refers to the engine."""
 
     block_hash: bytes
     outcome: Executed | InvalidBlock
@@ -102,14 +102,14 @@ class BlockBuilt(Value, frozen=True):
 
 
 class BlockFetched(Value, frozen=True):
-    """The response to `FetchBlock`."""
+    """A block that was fetched from a peer at the replica's request (`FetchBlock`)."""
 
     block: Block
 
 
 class Certified(Value, frozen=True, gc=True):
-    """Decided blocks from `source`, in height order. `done` is set once they are processed; it
-    needs `gc` because it refers to the event loop and thus to the engine."""
+    """Decided blocks from the peer `source`, in height order. The engine sets `done` once it has
+    processed them. Needs `gc` because the event refers indirectly to the engine."""
 
     blocks: Sequence[tuple[Block, Certificate]]
     source: str
@@ -163,8 +163,9 @@ class EngineHost(Protocol):
         """Stores and shares evidence that a validator equivocated."""
 
     async def validate(self, block: Block, *, fresh: bool, certified: bool) -> Executed:
-        """Checks and executes `block`, or raises `InvalidBlock`. Unless it is `certified`, waits
-        for missing attachments and transactions."""
+        """Checks and executes `block`, or raises `InvalidBlock`. A `fresh` (newly proposed) block
+        must have a current timestamp. A `certified` one is executed without waiting for
+        attachments."""
 
     async def build(self, *, empty_allowed: bool) -> Executed | None:
         """Builds a proposal on the tip. Returns None if there is nothing to propose."""
@@ -234,7 +235,7 @@ class Engine:
 
     @property
     def vote_record(self) -> Condition:
-        """The condition of the vote record: "ok", or the reason that the replica abstains."""
+        """The state of the vote record: "ok", or the reason why the replica is not voting."""
         if self.replica.phase != "abstaining":
             return "ok"
         # The store may not have processed the `Distrust` effect yet.
@@ -246,7 +247,7 @@ class Engine:
         return len(self._inputs) + len(self._packets)
 
     def usage(self, peers: int) -> tuple[Usage, ...]:
-        """Returns the usage of the engine's and replica's tables, given the number of `peers`."""
+        """Returns the size and limit of each engine and replica queue, for a number of `peers`."""
         share, pairs = PACKET_BYTES_MEMBER_MAX, EVIDENCE_AUTHOR_MAX
         return (
             Usage("results", Producer.NODE, len(self._inputs), OWN_INPUTS_MAX, OWN_INPUTS_MAX),
@@ -256,7 +257,7 @@ class Engine:
         )
 
     def offer(self, item: Input) -> None:
-        """Queues an input. A packet that exceeds its sender's share is dropped."""
+        """Queues an input for the replica. Drops a packet if its sender's queue is full."""
         if not isinstance(item, PacketReceived):
             self._inputs.append(item)
         elif not self._packets.put(item.member, item, _cost_bytes(item)):
@@ -541,8 +542,8 @@ class Engine:
         await self._perform(self.replica.set_work(self._host.has_work(), now), tasks)
 
     def _start_due_work(self, tasks: asyncio.TaskGroup) -> list[Effect]:
-        """Reports a censoring primary to the replica and starts building a proposal if one is due.
-        Returns the replica's effects, on which the build does not depend."""
+        """Tells the replica if the primary seems to be censoring transactions, and returns the
+        resulting effects. Also starts building a proposal if one is due."""
         now = self._clock.monotonic_s()
         suspect = self._host.suspects(now)
         effects = self.replica.suspect_primary(suspect, now) if suspect is not None else []
@@ -566,7 +567,7 @@ class Engine:
 
 
 def _cost_bytes(item: PacketReceived) -> int:
-    """Returns how much of its sender's queue share a packet uses."""
+    """Returns the bytes charged to the sender's queue limit: packet size plus verification cost."""
     return len(item.raw) + CHECK_BYTES * min(checks(item.packet), CHECKS_COUNTED_MAX)
 
 

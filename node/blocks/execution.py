@@ -58,8 +58,8 @@ class Executor:
         timestamp_ms: int,
         proposer: str,
     ) -> tuple[Executed, list[Entry]]:
-        """Returns a block of the admissible `entries`, and the entries that are now
-        inadmissible."""
+        """Builds a block from mempool entries. Also returns the entries that are no longer
+        valid."""
         context = BlockContext(tip.height + 1, timestamp_ms)
         state = decoded(self._store.state)
         carried: list[Entry] = []
@@ -109,7 +109,7 @@ class Executor:
         return self._compare_roots(block.header, executed, block)
 
     def check_header(self, tip: Header, validators: ValidatorSet, block: Block) -> None:
-        """Raises `InvalidBlock` unless the header extends `tip` under `validators`."""
+        """Raises `InvalidBlock` unless the block follows `tip` and names this validator set."""
         header = block.header
         if header.chain_id != self._genesis.chain_id:
             raise InvalidBlock("block.other_chain")

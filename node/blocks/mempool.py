@@ -34,11 +34,11 @@ LANES: Final = tuple(sorted(int(lane) for lane in Lane))
 
 
 class Entry:
-    """A transaction in the mempool. Derived fields are precomputed because this is a hot path.
+    """A transaction in the mempool.
 
-    `key` verified its signature, and its sender belongs to `member`. `received_s` is when it became
-    eligible for a block. `inline` has all its attachments, so that gossip needs no disk read, or is
-    None if some were uploaded or fetched. `is_own` means that a client submitted it to this node.
+    Its sender belongs to `member` and signed with `key`. `received_s` is when it became eligible
+    for a block. `inline` has the content of all its attachments, or is None if some were
+    transferred separately. `is_own` means that a client submitted it directly to this node.
     """
 
     __slots__ = (
@@ -76,8 +76,8 @@ class Entry:
         self.bytes = len(prepared.raw) + (sum(map(len, inline)) if inline else 0)
 
     def with_prepared(self, prepared: Prepared) -> "Entry":
-        """Returns a copy with `prepared` replaced, since other threads may be reading this
-        entry."""
+        """Returns a copy with a re-parsed transaction, since other threads may be reading this
+        one."""
         if prepared is self.prepared:
             return self
         return Entry(
@@ -87,7 +87,7 @@ class Entry:
 
 @dataclass(frozen=True, slots=True)
 class MempoolLimits:
-    """The total capacity of the mempool."""
+    """The mempool's maximum size, in bytes and in transactions."""
 
     bytes_max: int = 64 << 20
     transactions_max: int = 50_000
@@ -236,8 +236,8 @@ class _AttachmentIndex:
 
 
 class _Settled:
-    """At least the last `SETTLED_MAX` committed attachments. They are evicted a block at a time,
-    which is much cheaper than one by one."""
+    """The hashes of recently committed attachments, at least `SETTLED_MAX` of them. They are
+    evicted a block at a time, which is much cheaper than one by one."""
 
     __slots__ = ("_blocks", "hashes")
 
@@ -272,7 +272,7 @@ class Mempool:
         self._by_id: OrderedDict[bytes, Entry] = OrderedDict()
         """All entries, in arrival order."""
         self.budget = FairBudget(limits.bytes_max)
-        """A budget in bytes. Entries have a minimum size (`_size`), which also bounds their
+        """Each sender's share of the bytes. Entries have a minimum size, which bounds their
         count."""
         self.bytes = 0
         self._attachment_index = _AttachmentIndex()
@@ -290,8 +290,8 @@ class Mempool:
         return iter(self._by_id.values())
 
     def late(self, received_s: float) -> Iterator[Entry]:
-        """Yields, in fair order, the entries that have been eligible since `received_s` or
-        earlier."""
+        """Yields the entries that became eligible at or before `received_s`, fairly across
+        members."""
         return self._fair_order(lambda _: True, received_s)
 
     def oldest_per_sender(self, received_s: float, count_max: int) -> Iterator[Entry]:
@@ -311,8 +311,8 @@ class Mempool:
         return next((entry.received_s for entry in self._by_id.values()), math.inf)
 
     def _fair_order(self, is_taken: Callable[[Entry], bool], received_s: float) -> Iterator[Entry]:
-        """Yields entries, always from the member with the least weight taken so far. `is_taken` is
-        called on each entry before it is yielded."""
+        """Yields entries, each from the member whose selected entries have the least total weight.
+        `is_taken` is called on each entry and returns whether it was selected."""
         if self._oldest_s > received_s:
             return
         members = [each.round_robin(received_s) for each in self._members.values()]
@@ -342,7 +342,7 @@ class Mempool:
 
     @property
     def named(self) -> Container[bytes]:
-        """The hashes of all attachments that entries name."""
+        """The hashes of all attachments that transactions in the mempool refer to."""
         return self._attachment_index.first.keys()
 
     def find(self, raw: bytes) -> Entry | None:
@@ -356,8 +356,8 @@ class Mempool:
     def add(self, entry: Entry) -> None:
         """Adds `entry` unless its ID is already present.
 
-        Raises `Busy` if there is no capacity, and `InvalidMessage` if a recent block committed one
-        of its attachments or changed the parameters against it.
+        Raises `Busy` if the mempool is full. Raises `InvalidMessage` if a recent block committed
+        one of its attachments, or if it is invalid under new consortium parameters.
         """
         if entry.id in self._by_id:
             return
@@ -407,8 +407,9 @@ class Mempool:
         return removed
 
     def revalidate(self, fit: Callable[[Prepared], Prepared]) -> dict[bytes, InvalidMessage | Busy]:
-        """Rechecks all current and future entries with `fit` after a parameter change. Removes
-        those that fail and returns their errors by ID."""
+        """Rechecks all transactions with the function `fit` after the consortium's parameters
+        change, including those added later. Removes those that fail and returns their errors by ID.
+        """
         self._revalidate = fit
         refused: dict[bytes, InvalidMessage | Busy] = {}
         for entry in self.remove(list(self._by_id)):
@@ -430,7 +431,8 @@ class Mempool:
             del self._members[entry.member]
 
     def attachments_replicated(self, attachments: Iterable[bytes]) -> bool:
-        """Notes new replicas of `attachments`. Returns whether any entry now needs rechecking."""
+        """Records that more nodes have these attachments. Returns whether an entry needs a
+        recheck."""
         is_awaited = False
         if self._unready:
             for each in attachments:
@@ -441,7 +443,7 @@ class Mempool:
         return is_awaited or bool(self._unexamined)
 
     def recheck_replication(self) -> None:
-        """Schedules all parked entries for rechecking after the validator set has changed."""
+        """Schedules a recheck of the entries that await replication, for a new validator set."""
         self._unexamined |= self._unready
         self._unready.clear()
 
@@ -492,9 +494,9 @@ class Mempool:
     ) -> list[Entry]:
         """Selects the transactions for the next block fairly, and sorts them by lane and arrival.
 
-        Of several that name the same attachment, only the first is selected. Only a lone
-        transaction may exceed `weight_target`. `is_ready` says whether a transaction's attachments
-        are replicated.
+        If several refer to the same attachment, only the first is selected. The block may exceed
+        `weight_target` only if it has a single transaction. `is_ready` returns whether enough
+        validators have a transaction's attachments.
         """
         self._examine(is_ready)
         block = _Selection(bytes_max, weight_max, weight_target, is_ready)
@@ -507,7 +509,7 @@ class Mempool:
         return sorted(block.entries, key=lambda entry: (entry.lane, entry.received_s))
 
     def _size(self, entry: Entry) -> int:
-        """Returns the amount that `entry` is charged in the budget."""
+        """Returns the bytes that `entry` counts for in its sender's share of the mempool."""
         return max(entry.bytes, self.limits.bytes_max // self.limits.transactions_max)
 
     def _evict_for(self, entry: Entry) -> None:

@@ -33,8 +33,8 @@ class VoteOverride(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     @property
     def risky_to(self) -> int | None:
-        """The highest height at which the node may have voted before the loss, or None if its
-        blocks were lost too. A node only votes on top of a durable block."""
+        """The highest height at which the node may have voted before it lost its vote record: one
+        above its tip at the time. None if its blocks were lost too."""
         return None if self.tip_height is None else self.tip_height + 1
 
     def document(self) -> dict[str, Any]:
@@ -51,12 +51,12 @@ class VoteOverride(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 def accept_loss(votes: VoteStore, override: VoteOverride) -> None:
-    """Durably writes the override and an empty vote record. `votes` must be loaded and lost."""
+    """Saves the override and an empty vote record. `votes` must have been loaded and found lost."""
     votes.accept_loss(json.dumps(msgspec.to_builtins(override), ensure_ascii=False).encode())
 
 
 def latest(notes: Sequence[bytes]) -> VoteOverride | None:
-    """Returns the latest override, if any. A damaged one is returned as a placeholder."""
+    """Decodes the last of the stored overrides, if any. A damaged one yields a placeholder."""
     if not notes:
         return None
     try:

@@ -27,13 +27,13 @@ from storage.attachments import AttachmentStore
 from storage.errors import AttachmentErased, QuotaExceeded
 
 TIMEOUTS_MAX: Final = 4
-"""Caps a measured block duration, in timeouts. Anything longer was a wait for a quorum."""
+"""The cap on a block's measured time, in view timeouts. Longer times mean a missing quorum."""
 
 
 DECAY: Final = 0.7
 """The factor by which older measurements decay with each block."""
 VARIANCE_MIN: Final = 0.01
-"""The variance of weights, relative to the squared mean, below which no fixed cost is fitted."""
+"""The relative variance of block weights that `Pace` needs in order to estimate a fixed cost."""
 
 
 class Pace:
@@ -57,8 +57,8 @@ class Pace:
         self._weight_took_s = DECAY * self._weight_took_s + weight * took_s
 
     def weight_in(self, seconds: float) -> float:
-        """Returns the weight that can be decided in `seconds`, or infinity if there is no known
-        cost per weight. However high the fixed cost, half of the time remains for the weight."""
+        """Returns the largest block weight that can be decided in `seconds`, or infinity if that is
+        unknown. The fixed cost per block is counted as at most half of that time."""
         if not self._weight:
             return math.inf
         per_weight_s, fixed_s = self._took_s / self._weight, 0.0
@@ -152,8 +152,8 @@ class Proposals:
         return took_s
 
     def _proposable(self, parameters: Parameters, *, count_max: int) -> list[Entry]:
-        """Selects as much as can be decided in half a timeout. A block that exceeded the timeout
-        would cause a view change and then be re-proposed unchanged."""
+        """Selects as many transactions as can be decided in half a view timeout. A block that
+        exceeded the timeout would cause a view change and then be re-proposed unchanged."""
         return self._mempool.candidates(
             bytes_max=parameters.block_bytes_max,
             count_max=count_max,
@@ -263,8 +263,8 @@ class Proposals:
             await self._fetch_attachments(missing)
 
     def _restore_attachments(self, entries: Sequence[Entry]) -> None:
-        """Stores inline attachments again if they were dropped together with a rejected transaction
-        that named the same ones."""
+        """Stores the entries' inline attachments again if they are gone. This happens when a
+        rejected transaction referred to the same attachments."""
         for entry in entries:
             if entry.inline is None or not self._attachments.lacking(entry.attachments):
                 continue

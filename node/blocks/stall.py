@@ -72,7 +72,7 @@ class Statement(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Stall:
-    """An explanation of the current height. `stalled` is false if there is nothing to commit."""
+    """Why the next block is not committed yet. `stalled` is false if there is nothing to commit."""
 
     stalled: bool
     explanation: Explanation
@@ -108,8 +108,8 @@ class Stall:
 def explain_stall(
     explanation: Explanation, peers: Sequence[PeerView], now: float, override: VoteOverride | None
 ) -> Stall:
-    """Combines the replica's explanation with the state of its connections, and with an operator's
-    override if that still affects this height."""
+    """Explains why the next block is not committed yet, from the replica's state, the peer
+    connections and any operator override of a lost vote record."""
     links = {peer.member: peer for peer in peers}
     found = [_statement(explanation.waiting_for)]
     decide = {"quorum": explanation.quorum, "validators": len(explanation.voters)}

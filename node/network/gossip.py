@@ -37,12 +37,12 @@ OWN_REOFFER_S: Final = 5.0
 OTHERS_REOFFER_S: Final = 30.0
 """How often other nodes offer it again, in case the first node is down."""
 COMMITTED_MAX: Final = 16_384
-"""How many committed IDs are remembered, because lagging peers still offer them."""
+"""How many committed transaction IDs are remembered, because lagging peers still offer them."""
 INBOX_MEMBER_BYTES_MAX: Final = 16 << 20
 """The inbox limit for one peer. Excess transactions are dropped, and arrive later in a block or a
 repeated offer."""
 INBOX_BATCH_MAX: Final = 128
-"""The most transactions admitted in one batch: about 20 ms, since a block may be waiting."""
+"""The most transactions validated in one batch (about 20 ms), since a block may be waiting."""
 INBOX_BATCH_BYTES_MAX: Final = 2 << 20
 """The approximate size limit of a batch, whose bytes must be hashed and stored."""
 HARMLESS: Final = frozenset(
@@ -60,9 +60,9 @@ HARMLESS: Final = frozenset(
         "transaction.unknown_sender",
     }
 )
-"""Errors that an honest peer can cause by being ahead or behind."""
+"""Error codes that incur no penalty, since an honest peer at another height can cause them."""
 FORGED: Final = frozenset({"card.altered", "readiness.wrong_signature"})
-"""Errors for signatures inside actions, which are invalid at every height."""
+"""Error codes for forged signatures inside actions. A peer that relays these is penalized."""
 FAULT_POINTS: Final = 10
 
 
@@ -117,14 +117,15 @@ class Gossip:
         self.dropped = 0
 
     async def run(self) -> None:
-        """Runs until canceled."""
+        """Sends, receives and re-offers transactions until canceled."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._receive())
             tasks.create_task(self._flush())
             tasks.create_task(self._remind())
 
     def usage(self) -> tuple[Usage, ...]:
-        """Returns the usage of the gossip queues."""
+        """Returns the size and limit of the queues of incoming, requested and outgoing
+        transactions."""
         peers = len(self._mesh.peers())
         rows = (
             ("arriving transactions", Producer.MEMBERS, self._queue.size, INBOX_MEMBER_BYTES_MAX),
@@ -164,7 +165,7 @@ class Gossip:
         self._offer([entry.id for entry in late])
 
     async def _remind(self) -> None:
-        """Offers pending transactions again periodically, as peers may not know of any work."""
+        """Periodically offers pending transactions again, in case peers have missed them."""
         while True:
             await asyncio.sleep(REMIND_S)
             count_max = self._parameters().block_transactions_max
@@ -240,11 +241,10 @@ class Gossip:
             self._arrived.set()
 
     async def take_from_inbox(self, raws: Sequence[bytes]) -> list[Offered]:
-        """Removes a block's transactions from the inbox, so that they skip the queue.
+        """Removes a proposed block's transactions from the inbox and returns them for validation.
 
-        A block often arrives before its transactions, which use the other connection. Waits for the
-        batch that is being admitted. Transactions not in the inbox are returned without
-        attachments.
+        A block often arrives while its transactions are still queued. Waits for the batch that is
+        being admitted. Transactions not in the inbox are returned without attachments.
         """
         items = [self._inbox.pop(raw, None) for raw in raws]
         for arrival in items:
@@ -268,7 +268,7 @@ class Gossip:
         self._to_send.set()
 
     def requested(self, member: str, request: Request) -> None:
-        """Queues the transactions that a peer has requested."""
+        """Queues the transactions that a peer has requested, to be sent to that peer."""
         self._protocol.requested(member, [each for each in request.ids if each in self._mempool])
         self._to_send.set()
 
@@ -348,8 +348,8 @@ class Gossip:
         return True
 
     def _peers_of_the_source(self) -> frozenset[str]:
-        """Returns the peers that get a transaction from its origin: in a small mesh, all of
-        them."""
+        """Returns the peers that get a new transaction directly: all in a small network, else
+        none."""
         peers = frozenset(peer.member for peer in self._mesh.peers())
         return peers if len(peers) < LIMITS.full_push_members_max else frozenset()
 

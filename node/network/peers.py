@@ -10,8 +10,8 @@ from storage.protocols import Store
 
 
 def known_members(store: Store, later: MemberList | None) -> tuple[OrganizationEntry, ...]:
-    """Returns the members in the state, or those in `later` while the chain is below that list's
-    height, since the nodes in an old state may have moved or left."""
+    """Returns the consortium's members according to the state. If the saved member list `later` is
+    newer than the tip, returns its members instead, since nodes may have moved or left."""
     if later is not None and store.header(later.height) is None:
         return later.members
     return members(store.state)

@@ -44,26 +44,26 @@ from storage.errors import AttachmentErased, AttachmentMismatch, AttachmentMissi
 from storage.pending import NOBODY
 
 WANTED_OWNER_MAX: Final = 16_384
-"""The most wanted hashes for one member, and for committed blocks (the store lists the rest)."""
+"""The most attachments queued for fetching for each member, and for committed blocks."""
 OFFERS_MEMBER_MAX: Final = 1_024
-"""The most queued offers from one peer. Dropped ones are fetched when a transaction names them."""
+"""The most uploads offered by one peer that are queued. Others are fetched once needed."""
 INITIAL_HASHES_MAX: Final = 1 << 14
 OFFER_HINTS: Final = 16
-"""The rate-limit cost of an offer, in announced hashes."""
+"""One offered upload counts as this many announced hashes toward a peer's rate limit."""
 FLOOD_POINTS: Final = 10
 FAULT_POINTS: Final = 20
 DOWNLOADS_OWNER_MAX: Final = 4
-"""The most concurrent multi-chunk downloads for one owner, so that it cannot block others."""
+"""The most concurrent multi-chunk downloads for one member, so that it cannot block others."""
 POLL_S: Final = 0.1
 """How often to look for due retries while any attachment is wanted."""
 ROUND_S_MIN: Final = 0.5
 ROUND_S_MAX: Final = 30.0
-"""The longest pause between scans of the store's missing list. It grows while nothing arrives."""
+"""The longest pause between scans for missing attachments. It grows while nothing arrives."""
 
 
 class _Reason(NamedTuple):
-    """Why an attachment is requested: for which `owner`, and on which quota `account`. `size` is
-    the size that the peer offered, if any."""
+    """The member (`owner`) for which an attachment is fetched, and the quota `account` to charge.
+    `size` is the size that the peer offered, if any."""
 
     owner: str
     account: bytes
@@ -71,8 +71,8 @@ class _Reason(NamedTuple):
 
 
 class _Received(NamedTuple):
-    """The result of a response. `cut` is a final attachment that did not fit, `unanswered` are
-    those after it, and `fault` is an error code if the peer misbehaved."""
+    """What a peer's response delivered. `kept` are the stored hashes, `cut` is a truncated last
+    attachment, and `unanswered` are the hashes after it. `fault` is set if the peer misbehaved."""
 
     kept: Sequence[bytes] = ()
     cut: tuple[bytes, AttachmentPart] | None = None
@@ -95,9 +95,9 @@ class Replication:
         bytes_max: Callable[[], int],
         is_erased: Callable[[bytes], bool],
     ) -> None:
-        """`workers` handle what votes and blocks need, and `serving` handles peers' requests and
-        offers, which must not delay them. `arrived` is called when attachments gain a replica.
-        `bytes_max` returns the size limit, and `is_erased` whether the chain has a tombstone."""
+        """`workers` fetch for votes and blocks; the separate `serving` pool handles peers' requests
+        and offers. `arrived` is called when another node stores attachments. `bytes_max` returns
+        the attachment size limit, and `is_erased` whether a hash has a tombstone."""
         self._mesh = mesh
         self._attachments = attachments
         self._requests = requests
@@ -123,7 +123,7 @@ class Replication:
         return self._attachments.missing
 
     def usage(self) -> tuple[Usage, ...]:
-        """Returns the usage of the tables that peers can fill."""
+        """Returns the size and limit of the lists of announced, offered and wanted attachments."""
         peers = self._peers.values()
         holdings = sum(len(peer.holdings) for peer in peers)
         offers = sum(len(peer.offers) for peer in peers)
@@ -141,8 +141,8 @@ class Replication:
     # Wanted attachments.
 
     def want(self, hashes: Sequence[bytes], owner: str, sender: bytes) -> None:
-        """Starts fetching a transaction's attachments for its `sender`, of the member `owner`.
-        Fetching continues until `retain` shows that no transaction names them."""
+        """Starts fetching the attachments of a transaction whose `sender` belongs to the member
+        `owner`. Fetching continues as long as a pending transaction refers to them."""
         for each in hashes:
             self._wanted.add(each, owner, account_of(owner, sender))
         self._woken.set()
@@ -155,16 +155,16 @@ class Replication:
             self._woken.set()
 
     def retain(self, named: Container[bytes]) -> None:
-        """Stops fetching for transactions unless the attachment is still `named` by one. Also
-        expires old announcements that no proposal can need."""
+        """Stops fetching uncommitted attachments that are not in `named`, the hashes that pending
+        transactions refer to. Also expires peers' old announcements of unneeded attachments."""
         if len(self._wanted) > self._wanted.count(COMMITTED):
             self._wanted.retain(named)
         for peer in self._peers.values():
             peer.expire(self._now_s(), lambda each: each in named or self._attachments.has(each))
 
     async def fetch_for_vote(self, hashes: Sequence[bytes]) -> None:
-        """Fetches attachments with top priority and waits for all of them. Raises `InvalidBlock` if
-        the height is decided or one is erased first."""
+        """Fetches a proposal's attachments with top priority and waits for them. Raises
+        `InvalidBlock` if the height is decided, or an attachment is erased, before all arrive."""
         waiting = []
         for each in hashes:
             if not self._attachments.has(each):
@@ -177,7 +177,7 @@ class Replication:
             raise InvalidBlock("block.attachment_missing", "decided or erased while waiting")
 
     def decided(self) -> None:
-        """Releases all votes that are waiting for attachments, because the height is decided."""
+        """Ends all waits in `fetch_for_vote`, because the height is decided."""
         self._wanted.clear_priorities()
         for event in self._votes.values():
             event.set()
@@ -196,7 +196,7 @@ class Replication:
     # Messages from peers.
 
     def holders(self, attachment: bytes, among: Collection[str]) -> int:
-        """Counts the peers in `among` that have announced `attachment`."""
+        """Counts the peers in `among` that have announced that they store `attachment`."""
         return sum(
             attachment in peer.holdings for member, peer in self._peers.items() if member in among
         )
@@ -254,7 +254,7 @@ class Replication:
             self._mesh.send(member, Channel.BULK, *encode(have))
 
     async def serve(self, member: str, request: AttachmentRequest) -> None:
-        """Responds with as much of the requested content as fits. Missing ones have size None."""
+        """Sends a peer the attachments that it requested, up to the requested number of bytes."""
         response = await self._serving.run(lambda: self._read_response(request))
         self._mesh.send(member, Channel.BULK, *encode(response))
 
@@ -290,7 +290,7 @@ class Replication:
                         await self._woken.wait()
 
     async def _read_list(self) -> None:
-        """Loads more of the store's missing list when little of it is left in memory."""
+        """Queues more missing committed attachments for fetching when few are left in the queue."""
         here = self._wanted.count(COMMITTED)
         if here >= min(self.missing, WANTED_OWNER_MAX // 2) or self._now_s() < self._next_round_s:
             return
@@ -310,7 +310,7 @@ class Replication:
         return any(peer.offers for peer in self._peers.values())
 
     def _ask_peers(self, tasks: asyncio.TaskGroup) -> None:
-        """Starts a request on every idle stream that has something to fetch."""
+        """Sends each available peer a request for each `Subject` that has none in progress."""
         now_s = self._now_s()
         connected = [peer.member for peer in self._mesh.peers() if Channel.BULK in peer.channels]
         for member in self._peers.keys() - set(connected):
@@ -342,7 +342,8 @@ class Replication:
         asked: Mapping[bytes, _Reason],
         tasks: asyncio.TaskGroup,
     ) -> None:
-        """Requests all of `asked` from `member` in one message and stores what arrives."""
+        """Requests the attachments in `asked` from a peer in one message, and stores what
+        arrives."""
         peer = self._peers[member]
         workers = self._serving if subject is Subject.OFFERS else self._workers
         for_vote = subject is Subject.VOTES
@@ -507,7 +508,7 @@ class Replication:
         return False
 
     def _keep(self, kept: Sequence[bytes], asked: Mapping[bytes, _Reason]) -> None:
-        """Completes newly stored attachments, and announces those that are not committed yet."""
+        """Stops fetching newly stored attachments, and announces the uncommitted ones to peers."""
         if not kept:
             return
         self._round_s, self._next_round_s = ROUND_S_MIN, 0.0
@@ -530,8 +531,8 @@ class Replication:
 
 
 def _is_complete(request: AttachmentRequest, response: AttachmentChunk) -> bool:
-    """Returns whether a response is complete or has the full requested length. This stops a peer
-    from tying up a large download by sending one byte at a time."""
+    """Returns whether a response has all requested attachments or the requested number of bytes.
+    This stops a peer from tying up a large download by sending one byte at a time."""
     if len(response.parts) > len(request.hashes):
         return False
     last = response.parts[-1]

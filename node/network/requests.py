@@ -1,4 +1,4 @@
-"""Matches requests to peers on the bulk channel with their responses, by peer and number."""
+"""Sends block and attachment requests to peers, and matches responses by request number."""
 
 import asyncio
 from typing import Final, TypeAlias
@@ -34,7 +34,7 @@ class Requests:
         return len(self._waiting)
 
     def number(self) -> int:
-        """Returns the number for the next request."""
+        """Returns a new ID with which to match a request to its response."""
         self._number = self._number % (_NUMBERS - 1) + 1
         return self._number
 
@@ -56,7 +56,8 @@ class Requests:
             del self._waiting[key]
 
     def on_response(self, member: str, response: PeerResponse) -> None:
-        """Delivers a response. Late and unsolicited ones are ignored."""
+        """Passes a response to the task that awaits it. Late and unsolicited responses are
+        ignored."""
         future = self._waiting.get((member, response.request))
         if future is not None and not future.done():
             future.set_result(response)

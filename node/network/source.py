@@ -15,26 +15,27 @@ from p2p.rate import Bucket
 from p2p.wire import ASKED_ATTACHMENTS_MAX, CHUNK_BYTES_MAX
 
 HOLDINGS_MEMBER_MAX: Final = 16_384
-"""How many of one peer's announcements are remembered."""
+"""How many hashes are remembered of the attachments that one peer says it stores."""
 HOLDING_S: Final = 86_400.0
-"""The minimum lifetime of an announcement, far longer than that of an unused upload."""
+"""How long a peer is assumed to store an attachment that it announced, at a minimum."""
 HINTS_PER_S: Final = 1 << 15
-"""The rate limit on one peer's announced hashes: twice its initial announcement."""
+"""The most attachment hashes that a peer may announce per second: twice the number on
+connecting."""
 PAUSE_S_MIN: Final = 0.25
 PAUSE_S_MAX: Final = 8.0
 """The longest pause after a failed request. The pause doubles with each failure."""
 PROMPT_S, SLOW_S = 0.25, 0.5
-"""Requests grow after responses faster than `PROMPT_S` and shrink after ones over `SLOW_S`."""
+"""Requests get larger after a response within `PROMPT_S`, and smaller after one beyond `SLOW_S`."""
 ASKED_MIN: Final = 16
 RESPONSE_BYTES_MIN: Final = 64 << 10
 """The smallest request to a slow but responsive peer. Less would waste a high-latency link."""
 PROBE_BYTES: Final = 8 << 10
-"""The request size after a timeout. Late responses are dropped but still occupy the link, so a slow
-link makes no progress until all concurrent responses fit within one timeout."""
+"""The bytes requested from a peer after a timeout. This is small because a slow link makes no
+progress until all concurrent responses fit within one timeout."""
 
 
 class Subject(Enum):
-    """The independent request streams to a peer."""
+    """Why attachments are requested: for a vote, for a block or transaction, or after an offer."""
 
     VOTES = 0
     NAMED = 1
@@ -42,13 +43,15 @@ class Subject(Enum):
 
 
 class Source:
-    """One peer's announcements, offers and adaptive request size."""
+    """The attachments that one peer has announced or offered, and how much to request from it."""
 
     def __init__(self, now_s: float) -> None:
         self.holdings: OrderedDict[bytes, float] = OrderedDict()
-        """The announced hashes with their announcement times, oldest first."""
+        """The hashes of the attachments that the peer stores, with announcement times, oldest
+        first."""
         self.offers: OrderedDict[bytes, int] = OrderedDict()
-        """The offered hashes with their sizes, oldest first."""
+        """The hashes and sizes of new uploads that the peer asks this node to copy, oldest
+        first."""
         self.busy: set[Subject] = set()
         self.downloads: set[tuple[bytes, bool]] = set()
         """The large downloads in progress, as (hash, is for a vote). A vote does not wait for a
@@ -61,7 +64,7 @@ class Source:
         self.ignored_until_s = 0.0
 
     def holds(self, hashes: Iterable[bytes], now_s: float) -> list[bytes]:
-        """Records an announcement and returns the hashes that are new."""
+        """Records that the peer stores these attachments, and returns the newly learned hashes."""
         new = []
         for each in hashes:
             if self.holdings.pop(each, None) is None:
@@ -72,7 +75,7 @@ class Source:
         return new
 
     def expire(self, now_s: float, is_needed: Callable[[bytes], bool]) -> None:
-        """Drops old announcements, but renews those that are still needed."""
+        """Forgets attachments that the peer announced long ago, unless they are still needed."""
         old = list(takewhile(lambda each: now_s - self.holdings[each] > HOLDING_S, self.holdings))
         for each in old:
             del self.holdings[each]

@@ -44,7 +44,7 @@ Range = tuple[str, list[tuple[Block, Certificate]]]
 
 
 class Sync:
-    """Fetches and serves blocks."""
+    """Fetches the blocks that this node lacks from peers, and serves their block requests."""
 
     def __init__(  # noqa: PLR0913 - dependencies are injected by keyword
         self,
@@ -85,19 +85,19 @@ class Sync:
         return self._target
 
     def wake(self, certificate: Certificate, source: str) -> None:
-        """Starts catching up. A certificate above the current height is unverified, so its `source`
-        is not preferred."""
+        """Starts fetching blocks up to the certificate's height. The peer `source` is preferred
+        only if the certificate is for the current height, because later ones are unverified."""
         self._target = max(self._target, certificate.height)
         if certificate.height == self._height():
             self._source = source
         self._woken.set()
 
     def poll_peers(self) -> None:
-        """Asks peers for the current height's block, although nothing proves that it exists."""
+        """Asks peers for the next block, without any proof that it has been decided."""
         self._woken.set()
 
     async def run(self) -> None:
-        """Runs until canceled."""
+        """Catches up with peers each time that `wake` or `poll_peers` is called, until canceled."""
         while True:
             await self._woken.wait()
             self._woken.clear()
@@ -107,7 +107,7 @@ class Sync:
                 self.active = False
 
     async def _catch_up(self) -> None:
-        """Fetches ranges until no peer has new blocks."""
+        """Fetches batches of blocks and passes them to the engine until no peer has more."""
         ahead: Range | None = await self._fetch(self._height())
         while ahead is not None:
             self.active = True
@@ -160,8 +160,8 @@ class Sync:
     async def _ask_peers(
         self, ask: Callable[[str], Awaitable[Found | None]], count: Callable[[Found], int]
     ) -> Found | None:
-        """Asks peers in order of speed and returns the first result. `count` gives its size in
-        blocks."""
+        """Calls `ask` for peers, fastest first, and returns the first result. `count` returns the
+        number of blocks in a result, to measure the peer's speed."""
         loop = asyncio.get_running_loop()
         tried: set[str] = set()
         asked: dict[asyncio.Task[Found | None], tuple[str, float]] = {}
@@ -204,7 +204,7 @@ class Sync:
     async def _ask_one(
         self, member: str, ask: Callable[[str], Awaitable[Found | None]]
     ) -> Found | None:
-        """Returns the result from `member`. If it is invalid, penalizes it and returns None."""
+        """Calls `ask` for one peer. If the response is invalid, penalizes it and returns None."""
         try:
             return await ask(member)
         except InvalidMessage as error:

@@ -1,9 +1,9 @@
 """Schedules which missing attachments to request from which peer.
 
-Owners are served round robin, one hash at a time. Attachments that a vote is waiting for are
-scheduled separately, newest first and from several peers in parallel. A peer that failed to deliver
-a hash is not asked again until all others have been; if none has it, the hash backs off. The caller
-supplies the time, in monotonic seconds.
+An attachment's owner is the member whose transaction needs it, and owners take turns. Attachments
+that a vote needs are requested separately, newest first and from several peers in parallel. A peer
+that failed to deliver one is not asked again until all others have been; if none has it, the next
+attempt is delayed. The caller supplies the time, in monotonic seconds.
 """
 
 from collections import Counter, OrderedDict
@@ -15,15 +15,15 @@ from typing import Final
 from limits.queue import FairQueue
 
 COMMITTED: Final = ""
-"""The owner of committed attachments. Only part of the store's missing list is loaded here."""
+"""The placeholder owner under which missing attachments of committed blocks are queued."""
 VOTE: Final = "?"
-"""The owner of attachments that only a vote needs. Neither name is a valid member ID."""
+"""The placeholder owner of attachments that only a vote needs. It is not a valid member ID."""
 EXAMINED_MAX: Final = 4_096
-"""The most hashes examined in one selection, which blocks the event loop."""
+"""The most hashes examined when building one request, since that blocks the event loop."""
 OVERDUE_S: Final = 1.0
 """How long a request may make no progress before another peer is asked."""
 VOTE_OVERDUE_S: Final = 0.25
-"""The same limit when a vote is waiting. It is shorter because a view lasts about a second."""
+"""Like `OVERDUE_S`, for attachments that a vote needs. Shorter, as a view lasts about a second."""
 BACKOFF_S_MIN: Final = 0.5
 BACKOFF_S_MAX: Final = 8.0
 
@@ -45,7 +45,7 @@ class _Want:
 
 
 class Wanted:
-    """The wanted attachments: at most `own_max` for each owner, plus those needed for votes."""
+    """The attachments to fetch: at most `own_max` for each member, plus those that votes need."""
 
     def __init__(self, own_max: int) -> None:
         self.own_max = own_max
@@ -68,21 +68,23 @@ class Wanted:
         return digest in self._wants
 
     def count(self, owner: str) -> int:
-        """Returns the number of hashes wanted for `owner`."""
+        """Returns the number of attachments that are still to be fetched for the member `owner`."""
         return self._counts[owner]
 
     @property
     def owners_count(self) -> int:
-        """The number of owners that have wanted hashes."""
+        """The number of members, including placeholders, for which attachments are being
+        fetched."""
         return len(self._counts)
 
     def reason(self, digest: bytes) -> tuple[str, bytes]:
-        """Returns the owner and the quota account of a wanted attachment."""
+        """Returns the member for which an attachment is fetched, and the quota account to
+        charge."""
         want = self._wants[digest]
         return want.owner, want.account
 
     def add(self, digest: bytes, owner: str, account: bytes) -> None:
-        """Adds a wanted attachment, unless `owner` is at its limit."""
+        """Queues an attachment for fetching, unless the member `owner` has too many queued."""
         want = self._wants.get(digest)
         if want is not None and want.owner != VOTE:
             return
@@ -103,7 +105,7 @@ class Wanted:
         self._urgent[digest] = None
 
     def clear_priorities(self) -> None:
-        """Removes all vote priorities, and the hashes that only a vote needed."""
+        """Clears all `prioritize` marks, and stops fetching attachments that only a vote needed."""
         for digest in self._urgent:
             if self._wants[digest].owner == VOTE:
                 self._release(self._wants.pop(digest))
@@ -118,7 +120,7 @@ class Wanted:
             self._asked.pop(digest, None)
 
     def retain(self, named: Container[bytes]) -> None:
-        """Removes the attachments that were wanted for a transaction and are no longer `named`."""
+        """Stops fetching uncommitted attachments, except those in `named` or needed for a vote."""
         for digest, want in list(self._wants.items()):
             is_for_transaction = want.owner not in {COMMITTED, VOTE} and digest not in self._urgent
             if is_for_transaction and digest not in named:
@@ -157,7 +159,7 @@ class Wanted:
         return chosen
 
     def choose(self, member: str, now_s: float, count_max: int) -> list[bytes]:
-        """Selects non-urgent hashes to request from `member`, fairly across owners."""
+        """Selects attachments that no vote is waiting for, to request from the peer `member`."""
         self._wake(now_s)
         chosen: list[bytes] = []
         others: list[tuple[bytes, _Want]] = []

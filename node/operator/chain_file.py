@@ -100,7 +100,7 @@ def verify_chain(
     progress: Callable[[int], None],
     trusted: tuple[int, bytes] | None = None,
 ) -> VerifiedChain:
-    """Verifies the file by re-executing it from `genesis`, passing the bytes read to `progress`.
+    """Verifies an exported chain by executing it from `genesis`. `progress` gets the bytes read.
 
     `trusted` is a (height, block hash) that the chain must contain. Raises `VerificationFailed` for
     the first invalid block, or `UpgradeRequired` if the chain needs newer software.

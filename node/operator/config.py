@@ -131,7 +131,8 @@ def _public_url(value: Any) -> str:
 
 
 def _issuer(value: Any) -> str:
-    """Validates without normalizing, because tokens must match the issuer's trailing slash too."""
+    """Validates an OIDC issuer URL. Keeps any trailing slash, since tokens must match it
+    exactly."""
     _public_url(value)
     return str(value)
 
@@ -504,7 +505,7 @@ def load(directory: Path, flags: Mapping[str, object], environ: Mapping[str, str
 
 
 def load_file(path: Path, flags: Mapping[str, object], environ: Mapping[str, str]) -> Loaded:
-    """Loads a configuration like `load`, but from any file."""
+    """Loads a node's configuration from the TOML file at `path`, the environment and `flags`."""
     values: dict[str, Any] = {}
     origins = dict.fromkeys(SETTINGS, "default")
     for toml, value in _flatten(_parse(path)).items():

@@ -9,8 +9,7 @@ _URL: Final = re.compile(
     r"(?P<place>(?:(?:\[[0-9a-fA-F:.]+\]|[\w.%-]*+)(?::\d{1,5})?,?){1,8}+(?:/[\w.%-]*)?)"
     r"(?:\?\w+=[^@&=]*(?:&\w+=[^@&=]*)*)?"
 )
-"""Stricter than libpq, so that part of a badly quoted password is never displayed as a host
-name."""
+"""A URL pattern stricter than libpq's, so that a badly quoted password is never shown as a host."""
 
 
 @dataclass(frozen=True, slots=True)

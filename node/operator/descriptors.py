@@ -12,18 +12,18 @@ from node.operator.errors import FileLimitTooLow
 
 SOFT_LIMIT_MAX: Final = 65_536
 OWN_MAX: Final = 40
-"""The interpreter, logs, two LevelDBs, packs, marks and votes need 28 descriptors. The rest covers
+"""The file descriptors reserved for the interpreter, logs and storage. They need 28; the rest cover
 short peaks, such as LevelDB compactions."""
 NEW_PEERS_MAX: Final = 16
 """The number of peers that can join before the next restart; descriptors are reserved for them."""
 PEER_MAX: Final = 4
-"""Each peer has two connections, and each may be replaced before the old one is closed."""
+"""File descriptors per peer: two connections, each of which may overlap with its replacement."""
 HANDSHAKES_MIN: Final = 4
 HANDSHAKES_MAX: Final = 128
 CONNECTIONS_MIN: Final = 4
 CONNECTIONS_MAX: Final = 1_024
 FILES_PER_CONNECTION: Final = 2
-"""One for the HTTP connection and one for the attachment that it transfers."""
+"""File descriptors per HTTP connection: the socket and the attachment that it transfers."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,7 +45,7 @@ def raise_limit() -> int:
 
 
 def allocate_descriptors(limit: int, peers: int) -> ConnectionLimits:
-    """Divides `limit` descriptors for a node that currently has `peers` peers."""
+    """Returns the connection limits that fit in `limit` file descriptors, given the peer count."""
     least = OWN_MAX + peers * PEER_MAX + HANDSHAKES_MIN + CONNECTIONS_MIN * FILES_PER_CONNECTION
     if limit < least:
         raise FileLimitTooLow(f"the open file limit is {limit}, but at least {least} are needed")

@@ -72,7 +72,7 @@ class Directory:
         self.lock_path = path / "lock"
 
     def create(self) -> None:
-        """Creates the directory and its subdirectories. Raises `AlreadyExists` if not empty."""
+        """Creates the node's directory tree. Raises `AlreadyExists` if it already has files."""
         try:
             self.path.mkdir(mode=0o700, parents=True, exist_ok=True)
             if any(self.path.iterdir()):
@@ -87,7 +87,7 @@ class Directory:
         return (self.keys_path / NODE_KEYS).exists()
 
     def is_member_without_node(self, org: str) -> bool:
-        """Returns whether `init --no-node` created this directory for `org`, and it has no node."""
+        """Returns whether the directory has the member card of `org` but no node keys."""
         if not self.card_path.exists() or self.has_node():
             return False
         return self.card().id == org
@@ -130,7 +130,8 @@ class Directory:
             raise MalformedFile(cause, fix="run medlock node find-peers again") from None
 
     def address(self) -> str | None:
-        """Returns the peer address given to `init`, which applies until the node is announced."""
+        """Returns the node's address as given to `medlock init`. It applies until one is on the
+        chain."""
         if not self.address_path.exists():
             return None
         return self.address_path.read_text("utf-8", errors="replace").strip()

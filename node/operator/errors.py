@@ -469,7 +469,7 @@ _STORE_ERRORS: Final[dict[str, type[OperatorError]]] = {
 
 
 def listen_error(address: str, error: OSError) -> OperatorError:
-    """Converts a failure to bind `address`, omitting the details that Python appends."""
+    """Returns the `CannotListen` error for a failure to bind to `address`."""
     # Name resolution errors have negative numbers, which `os.strerror` does not know.
     reason = os.strerror(error.errno) if error.errno and error.errno > 0 else error.strerror
     return CannotListen(f"cannot listen on {address}: {reason}")

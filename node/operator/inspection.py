@@ -27,7 +27,8 @@ TABLE_SUFFIXES: Final = (".ldb", ".sst")
 
 @dataclass(frozen=True, slots=True)
 class Part:
-    """The result for one part of the directory. `problem` is None if the part is intact."""
+    """The result of checking the chain, votes or attachments. `problem` is None if all is
+    intact."""
 
     name: str
     found: dict[str, Any]
@@ -36,7 +37,7 @@ class Part:
 
 
 def inspect_directory(directory: Directory, progress: Callable[[int], None]) -> list[Part]:
-    """Checks the chain, the vote record and the attachments, reporting each to `progress`."""
+    """Checks the chain, vote record and attachments. `progress` gets the number of checks done."""
     genesis = directory.genesis()
     checks: tuple[Callable[[Directory, Genesis, Path], Part], ...] = (_chain, _votes, _attachments)
     parts = []

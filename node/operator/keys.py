@@ -38,9 +38,9 @@ ADMINISTRATOR_WALLET: Final = "administrator.wallet"
 PASSPHRASE: Final = "passphrase"  # noqa: S105 - a file's name
 """The file that stores the random passphrase if the operator did not supply one."""
 RANDOM_PASSPHRASE: Final = KdfLimits(operations=1, memory_bytes=8_192)
-"""32 random bytes cannot be guessed, so key stretching would only cost time."""
+"""Minimal key derivation cost for a generated passphrase, whose 32 random bytes are unguessable."""
 CONSENSUS_KEYS_MAX: Final = 2
-"""The current key and its replacement: during a rotation, the height decides which one signs."""
+"""A node stores at most two consensus keys: the current one and, during a rotation, the next."""
 _KEYS_BYTES_MAX: Final = 1 << 16
 _AEAD_DOMAIN: Final = b"medlock node keys"
 
@@ -141,7 +141,7 @@ def save_organization(
 def save_node_keys(
     keys_path: Path, keys: NodeKeys, passphrase: bytes, random: Random, limits: KdfLimits
 ) -> None:
-    """Replaces the stored keys atomically."""
+    """Encrypts the node's keys and atomically replaces its key file."""
     seeds = tuple(key.seed for key in keys.consensus)
     secrets = _Secrets(keys.member, seeds, keys.transport.key.seed)
     write_atomically(keys_path / NODE_KEYS, _encrypt(secrets, passphrase, limits, random))
@@ -197,10 +197,10 @@ def load_node_keys(keys_path: Path, passphrase: bytes) -> NodeKeys:
 def add_consensus_key(
     keys_path: Path, passphrase: bytes, in_use: bytes | None, random: Random
 ) -> NodeKeys:
-    """Adds a consensus key to replace `in_use`, the public key that is on the chain.
+    """Generates and saves a consensus key to replace `in_use`, the public key on the chain.
 
-    Reuses a pending replacement, so that an interrupted rotation can be repeated. Drops the key
-    before `in_use`, which is not valid at any future height.
+    If a replacement already exists, it is reused, so that an interrupted rotation can be repeated.
+    Any key older than `in_use` is deleted.
     """
     keys = load_node_keys(keys_path, passphrase)
     if len(keys.consensus) == CONSENSUS_KEYS_MAX and keys.consensus[-1].public != in_use:

@@ -30,7 +30,7 @@ _STANDARD: Final = frozenset(
 
 
 class RedactingFilter(logging.Filter):
-    """A filter that replaces each argument and extra field with its `redact`ed form."""
+    """A log filter that replaces bytes, long strings and objects with placeholders (`redact`)."""
 
     def filter(self, record: logging.LogRecord) -> bool:
         if isinstance(record.args, dict):

@@ -14,9 +14,9 @@ STOP: Final = tuple(
     for name in ("SIGTERM", "SIGINT", "SIGQUIT", "SIGPWR")
     if hasattr(signal, name)
 )
-"""Sent by service managers and containers, by Ctrl-C and Ctrl-\\, and on power failure."""
+"""The signals that stop a node: from service managers, Ctrl-C, Ctrl-\\, or a power failure."""
 RELOAD: Final = (signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2)
-"""SIGHUP comes from `systemctl reload` and closed terminals, the other two from log rotation."""
+"""The signals that reload the configuration, sent by `systemctl reload` or by log rotation."""
 
 
 def ignore_reload() -> None:

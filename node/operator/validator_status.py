@@ -21,7 +21,8 @@ class Finding(NamedTuple):
 def check_validator_status(
     state: StateReader, me: str, held: Collection[bytes], certificate_der: bytes
 ) -> list[Finding]:
-    """Checks member `me` against its node's consensus keys (`held`) and transport certificate."""
+    """Returns log messages that explain why the node of member `me` cannot act as a validator,
+    given its public consensus keys (`held`) and its transport certificate."""
     entry = organization(state, me)
     if entry is None:
         waiting = (

@@ -25,7 +25,7 @@ class Scope(Enum):
     LEDGER_COMMON = "ledger.common"
     """Read data that concerns no patient: goods, proposals and node status."""
     LEDGER_SUBMIT = "ledger.submit"
-    """Submit signed transactions and their attachments, and check the status of one's own."""
+    """Submit signed transactions and their attachments, and check one's own transactions."""
     LEDGER_AUDIT = "ledger.audit"
     """Read the cases that an organization's privacy officers review, and its staff's accesses."""
     RECORDS_READ = "records.read"
@@ -51,13 +51,13 @@ class Access:
     fhir: FhirNeed | None = None
 
     def admits(self, held: Collection[AnyScope], resource_type: str | None) -> bool:
-        """Returns whether these scopes are sufficient for the `resource_type` in the path."""
+        """Returns whether the scopes in `held` allow this route for the FHIR `resource_type`."""
         if self.fhir is not None and self.fhir.met(held, resource_type):
             return True
         return any(scope in self.scopes for scope in held)
 
     def scope_names(self, resource_type: str | None = None) -> list[str]:
-        """Returns the names of the scopes, any one of which is sufficient."""
+        """Returns the names of the scopes that would each grant access to this route."""
         named = sorted(scope.value for scope in self.scopes)
         return named if self.fhir is None else [*named, *self.fhir.scope_names(resource_type)]
 
@@ -72,8 +72,8 @@ def scoped(*scopes: Scope) -> Access:
 
 
 def fhir(permissions: str, resource_type: str | None = None) -> Access:
-    """Returns a rule that requires all FHIR `permissions` (letters of "cruds") for the type in the
-    path or `resource_type`. With no permissions, any FHIR scope is sufficient."""
+    """Returns an access rule that requires the FHIR `permissions` (letters of "cruds") for the
+    resource type in the URL, or else `resource_type`. If empty, any FHIR scope is sufficient."""
     return Access(fhir=FhirNeed(permissions, resource_type))
 
 
@@ -81,7 +81,7 @@ ANY_TOKEN: Final = scoped(*Scope)
 COMMON_DATA: Final = scoped(Scope.LEDGER_COMMON)
 SUBMITTERS: Final = scoped(Scope.LEDGER_SUBMIT)
 PATIENT_DATA: Final = scoped(Scope.LEDGER_READ, Scope.RECORDS_READ)
-"""Not sufficient alone: the handler must also check the patient with `node.api.auth.visibility`."""
+"""The rule for routes about patients. Handlers must also check `node.api.auth.visibility`."""
 
 _SOFTWARE: Final = frozenset({Scope.LEDGER_READ, Scope.LEDGER_COMMON, Scope.LEDGER_SUBMIT})
 _STAFF: Final = frozenset({Scope.LEDGER_COMMON, Scope.RECORDS_READ, Scope.LEDGER_SUBMIT})
@@ -94,7 +94,7 @@ SCOPES_OF_KIND: Final[dict[PrincipalKind, frozenset[Scope]]] = {
     "patient": frozenset({Scope.LEDGER_SUBMIT, Scope.RECORDS_READ}),
     "proxy": frozenset({Scope.LEDGER_SUBMIT, Scope.RECORDS_READ}),
 }
-"""A proxy's appointments determine for whom they may act; see `node.api.auth.visibility`."""
+"""The scopes that each kind of principal can get at any node."""
 
 OPERATORS: Final = frozenset({"administrator", "service"})
 EPCIS_SCOPES_OF_KIND: Final[dict[PrincipalKind, frozenset[Scope]]] = {
@@ -108,8 +108,7 @@ EPCIS_SCOPES_OF_KIND: Final[dict[PrincipalKind, frozenset[Scope]]] = {
 REGISTRABLE_KINDS: Final = frozenset(get_args(StaffKind))
 """The kinds of staff for whom an operator can register keys. Patients must use their own keys."""
 FHIR_KINDS: Final = frozenset(READER_KINDS)
-"""The kinds that can use their organization's FHIR API: those whom the ledger can permit to
-read."""
+"""The kinds of principals that can read records, and so can use their organization's FHIR API."""
 
 
 def scopes_of(kind: PrincipalKind, member: str, node_member: str) -> frozenset[AnyScope]:
@@ -155,12 +154,12 @@ class KnownPrincipal:
 
 
 Party: TypeAlias = bytes | str
-"""The unit of fair sharing at a node: one principal of the node's own member, or another member as
-a whole, however many principals it enrolls."""
+"""A holder of one share of the node's resources: either a principal of the node's own organization,
+or another member with all of its principals."""
 
 
 def party_of(known: KnownPrincipal, node_member: str) -> Party:
-    """Returns the party whose share `known` uses at the node of `node_member`."""
+    """Returns the `Party` that a principal's resource use counts against at this node."""
     return known.principal if known.member == node_member else known.member
 
 

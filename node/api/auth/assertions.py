@@ -49,7 +49,7 @@ class Claims:
 
 
 def oauth_error(code: str, detail: str, fix: str, error: str = "invalid_client") -> Problem:
-    """Creates a `Problem` that also has the `error` member of OAuth (RFC 6749 §5.2)."""
+    """Creates a `Problem` that also has OAuth's `error` field (RFC 6749 §5.2)."""
     return Problem(
         401 if error == "invalid_client" else 400,
         f"auth.{code}",
@@ -61,8 +61,7 @@ def oauth_error(code: str, detail: str, fix: str, error: str = "invalid_client")
 
 
 def read(assertion: str, audiences: Collection[str], now_s: float, started_s: float) -> Claims:
-    """Returns the claims of `assertion`. Raises `Problem` if they are invalid regardless of the
-    signer.
+    """Parses a JWT and validates its claims, but not its signature. Raises `Problem` if invalid.
 
     The node forgets used assertions when it restarts, so it denies all that were issued before its
     start time, `started_s`.
@@ -117,9 +116,9 @@ def registered_signer(
 
 
 class ReplayGuard:
-    """A record of used assertions, kept until they expire to prevent replay.
+    """A record of used JWT assertions, kept until they expire to prevent replay.
 
-    Only verified assertions are stored, so only principals can use its memory, a fair share each.
+    Only verified assertions are stored, and each party gets a fair share of the capacity.
     """
 
     def __init__(self) -> None:
@@ -127,8 +126,8 @@ class ReplayGuard:
         self.budget = FairBudget(JTI_MAX)
 
     def use(self, claims: Claims, party: Party, now_s: float) -> None:
-        """Marks the assertion as used. Raises `Problem` if it already was, or `Busy` if `party` has
-        used up its share of the table."""
+        """Marks the assertion as used. Raises `Problem` if it already was, or `Busy` if too many
+        recent assertions are stored for `party`."""
         self._forget_expired(now_s)
         digest = sha256(claims.principal + claims.jti.encode("utf-8", "surrogatepass")).digest()
         if digest in self._expires_s:

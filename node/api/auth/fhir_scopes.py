@@ -25,7 +25,7 @@ class FhirScope:
     permissions: str
 
     def covers(self, permissions: str, resource_type: str | None) -> bool:
-        """Returns whether this scope alone is sufficient. A `resource_type` of None matches any."""
+        """Returns whether this scope grants `permissions` for `resource_type` (None: any type)."""
         if self.resource_type not in {ANY_TYPE, resource_type} and resource_type is not None:
             return False
         return set(permissions) <= set(self.permissions)
@@ -78,7 +78,7 @@ class FhirNeed:
     resource_type: str | None = None
 
     def met(self, held: Collection[Any], resource_type: str | None) -> bool:
-        """Returns whether the FHIR scopes among `held` include every required letter."""
+        """Returns whether the scopes in `held` together grant all required FHIR permissions."""
         wanted = resource_type or self.resource_type
         scopes = [scope for scope in held if isinstance(scope, FhirScope)]
         if not self.permissions:

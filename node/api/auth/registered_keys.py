@@ -86,7 +86,7 @@ def read_key_set(raw: bytes) -> tuple[RegisteredKey, ...]:
 
 
 class RegisteredKeys:
-    """The key files in one directory, which need not exist. Thread-safe."""
+    """A directory of staff public keys (JWK Sets), which need not exist. Thread-safe."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -236,7 +236,7 @@ def _key(value: Any, field: str) -> RegisteredKey:
 
 
 def _check_member(jwk: dict[str, Any], name: str, value: object, field: str) -> None:
-    """Checks an optional member that restricts the use of the key."""
+    """Raises `InvalidMessage` if the JWK's field `name` is present and differs from `value`."""
     if jwk.get(name, value) != value:
         raise InvalidMessage(f"jwks.{name}", f"{field}.{name}", f"expected {value}, or no value")
 

@@ -30,7 +30,7 @@ class Grant:
 
 
 class Tokens:
-    """The tokens that this node has issued. When the table is full, the party with the most tokens
+    """The access tokens that this node has issued. At capacity, the party with the most tokens
     loses its oldest."""
 
     def __init__(self) -> None:

@@ -104,7 +104,7 @@ GOODS: Final[tuple[type[Record], ...]] = (
 """The kinds of actions that can cause an alert about goods."""
 
 RECALLED_NAMED_MAX: Final = 256
-"""The maximum number of lots and products in a recall's alert. Those in its scope come first."""
+"""The most lots and products listed in a recall alert. Directly recalled ones come first."""
 
 _Subject: TypeAlias = tuple[bytes | None, tuple[str, ...]]
 
@@ -211,8 +211,8 @@ def _attempted(actions: Mapping[int, Action], result: Result) -> Iterator[_Detai
 
 
 def subject_of(action: Action, timestamp_ms: int) -> bytes:  # noqa: PLR0911 - one visible match
-    """Returns the ID of the entry that an `ALERTING` action affects. It starts with the
-    patient's."""
+    """Returns the ID of the consent, access or other entry that an action affects. The ID begins
+    with the patient's ID."""
     if isinstance(action, _ABOUT_KEYS):
         return action.patient
     match action:

@@ -83,7 +83,8 @@ class Frames:
 
 
 class _ResponseLines:
-    """The NDJSON response. It starts with its first line, so an earlier error is a plain 4xx."""
+    """The NDJSON response. Its headers are sent with the first line, so earlier errors get a
+    4xx."""
 
     def __init__(self, request: web.Request) -> None:
         self._request = request

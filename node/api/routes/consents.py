@@ -113,7 +113,7 @@ async def explain_category_decision(call: Call) -> ExplainedDecision:
 def exemptions_of(
     state: StateReader, consent: bytes, entry: ConsentEntry
 ) -> tuple[ExplainedExemption, ...]:
-    """Returns the kinds of access that remain possible if the consent denies access."""
+    """Returns the kinds of access that remain possible despite a consent that denies access."""
     found = exemptions(decoded(state), consent, entry)
     return tuple(ExplainedExemption(each, EXEMPTIONS[each]) for each in found)
 

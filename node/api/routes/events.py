@@ -112,8 +112,8 @@ async def stream_events(call: Call) -> web.StreamResponse:
 
 @dataclass(frozen=True, slots=True)
 class _Subscription:
-    """The alerts that a listener receives: those about themselves and their proxy patients, and
-    optionally all `patients` and `goods`. `now_ms` returns the time for checking appointments."""
+    """A filter for one listener's alerts. Listeners get alerts about themselves and patients for
+    whom they are a proxy. The flags add those about all `patients` and about `goods`."""
 
     principal: bytes
     patients: bool

@@ -23,10 +23,10 @@ from node.api.server.routing import Router
 T = TypeVar("T")
 ROUTES: Final = Router()
 COUNTED_MAX: Final = 5_000
-"""The number of accesses that one page of counts covers."""
+"""The most logged accesses that are counted for one page of access statistics."""
 _AUDIT: Final = scoped(Scope.LEDGER_AUDIT)
 _DATA_CONTROLLER: Final = scoped(Scope.LEDGER_AUDIT, Scope.LEDGER_READ)
-"""Includes administrators, because they also decide on erasures and legal holds."""
+"""The access rule for erasure and legal hold lists: privacy officers, administrators, services."""
 _TIME_MAX: Final = 2**53 - 1
 PERIOD: Final = (
     number("from", 0, _TIME_MAX, "the start time, inclusive (UTC milliseconds)", 0),
@@ -109,7 +109,7 @@ async def list_active_holds(call: Call) -> Page[Any]:
 
 
 def access_page(state: StateReader, member: str, filters: Mapping[str, Any]) -> Page[ListedAccess]:
-    """Returns the page of accesses by `member`'s staff that a request's arguments select."""
+    """Returns a page of the logged accesses by `member`'s staff, given the request's `filters`."""
     view = decoded(state)
     found, following = _staff_accesses(view, member, filters["limit"], filters)
     return Page(tuple(listed_access(view, *each) for each in found.accesses), following)
@@ -131,7 +131,7 @@ def _staff_accesses(
 
 
 async def _task_page(call: Call, query: Callable[..., Any], item: Callable[..., T]) -> Page[T]:
-    """Returns a page of the organization's `query`. `item` gets each row without its cursor."""
+    """Returns a page of `query` results for the organization in the URL, converted by `item`."""
     member = await _own_organization(call)
     return await read_page(
         call, lambda state, *page: query(state, member, *page), lambda _, *row: item(*row)

@@ -152,7 +152,8 @@ def _category_of(*versions: RecordEntry) -> bytes | None:
 def _sealed_content(
     store: AttachmentStore, entry: RecordEntry, content: str
 ) -> tuple[bytes | None, bytes | None]:
-    """Returns (header, attachment), at most one of them. A missing copy does not fail the list."""
+    """Returns a record's encrypted (header, full content). One or, if unavailable, both are
+    None."""
     if content == "none" or entry.content is None:
         return None, None
     digest = entry.content.ciphertext

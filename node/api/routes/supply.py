@@ -78,7 +78,7 @@ ALERT_PAGES_MAX: Final = 16
 BLOCKS_MAX: Final = 1_000
 """The number of blocks that one response scans for rejected attempts."""
 ATTEMPTS_MAX: Final = 200
-"""The number of attempts after which a response ends, once its last block is complete."""
+"""A response ends after the block in which it reaches this many rejected attempts."""
 _BLOCKS_CACHED: Final = 64
 _FOREVER_MS: Final = (1 << 63) - 1
 
@@ -263,7 +263,7 @@ async def list_outcomes(call: Call) -> DerivedLots:
 
 
 def _derived(state: StateReader, lots: Iterable[tuple[str, str]]) -> tuple[DerivedLot, ...]:
-    """Converts (lot, source) pairs, omitting empty lots."""
+    """Converts (lot, source lot) pairs to `DerivedLot` objects, omitting lots without goods."""
     view = decoded(state)
     return tuple(
         DerivedLot(lot, source, manufacturer_of_class(view, lot))
@@ -343,7 +343,7 @@ async def list_dispensings(call: Call) -> Page[Dispensing]:
 
 
 async def dispensings_of(call: Call, member: str) -> Page[Dispensing]:
-    """Returns the page of `member`'s dispensings selected by `id`, `after` and `limit`."""
+    """Returns a page of the events in which `member` dispensed goods of the requested recall."""
     recall, limit, start = call.arguments["id"], call.arguments["limit"], recalled.BEGINNING
     if after := call.arguments["after"]:
         position, lot, event = after.split(" ")
@@ -368,8 +368,8 @@ async def dispensings_of(call: Call, member: str) -> Page[Dispensing]:
 def _dispensed_items(
     state: StateReader, action_at: ActionAt, dispensing: recalled.Dispensing
 ) -> tuple[str, ...]:
-    """Returns the event's items that belong to the lot or contain some of it, or else the event's
-    container."""
+    """Returns the dispensed items that belong to or contain the recalled lot. If there are none,
+    returns the event's container."""
     if not dispensing.pieces:
         return ()
     action = action_at(dispensing.event.transaction, dispensing.event.action_index)

@@ -94,7 +94,8 @@ async def submit_transaction(call: Call) -> web.Response:
 
 
 async def _exemptions(call: Call, raw: bytes) -> tuple[ExplainedExemption, ...]:
-    """Returns the exemptions from the denying consents in a committed transaction."""
+    """Returns the kinds of access that remain possible despite the transaction's denying
+    consents."""
     if _GRANT not in raw:
         return ()  # The common case: avoid decoding the transaction again.
 

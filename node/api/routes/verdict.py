@@ -56,15 +56,15 @@ _STEP_AFTER: Final[Mapping[FindingCode, StepCode]] = {
     "not_custodian": "ask_supplier",
     "packed": "unpack",
 }
-"""The step for each finding whose advice is the same for every organization."""
+"""The next step for each problem found, where it does not depend on who scanned the pack."""
 _SCANNER: Final = "check the scanner's settings"
 _NO_SEPARATOR: Final = f"a separator is missing after the {{}}: {_SCANNER}"
 
 
 @dataclass(frozen=True, slots=True)
 class Examined:
-    """The findings for a label, with the ledger's name, lot (as printed on labels), expiry and
-    quality holds for the goods. These are None or empty if the ledger does not know the goods."""
+    """The problems found with a scanned label, and the goods' name, lot, expiry and quality holds
+    on the ledger. The latter are None or empty if the ledger does not know the goods."""
 
     findings: tuple[Finding, ...]
     name: str | None = None
@@ -88,8 +88,8 @@ def not_compared(label: Scanned) -> tuple[str, ...]:
 
 @dataclass(frozen=True, slots=True)
 class Examiner:
-    """Checks labels for `organization`. `serial_key` returns the key to a GTIN's hidden serial
-    numbers, or None if it is unavailable."""
+    """Checks whether `organization` may dispense scanned goods. `serial_key` returns the key with
+    which a GTIN's serial numbers are hidden on the ledger, or None if it is unavailable."""
 
     state: StateReader
     organization: str
@@ -111,7 +111,7 @@ class Examiner:
         return Examined(findings, name, _lot_of(found) or None, _expiry_of(found), found.reasons)
 
     def next_step(self, label: Scanned, examined: Examined) -> StepCode:
-        """Returns the most urgent step that the findings call for."""
+        """Returns the code of the most urgent advice for the problems found with a label."""
         steps = {self._step_after(each) for each in examined.findings}
         # An event with the disposition "stolen" appears as an ordinary quarantine.
         if any(each.reason == "stolen" for each in examined.reasons):
@@ -129,7 +129,8 @@ class Examiner:
         return _STEP_AFTER.get(finding.code, "check_records" if is_ours else "report")
 
     def _ledger_name(self, label: Scanned) -> str | None:
-        """Returns the ledger's name for the pack, or None if its serial number's key is missing."""
+        """Returns the pack's name on the ledger, or None if it is hidden with an unavailable
+        key."""
         gtin = label.identifier.gtin
         product = items.product(self.state, gtin) if label.shows_serial else None
         if product is None or product.seals is None:
@@ -218,7 +219,7 @@ class Examiner:
         return Finding("lot_differs", message)
 
     def _ended(self, status: FindingCode, found: ItemSummary) -> Finding:
-        """Reports how, when and by whom a pack was used up."""
+        """Returns a finding that says how, when and by whom a pack was taken out of circulation."""
         valid = [event for _, event in found.events if event.error is None]
         if found.custody.containers or not valid:
             # It was used up together with its container, whose events are not listed here.
@@ -236,7 +237,7 @@ def _expiry_findings(label: Scanned, expires_ms: int | None) -> Iterator[Finding
 
 
 def _hold_finding(hold: Hold, reasons: Sequence[Reason]) -> Finding:
-    """Reports a quality hold, with any recalled source and the reasons that were given."""
+    """Returns a finding for a quality hold, with its reasons and any recalled source lots."""
     message = HOLDS[hold]
     own = [each for each in reasons if each.hold == hold]
     if sources := dict.fromkeys(each.source for each in own if each.source):

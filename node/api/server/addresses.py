@@ -27,11 +27,11 @@ _FOR: Final = re.compile(r'(?:^|;)\s*for="?([^";]*)')
 _PROXY_V1: Final = re.compile(rb"PROXY (?:TCP[46] ([0-9A-Fa-f.:]{2,45}) |UNKNOWN)[ -~]{0,92}\r\n")
 _PROXY_V2: Final = re.compile(rb"\r\n\r\n\x00\r\nQUIT\n([\x20\x21].)(..)", re.DOTALL)
 _ADDRESS_BYTES: Final = {b"\x21\x11": 4, b"\x21\x21": 16}
-"""The address length by command and transport: proxied TCP over IPv4 or over IPv6."""
+"""The IP address length in bytes for each PROXY v2 command and transport (TCP on IPv4 or IPv6)."""
 
 
 def party_of(text: str) -> str:
-    """Returns the address range of `text`, or `text` itself if it is not an IP address."""
+    """Returns an IPv6 address's /64 network, an IPv4 address itself, or other text unchanged."""
     address = _address(text)
     if isinstance(address, IPv6Address):
         return str(ip_network((address, _PARTY_BITS), strict=False))
@@ -51,7 +51,8 @@ def party(request: web.Request, trusted: Sequence[Network]) -> str:
 
 
 def forwarded_party(received: bytes, proxy: str, trusted: Sequence[Network]) -> str:
-    """Returns the source of a connection from the first bytes that a trusted `proxy` has sent."""
+    """Returns the client's address range from the forwarding headers that a trusted `proxy`
+    sent."""
     head, end, _ = received.partition(b"\r\n\r\n")
     if not end:  # The proxy's own header may still follow one that the caller forged.
         return party_of(proxy)
@@ -96,7 +97,6 @@ def _lists(request: web.Request) -> Iterator[Sequence[str]]:
 
 
 def _strip_port(node: str) -> str:
-    """Strips the port from an address."""
     if node.startswith("["):
         return node[1:].partition("]")[0]
     return node.partition(":")[0] if node.count(":") == 1 else node

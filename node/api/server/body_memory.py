@@ -14,7 +14,7 @@ RETRY_S: Final = 1
 
 
 class BodyMemory:
-    """The memory budget for request bodies, with a fair share for each party."""
+    """The memory budget for request bodies, with a fair share for each client."""
 
     def __init__(self, bytes_max: int) -> None:
         self.budget = FairBudget(bytes_max)

@@ -53,8 +53,9 @@ class Slots:
 
     @contextmanager
     def taken(self, client: Party, client_max: int, group: Hashable = None) -> Iterator[None]:
-        """Reserves a slot. Raises a 429 `Problem` if `client` already has `client_max` slots or its
-        fair share. The clients in a `group` split one share."""
+        """Counts one concurrent request. Raises a 429 `Problem` if `client` already has
+        `client_max` requests or its fair share of the total. The clients in a `group` split one
+        share."""
         path = (client,) if group is None else (group, client)
         if self.budget.used_by(path) >= client_max or self.budget.available(path) < 1:
             raise Problem(
@@ -126,7 +127,7 @@ class ApiState:
     body_memory: BodyMemory = field(default_factory=lambda: BodyMemory(BODY_MEMORY_BYTES_MAX))
     streams: Slots = field(default_factory=lambda: Slots(EVENT_STREAMS_MAX))
     origins: set[str] = field(default_factory=set)
-    """The scheme, host and port of each name under which the port is reached directly."""
+    """The origins (scheme, host and port) at which clients can reach the API without a proxy."""
     public_url: str | None = None
     """The configured URL at which callers reach the node, regardless of its listen address."""
     trusted_proxies: Sequence[Network] = ()
@@ -138,7 +139,7 @@ class ApiState:
     reindex: Callable[[], Awaitable[Mapping[str, int]]] | None = None
     """Rebuilds the gateway's indexes. None if the node has no gateway."""
     serial_key: Callable[[str], bytes | None] = lambda _: None
-    """Returns the gateway's key to the hidden serial numbers of a GTIN, if it has one. Blocks."""
+    """Returns the gateway's key for a GTIN's hidden serial numbers, if any. Does blocking I/O."""
     check_writable: Callable[[], None] = lambda: None
     """Raises `Busy` while the node has no disk space for uploads."""
     registered: RegisteredKeys | None = None
@@ -148,7 +149,7 @@ class ApiState:
         self.started_s = self.clock()
 
     def usage(self) -> Iterator[Usage]:
-        """Yields the usage of each table that callers can fill."""
+        """Yields the size and limit of the API's pools of requests, streams, memory and tokens."""
         callers = Producer.CALLERS
         requests = self.requests.budget.usage("HTTP requests", callers)
         yield requests._replace(share=CALLER_REQUESTS_MAX)
@@ -160,8 +161,9 @@ class ApiState:
         yield Usage("tokens", Producer.CALLERS, len(self.tokens), TOKENS_MAX, TOKENS_MAX)
 
     def base_url(self, request: web.Request) -> str:
-        """Returns the base of the absolute URLs in responses: `public_url`, else the name that the
-        caller used, else the node's first name. A forged Host header is never echoed."""
+        """Returns the base URL for links in responses: `public_url` if set, else the origin that
+        the caller used if it is one of the node's, else a default. A forged Host is never echoed.
+        """
         if self.public_url is not None:
             return self.public_url
         requested = f"{request.scheme}://{request.host}"
@@ -173,14 +175,15 @@ class ApiState:
 
     @property
     def audiences(self) -> set[str]:
-        """The URLs of the token endpoint under each of the node's names."""
+        """The valid audiences of a sign-in JWT: the token endpoint's URL at each of the node's
+        hosts."""
         bases = self.origins if self.public_url is None else {self.public_url}
         return {base + self._token_path for base in bases}
 
     @property
     def _token_path(self) -> str:
-        """The token endpoint's path. Many nodes are `http://127.0.0.1:7070` to their callers, so
-        without a public URL it names the chain and member to stop replay at another node."""
+        """The token endpoint's path. Without a public URL, it includes the chain and member, so
+        that a JWT cannot be replayed at another node with the same local address."""
         if self.public_url is not None:
             return TOKEN_PATH
         return f"{TOKEN_PATH}/{self.backend.genesis.hash[:CHAIN_BYTES].hex()}/{self.backend.me}"

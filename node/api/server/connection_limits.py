@@ -45,9 +45,9 @@ _COMPARED: Final = 8
 """The number of oldest anonymous connections considered for eviction. A few are enough to protect
 one-time clients, and the cost stays constant."""
 _ACCEPTED_AT_ONCE: Final = 4_096
-"""The number of accepts before yielding to other tasks. Most of a flood is dropped within
-microseconds; if accepting were slower than the flood, honest callers would wait in the kernel's
-queue."""
+"""How many connections are accepted before yielding to other tasks. It is high because most of a
+flood is dropped within microseconds, and slower accepting would leave honest callers waiting in the
+kernel's queue."""
 _ADMITTED_AT_ONCE: Final = 8
 _HANDSHAKES_AT_ONCE: Final = 2
 """The number of TLS handshakes before yielding to other tasks. Each takes milliseconds, and a
@@ -58,7 +58,7 @@ _party_of: Final = lru_cache(4_096)(party_of)
 
 
 class RecentConnections:
-    """Counts each party's recent connections, over one to two times `window_s`."""
+    """Counts the connections from each address range in the last one to two `window_s` periods."""
 
     def __init__(self, window_s: float, parties_max: int) -> None:
         self._window_s = window_s
@@ -80,12 +80,12 @@ class RecentConnections:
 
 
 class Slot:
-    """A connection's slot, which is anonymous until `take` assigns it to a caller."""
+    """One connection's place in the limit. It is anonymous until `take` assigns it to a caller."""
 
     def __init__(self, limiter: "ConnectionLimiter", party: str) -> None:
         self.party = party
         self.paced_s = 0.0
-        """The time up to which earlier responses have used the connection's rate allowance."""
+        """The earliest time at which the connection's next response may be sent without a delay."""
         self.caller: Party | None = None
         self.task: asyncio.Task[None] | None = None
         self._limiter = limiter
@@ -96,7 +96,7 @@ class Slot:
             self._limiter.identify(self, caller)
 
     async def throttle(self, party: str) -> None:
-        """Delays the response to `party` if the connection is anonymous."""
+        """Rate-limits the response to the address range `party` if the connection has no token."""
         if self.caller is None:
             await self._limiter.throttle(self, party)
 
@@ -112,7 +112,7 @@ class LimitedConnection(Protocol):
 
 
 class ConnectionLimiter:
-    """The owner of the listening socket and of all open connections."""
+    """Accepts HTTP connections and evicts some when there are too many."""
 
     def __init__(
         self,
@@ -138,7 +138,7 @@ class ConnectionLimiter:
         self._recent = RecentConnections(ANONYMOUS_WINDOW_S, ANONYMOUS_PARTIES_MAX)
         self._history = RecentConnections(ANONYMOUS_HISTORY_S, ANONYMOUS_PARTIES_MAX)
         self._handshakes: dict[asyncio.Future[None], tuple[int, int]] = {}
-        """The pending TLS handshakes, each with the rank of its party."""
+        """The pending TLS handshakes, each with the priority of its client (`_rank`)."""
         self._waiting: OrderedDict[Slot, asyncio.Future[None]] = OrderedDict()
         """The connections whose responses are being delayed, in order."""
         self._has_timer = False
@@ -148,7 +148,7 @@ class ConnectionLimiter:
         self._accepting: asyncio.Task[None] | None = None
 
     def usage(self) -> Iterator[Usage]:
-        """Yields the slot usage. When all slots are taken, the party with the most loses one."""
+        """Yields the number and limit of open connections, both with and without a token."""
         most, callers_max = self._anonymous_max, self._callers.entries_max
         yield Usage(
             "connections without a token", Producer.CALLERS, len(self._anonymous), most, most
@@ -174,7 +174,7 @@ class ConnectionLimiter:
         self._socket.close()
 
     def identify(self, slot: Slot, caller: Party) -> None:
-        """Moves a connection to the authenticated half, evicting from the largest user if full."""
+        """Counts a connection as authenticated. If full, evicts one of the caller with the most."""
         if slot.caller is not None:
             self._callers.pop(slot.caller, slot)
         elif slot in self._anonymous:
@@ -202,8 +202,8 @@ class ConnectionLimiter:
             slot.paced_s = self._now_s()
 
     def _schedule_turn(self) -> None:
-        """Schedules one response. With a timer for each instead of a batch, a lagging event loop
-        does not release many at the same time and lag even more."""
+        """Schedules the release of one delayed response. Each has its own timer, so that a lagging
+        event loop does not release many at once and lag even more."""
         self._has_timer = True
         asyncio.get_running_loop().call_later(1 / ANONYMOUS_REQUESTS_S, self._next_turn)
 
@@ -234,7 +234,7 @@ class ConnectionLimiter:
                 self._queued.pop()[1].close()
 
     def _admit(self, tasks: asyncio.TaskGroup) -> list[asyncio.Task[None]]:
-        """Admits a few queued connections, infrequent clients first. Returns the evicted tasks."""
+        """Starts serving a few queued connections. Returns the tasks of those evicted for them."""
         self._queued.sort(key=lambda each: self._rank(each[0]))
         count = min(_ADMITTED_AT_ONCE, max(1, self._anonymous_max // 16))
         first, self._queued = self._queued[:count], self._queued[count:]
@@ -290,8 +290,8 @@ class ConnectionLimiter:
         return arrived
 
     def _count(self, accepted: sockets.socket, address: str, now_s: float) -> str:
-        """Counts a new connection and returns its party. A proxy's clients must be identified
-        before any is dropped, or one flood behind the proxy would lock out everyone else."""
+        """Counts a new connection and returns its client's address range. A proxy's clients must be
+        told apart, or one flood behind the proxy would lock out everyone else."""
         party = _party_of(address)
         if is_trusted(address, self._trusted_proxies):
             received = _peek(accepted)
@@ -310,7 +310,8 @@ class ConnectionLimiter:
         self._history.add(party, now_s)
 
     def _rank(self, party: str) -> tuple[int, int]:
-        """Returns the priority of `party`; the lowest is served first."""
+        """Returns a sort key that puts the address ranges with the fewest recent connections
+        first."""
         return max(self._recent.of(party), ANONYMOUS_CONNECTIONS_FEW), self._history.of(party)
 
     def _busiest(self) -> Slot:
@@ -320,9 +321,9 @@ class ConnectionLimiter:
         return max(oldest, key=lambda slot: self._recent.of(slot.party))
 
     def _is_busier(self, party: str, slot: Slot) -> bool:
-        """Returns whether `party` connects more often than the party of `slot`. A few connections
-        never count, or clients that connect once and stay would lock out those that connect twice.
-        """
+        """Returns whether the address range `party` connects more often than the client of `slot`.
+        Always false for up to `ANONYMOUS_CONNECTIONS_FEW` recent connections, so that idle clients
+        cannot lock out those that connect twice."""
         return self._recent.of(party) > max(ANONYMOUS_CONNECTIONS_FEW, self._recent.of(slot.party))
 
     def _evict(self, slot: Slot) -> asyncio.Task[None]:
@@ -374,8 +375,8 @@ class ConnectionLimiter:
             cast("asyncio.WriteTransport", transport).abort()
 
     async def _await_handshake(self, accepted: sockets.socket, slot: Slot) -> None:
-        """Waits for the client's first bytes and for a handshake turn, because connections that
-        were admitted one by one may all start their handshakes simultaneously."""
+        """Waits for the client's first bytes and then for its turn to do the TLS handshake, so that
+        many simultaneous handshakes cannot block the event loop."""
         if not _peek(accepted):
             await readable(accepted)
         loop = asyncio.get_running_loop()
@@ -405,7 +406,7 @@ class ConnectionLimiter:
             self._attribute(slot, _party_of(source))
 
     def _attribute(self, slot: Slot, party: str) -> None:
-        """Attributes a proxy's connection to the party that turns out to be using it."""
+        """Counts a proxied connection against the client's address range, once that is known."""
         if party != slot.party:
             slot.party = party
             self._connected(party, self._now_s())

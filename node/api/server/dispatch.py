@@ -69,7 +69,7 @@ def endpoint(route: Route) -> Callable[[web.Request], Awaitable[web.StreamRespon
 def counted(
     route: Route, respond: Callable[[web.Request], Awaitable[web.StreamResponse]]
 ) -> Callable[[web.Request], Awaitable[web.StreamResponse]]:
-    """Wraps `respond` so that its responses are counted under the route's declared path."""
+    """Wraps a handler to record each response's status and duration in the route's metrics."""
 
     async def count(request: web.Request) -> web.StreamResponse:
         metrics = request.app[API].metrics

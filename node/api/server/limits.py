@@ -5,15 +5,15 @@ from typing import Final
 # Connections
 CONNECTIONS_MAX: Final = 1_024
 ANONYMOUS_WINDOW_S: Final = 10.0
-"""The window over which an anonymous party's connections are counted."""
+"""The window over which connections without a token are counted for each address range."""
 ANONYMOUS_HISTORY_S: Final = 60.0
-"""A longer window that ranks the quiet parties: in a large flood, each address may connect
+"""A longer window for ranking infrequent clients: in a large flood, each address connects
 rarely."""
 ANONYMOUS_PARTIES_MAX: Final = 65_536
 ANONYMOUS_CONNECTIONS_FEW: Final = 5
 """The number of connections per window up to which a client is not considered busy."""
 ANONYMOUS_REQUESTS_FREE: Final = 3
-"""The undelayed requests per connection for a client that is not busy. Busy clients get one."""
+"""How many requests without a token a connection can send before being delayed. Busy clients: 1."""
 ANONYMOUS_REQUESTS_S: Final = 500
 """The number of delayed responses per second, across all anonymous clients."""
 HANDSHAKE_S_MAX: Final = 10.0
@@ -23,7 +23,8 @@ IDLE_S_MAX: Final = 30.0
 complete."""
 HEADER_LINE_BYTES_MAX: Final = 8_190
 REQUEST_LINE_BYTES_MAX: Final = 1 << 14
-"""Larger than `URL_BYTES_MAX`, so that an overlong URL gets an error in its own API's format."""
+"""The HTTP request line limit. It exceeds `URL_BYTES_MAX`, so long URLs get an API-specific
+error."""
 HEADER_LINES_MAX: Final = 64
 READ_BUFFER_BYTES: Final = 1 << 16
 SHUTDOWN_S_MAX: Final = 5.0

@@ -35,7 +35,7 @@ _LOG: Final = logging.getLogger("medlock.api")
 _RENEW_BEFORE: Final = dt.timedelta(days=14)
 _HTTPS_PORT: Final = 443
 _BACKLOG: Final = 4_096
-"""When the backlog is full, the kernel drops new connections, and clients retry a second later."""
+"""The length of the kernel's queue of new connections. Beyond it, clients retry a second later."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,14 +48,14 @@ class TlsFiles:
 
 @dataclass(frozen=True, slots=True)
 class Certificate:
-    """A loaded certificate with its key. `names` are the hosts for which it is valid."""
+    """A loaded TLS certificate with its key. `names` are the hosts for which it is valid."""
 
     context: ssl.SSLContext
     names: Sequence[str]
 
 
 class Runner:
-    """An open HTTP port. `url` has its first host name and the actual port number."""
+    """A running HTTP server. `url` has the host and the actual port that it listens on."""
 
     def __init__(self, web_runner: web.AppRunner, limiter: ConnectionLimiter, url: str) -> None:
         self._web_runner = web_runner
@@ -146,7 +146,7 @@ def _make_connection(web_server: web.Server) -> tuple["_Connection", "_Connectio
 
 
 class _Connection(web.RequestHandler):
-    """An HTTP connection whose responses to malformed requests never echo them."""
+    """An HTTP connection that never quotes a malformed request in its error response."""
 
     __slots__ = ("_ended", "slot")
     slot: Slot

@@ -39,8 +39,8 @@ def to_page(items: Sequence[T], limit: int, cursor: Callable[[T], str | int]) ->
 
 
 async def read_page(call: Call, query: PageQuery, item: Callable[..., T]) -> Page[T]:
-    """Returns the page of `query` that the arguments `after` and `limit` select, with each row
-    converted by `item`."""
+    """Runs `query` with the request's cursor (`after`) and page size (`limit`), and returns a page
+    of its rows, each converted by `item`."""
     limit, after = call.arguments["limit"], call.arguments["after"]
     rows = await read_state(call, lambda state: query(state, limit + 1, after))
     page = to_page(rows, limit, lambda row: row[0].hex())

@@ -84,14 +84,14 @@ def matching(pattern: str) -> Callable[[str], str]:
 
 
 def paginated(cursor_bytes: int) -> tuple[Parameter, Parameter]:
-    """Declares the parameters `after` and `limit` of a list."""
+    """Declares a list's pagination parameters: the cursor `after` and the page size `limit`."""
     return cursor("after", cursor_bytes, NEXT), LIMIT
 
 
 def read(
     declared: Sequence[Parameter], request: web.Request, *, whole_query: bool = True
 ) -> dict[str, Any]:
-    """Parses the request's arguments. Undeclared ones are ignored unless `whole_query` is set."""
+    """Parses a request's parameters. With `whole_query`, an undeclared one is an error."""
     known = {each.name for each in declared if each.location == "query"}
     if whole_query and not known.issuperset(request.query):
         raise _invalid("query", "this route has no such parameter", "unknown_parameter")

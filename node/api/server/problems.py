@@ -151,8 +151,8 @@ Respond = Callable[[Exception], web.StreamResponse]
 
 
 def problem_middleware(handlers: Mapping[str, Respond]) -> Middleware:
-    """Returns middleware that turns every exception into problem details or, below a path in
-    `handlers`, into that API's own error format."""
+    """Returns middleware that turns every exception into an RFC 9457 response. `handlers` maps path
+    prefixes to functions that produce another API's error format instead."""
 
     @web.middleware
     async def middleware(

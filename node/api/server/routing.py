@@ -98,7 +98,7 @@ class Router(list[Route]):
     def get(
         self, endpoint: Endpoint[T], access: Access, *parameters: Parameter, **options: Any
     ) -> Callable[[Handler[T]], Handler[T]]:
-        """Serves one of `client.endpoints` with a handler that returns its response type."""
+        """Returns a decorator that registers a GET handler for one of `client.endpoints`."""
 
         def register(handler: Handler[T]) -> Handler[T]:
             @wraps(handler)
@@ -119,9 +119,9 @@ class Router(list[Route]):
         *parameters: Parameter,
         **options: Any,
     ) -> Callable[[Respond], Respond]:
-        """Serves "METHOD /path" with a handler that builds the HTTP response itself.
+        """Returns a decorator that registers a handler for `request_line` ("METHOD /path").
 
-        `options` are further fields of `Route`. A route with path parameters can always return 404.
+        The handler builds the HTTP response itself. `options` are further fields of `Route`.
         """
         method, path = request_line.split()
         if "{" in path:
