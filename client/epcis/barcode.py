@@ -72,8 +72,8 @@ class ElementString:
 
 @dataclass(frozen=True, slots=True)
 class ValueSplit:
-    """One way to split a value that ran into the following elements because a separator was
-    missing: the `value` itself, and the lot and expiry that followed it."""
+    """One way to split a barcode value that absorbed later fields because a separator was missing:
+    the real `value`, and the lot and expiry that followed it."""
 
     value: str
     lot: str
@@ -119,8 +119,9 @@ def _check(ai: str, value: str, first: str, where: str) -> None:
 
 
 def possible_splits(value: str, this_year: int) -> Iterator[ValueSplit]:
-    """Yields each way that a lot or serial number could have run into a following lot or expiry
-    date. The caller needs another source to tell which one, if any, is right."""
+    """Yields each way to split `value` into a lot or serial number plus a trailing lot or expiry
+    date, assuming that a separator is missing. The caller must decide which one, if any, is right.
+    """
     for end in range(1, len(value)):
         try:
             found = _raw(value[end:])
@@ -190,7 +191,7 @@ def _raw(text: str) -> _Elements:
 
 
 def _bracketed(text: str) -> _Elements:
-    """Parses the human-readable form. Values may have parentheses, so only known AIs split it."""
+    """Parses the `(01)…(21)…` form. Parentheses start an element only around a known identifier."""
     marks = [mark for mark in _BRACKETED.finditer(text) if str(_known(mark[1])) == mark[0]]
     if not marks or marks[0].start():
         raise InvalidMessage("barcode.unknown_ai", "at 0", "unknown application identifier")

@@ -3,10 +3,10 @@
 Follows the GS1 Digital Link Standard, URI Syntax 4, including path prefixes on custom domains and
 ignored query strings. Compressed links are not supported.
 
-A private URI can resemble a link. Every URI on id.gs1.org is a link. Elsewhere, a link has a key
-with a value of at least six digits (the shortest company prefix), followed only by pairs. If such a
-link is invalid, it is an error for the keys that the ledger uses (trade items, logistic units,
-locations and parties) and is treated as a private URI for all others.
+Every URI on id.gs1.org is treated as a link. On other domains, the path must have a GS1 key whose
+value starts with six digits (the shortest company prefix), followed only by qualifier/value pairs.
+If such a link is invalid, that is an error for the keys that the ledger uses (trade items, logistic
+units, locations and parties). For other keys, the link is treated as a private URI.
 """
 
 import re
@@ -32,9 +32,9 @@ def as_digital_link(identifier: Identifier) -> str:
 
 
 def parse_link(text: str, where: str = "") -> Identifier | None:
-    """Returns the GS1 identifier in an HTTP(S) URI, or None if it is a private URI.
+    """Returns the GS1 identifier in an HTTP(S) URI, or None if it is not a Digital Link.
 
-    Raises `InvalidMessage` (`identifier.*`) at `where` for an invalid or compressed link.
+    Raises `InvalidMessage` (`identifier.*`) with the field `where` if it is invalid or compressed.
     """
     host, path = _split(text, where)
     segments = path.split("/")[1:]
@@ -52,7 +52,7 @@ def parse_link(text: str, where: str = "") -> Identifier | None:
 
 
 def parse_path(path: str, where: str = "") -> Identifier:
-    """Parses a path of the form `AI/value/AI/value…`, which is also the canonical text."""
+    """Parses a Digital Link path of application identifiers and values, such as `01/GTIN/21/7`."""
     segments = path.split("/")
     if len(segments) % 2:
         if segments[0] in KEYS and _COMPRESSED.match(segments[-1]):

@@ -51,7 +51,7 @@ _RESULTS: Final = (
     ("queryResults", ("resultsBody", "queryName", "subscriptionID")),
     ("resultsBody", ("eventList", "vocabularyList")),
 )
-"""The nested objects that lead to a query document's events, each with its required field first."""
+"""The JSON path to a query document's events, with each level's fields (the required one first)."""
 _GS1_PREFIXES: Final[Mapping[str, str]] = MappingProxyType(
     {
         "epcis": "https://ref.gs1.org/epcis/",
@@ -64,7 +64,7 @@ _GS1_PREFIXES: Final[Mapping[str, str]] = MappingProxyType(
         "dcterms": "http://purl.org/dc/terms/",
     }
 )
-"""The prefixes declared by GS1's context. Later contexts override earlier ones, including this."""
+"""The prefixes declared by GS1's JSON-LD context. A later context can override them."""
 
 _ALLOWED_IRIS: Final[Mapping[str, frozenset[str]]] = MappingProxyType(
     {

@@ -124,12 +124,12 @@ def event_hash_id(event: Event) -> str:
 
 
 def pre_hash_string(event: Event) -> str:
-    """Returns the pre-hash string of `event`, which is useful for comparing implementations."""
+    """Returns the canonical string that is hashed for an event's ID. Useful for debugging."""
     return _PreHash(event.prefixes).event(event)
 
 
 class _PreHash:
-    """Builds the pre-hash string of one event, whose contexts declare `prefixes`."""
+    """Builds the canonical string to hash for an event, expanding the JSON-LD `prefixes`."""
 
     def __init__(self, prefixes: Mapping[str, str]) -> None:
         self._prefixes = prefixes

@@ -1,10 +1,10 @@
-"""Converts an EPCIS event to the `supply.capture` action with the facts that the ledger checks.
+"""Converts an EPCIS event to a `supply.capture` action, the plaintext facts that the ledger checks.
 
 The conversion is pure, so anyone who can decrypt the event can recompute the facts and compare them
 with the chain. The caller looks up the parties that `parties_named` returns.
 
-Items appear in canonical form. For products with a key, each serial number is replaced by a keyed
-tag that reveals nothing without the key (`hidden_serial`).
+Items appear in canonical form. If a product has a secret key, each of its serial numbers is
+replaced by an HMAC that reveals nothing without the key (`hidden_serial`).
 """
 
 from base64 import urlsafe_b64encode
@@ -53,7 +53,7 @@ _DAY_MS: Final = 86_400_000
 _EPOCH_DAY: Final = date(1970, 1, 1).toordinal()
 _MILLI_CELSIUS: Final = range(-273_150, 10_000_001)
 _COUNT_UNITS: Final = frozenset({"C62", "EA", "H87"})
-"""Recommendation 20 units that count pieces, which is the same as having no unit."""
+"""UN/CEFACT Recommendation 20 unit codes that mean "pieces". They are treated as no unit."""
 
 _OWN_STEPS: Final = frozenset({"administering"})
 _OWN_DISPOSITIONS: Final = frozenset({"exported"})
@@ -82,13 +82,14 @@ def capture_of(
     tag: bytes | None = None,
     hidden: Mapping[str, bytes] = NO_KEYS,
 ) -> SupplyCapture:
-    """Returns the action that captures `event` under the ledger key `named`.
+    """Returns the `supply.capture` action for `event`. `named` is the event's key on the ledger.
 
-    `content` is the encrypted document, `parties` maps Global Location Numbers to members, `hidden`
-    maps GTINs to product keys, and `tag` is the patient tag of a dispensing. For a binding event,
-    raises `InvalidMessage` (`facts.*`) at the action's field if the ledger cannot represent
-    something, such as an oversized name or amount, a class without a quantity, an expiry without a
-    lot, two receivers, or a temperature without a unit. Other events just omit those parts.
+    `content` refers to the encrypted document, `parties` maps GLNs to members, `hidden` maps GTINs
+    to the keys that hide their serial numbers, and `tag` is the opaque patient tag of a dispensing.
+
+    The ledger cannot represent oversized names or amounts, a class without a quantity, an expiry
+    without a lot, two receivers, or a temperature without a unit. If the event changes ledger state
+    (`binding`), these raise `InvalidMessage` (`facts.*`). Otherwise they are omitted.
     """
     names, quantities = _items(event)
     devices = tuple(each for each in names if _is_device(event, each))
@@ -166,9 +167,9 @@ def hidden_serial(key: bytes, gtin: str, serial: str) -> str:
 
 
 def hidden_name(identifier: Identifier, key: bytes, field: str) -> str:
-    """Returns the on-chain name of a pack whose serial number is hidden with `key`.
+    """Returns the on-chain name of a pack, with its serial number replaced by an HMAC under `key`.
 
-    Raises `InvalidMessage` for serialized trade items that have no tag form (AI 235 and 8006).
+    Raises `InvalidMessage` for identifier types that cannot be hidden (GS1 AI 235 and 8006).
     """
     if identifier.kind is not Kind.SGTIN:
         raise InvalidMessage("facts.not_hidden", field, "this serial number type cannot be hidden")
@@ -177,7 +178,7 @@ def hidden_name(identifier: Identifier, key: bytes, field: str) -> str:
 
 
 def day_after_ms(day: date) -> int:
-    """Returns the Unix milliseconds at which an item with the expiry date `day` expires (UTC)."""
+    """Returns midnight UTC at the end of `day` in Unix milliseconds, which is when goods expire."""
     return (day.toordinal() - _EPOCH_DAY + 1) * _DAY_MS
 
 
@@ -187,7 +188,7 @@ class _Items(NamedTuple):
 
 
 def _items(event: Event) -> _Items:
-    """Returns the main individual items and quantities of an event, depending on its type."""
+    """Returns an event's items and quantities: its EPCs, children or inputs, depending on type."""
     match event.type:
         case EventType.OBJECT | EventType.TRANSACTION:
             return _Items(event.epcs, event.quantities)
@@ -212,8 +213,8 @@ def _device(identifier: Identifier, field: str) -> bytes:
 
 
 def declaration_key(event: Event, named: bytes) -> bytes | None:
-    """Returns the ledger key of an error declaration, or None for a normal event. A declaration
-    shares its eventID with the original event `named`, so the key also covers its content."""
+    """Returns the ledger key of an error declaration, or None for a normal event. Both share one
+    eventID, so this hashes the original event's key (`named`) with the declaration's content."""
     if event.error_declaration is None:
         return None
     return sha256(named + canonical(event.raw["errorDeclaration"])).digest()
@@ -283,8 +284,8 @@ def _groups(
 def _amounts(
     quantities: Sequence[Quantity], field: str, *, binding: bool
 ) -> tuple[ClassQuantity, ...]:
-    """Returns the total amount of each class. In a non-binding event, a class without a usable
-    quantity counts as 1, so that recalls can still find it."""
+    """Returns the total amount of each class. If the event is only logged (not `binding`), a class
+    without a usable quantity counts as 1, so that recalls can still find it."""
     found = dict[str, Amount]()
     for quantity in quantities:
         try:
@@ -413,7 +414,7 @@ def _time_or(milliseconds: int | None, default: int) -> int:
 
 
 def _milli_celsius(value: Decimal, uom: str) -> Fraction:
-    """Converts a temperature exactly. Callers round outward, so no excursion is hidden."""
+    """Converts a temperature to thousandths of a degree Celsius, without rounding."""
     degrees = Fraction(value)
     match uom:
         case "CEL":

@@ -25,7 +25,7 @@ class Fault:
 
 
 class InvalidDocument(InvalidMessage):
-    """An invalid document with up to `FAULTS_MAX` errors. `code` and `field` are the first's."""
+    """Raised for an invalid document, with up to `FAULTS_MAX` validation errors in `faults`."""
 
     def __init__(self, faults: tuple[Fault, ...]) -> None:
         super().__init__(faults[0].code, faults[0].pointer, faults[0].cause)

@@ -23,8 +23,8 @@ _PATH: Final = re.compile(r"[0-9]{2,4}/")
 def parse_identifier(text: str, where: str = "") -> Identifier:
     """Parses an identifier of an item, class, location, party or document.
 
-    Raises `InvalidMessage` (`identifier.*`) at `where` for a non-URI, an unknown EPC scheme, a
-    compressed link, or a key with an invalid length, check digit or character.
+    Raises `InvalidMessage` (`identifier.*`) with the field `where` for a non-URI, an unknown EPC
+    scheme, a compressed link, or a key with an invalid length, check digit or character.
     """
     if len(text) > URI_CHARS_MAX:
         raise InvalidMessage("identifier.too_long", where, f"more than {URI_CHARS_MAX} characters")

@@ -13,8 +13,8 @@ from client.fhir_json import canonical
 
 
 class EventIdentity(NamedTuple):
-    """The content that identifies an event: its CBV hash ID and the fields that the hash omits,
-    except those set by the server. `declaration` is empty unless it is an error declaration."""
+    """The values compared to tell whether two events are the same: the CBV hash ID (`event`), the
+    error `declaration` (empty if there is none) and the certification info (`rest`)."""
 
     event: str
     declaration: bytes
@@ -22,7 +22,7 @@ class EventIdentity(NamedTuple):
 
 
 def event_identity(document: bytes) -> EventIdentity:
-    """Returns the identity of an event document. An invalid document equals only itself."""
+    """Returns an event document's identity. An invalid document is identified by its bytes."""
     try:
         (event,) = parse_document(document).events
     except (InvalidMessage, ValueError):

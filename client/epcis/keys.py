@@ -95,7 +95,8 @@ class Identifier:
 
 @dataclass(frozen=True, slots=True)
 class _Rule:
-    """A GS1 key format: `digits` including a check digit, then up to `tail_max` of `tail`."""
+    """The format of a GS1 key: a fixed number of `digits` including the check digit, followed by up
+    to `tail_max` characters that match the pattern `tail`."""
 
     kind: Kind
     digits: int
@@ -122,7 +123,7 @@ KEYS: Final = MappingProxyType(
         "8018": _Rule(Kind.GSRN, 18, qualifiers=("8019",)),
     }
 )
-"""The primary keys of Digital Link URI Syntax, by application identifier."""
+"""The format of each primary key of a GS1 Digital Link, by application identifier."""
 
 _QUALIFIERS: Final = MappingProxyType(
     {
@@ -155,8 +156,8 @@ def from_elements(
 ) -> Identifier:
     """Builds an identifier from a GS1 key and its qualifiers.
 
-    Raises `InvalidMessage` (`identifier.*`) at `where` for an unknown key, an invalid length, check
-    digit or character, or a qualifier that the key does not allow.
+    Raises `InvalidMessage` (`identifier.*`) with the field `where` for an unknown key, an invalid
+    length, check digit or character, or a qualifier that the key does not allow.
     """
     ai, value = elements[0]
     rule = KEYS.get(ai)

@@ -35,7 +35,7 @@ _Object = dict[str, Value]
 
 
 class FieldReader:
-    """Reads the values of one event or document, whose contexts declare `prefixes`."""
+    """Reads typed values from EPCIS JSON, recording errors in `faults` at the JSON pointer `at`."""
 
     def __init__(self, faults: Faults, prefixes: Mapping[str, str]) -> None:
         self.faults = faults
@@ -68,7 +68,7 @@ class FieldReader:
         return self._attempt(lambda: parse_identifier(text, at))
 
     def word(self, vocabulary: Vocabulary, value: Value, at: str) -> str:
-        """Reads a term of `vocabulary` and returns it without a prefix, or as a URI if custom."""
+        """Reads a vocabulary term. Returns a standard one without its prefix, or a custom URI."""
         text = self.text(value, at)
         return (self._attempt(lambda: vocabulary.normalize(text, at)) or "") if text.strip() else ""
 
@@ -125,7 +125,6 @@ class FieldReader:
         return number
 
     def object(self, value: Value, at: str) -> _Object:
-        """Reads a JSON object."""
         if not isinstance(value, dict):
             self.faults.add("epcis.type", at, "expected an object")
             return {}
@@ -151,8 +150,9 @@ class FieldReader:
     def known_fields(
         self, found: _Object, at: str, known: Collection[str], *, extensible: bool
     ) -> None:
-        """Records an error for each field that is neither `known` nor, if `extensible`, a declared
-        extension. The contents of extensions are not checked."""
+        """Records an error for each field of `found` that is not in `known`. If `extensible`,
+        extension fields with a declared prefix are allowed too, and their contents are not checked.
+        """
         for name in found:
             if name in known:
                 continue
@@ -173,7 +173,7 @@ class FieldReader:
 
 
 def _exact(text: str) -> Decimal | None:
-    """Parses a number. Returns None if it exceeds `DECIMAL_DIGITS_MAX`."""
+    """Parses a decimal number. Returns None if it has more digits than `DECIMAL_DIGITS_MAX`."""
     try:
         number = Decimal(text)
     except InvalidOperation:

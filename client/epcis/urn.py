@@ -28,11 +28,12 @@ _NON_GS1_SCHEMES: Final = frozenset({"gid", "usdod", "adi", "bic", "imovn"})
 
 @dataclass(frozen=True, slots=True)
 class _Layout:
-    """How a URN scheme maps to a GS1 key.
+    """How the fields of an EPC URN scheme map to a GS1 key.
 
-    `digits` is the combined length of prefix and reference, or 0 if the reference is free text.
-    `moved` means that the reference's first digit precedes the prefix in the key, and `lead` is
-    prepended to the key. `tail` is the AI of the last field, "+" if it extends the key, or empty.
+    `digits` is the length of the company prefix plus the reference number, or 0 if the reference is
+    free text. If `moved`, the key starts with the reference's first digit. `lead` is prepended to
+    the key. `tail` is the last field's application identifier, "+" to append that field to the key,
+    or empty if there is no such field.
     """
 
     ai: str
@@ -67,7 +68,7 @@ _SCHEMES: Final = MappingProxyType({Kind.GCN: "sgcn", Kind.GTIN: "sgtin"})
 
 
 def parse_urn(text: str, where: str = "") -> Identifier:
-    """Parses an EPC URN. Raises `InvalidMessage` (`identifier.*`) at `where` if it is invalid."""
+    """Parses an EPC URN. If invalid, raises `InvalidMessage` (`identifier.*`) for field `where`."""
     kind, scheme, body = _split_urn(text, where)
     if kind == "id" and scheme in _NON_GS1_SCHEMES:
         if not re.match(r"[!-~]+(\.[!-~]+)*\Z", body):
@@ -93,8 +94,9 @@ def as_urn(
 ) -> str:
     """Returns the EPC URN of an item, lot or class.
 
-    The prefix length is `company_prefix_length`, or else that of the URN it was parsed from, or
-    else that of the longest match in `company_prefixes`. Raises `InvalidMessage` if it is unknown.
+    This needs the length of the company prefix, taken from the first available of: the argument,
+    the URN that `identifier` was parsed from, and the longest match in `company_prefixes`. Raises
+    `InvalidMessage` if none is available.
     """
     if identifier.kind is Kind.URI:
         return identifier.text

@@ -153,7 +153,7 @@ class _Fields:
         return tuple(quantity for quantity in read if quantity)
 
     def typed(self, name: str, key: str, vocabulary: Vocabulary) -> tuple[Typed, ...]:
-        """Reads sources, destinations or business transactions. Only the last may omit `type`."""
+        """Reads a source, destination or transaction list. Only transactions may omit `type`."""
         read = list[Typed]()
         for value, here in self.reader.items(
             self.found.get(name, []), self.pointer(name), ENTRIES_MAX
@@ -177,7 +177,6 @@ class _Fields:
         )
 
     def location(self, name: str) -> Identifier | None:
-        """Reads a read point or business location."""
         if name not in self.found:
             return None
         found = self.reader.object(self.found[name], self.pointer(name))

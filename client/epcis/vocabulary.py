@@ -34,7 +34,7 @@ class Vocabulary:
     def normalize(self, text: str, where: str = "") -> str:
         """Returns a standard term without its prefix, or a user-defined term's URI unchanged.
 
-        Raises `InvalidMessage` (`vocabulary.unknown_word`, `identifier.not_a_uri`) at `where`.
+        Raises `InvalidMessage` with the field `where` for an unknown term or an invalid URI.
         """
         word = self._bare(text)
         if word is not None:
@@ -137,6 +137,6 @@ MEASUREMENT_TYPES: Final = _gs1(
     VolumeFraction VolumetricFlux Wavenumber
     EffectiveDose EffectiveDoseRate Molar_concentration""",
 )
-"""The measurement types. The last line has terms from CBV 2.0 drafts that are still in use."""
+"""The sensor measurement types. The last three come from CBV 2.0 drafts and are still in use."""
 
 SENSOR_ALERTS: Final = _gs1("sensor alert", "ALARM_CONDITION ERROR_CONDITION")

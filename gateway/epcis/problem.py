@@ -1,6 +1,6 @@
 """Errors in EPCIS requests, with the standard's exception types (EPCIS 2.0 §8.2.6 and §12).
 
-Messages never echo the request. They only point to a parameter or member.
+Messages never echo the request. They only point to a parameter or JSON field.
 """
 
 from collections.abc import Mapping

@@ -1,6 +1,6 @@
-"""Decimal amounts as integers. The rules add millionths and never round.
+"""Exact arithmetic on decimal amounts, which the rules count in whole millionths of a unit.
 
-Clients that read amounts from a document round them once, with `rounded`.
+The rules never round. Clients that read amounts from a document round them once, with `rounded`.
 """
 
 from collections.abc import Mapping
@@ -9,7 +9,7 @@ from typing import Final
 from ledger.schema.supply_fields import EXPONENT_MIN, LOT_AMOUNT_MAX, Amount, Totals
 
 LOT_MILLIONTHS_MAX: Final[int] = LOT_AMOUNT_MAX * 10**-EXPONENT_MIN
-"""The largest quantity that fits in an `Amount`."""
+"""The largest amount that a lot can have, in millionths of its unit."""
 
 
 def millionths(amount: Amount) -> int:
@@ -19,7 +19,7 @@ def millionths(amount: Amount) -> int:
 
 
 def amount_of(count: int, unit: str) -> Amount | None:
-    """Returns `count` millionths of `unit` in canonical form, or None for 0."""
+    """Converts `count` millionths of `unit` to a canonical `Amount`. Returns None for 0."""
     if count == 0:
         return None
     mantissa, exponent = count, EXPONENT_MIN
@@ -30,13 +30,13 @@ def amount_of(count: int, unit: str) -> Amount | None:
 
 
 def totals_of(counts: Mapping[str, int]) -> Totals:
-    """Converts millionths by unit to canonical totals."""
+    """Converts a mapping of units to millionths into one `Amount` per unit, sorted by unit."""
     found = [amount_of(counts[unit], unit) for unit in sorted(counts)]
     return tuple([each for each in found if each is not None])
 
 
 def is_canonical(amount: Amount) -> bool:
-    """Returns True if an amount is in canonical form."""
+    """Returns True if an amount has no trailing zeros after the decimal point."""
     return amount.exponent == 0 or amount.mantissa % 10 != 0
 
 

@@ -1,9 +1,10 @@
 """Computes an item's location, custodian and quality holds, without changing the state.
 
-Custody is stored on the outermost container (docs/adr/0028). Emptying a container does not rewrite
-its contents: until an item is written again, its custody derives from the container's
-`EmptiedEntry`. An item is subject to the quality holds on itself, its containers, its lot and its
-product (invariant 11 of docs/ledger.md).
+Custody is stored on the outermost container (docs/adr/0028). Emptying a container does not update
+the entries of the items inside: until an item is written again, its custody is derived from the
+container's `EmptiedEntry`. An item is subject to the quality holds on itself, its containers, its
+lot and its product (invariant 11 of docs/ledger.md). An item's *exposure* is the total time that it
+has spent outside its temperature range.
 """
 
 from typing import Final, NamedTuple
@@ -35,16 +36,19 @@ _BITS: Final[tuple[tuple[int, Hold], ...]] = (
     (HELD_EXCURSION, "excursion"),
     (HELD_QUARANTINED, "quarantined"),
 )
-"""The hold for each bit, in the same order as `ORDER`."""
+"""The quality hold that each flag in an entry's `holds` stands for, most serious first."""
 
 ORDER: Final[tuple[Hold, ...]] = ("recalled", "expired", "suspect", "excursion", "quarantined")
-"""Quality holds from most to least serious. An item's first hold determines the rejection code."""
+"""Quality holds from most to least serious. The most serious one determines the rejection code."""
 
 
 class Custody(NamedTuple):
-    """An item's custody, status and quality holds. `containers` lists the containers around it,
-    innermost first. `outermost` is the last of them or the item itself, and `outer` is its entry.
-    `holds` and `exposure_ms` include the containers', but not those of the lot or product."""
+    """An item's custody, status and quality holds.
+
+    `containers` lists the containers around it, innermost first. `outermost` is the last container,
+    or the item itself if it is unpacked, and `outer` is that one's state entry. `holds` (bit flags)
+    and `exposure_ms` (time out of temperature range) cover the item and its containers only.
+    """
 
     item: str
     entry: ItemEntry
@@ -66,12 +70,12 @@ class Custody(NamedTuple):
 
     @property
     def status(self) -> Status:
-        """The item's status, or its outermost container's if that is final."""
+        """The item's status. An active item has the status of its outermost container."""
         return self.entry.status if self.entry.status != "active" else self.outer.status
 
 
 def item_of(state: EntryReader, item: str) -> ItemEntry | None:
-    """Returns an item's entry, updated if its container has been emptied, or None if unknown."""
+    """Returns an item's entry (as unpacked if its container was emptied), or None if unknown."""
     entry = state.read(ITEM.key(item), ITEM)
     return (
         entry
@@ -105,11 +109,11 @@ def resolve_emptied(state: EntryReader, entry: ItemEntry, packed: Packed) -> Ite
 
 
 def exposure_inside(entry: ItemEntry, packed: Packed, outer_ms: int, cleared_ms: int) -> int:
-    """Returns the exposure of an item in a container whose own exposure is `outer_ms`.
+    """Returns a packed item's time out of temperature range, given its container's (`outer_ms`).
 
-    If the item was inside when the contents were cleared after an excursion (at `cleared_ms`), only
-    later exposure counts. In ambiguous cases all exposure counts, as it does for items with their
-    own contents or devices, because other exposures are relative to theirs.
+    `cleared_ms` is the container's exposure when the manufacturer last released its contents. If
+    the item was inside then, only later exposure counts. All exposure counts if that is uncertain,
+    or if the item has contents or devices, whose exposures are stored relative to its own.
     """
     if packed.exposure_ms < cleared_ms and not entry.contains:
         return outer_ms - cleared_ms
@@ -154,7 +158,7 @@ def gtin_of(item_class: str) -> str:
 
 
 def lot_of(state: EntryReader, item_class: str) -> LotEntry | None:
-    """Returns a lot, or a product without lots."""
+    """Returns the entry of a lot (or of a product that has no lots), or None if it is unknown."""
     return LOT.get(state, item_class)
 
 
@@ -191,7 +195,7 @@ def holds_of_class(state: EntryReader, item_class: str, now_ms: int) -> tuple[Ho
 
 
 def holds_in(bits: int, *, recalled: bool = False, expired: bool = False) -> tuple[Hold, ...]:
-    """Converts `bits` to quality holds, most serious first."""
+    """Converts the bit flags in `bits` to the names of quality holds, most serious first."""
     found: list[Hold] = []
     if recalled:
         found.append("recalled")

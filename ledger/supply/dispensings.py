@@ -1,8 +1,8 @@
-"""The dispensing index: the events in which each member gave part of a lot to a patient.
+"""The dispensing index: the events in which each member gave goods from a lot to a patient.
 
 A recall uses it to find patients, whether the goods were tracked by serial number, by amount or
-inside a container. Each event has a tag that only the site can match to a patient (invariant 14 of
-docs/ledger.md).
+inside a container. Each event has an opaque patient tag that only the dispensing member can match
+to a patient (invariant 14 of docs/ledger.md).
 """
 
 from ledger.schema.goods import (
@@ -17,14 +17,14 @@ from ledger.supply.tallies import Tally
 
 
 def add_dispensing(context: EventContext, given: Tally) -> None:
-    """Lists the event under every lot that it dispensed."""
+    """Adds the current event to the dispensing index of every lot in `given`."""
     for content in given.contents():
         entry = DispensingEntry(content.pieces, content.amount)
         _write(context, content.item_class, context.number, entry)
 
 
 def remove_dispensing(context: EventContext, number: EventNumber, given: Tally) -> None:
-    """Removes the reversed event `number` from the lots in `given`."""
+    """Removes the reversed event `number` from the dispensing index of every lot in `given`."""
     for item_class in given.classes():
         # A non-binding event may have named goods that were commissioned only later.
         if DISPENSING.get(context.state, item_class, context.organization, number) is not None:

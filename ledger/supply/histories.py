@@ -12,7 +12,7 @@ NO_HISTORY: Final = History((), 0)
 
 
 def append_event(state: Overlay, subject: str, history: History, number: EventNumber) -> History:
-    """Returns the history of `subject` with event `number` added, unless it is already there."""
+    """Appends event `number` to the history of the item or lot `subject`, unless already there."""
     events = history.events
     if events and events[-1] == number:
         return history
@@ -25,7 +25,7 @@ def append_event(state: Overlay, subject: str, history: History, number: EventNu
 def latest(
     state: EntryReader, subject: str, history: History, limit: int, before: int | None = None
 ) -> tuple[EventNumber, ...]:
-    """Returns up to `limit` event numbers of `subject` below `before`, newest first."""
+    """Returns an item's or lot's last `limit` event numbers less than `before`, newest first."""
     found: list[EventNumber] = []
     events, page = history.events, history.pages
     while len(found) < limit:
@@ -41,7 +41,7 @@ def latest(
 def earliest(
     state: EntryReader, subject: str, history: History, limit: int, after: int = 0
 ) -> tuple[EventNumber, ...]:
-    """Returns up to `limit` event numbers of `subject` above `after`, oldest first."""
+    """Returns an item's or lot's first `limit` event numbers greater than `after`, oldest first."""
     low, high = 0, history.pages
     while low < high:  # Find the first page that ends above `after`.
         middle = (low + high) // 2

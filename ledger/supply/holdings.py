@@ -1,8 +1,9 @@
-"""Tracks the quantity of each lot at each location, as double-entry moves.
+"""Tracks *holdings*, the quantity of each lot at each location, by double-entry bookkeeping.
 
 A location is a custodian's member id, `sender>receiver` for goods in transit, or `member!status`
 for goods that reached a final status. Only commissioning and its reversal change the total of a lot
-across all locations (invariant 10 of docs/ledger.md).
+across all locations (invariant 10 of docs/ledger.md). *Pieces* are serialized items, *amounts* are
+unserialized quantities, and a *loose* amount is one that is not in a container.
 """
 
 from collections.abc import Mapping
@@ -21,18 +22,18 @@ from ledger.supply.tallies import Tally
 _STATUSES: Final[dict[str, Status]] = {status: status for status in get_args(Status)}
 
 NOWHERE: Final = None
-"""The source of commissioned goods, and their target if commissioning is reversed."""
+"""The placeholder location that new goods come from, and return to if commissioning is reversed."""
 
 Location = str | None
 
 
 def in_transit(sender: str, receiver: str) -> str:
-    """Returns the location of goods in transit."""
+    """Returns the location name under which goods in transit from `sender` to `receiver` count."""
     return f"{sender}>{receiver}"
 
 
 def ended(member: str, status: Status) -> str:
-    """Returns the location of goods that reached a final status at a member."""
+    """Returns the location name for a member's goods with a final status, such as `dispensed`."""
     return f"{member}!{status}"
 
 
@@ -46,8 +47,8 @@ def parts_of(location: str) -> tuple[str, str | None, Status]:
 
 
 def hold_amount(state: Overlay, item_class: str, location: str, *, held: bool) -> bool:
-    """Sets or lifts a quality hold on a lot's loose amount at `location`. Returns True on
-    change."""
+    """Sets or lifts a quality hold on the unpacked amount of a lot at `location`. Returns True if
+    anything changed."""
     entry = HOLDING.get(state, item_class, location)
     if entry is None or entry.amount is None:
         return False
@@ -68,12 +69,12 @@ class Moves:
         self._changes: dict[tuple[str, str], list[int]] = {}
         self._units: dict[str, str] = {}
         self._targets: dict[tuple[str, str], str] = {}
-        """The destination of the loose amounts that leave each (lot, location)."""
+        """Maps (lot, source location) to the destination of the unpacked amounts that leave it."""
         self._hold_changes: dict[tuple[str, str], int] = {}
-        """The change in the held amount for each (lot, location)."""
+        """The change in the amount on quality hold, in millionths, for each (lot, location)."""
 
     def carry(self, tally: Tally, source: Location, target: Location) -> None:
-        """Moves serialized pieces, and amounts that are in containers."""
+        """Moves the serialized items and packed amounts in `tally` from `source` to `target`."""
         self._units.update(tally.units)
         for item_class, pieces in tally.pieces.items():
             self._change(item_class, source, -pieces, 0, 0)
@@ -83,7 +84,7 @@ class Moves:
             self._change(item_class, target, 0, count, count)
 
     def move_loose(self, tally: Tally, source: Location, target: Location) -> None:
-        """Moves loose amounts. The tally must have no pieces."""
+        """Moves unpacked amounts from `source` to `target`. `tally` must not have any items."""
         self._units.update(tally.units)
         for item_class, count in tally.amounts.items():
             self._change(item_class, source, 0, -count, 0)
@@ -92,14 +93,14 @@ class Moves:
                 self._targets[item_class, source] = target
 
     def hold(self, tally: Tally, location: str, sign: int = 1) -> None:
-        """Puts available loose amounts at `location` on hold, or lifts the hold if `sign` is -1."""
+        """Puts unpacked amounts at `location` on quality hold, or lifts it if `sign` is -1."""
         self._units.update(tally.units)
         for item_class, count in tally.amounts.items():
             self._change(item_class, location, 0, 0, 0)
             self._hold_changes[item_class, location] = sign * count
 
     def pack(self, tally: Tally, location: str, sign: int = 1) -> None:
-        """Packs loose amounts at `location`, or unpacks them if `sign` is -1."""
+        """Counts the amounts in `tally` as packed at `location`, or as unpacked if `sign` is -1."""
         self._units.update(tally.units)
         for item_class, count in tally.amounts.items():
             self._change(item_class, location, 0, 0, sign * count)
@@ -115,10 +116,10 @@ class Moves:
         change[2] += packed
 
     def write(self, state: Overlay, fields: Mapping[str, str], *, held_too: bool) -> None:
-        """Writes the changed holdings, or raises `Rejected` if a location has too little.
+        """Saves the new quantities, or raises `Rejected` if a location has too little stock.
 
-        `fields` maps each lot to its field path. Held amounts stay where they are, unless
-        `held_too` is set: then they move first, and remain on hold at the destination.
+        `fields` maps each lot to the field path to report in a rejection. Amounts on quality hold
+        move only if `held_too` is true. They then go before other amounts, and remain on hold.
         """
         arrived: dict[tuple[str, str], int] = {}
         left: dict[tuple[str, str], _Sums] = {}
@@ -161,8 +162,8 @@ class Moves:
 
 
 def _count_lot(state: Overlay, location: str, change: int) -> None:
-    """Updates the number of lots that a member has in stock. Holdings are keyed by lot, so this is
-    the only way to tell in bounded time whether a member has any goods."""
+    """Adds `change` to the number of lots that a member has in stock. Stock is keyed by lot, so
+    this counter is the only way to tell in bounded time whether a member has any goods."""
     member, _, _ = parts_of(location)
     if member == location:
         before = STOCKED.get(state, member)
@@ -172,7 +173,7 @@ def _count_lot(state: Overlay, location: str, change: int) -> None:
 
 @dataclass(slots=True)
 class _Sums:
-    """A holding in millionths. `unit` is None until there is an amount."""
+    """A lot's stock at one location, in millionths. `unit` is None if there is no amount."""
 
     pieces: int
     count: int

@@ -29,12 +29,12 @@ def gtin_of(name: str) -> str | None:
 
 
 def is_product(name: str) -> bool:
-    """Returns True for `01/GTIN`."""
+    """Returns True if `name` is a product name, `01/GTIN`."""
     return gtin_of(name) is not None and len(name) == _PRODUCT_LENGTH
 
 
 def is_lot(name: str) -> bool:
-    """Returns True for `01/GTIN/10/LOT`."""
+    """Returns True if `name` is a lot name, `01/GTIN/10/LOT`."""
     if gtin_of(name) is None or not name.startswith(_LOT, _PRODUCT_LENGTH):
         return False
     lot = name[_PRODUCT_LENGTH + len(_LOT) :]

@@ -1,10 +1,10 @@
-"""Links each lot to the lots that transformations made from it.
+"""Links each lot to its *outcomes*, the lots that transformation events made from it.
 
 Recalls follow these links (`ledger.supply.quality.recalls`). They form linked lists, because a scan
 during execution would iterate over all of the block's changes. Products have links of their own, so
 that a product recall need not visit every lot that ever existed.
 
-An output that is not a product, such as an infusion bag mixed by a pharmacy, gets its own lot,
+An output without a GTIN, such as an infusion bag mixed by a pharmacy, gets a generated lot name,
 `made/…`. So does a transformation that spans several events, to link its inputs to its outputs.
 """
 
@@ -20,12 +20,12 @@ from ledger.state import EntryReader, Overlay
 from ledger.supply.naming import gtin_of, is_product, product_name
 
 LINKS_MAX: Final = 256
-"""The maximum number of links that one event adds or removes."""
+"""The maximum number of links between input and output lots that one event adds or removes."""
 _END: Final = ""
 
 
 def link(state: Overlay, sources: Iterable[str], outcomes: Iterable[str], change: int = 1) -> None:
-    """Links the lots `sources` to the lots `outcomes`. A `change` of -1 reverses such an event."""
+    """Records that lots `outcomes` were made from `sources`. A `change` of -1 undoes that."""
     pairs = [(source, each) for source in _with_products(sources) for each in outcomes]
     if len(pairs) > LINKS_MAX:
         raise Rejected("supply.too_many_lots", "outputs")
@@ -40,8 +40,8 @@ def link(state: Overlay, sources: Iterable[str], outcomes: Iterable[str], change
 
 
 def next_outcome(state: EntryReader, source: str, after: str = _END) -> tuple[str, bool] | None:
-    """Returns the link after `after` in the list of `source`, or None at the end. A link is the
-    target lot, and whether any unreversed event made it."""
+    """Returns the lot that follows `after` among those made from `source`, or None at the end. The
+    result includes a flag that is False if all events that made that lot were reversed."""
     entry = OUTCOME.get(state, source, after)
     if entry is None or entry.next == _END:
         return None
@@ -61,8 +61,8 @@ def outcomes_of(state: EntryReader, source: str) -> Iterator[str]:
 
 
 def all_outcomes(state: EntryReader, item_class: str, limit: int) -> tuple[list[str], bool]:
-    """Returns up to `limit` lots derived from a lot or product, and whether there are more. This is
-    for queries; the recall rule has its own traversal, which can be resumed."""
+    """Returns up to `limit` lots made directly or indirectly from a lot or product, and whether
+    there are more. Only queries use this; recalls have their own resumable traversal."""
     gtin = gtin_of(item_class)
     first = whole_product(gtin) if gtin is not None and is_product(item_class) else item_class
     found, waiting = dict.fromkeys([item_class]), deque([first])
@@ -77,7 +77,7 @@ def all_outcomes(state: EntryReader, item_class: str, limit: int) -> tuple[list[
 
 
 def whole_product(gtin: str) -> str:
-    """Returns the link source that stands for all lots of a product."""
+    """Returns the name under which the lots made from any lot of a product are listed."""
     return f"{product_name(gtin)}/"
 
 
@@ -92,10 +92,10 @@ def _with_products(sources: Iterable[str]) -> list[str]:
 
 
 def own_lot(number: int) -> str:
-    """Returns the lot name for the outputs of event `number` that are not products."""
+    """Returns the generated lot name for the outputs of event `number` that have no GTIN."""
     return f"made/{number}"
 
 
 def shared_lot(organization: str, transformation: bytes) -> str:
-    """Returns the lot name for a transformation that spans several events of an organization."""
+    """Returns the generated lot name that links the inputs and outputs of a multi-event process."""
     return f"made/{organization}/{transformation.hex()}"

@@ -25,7 +25,7 @@ REGISTRAR_KINDS: Final[tuple[PrincipalKind, ...]] = ("administrator", "service")
 
 
 def register_party(request: Request, action: PartyRegister) -> None:
-    """Registers a Global Location Number, which cannot move to another organization."""
+    """Permanently registers a Global Location Number to the sender's organization."""
     organization = _registrar(request, "gln")
     if PARTY.get(request.state, action.gln) is not None:
         raise Rejected("party.exists", "gln")
@@ -40,7 +40,7 @@ def _registrar(request: Request, field: str) -> str:
 
 
 def register_product(request: Request, action: ProductRegister) -> None:
-    """Registers a GTIN, which cannot move to another manufacturer."""
+    """Permanently registers a GTIN to the sender's organization, which must be a manufacturer."""
     organization = _registrar(request, "gtin")
     if organization_of(request.state, organization).role != "manufacturer":
         raise Rejected("product.not_manufacturer", "gtin")
@@ -61,7 +61,7 @@ def register_product(request: Request, action: ProductRegister) -> None:
 
 
 def share_product(request: Request, action: ProductShare) -> None:
-    """Shares the key for hidden serial numbers with an organization, replacing an earlier share."""
+    """Gives an organization the key that hides a product's serials, replacing any old copy."""
     organization = _registrar(request, "gtin")
     product = PRODUCT.get(request.state, action.gtin)
     if product is None:

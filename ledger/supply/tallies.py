@@ -1,6 +1,6 @@
-"""Tallies of quantities by lot, for the goods in an event or a container.
+"""Running totals by lot for the goods in an event or a container.
 
-Quantities are in pieces and in millionths of the lot's unit.
+Serialized items are counted as pieces, and unserialized amounts in millionths of the lot's unit.
 """
 
 from ledger.schema.goods import Content
@@ -9,7 +9,7 @@ from ledger.supply.amounts import amount_of, millionths
 
 
 class Tally:
-    """Pieces and amounts by lot."""
+    """Running totals of serialized items (`pieces`) and unserialized `amounts`, by lot."""
 
     __slots__ = ("amounts", "pieces", "units")
 
@@ -21,7 +21,7 @@ class Tally:
         self.add(contents)
 
     def count(self, item_class: str, pieces: int = 1) -> None:
-        """Adds `pieces` of a lot, which may be negative."""
+        """Adds `pieces` to a lot's count of serialized items. A negative number subtracts."""
         self.pieces[item_class] = self.pieces.get(item_class, 0) + pieces
 
     def add_amount(self, item_class: str, amount: Amount, sign: int = 1) -> None:
@@ -30,7 +30,7 @@ class Tally:
         self.units[item_class] = amount.unit
 
     def add(self, contents: tuple[Content, ...], sign: int = 1) -> None:
-        """Adds contents, or subtracts them if `sign` is -1."""
+        """Adds the per-lot quantities in `contents`, or subtracts them if `sign` is -1."""
         for content in contents:
             if content.pieces:
                 self.count(content.item_class, sign * content.pieces)
@@ -41,7 +41,7 @@ class Tally:
         return bool(self.pieces or self.amounts)
 
     def classes(self) -> list[str]:
-        """Returns the lots, sorted."""
+        """Returns the sorted names of the lots in the tally."""
         return sorted({**self.pieces, **self.amounts})
 
     def contents(self) -> tuple[Content, ...]:

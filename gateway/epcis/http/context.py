@@ -123,14 +123,14 @@ class RequestContext:
         return value
 
     def behaviour(self) -> Behaviour:
-        """Returns the requested way to handle an event that cannot be captured."""
+        """Returns the `GS1-Capture-Error-Behaviour` header: `rollback` (default) or `proceed`."""
         requested = self.request.headers.get("GS1-Capture-Error-Behaviour", "rollback").strip()
         if requested not in get_args(Behaviour):
             raise _wrong_header("GS1-Capture-Error-Behaviour", "rollback or proceed")
         return cast("Behaviour", requested)
 
     def capture_options(self) -> CaptureOptions:
-        """Returns the visibility and patient that the request headers set for captured events."""
+        """Returns the headers' choice of patient and of who may decrypt the events."""
         return CaptureOptions(self._visibility(), self._patient())
 
     def _visibility(self) -> Visibility:
@@ -142,7 +142,7 @@ class RequestContext:
         return cast("Visibility", requested)
 
     def _patient(self) -> str | None:
-        """Returns the site's local identifier of the patient in a dispensing event, if given."""
+        """Returns the `Medlock-Patient` header: the organization's own ID for the patient."""
         name = self.request.headers.get(PATIENT_HEADER)
         if name is not None and not 0 < len(name) <= PATIENT_CHARACTERS_MAX:
             raise _wrong_header(PATIENT_HEADER, f"1 to {PATIENT_CHARACTERS_MAX} characters")

@@ -1,4 +1,4 @@
-"""Routes that query events, in general, by a top-level resource, or by ID (EPCIS 2.0 §12.4)."""
+"""Routes that search events: overall, under a resource such as `/epcs`, or by ID (EPCIS §12.4)."""
 
 from dataclasses import replace
 
@@ -98,7 +98,8 @@ def _page(
 
 
 class _Cursor:
-    """A pagination cursor: start `position`, highest event number `bound`, and results `left`."""
+    """A pagination cursor. The page starts after `position` and ignores events numbered above
+    `bound`. `left` is how many more results the query's limit allows, or None."""
 
     def __init__(self, bound: int, position: Position | None, left: int | None) -> None:
         self.bound = bound

@@ -1,4 +1,4 @@
-"""Routes for the top-level resources, such as `/bizSteps`, and their members (EPCIS 2.0 §12.3)."""
+"""Routes that list the values of top-level resources such as `/bizSteps` (EPCIS 2.0 §12.3)."""
 
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
@@ -33,8 +33,8 @@ RESOURCES: Final = (
 
 @dataclass(frozen=True, slots=True)
 class TopLevel:
-    """A top-level resource. `path` and `parameter` are its names in the standard, `facets` are the
-    index facets with its members, and `standard` members exist even if no event uses them."""
+    """A top-level EPCIS resource such as `/bizSteps/{bizStep}`. `facets` are the indexed event
+    fields that supply its values. The `standard` values are listed even if no event uses them."""
 
     path: str
     parameter: str
@@ -43,7 +43,7 @@ class TopLevel:
 
     @property
     def has_identifiers(self) -> bool:
-        """Whether the members are identifiers of items or locations instead of vocabulary terms."""
+        """Whether the resource lists item or location identifiers rather than vocabulary terms."""
         return self.parameter in {"epc", "bizLocation", "readPoint"}
 
 
@@ -114,7 +114,7 @@ def member(top: TopLevel) -> Handler:
 
 
 async def known(context: RequestContext, top: TopLevel) -> OneOf:
-    """Returns the criterion for the path's member of `top`. Raises a 404 if it is unknown."""
+    """Returns a query criterion for the value in the URL path, or raises a 404 if it is unknown."""
     name = canonical_name(context, top)
     index = context.gateway.supply.index
     if name not in top.standard and not await context.in_thread(
@@ -125,7 +125,7 @@ async def known(context: RequestContext, top: TopLevel) -> OneOf:
 
 
 def canonical_name(context: RequestContext, top: TopLevel) -> str:
-    """Returns the canonical name under which the member in the path is indexed."""
+    """Returns the item, location or term in the URL path, in the form that the index uses."""
     text: str = context.call.arguments[top.parameter]
     expanded = names.expanded(text, context.prefixes)
     if top.has_identifiers:

@@ -48,7 +48,7 @@ _DISCOVERY_HEADERS: Final = {
     "GS1-EPC-Format": "No_Preference",
     "GS1-CBV-XML-Format": "Never_Translates",
 }
-"""Discovery headers. `No_Preference` is the standard's value for supporting all EPC formats."""
+"""Headers of `OPTIONS` responses. `No_Preference` means that all EPC formats are supported."""
 _CAPTURE_HEADERS: Final = {**LIMIT_HEADERS, "GS1-Capture-Error-Behaviour": "all"}
 
 
@@ -127,7 +127,7 @@ def _route(  # noqa: PLR0913, PLR0917 - one line of a table
 
 
 def _below(top: TopLevel) -> list[Route]:
-    """Returns the routes for a top-level resource, its members, and each member's events."""
+    """Returns the routes that list a top-level resource, show one value, and query its events."""
     one = f"/{top.path}/{{{top.parameter}}}"
     kind = top.parameter[0].upper() + top.parameter[1:]
     work = lists.epcs if top.parameter == "epc" else lists.listing(top)

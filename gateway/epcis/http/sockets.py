@@ -26,7 +26,7 @@ MESSAGE_BYTES_MAX: Final = 1 << 12
 
 @dataclass(frozen=True, slots=True)
 class Controls:
-    """The controls of a WebSocket subscription. Without `initial_ms`, only new events are sent."""
+    """The options of a WebSocket subscription. Without `initial_ms`, only new events are sent."""
 
     schedule: Schedule | None
     report_if_empty: bool
@@ -44,7 +44,7 @@ def check_no_controls(pairs: list[tuple[str, str]]) -> None:
 
 
 def controls_of(pairs: list[tuple[str, str]]) -> Controls:
-    """Parses subscription controls from URL parameters. Raises `EpcisProblem`."""
+    """Parses subscription options from URL parameters. Raises `EpcisProblem` if invalid."""
     requested = dict(pairs)
     if len(requested) != len(pairs):
         raise invalid_controls("each parameter at most once", "query")

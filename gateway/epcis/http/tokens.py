@@ -17,13 +17,13 @@ _DOMAIN: Final = b"medlock epcis page"
 
 
 def make(context: RequestContext, numbers: Numbers) -> str:
-    """Returns a pagination token for the position `numbers` in the requested list."""
+    """Encodes the page position `numbers` as a token valid only for this caller and query."""
     body = msgspec.msgpack.encode(numbers)
     return seal_page(body, context.gateway.supply.token_key, *_token_context(context))
 
 
 def read(context: RequestContext, text: str, count: int) -> Numbers:
-    """Returns the `count` numbers in a token. Raises `EpcisProblem` (400) if it is invalid here."""
+    """Decodes a page token into `count` integers. Raises a 400 if it is not for this query."""
     body = open_page(text, context.gateway.supply.token_key, *_token_context(context))
     numbers = () if body is None else msgspec.msgpack.decode(body, type=Numbers)
     if len(numbers) != count:
@@ -32,7 +32,7 @@ def read(context: RequestContext, text: str, count: int) -> Numbers:
 
 
 def position(context: RequestContext, count: int) -> Numbers:
-    """Returns the `count` numbers in the request's token, or zeros for the first page."""
+    """Decodes the request's `nextPageToken` into `count` integers, or zeros if absent."""
     text = dict(context.query).get("nextPageToken")
     return (0,) * count if text is None else read(context, text, count)
 

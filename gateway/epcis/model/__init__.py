@@ -1,1 +1,1 @@
-"""The EPCIS 2.0 query language, index facets, response documents and schedules, without I/O."""
+"""The EPCIS 2.0 query language, searchable fields, response documents and schedules. No I/O."""

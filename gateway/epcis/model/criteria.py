@@ -1,4 +1,7 @@
-"""Query criteria, each with an exact test and the index terms that find its candidate events."""
+"""The conditions of an EPCIS query, which test an event's facets (searchable fields).
+
+Each condition also supplies the index terms that find the events that might satisfy it.
+"""
 
 import operator
 import re
@@ -11,7 +14,7 @@ from typing import Final, Literal, Protocol
 from gateway.epcis.model.facets import PRODUCT, Facets, number_text
 
 Term = tuple[str, str]
-"""An index term: a facet and one of its values, or an empty value if the facet merely exists."""
+"""An index term: a (field name, value) pair. An empty value means only that the field exists."""
 Comparison = Literal["GT", "GE", "LT", "LE", "EQ"]
 _COMPARE: Final[Mapping[str, Callable[[Decimal | int, Decimal | int], bool]]] = MappingProxyType(
     {"GT": operator.gt, "GE": operator.ge, "LT": operator.lt, "LE": operator.le, "EQ": operator.eq}
@@ -22,18 +25,18 @@ class Criterion(Protocol):
     """One condition of an EPCIS query."""
 
     def met(self, facets: Facets) -> bool:
-        """Returns whether an event with these facets satisfies the criterion."""
+        """Returns whether an event satisfies the criterion, given its searchable fields."""
         ...
 
     @property
     def terms(self) -> frozenset[Term] | None:
-        """Index terms of which every matching event has one, or None if the index cannot help."""
+        """The index terms to look up: a matching event has at least one. None if there are none."""
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class OneOf:
-    """Matches if any of the facets has any of the values."""
+    """Matches an event if any of the fields named in `facets` has one of the `values`."""
 
     facets: tuple[str, ...]
     values: frozenset[str]
@@ -51,7 +54,7 @@ class OneOf:
 @dataclass(frozen=True, slots=True)
 class Pattern:
     """An EPC pattern (`urn:epc:idpat:`) for all items of a product or company. `expression` matches
-    canonical names, and `product` is their common prefix if that is a complete key."""
+    canonical item names. `product` is the product's name, or None for a wider pattern."""
 
     expression: re.Pattern[str]
     product: str | None
@@ -59,7 +62,7 @@ class Pattern:
 
 @dataclass(frozen=True, slots=True)
 class Matching:
-    """Matches if any item in the facets equals one of the values or matches one of the patterns."""
+    """Matches an event if an item in the fields `facets` is in `values` or fits a pattern."""
 
     facets: tuple[str, ...]
     values: frozenset[str]
@@ -74,7 +77,7 @@ class Matching:
 
     @property
     def terms(self) -> frozenset[Term] | None:
-        """A term per value and per pattern's product. Company patterns only require the facet."""
+        """Index terms for the values and products. Wider patterns only require the field."""
         wanted = [(facet, value) for facet in self.facets for value in self.values]
         for facet in self.facets:
             for pattern in self.patterns:
@@ -85,7 +88,7 @@ class Matching:
 
 @dataclass(frozen=True, slots=True)
 class Within:
-    """Matches a location that equals one of the values or is a sublocation (`WD_readPoint`)."""
+    """Matches an event at one of the locations `values`, or at a sublocation (`WD_readPoint`)."""
 
     facet: str
     values: frozenset[str]
@@ -106,7 +109,7 @@ class Within:
 
 @dataclass(frozen=True, slots=True)
 class Exists:
-    """Matches if the facet exists with any value."""
+    """Matches an event that has the field `facet`, whatever its value."""
 
     facet: str
 
@@ -120,8 +123,8 @@ class Exists:
 
 @dataclass(frozen=True, slots=True)
 class Compared:
-    """Matches if any value of the facet compares true with any of the bounds. The values are
-    numbers, or Unix milliseconds if `timed` is true."""
+    """Matches an event if `value <comparison> bound` holds for some value of the field `facet` and
+    one of the `bounds`. The values are numbers, or Unix milliseconds if `timed` is true."""
 
     facet: str
     comparison: Comparison
@@ -137,7 +140,7 @@ class Compared:
 
     @property
     def terms(self) -> frozenset[Term] | None:
-        """The bounds for numeric equality. Any other comparison only requires the facet."""
+        """Index terms for the numbers in an equality test, or else for the field's existence."""
         if self.comparison == "EQ" and not self.timed:
             return frozenset((self.facet, number_text(Decimal(bound))) for bound in self.bounds)
         return frozenset({(self.facet, "")})
@@ -145,7 +148,7 @@ class Compared:
 
 @dataclass(frozen=True, slots=True)
 class EitherOf:
-    """Matches if any of several criteria does, such as equality as text or as a number."""
+    """Matches an event that satisfies at least one of the criteria in `among`."""
 
     among: tuple[Criterion, ...]
 

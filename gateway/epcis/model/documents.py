@@ -115,7 +115,7 @@ class _Contexts:
         self._terms[prefix] = iri
 
     def add_event(self, shown: ResultEvent, epc_format: EpcFormat) -> Document:
-        """Returns the event for a response. It keeps its own context only if that conflicts."""
+        """Merges an event's `@context` and returns the event without it, unless it conflicts."""
         event: Document = {name: value for name, value in shown.event.items() if name != "@context"}
         event["recordTime"] = instant(shown.recorded_ms)
         own = shown.event.get("@context")

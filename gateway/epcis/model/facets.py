@@ -35,7 +35,7 @@ Scope = Literal[
 ANY_EPC: Final = ("epc", "parentID", "inputEPC", "outputEPC")
 ANY_EPC_CLASS: Final = ("epcClass", "inputEPCClass", "outputEPCClass")
 PRODUCT: Final = "product of "
-"""Prefix of the facet with the classes of another facet's items, used to look up patterns."""
+"""Name prefix of the derived index fields that store each item's product, for pattern queries."""
 AMOUNTS: Final = ("value", "minValue", "maxValue", "meanValue", "sDev", "percValue")
 """The sensor report fields that are measured in the report's unit."""
 DEPTH_MAX: Final = 32
@@ -79,7 +79,7 @@ VOCABULARIES: Final[Mapping[str, Vocabulary]] = {
     "exception": vocabulary.SENSOR_ALERTS,
     "component": vocabulary.COMPONENTS,
 }
-"""The vocabulary of each facet's terms. Event types and actions have none."""
+"""The standard vocabulary for each searchable field. Event types and actions have none."""
 _SENSOR_TIMES: Final = ("time", "startTime", "endTime")
 
 
@@ -105,19 +105,20 @@ class Facets:
 
 
 def extension(scope: Scope, inner: bool, name: str) -> str:  # noqa: FBT001 - part of the name
-    """Returns the facet name for a user-defined field whose `name` comes from `names.field`."""
+    """Returns the name under which a user-defined field is indexed. `inner` means it is nested."""
     return f"{scope}/{'inner' if inner else 'top'}/{name}"
 
 
 def facets_of(event: Event) -> Facets:
-    """Extracts all facets of an event, expanding the prefixes of its own `@context`."""
+    """Extracts all searchable fields of an event, expanding the prefixes of its own `@context`."""
     found = Facets()
     _Walk(found, names.prefixes_of(event.get("@context"))).event(event)
     return found
 
 
 def list_members(event: Event) -> Iterator[tuple[str, str, str]]:
-    """Yields (facet, canonical name, original text) for each top-level list member in `event`."""
+    """Yields (field, canonical name, original text) for the values that an event adds to lists such
+    as `/bizSteps` and `/readPoints`."""
     prefixes = names.prefixes_of(event.get("@context"))
     for facet, member in (
         ("eventType", event.get("type")),
@@ -170,7 +171,7 @@ def number_text(value: Decimal) -> str:
 
 
 class _Walk:
-    """Extracts the facets of one event."""
+    """Walks through one event's JSON and collects its searchable fields in `found`."""
 
     def __init__(self, found: Facets, prefixes: Prefixes) -> None:
         self._found = found
@@ -310,7 +311,7 @@ class _Walk:
     # User-defined fields.
 
     def _fields(self, scope: Scope, part: Mapping[str, Value], *, every: bool = False) -> None:
-        """Extracts the prefixed fields of one scope, or all of its fields if `every` is true."""
+        """Collects the extension fields in one part of an event, or all its fields if `every`."""
         for name, value in part.items():
             if name.startswith("@") or not (every or ":" in name):
                 continue

@@ -59,12 +59,12 @@ def word(vocabulary: Vocabulary | None, text: str, prefixes: Prefixes = STANDARD
 
 
 def parse_query_term(vocabulary: Vocabulary, text: str, prefixes: Prefixes) -> str:
-    """Normalizes a query term. Raises `InvalidMessage` unless it is standard or a custom URI."""
+    """Normalizes a vocabulary term. Raises `InvalidMessage` if it is neither standard nor a URI."""
     return vocabulary.normalize(expanded(vocabulary.normalize(text), prefixes))
 
 
 def expanded(text: str, prefixes: Prefixes) -> str:
-    """Returns `text` with its prefix expanded, if that is one of `prefixes`."""
+    """Expands a compact IRI such as `cbv:x` using `prefixes`. Other text is returned unchanged."""
     found = _CURIE.match(text)
     if found is None or found[1] not in prefixes:
         return text

@@ -108,7 +108,7 @@ _ANY_URI: Final = (
     "bizRules",
     "uriValue",
 )
-"""Facets whose values can be arbitrary URIs, so they are not validated as identifiers."""
+"""Query fields whose values can be arbitrary URIs, so they are not validated as identifiers."""
 _SINGLE_ITEMS: Final = (Kind.SGTIN, Kind.SSCC, Kind.GIAI, Kind.GSRN, Kind.GSRNP)
 _ITEM_PATTERNS: Final = tuple(f"urn:epc:idpat:{each}:" for each in ("sscc", "giai", "sgln"))
 """Identifier kinds and patterns that denote individual items and are invalid as classes."""
@@ -169,8 +169,8 @@ ANY_TIME: Final = Times()
 @dataclass(frozen=True, slots=True)
 class Query:
     """A parsed query, which matches the events that meet all `criteria`. `order_by` is "eventTime",
-    "recordTime", a field's facet, or None for chain order. `limit` truncates the results, while
-    exceeding `max_event_count` is an error."""
+    "recordTime", a user-defined field, or None for chain order. Results beyond `limit` are dropped,
+    whereas exceeding `max_event_count` is an error."""
 
     criteria: tuple[Criterion, ...] = ()
     event_times: Times = ANY_TIME
@@ -308,7 +308,7 @@ class _QueryParser:
         self._values = 0
 
     def take(self, name: str, values: list[str], field: str) -> None:
-        """Adds one parameter. Raises `EpcisProblem` at `field`."""
+        """Adds one query parameter. If it is invalid, raises `EpcisProblem` pointing to `field`."""
         self._values += len(values)
         if self._values > VALUES_MAX:
             raise EpcisProblem(
@@ -443,7 +443,7 @@ class _QueryParser:
         return OneOf((facet,), wanted)
 
     def _listed(self, vocabulary: Vocabulary | None, text: str, field: str) -> str:
-        """Normalizes a standard term or custom URI. No event can contain anything else."""
+        """Normalizes a vocabulary term or custom URI. Raises `EpcisProblem` for other text."""
         if vocabulary is None:
             return names.word(None, text, self._context.prefixes)
         try:
@@ -504,7 +504,7 @@ _A_CLASS: Final = "a lot or product; use MATCH_epc for an individual item"
 
 def pattern_of(text: str, field: str) -> Pattern | None:
     """Parses a `urn:epc:idpat:…` pattern (Tag Data Standard §8), or returns None if it is not one.
-    Wildcards can stand for the serial number, the item reference too, or the entire key."""
+    Wildcards can replace the serial number, everything after the company prefix, or all fields."""
     scheme, _, body = text.removeprefix("urn:epc:idpat:").partition(":")
     if not text.startswith("urn:epc:idpat:"):
         return None
@@ -533,7 +533,7 @@ _PATTERNS: Final[Mapping[str, tuple[str, str]]] = MappingProxyType(
         "gdti": ("{}", "253"),
     }
 )
-"""The regex template for the company prefix and the application identifier, by URN scheme."""
+"""Maps each URN scheme to (regex template for the company prefix, application identifier)."""
 
 
 def _of_product(text: str, field: str) -> Pattern:

@@ -27,7 +27,7 @@ FIELDS: Final[Mapping[str, range]] = MappingProxyType(
 """The valid values of each schedule field, finest first. Day 1 of the week is Monday."""
 FIELD_CHARACTERS_MAX: Final = 256
 DAYS_AHEAD_MAX: Final = 366 * 9
-"""How far ahead to search. A schedule with no match by then, such as February 30, is never due."""
+"""How many days ahead to search. A schedule with no match by then (February 30) is never due."""
 _ELEMENT: Final = re.compile(r"(\d{1,2})\Z|\[(\d{1,2})-(\d{1,2})\]\Z|(\d{1,2})/(\d{1,2})\Z")
 
 
@@ -73,7 +73,7 @@ class Schedule:
 
 
 def schedule_of(fields: Mapping[str, object], where: str) -> Schedule:
-    """Parses a schedule. Raises `EpcisProblem` with a field below `where` if it is invalid."""
+    """Parses a schedule. Raises `EpcisProblem` if invalid; `where` is its path in the request."""
     if not fields or not set(fields) <= set(FIELDS):
         raise invalid_controls(f"one or more of {', '.join(FIELDS)}", where)
     given = {name: _values(name, fields[name], f"{where}.{name}") for name in fields}

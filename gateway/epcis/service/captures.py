@@ -42,7 +42,7 @@ _LOG: Final = logging.getLogger("medlock.gateway")
 RUNNING_BYTES_MAX: Final = 256 << 20
 """Memory limit for the events of all unfinished jobs."""
 JOB_BYTES_MIN: Final = 1 << 20
-"""Minimum size charged for an unfinished job, because even a small job takes time."""
+"""The minimum that a job counts toward `RUNNING_BYTES_MAX`, to limit the number of jobs."""
 RETRY_S_MIN: Final = 0.2
 RETRY_S_MAX: Final = 10.0
 _ACTION: Final = re.compile(r"actions\[(\d+)\]\.?")
@@ -219,8 +219,8 @@ class Captures:
         await self._indexer.add([Committed(sender, each.key, binding) for each in written.outcome])
 
     async def _corrected(self, events: Sequence[PendingEvent]) -> dict[PendingEvent, bytes]:
-        """Returns the ledger key of the event that each parties-only error declaration corrects. It
-        must be looked up, because it depends on the epoch in which that event was captured."""
+        """Maps each error declaration with `parties` visibility to the ledger key of the event that
+        it corrects. That key depends on the epoch of the original capture, so it is looked up."""
 
         async def declares(document: bytes) -> bool:
             identity = await self._backend.in_thread(lambda: event_identity(document))
@@ -236,7 +236,7 @@ class Captures:
         return found
 
     async def _destinations(self, events: Sequence[PendingEvent]) -> list[Destination]:
-        """Returns the category to write each event's document to."""
+        """Returns the category whose key encrypts each event's document."""
         return await self._backend.in_thread(lambda: list(map(self._composer.destination, events)))
 
     async def _uncommitted(self, events: Sequence[PendingEvent]) -> list[PendingEvent]:
@@ -296,7 +296,7 @@ def _exists(event: PendingEvent, differs: str) -> EpcisProblem:
 def error_of(
     error: Rejected | InvalidMessage | EpcisProblem, events: Sequence[PendingEvent]
 ) -> JobError:
-    """Converts an exception from capturing `events` to the error stored in their job."""
+    """Converts an exception raised while capturing `events` to a `JobError`."""
     index, field = _event_at(error.field, events)
     explained = REJECTIONS.get(error.code)
     fix = explained.fix if explained else ""
@@ -323,7 +323,7 @@ _UNEXPECTED: Final = JobError(
 
 
 def _event_at(field: str, events: Sequence[PendingEvent]) -> tuple[int | None, str]:
-    """Returns the index of the event that `field` points into, if known, and the field."""
+    """Returns the request index of the event that caused an error (or None), and `field`."""
     found = re.match(r"/epcisBody/eventList/(\d+)", field)
     if found is not None:
         return int(found[1]), field
@@ -333,7 +333,7 @@ def _event_at(field: str, events: Sequence[PendingEvent]) -> tuple[int | None, s
 def _renumbered(
     error: Rejected | InvalidMessage, events: Sequence[PendingEvent]
 ) -> Rejected | InvalidMessage:
-    """Returns the error with its field pointing into the document instead of the transaction."""
+    """Rewrites an error's field from a transaction path to a JSON pointer into the request."""
     found = _ACTION.match(error.field)
     if found is None or int(found[1]) >= len(events):
         return error

@@ -1,4 +1,4 @@
-"""Converts EPCIS documents to ledger actions by validating the events and deriving their facts.
+"""Validates the events in EPCIS documents and converts them to `supply.capture` actions.
 
 This is CPU-intensive, so call it in a thread.
 """
@@ -46,15 +46,15 @@ _NO_CONTENT: Final = EventContent(bytes(16), 0, bytes(32), bytes(32))
 
 @dataclass(frozen=True, slots=True)
 class CaptureOptions:
-    """Per-request capture options: who can decrypt the events, and for a dispensing, the site's
-    local identifier of the `patient`."""
+    """Per-request capture options. `visibility` says who can decrypt the events. `patient` is the
+    organization's own ID for the patient in a dispensing event."""
 
     visibility: Visibility
     patient: str | None = None
 
 
 class Composer:
-    """Builds capture actions. Events change custody if `binding`, and are otherwise only logged."""
+    """Builds `supply.capture` actions. Unless `binding`, they are only logged and move no goods."""
 
     def __init__(self, submitter: Submitter, products: ProductKeys, *, binding: bool) -> None:
         self._submitter = submitter
@@ -92,7 +92,7 @@ class Composer:
         return tuple(found.values())
 
     def check_fits(self, events: Sequence[PendingEvent]) -> None:
-        """Raises `EpcisProblem` if `events` exceed one transaction or need a missing key."""
+        """Raises `EpcisProblem` if `events` overflow a transaction or a product key is missing."""
         if len(events) > TRANSACTION_EVENTS_MAX:
             raise too_many_events(TRANSACTION_EVENTS_MAX)
         weights = [self._weight(each) for each in events]
@@ -118,7 +118,7 @@ class Composer:
             return 0
 
     def destination(self, event: PendingEvent) -> Destination:
-        """Returns the category to write the document of `event` to, based on its visibility."""
+        """Returns the category whose key encrypts the event's document, based on its visibility."""
         owner = self._submitter.owner
         if event.visibility == "consortium":
             return Destination(owner, event_category())
@@ -136,9 +136,9 @@ class Composer:
         events: Sequence[tuple[PendingEvent, CategoryKey]],
         corrected: Mapping[PendingEvent, bytes],
     ) -> list[CapturedEvent]:
-        """Adds a capture action to `builder` for each event, encrypting its document with its key.
-        `corrected` maps error declarations to `EventToCapture.corrects`. Raises `InvalidMessage`
-        with a ledger-style field such as `actions[2].items`."""
+        """Adds a capture action to `builder` for each (event, encryption key) pair. `corrected`
+        maps error declarations to the ledger keys of the events that they correct. Raises
+        `InvalidMessage` with a field such as `actions[2].items`."""
         captured = []
         for index, (each, key) in enumerate(events):
 
@@ -176,7 +176,7 @@ class Composer:
         )
 
     def recapture(self, event: PendingEvent) -> Recapture:
-        """Returns the values that decide whether `event` has already been captured."""
+        """Returns the data to compare with a committed event to tell whether `event` repeats it."""
         return Recapture(event_identity(event.document), self.binding, event.tags)
 
     def _tags(self, patient: str, event_id: str) -> tuple[bytes, ...]:

@@ -63,7 +63,7 @@ class EventDocuments:
         self._contents = Contents(submitter.backend.attachments, submitter.network.chain_id)
 
     def numbers(self, committed: Iterable[Committed]) -> list[int]:
-        """Returns the event numbers of those events that are on the chain. Blocking."""
+        """Returns the sequence numbers of the given events that are on the chain. Blocking."""
         with self._backend.store.snapshot() as snapshot:
             state = DecodedState(snapshot)
             found = []
@@ -75,8 +75,8 @@ class EventDocuments:
         return [number for number in found if number is not None]
 
     async def open(self, numbers: Iterable[int]) -> Iterator[Opened | Missing]:
-        """Finds the events' keys and returns an iterator that decrypts them, to be used in a
-        thread. It skips documents that are not sealed to this organization or are not events."""
+        """Fetches the events' decryption keys and returns an iterator to consume in a thread. It
+        decrypts each document, skipping those that are invalid or not for this organization."""
         entries, sealed = await self._backend.in_thread(lambda: self._entries(numbers))
         keys: dict[CategoryName, CategoryKey | None] = {}
         for name, is_here in sealed.items():
@@ -96,7 +96,7 @@ class EventDocuments:
     def _entries(
         self, numbers: Iterable[int]
     ) -> tuple[dict[int, EventEntry | None], dict[CategoryName, bool]]:
-        """Returns the events' ledger entries, and whether the seals of each key are downloaded."""
+        """Returns the events' ledger entries, and whether each category key has been downloaded."""
         with self._backend.store.snapshot() as snapshot:
             state = decoded(snapshot)
             entries = {number: EVENT.get(state, number) for number in numbers}

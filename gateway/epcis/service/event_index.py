@@ -1,10 +1,10 @@
 """The event index in the gateway's database, which finds the candidate events for a query.
 
-Values are stored as keyed hashes, except for the members of the top-level lists. A criterion can be
-more specific than its index terms, so the caller must decrypt each candidate and check it.
+Values are stored as keyed hashes, except those that routes such as `/bizSteps` list. The index can
+return events that do not match, so the caller must decrypt each candidate and check it.
 
 Integers are inlined in statements so that PostgreSQL does not reuse a plan made for other values.
-On both engines, `+ 0` keeps the planner from using a column's index.
+On both SQLite and PostgreSQL, `+ 0` keeps the planner from using a column's index.
 """
 # ruff: noqa: S608 - only integers and constants become part of statements
 
@@ -19,16 +19,16 @@ from gateway.epcis.model.facets import Event, facets_of, list_members
 from gateway.epcis.model.query import Query, Times
 
 TERMS_MAX: Final = 65_536
-"""Maximum number of terms indexed per event. Any more are ignored."""
+"""Maximum number of (field, value) pairs indexed per event. Any more are ignored."""
 WORD_BYTES_MAX: Final = 2_048
-"""Size limit for members of the top-level lists. PostgreSQL can index about 2,700 bytes."""
+"""Size limit for values in lists such as `/bizSteps`. PostgreSQL can index about 2,700 bytes."""
 QUERY_S_MAX: Final = 5.0
 FEW_EVENTS: Final = 1_000
-"""A criterion that matches fewer events is selective enough to read and sort all of them."""
+"""If a criterion matches fewer events than this, the search reads and sorts all of them."""
 PERIOD_EVENTS_MAX: Final = 100_000
-"""An event time range with fewer events is read and sorted if no criterion is selective."""
+"""If a time range has fewer events than this and no criterion is narrow, all of them are sorted."""
 MERGED_TERMS_MAX: Final = 16
-"""Maximum number of alternative terms whose events are read separately and then merged."""
+"""Maximum number of a criterion's values for which separate SQL queries are run and merged."""
 _KEYS_AT_ONCE: Final = 500
 _LAST_NUMBER: Final = 1 << 62
 _ORDERS: Final = {"eventTime": "e.event_ms", "recordTime": "e.recorded_ms"}
@@ -82,8 +82,8 @@ class Candidate(NamedTuple):
 
 
 class Progress(NamedTuple):
-    """The progress of the event index. Events up to number `seen` have been examined, none up to
-    `settled` is still awaited, and `indexed` counts the indexed events. All only increase."""
+    """How far indexing has got. `seen` is the last event number examined. No event up to `settled`
+    is waiting for a download. `indexed` counts the indexed events. None of them ever decreases."""
 
     seen: int = 0
     settled: int = 0
@@ -113,7 +113,7 @@ class EventIndex:
     def add(
         self, listings: Sequence[Listing], seen: Sequence[int] = (), awaited: Collection[int] = ()
     ) -> Progress:
-        """Adds or refreshes `listings` and advances the cursor past `seen` in one transaction.
+        """Stores `listings` and marks the event numbers `seen` as examined, in one transaction.
         `awaited` lists the events that cannot be decrypted yet."""
         with self._database.writing() as rows:
             new = len(self.absent([each.number for each in listings]))
@@ -146,7 +146,7 @@ class EventIndex:
         return Progress(seen, awaited[0] - 1 if awaited else seen, indexed)
 
     def awaited(self, after: int, count_max: int) -> list[int]:
-        """Returns the sorted numbers above `after` of the events that cannot be decrypted yet."""
+        """Returns the first `count_max` event numbers above `after` that are not readable yet."""
         sql = "SELECT number FROM event_awaited WHERE number > ? ORDER BY number LIMIT ?"
         with self._database.reading() as rows:
             return [number for (number,) in rows.all(sql, (after, count_max))]
@@ -167,8 +167,8 @@ class EventIndex:
     def listed(
         self, facet: str, standard: Collection[str], skipped: int, count_max: int
     ) -> list[str]:
-        """Returns a sorted page of a top-level list, including its `standard` members. Locations
-        appear as first written and terms without a prefix. Raises `TooCostly`."""
+        """Returns a sorted page of the values of the field `facet`, including the `standard` ones.
+        Locations are spelled as first captured, and terms have no prefix. Raises `TooCostly`."""
         with self._database.reading(QUERY_S_MAX) as rows:
             found = rows.all(
                 "SELECT written FROM (SELECT written FROM event_word WHERE facet = ? "
@@ -181,7 +181,7 @@ class EventIndex:
     def known(
         self, facets: Sequence[str], names: Iterable[str], bound: int = _LAST_NUMBER
     ) -> set[str]:
-        """Returns the `names` that occur in one of `facets` of an event numbered up to `bound`."""
+        """Returns those `names` that appear in the fields `facets` of events 1 to `bound`."""
         terms = [(facet, name) for name in names for facet in facets]
         by_key = dict(zip(self._keys(terms), terms, strict=True))
         with self._database.reading() as rows:
@@ -196,8 +196,9 @@ class EventIndex:
         *,
         timed: bool = True,
     ) -> list[Candidate]:
-        """Returns the next candidates after `position`, numbered up to `bound`, in query order
-        (chain order for a user-defined field). If `timed`, raises `TooCostly` on timeout."""
+        """Returns the next events after `position` that may match `query`, ignoring those numbered
+        above `bound`. They are in the query's order, or in chain order if it sorts by a
+        user-defined field. If `timed`, a slow search raises `TooCostly`."""
         terms = [each.terms for each in query.criteria]
         criteria = [self._keys(each) for each in terms if each is not None]
         found: set[tuple[int, int, int]] = set()
@@ -236,8 +237,8 @@ class _Planner:
         self._between = f"BETWEEN {first} AND {last}"
 
     def statements(self, criteria: Sequence[Sequence[int]]) -> list[str]:
-        """Returns SQL statements that together select the candidates. Each criterion is a list of
-        term keys, of which an event needs at least one."""
+        """Returns SQL statements that together select the events that may match. Each criterion is
+        a list of hashed index terms, and an event must have at least one from each list."""
         used = [_in_use(self._rows, keys, f"number {self._between}") for keys in criteria]
         if not all(used):
             return []
@@ -272,7 +273,7 @@ class _Planner:
         return self._select(f"{numbers} CROSS JOIN event e WHERE e.number = d.number", criteria, "")
 
     def _select(self, source: str, criteria: Sequence[Sequence[int]], walked: str) -> str:
-        """Builds a SELECT that is ordered by the index on `walked`, or sorted if that is empty."""
+        """Builds a SELECT that scans the index on column `walked`, or sorts if that is empty."""
 
         def column(name: str) -> str:
             return name if name == walked else f"({name} + 0)"

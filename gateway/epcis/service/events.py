@@ -66,8 +66,9 @@ class Events:
         )
 
     async def existing(self, event_id: str, key: CategoryKey | None = None) -> list[Opened]:
-        """Returns the readable events and error declarations with this eventID. Our own are found
-        even if the index is behind, provided that they are consortium-wide or under `key`."""
+        """Returns the readable events and error declarations with this eventID. This organization's
+        events are found even before indexing if they are consortium-wide or encrypted with `key`.
+        """
         names = [sha256(event_id.encode()).digest()]
         if key is not None:
             names.append(named_under(event_id, key))
@@ -92,10 +93,12 @@ class Events:
         *,
         complete: bool = False,
     ) -> Page:
-        """Returns up to `events_max` matching events after `position`, numbered up to `bound`.
+        """Returns the next `events_max` matches after `position`, ignoring event numbers over
+        `bound`.
 
         The page is cut short if too many candidates must be decrypted. Events that are not
-        downloaded yet are skipped, unless `complete`, which raises `Busy` and has no time limit.
+        downloaded yet are skipped. If `complete`, they raise `Busy` instead, and there is no time
+        limit.
         """
         found: list[ResultEvent] = []
         last = position
@@ -122,7 +125,8 @@ class Events:
         self, caller: bytes, query: Query, sent: int, bound: int, events_max: int
     ) -> Page:
         """Returns a subscriber's next page after event number `sent`, in chain order. It never
-        skips events, and waits out database outages, missing downloads and suspensions."""
+        skips events: it waits while the database is down, a download is pending or the member is
+        suspended."""
         # Bound the work by a range of events, because a time limit could fail on every attempt.
         end = min(bound, sent + SCANNED_EVENTS_MAX)
         query = replace(query, order_by=None)
@@ -178,8 +182,9 @@ class Events:
         )
 
     async def epcs(self, caller: bytes, after: tuple[int, int], names_max: int) -> "EpcPage":
-        """Returns a page of the distinct items in all events, each as first written. `after` is an
-        event number and the count of that event's items that were already listed."""
+        """Returns a page of the distinct items in all events, each spelled as first captured.
+        `after` is the cursor: (event number, how many of that event's items were already listed).
+        """
         number, skipped = after
         candidates = await self._find(caller, Query(()), Position(0, number - 1))
         numbers = [each.position.number for each in candidates]
@@ -228,7 +233,7 @@ class Events:
         return await self._backend.in_thread(look)
 
     async def open(self, numbers: Sequence[int], *, complete: bool = False) -> list[Opened]:
-        """Decrypts the readable events in `numbers`. If `complete`, a missing one raises `Busy`."""
+        """Decrypts the events with these `numbers`. If `complete`, a missing one raises `Busy`."""
         events = await self._documents.open(numbers)
         found = await self._backend.in_thread(lambda: list(events))
         opened = [each for each in found if isinstance(each, Opened)]

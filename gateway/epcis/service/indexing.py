@@ -32,7 +32,7 @@ Differs = Callable[[bytes, EventEntry, CategoryKey], bool]
 
 
 class EventIndexer:
-    """The block consumer that updates the event index. Its coroutines raise `DatabaseProblem`."""
+    """Adds the events in new blocks to the event index. Its coroutines raise `DatabaseProblem`."""
 
     name = "events"
     kinds: frozenset[type[Action]] = frozenset({SupplyCapture})
@@ -76,7 +76,7 @@ class EventIndexer:
         return self.progress.indexed
 
     async def wait_until_settled_past(self, number: int) -> int:
-        """Waits until `progress.settled` exceeds `number` and returns it."""
+        """Waits until indexing is complete past event `number`. Returns how far it has got."""
         async with self._progressed:
             await self._progressed.wait_for(lambda: self.progress.settled > number)
         return self.progress.settled
@@ -102,7 +102,7 @@ class EventIndexer:
         await self._add(await self._backend.in_thread(lambda: self._index.absent(numbers)), seen)
 
     async def _add(self, numbers: Sequence[int], seen: Sequence[int]) -> None:
-        """Indexes the events `numbers` and advances the cursor past `seen` with the last batch."""
+        """Indexes the events with these `numbers`, then marks those in `seen` as examined."""
         listings: dict[int, Listing] = {}
         awaited: set[int] = set()
 

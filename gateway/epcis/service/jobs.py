@@ -27,7 +27,7 @@ JOB_BYTES_MAX: Final = 12 << 20
 Behaviour = Literal["rollback", "proceed"]
 JobId = Annotated[bytes, Meta(min_length=JOB_ID_BYTES, max_length=JOB_ID_BYTES)]
 JOBS_KEPT_MAX: Final = 10_000
-"""Maximum number of finished jobs kept. Beyond it, the caller with the most loses their oldest."""
+"""Maximum number of finished jobs kept. The caller with the most jobs loses their oldest first."""
 SCHEMA: Final = Schema(
     "capture jobs",
     1,
@@ -46,8 +46,8 @@ _CONTEXT: Final = "capture job"
 
 class PendingEvent(Redacted, frozen=True):
     """An event waiting to be captured. `document` is its self-contained JSON, and `index` its
-    position in the request. `tags` are a dispensing's patient tags, one per organization key,
-    newest first. `visibility` determines who can decrypt it."""
+    position in the request. `tags` identify the patient of a dispensing without revealing them (one
+    per organization key, newest first). `visibility` determines who can decrypt it."""
 
     index: Unsigned
     id: str
@@ -86,7 +86,7 @@ class JobError(Redacted, frozen=True):
 
 
 class Job(Redacted, frozen=True):
-    """A capture job. `to_do` lists its events until it ends; `captured` counts committed ones."""
+    """A capture job. `to_do` lists its pending events; `captured` counts committed ones."""
 
     id: JobId
     caller: PrincipalId
@@ -167,7 +167,7 @@ class JobStore:
         return next((each for each in self._select("id = ?", name) if each.caller == caller), None)
 
     def page(self, caller: bytes, after: tuple[int, bytes] | None, count_max: int) -> list[Job]:
-        """Returns a page of the caller's jobs, newest first, after the (time, ID) in `after`."""
+        """Returns a page of the caller's jobs, newest first. `after` is a (time, job ID) cursor."""
         return self._select(
             "caller = ? AND (created_ms, id) < (?, ?) ORDER BY created_ms DESC, id DESC LIMIT ?",
             self._keys.tag(_CONTEXT, caller),

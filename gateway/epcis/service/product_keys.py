@@ -1,4 +1,4 @@
-"""Decrypts the product keys for hidden serial numbers that are sealed to the organization.
+"""Decrypts the organization's copies of product keys, which hide serial numbers on the chain.
 
 Keys are cached only in memory. All methods block.
 """
@@ -26,7 +26,7 @@ KEYS_MAX: Final = 65_536
 
 
 class ProductKeys:
-    """The gateway's thread-safe cache of product keys."""
+    """The gateway's thread-safe cache of the keys that hide products' serial numbers."""
 
     def __init__(self, submitter: Submitter) -> None:
         self._submitter = submitter
@@ -34,7 +34,7 @@ class ProductKeys:
         self._lock = Lock()
 
     def hidden_in(self, event: Event) -> dict[str, bytes | None]:
-        """Returns the key of each product in `event` with hidden serials, or None if unreadable.
+        """Maps each GTIN in `event` with hidden serial numbers to its key, or None if unreadable.
 
         Raises `Busy` if this node has not downloaded a sealed key yet.
         """
@@ -51,7 +51,7 @@ class ProductKeys:
         return found
 
     def key(self, gtin: str) -> bytes | None:
-        """Returns a product's key, or None if it has none or it is unreadable. Raises `Busy`."""
+        """Returns the key that hides a product's serials, or None if unavailable. Raises `Busy`."""
         return self._hidden((gtin,)).get(gtin)
 
     def _hidden(self, gtins: Collection[str]) -> dict[str, bytes | None]:

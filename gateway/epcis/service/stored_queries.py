@@ -51,9 +51,9 @@ class NamedQuery(Redacted, frozen=True):
 
 
 class Subscription(Redacted, frozen=True):
-    """A stored webhook subscription. `schedule` is empty for a stream. Events up to number `sent`,
-    and those recorded before `initial_ms`, need no delivery. `notified_ms` is the time of the last
-    confirmed delivery, or None."""
+    """A stored webhook subscription. An empty `schedule` means immediate delivery. `sent` is the
+    last event number handled, and events recorded before `initial_ms` are skipped. `notified_ms` is
+    the time of the last confirmed delivery, or None."""
 
     id: Annotated[bytes, Meta(min_length=SUBSCRIPTION_ID_BYTES, max_length=SUBSCRIPTION_ID_BYTES)]
     query: Name
@@ -69,7 +69,7 @@ class Subscription(Redacted, frozen=True):
     notified_ms: Milliseconds | None
 
     def times(self) -> Schedule | None:
-        """Returns the parsed delivery schedule, or None for a stream."""
+        """Returns the parsed delivery schedule, or None if events are delivered immediately."""
         return schedule_of(self.schedule, "schedule") if self.schedule else None
 
     def after(self, sent: int, notified_ms: int | None) -> "Subscription":

@@ -143,8 +143,8 @@ class Subscriptions:
     async def create(
         self, caller: bytes, query: str, document: Mapping[str, Value], epc_format: EpcFormat
     ) -> Subscription:
-        """Durably subscribes to a named query. Raises `EpcisProblem`, or `InvalidMessage` if the
-        target is not allowed."""
+        """Creates and stores a webhook subscription to a named query. Raises `EpcisProblem`, or
+        `InvalidMessage` if the webhook URL is not allowed."""
         async with self._changing:
             self._queries.get(query)
             subscription = self._read(caller, query, document, epc_format)
@@ -202,7 +202,7 @@ class Subscriptions:
         )
 
     def get(self, query: str, name: bytes) -> Subscription:
-        """Returns the subscription `name` to `query`. Raises `EpcisProblem` (404) if unknown."""
+        """Returns the query's subscription with the ID `name`, or raises `EpcisProblem` (404)."""
         found = self._subscriptions.get(name)
         if found is None or found.query != query:
             raise EpcisProblem(
@@ -315,7 +315,7 @@ class Subscriptions:
         subscription: Subscription,
         events: tuple[ResultEvent, ...],
     ) -> bool:
-        """Retries until the receiver confirms. Returns False if the batch is too large for it."""
+        """Posts `events` until the webhook accepts them. Returns False if there are too many."""
         document = query_document(
             events,
             self._submitter.clock.wall_ms(),
@@ -402,7 +402,7 @@ def signature(token: str, body: bytes) -> str:
 
 
 def controls(document: Mapping[str, Value]) -> dict[str, str]:
-    """Returns the requested schedule, which is empty for a stream. Raises `EpcisProblem`."""
+    """Returns a subscription request's validated schedule, or `{}` for immediate delivery."""
     schedule, stream = document.get("schedule"), document.get("stream")
     if (schedule is None) == (stream is None):
         raise invalid_controls("either a schedule or stream: true", "schedule")

@@ -38,9 +38,9 @@ _TOKENS_KEY: Final = b"epcis tokens"
 
 @dataclass(frozen=True, slots=True)
 class EpcisSettings:
-    """The operator's EPCIS settings. If `binding` is true, captured events change custody and are
-    not just logged. `hosts` are the allowed webhook hosts, and `visibility` is the default for who
-    can decrypt captured events."""
+    """The operator's EPCIS settings. If `binding` is true, captured events change custody;
+    otherwise they are only logged. `hosts` are the allowed webhook hosts, and `visibility` is the
+    default for who can decrypt captured events."""
 
     binding: bool = True
     hosts: tuple[str, ...] = ()

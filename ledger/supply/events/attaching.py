@@ -18,7 +18,7 @@ from ledger.supply.quality.cold_chain import check_reporting_gap
 
 
 def attach(context: EventContext) -> None:
-    """Attaches devices and assets to the parent."""
+    """Attaches the event's sensor devices and assets to its parent item."""
     pack(context)
     parent, state = parent_of(context), context.state
     container = context.container(parent)
@@ -42,7 +42,7 @@ def attach(context: EventContext) -> None:
 
 
 def detach(context: EventContext) -> None:
-    """Detaches the named devices and assets from the parent, or all of them if none is named."""
+    """Detaches the listed devices and assets from the event's parent, or all if none is listed."""
     action, parent = context.action, parent_of(context)
     if action.items or action.quantities or not _owns(context):
         unpack_named(context)
@@ -55,7 +55,7 @@ def detach(context: EventContext) -> None:
 
 
 def unpack_named(context: EventContext) -> None:
-    """Detaches the named assets, or all of them if the event names no device either."""
+    """Detaches the event's assets, or all assets if it lists neither assets nor devices."""
     if context.action.devices:
         take_out(context)
     else:
@@ -63,8 +63,7 @@ def unpack_named(context: EventContext) -> None:
 
 
 def detach_devices(context: EventContext, parent: str, devices: tuple[PrincipalId, ...]) -> None:
-    """Detaches devices from the parent. Removing the last one clears the record of their
-    readings."""
+    """Detaches `devices` from `parent`, and resets its sensor tracking if none remain."""
     state, container = context.state, context.container(parent)
     for index, device in enumerate(devices):
         if device not in container.devices:

@@ -1,9 +1,9 @@
 """Captures an EPCIS event: authorizes it, checks that it is new, applies it and records it.
 
-A binding event must be consistent with the state, and changes it. A non-binding event is only
-recorded, but recalls still use it to find the patients of the site that reported it. Both get a
-number. Event ids are scoped by organization and by whether the event is binding, so no member can
-take another's id, and a non-binding event cannot block a binding one.
+A *binding* event must be consistent with the state, and changes it. A *non-binding* event is only
+recorded, but recalls still use it to find the reporting member's patients. Both get a sequential
+event number. Event ids are scoped by organization and by whether the event is binding, so no member
+can take another's id, and a non-binding event cannot block a binding one.
 """
 
 from typing import Final, assert_never
@@ -45,16 +45,15 @@ CAPTURER_KINDS: Final[tuple[PrincipalKind, ...]] = (
     "service",
 )
 _ADDING: Final = ("commission", "pack", "attach")
-"""Effects that are applied before the event's readings, because they add the item or the device."""
+"""Effects that add an item or device, and so must be applied before the event's sensor readings."""
 _REMOVING: Final = ("unpack", "detach")
-"""Effects that are applied after the container's holds change, because the contents inherit
-them."""
+"""Effects that are applied after the container's quality holds change, so contents inherit them."""
 
 _NOTHING: Final = NumberEntry(0)
 
 
 def capture(request: Request, action: SupplyCapture) -> None:
-    """Records an event and applies its effect."""
+    """Records an EPCIS event on the ledger and, if it is binding, updates the goods it lists."""
     organization = request.organization
     if organization is None or request.principal.kind not in CAPTURER_KINDS:
         raise Rejected("supply.not_capturer", "event")
@@ -77,7 +76,7 @@ def capture(request: Request, action: SupplyCapture) -> None:
 
 
 def _check_content(request: Request, action: SupplyCapture) -> None:
-    """Requires the document to be sealed under a current category key of the organization."""
+    """Requires the event's document to use the organization's current category key."""
     content = action.content
     category = CATEGORY.get(request.state, request.author, content.category, request.author)
     if category is None:
@@ -92,7 +91,7 @@ def _check_content(request: Request, action: SupplyCapture) -> None:
 
 
 def _check_new(context: EventContext) -> None:
-    """Rejects an id that the organization has used for another event or error declaration."""
+    """Rejects the event if its organization has already used its id."""
     field = "event" if context.action.declaration is None else "declaration"
     if context.state.read(_number_key(context), EVENT_NUMBER) is not None:
         raise Rejected("supply.event_exists", field)

@@ -2,7 +2,7 @@
 
 Only the manufacturer of a GTIN can commission its packs. Any member can commission a container or
 an asset, and can do so again after it was decommissioned. An item that is commissioned again keeps
-its quality holds and its exposure.
+its quality holds and its recorded time out of temperature range.
 """
 
 from typing import Final
@@ -35,7 +35,7 @@ _LISTED: Final = NumberEntry(0)
 
 
 def commission(context: EventContext) -> None:
-    """Commissions everything that an event names, into the custody of its organization."""
+    """Commissions the event's items and quantities, and gives the sender's organization custody."""
     make(context, context.action.items, context.action.quantities, "items", "quantities")
 
 
@@ -46,8 +46,8 @@ def make(
     items_field: str,
     quantities_field: str,
 ) -> list[str]:
-    """Commissions `groups` and `quantities`, and returns their lots. Rejections use the fields
-    given."""
+    """Commissions the items in `groups` and the `quantities`, and returns the names of their lots.
+    `items_field` and `quantities_field` are the field paths to report in a rejection."""
     commissioner = _Commissioner(context)
     context.each(groups, items_field, commissioner.make)
     for index, quantity in enumerate(quantities):
@@ -56,12 +56,12 @@ def make(
 
 
 def class_of(gtin: str, lot: LotFacts | None) -> str:
-    """Returns the class name for a pack of this GTIN and lot."""
+    """Returns the class name `01/GTIN/10/LOT`, or `01/GTIN` if there is no lot."""
     return f"01/{gtin}" if lot is None else f"01/{gtin}/10/{lot.lot}"
 
 
 def label(context: EventContext, item: str) -> ItemEntry:
-    """Returns the entry for a newly labeled container or asset."""
+    """Returns the entry for a new container or asset. Rejects an identifier still in use."""
     known = context.state.read(ITEM.key(item), ITEM)
     new = ItemEntry("", context.organization, None, None, "active", 0, 0, False, NO_HISTORY)
     if known is None:
@@ -72,8 +72,8 @@ def label(context: EventContext, item: str) -> ItemEntry:
 
 
 def _recommissioned(new: ItemEntry, known: ItemEntry, history: History) -> ItemEntry:
-    """Returns `new` for an item that existed before. It keeps its holds, so that relabeling cannot
-    lift a quarantine, and its exposure, which that of its former contents is relative to."""
+    """Returns `new` with the quality holds and exposure of the item's earlier entry, `known`. Thus
+    relabeling cannot lift a quarantine or change the exposure of the item's former contents."""
     return replace(
         new,
         holds=known.holds,
@@ -153,7 +153,6 @@ class _Commissioner:
         self._loose = Tally()
 
     def make(self, item: str) -> None:
-        """Commissions one item."""
         context = self._context
         gtin = gtin_of(item)
         if not gtin:
@@ -202,7 +201,7 @@ class _Commissioner:
             raise Rejected("supply.amount_too_large", f"{field}.amount")
 
     def close(self) -> list[str]:
-        """Writes the lots, updates the organization's holdings, and returns the lot names."""
+        """Saves the lots, adds the goods to the sender's stock, and returns the lot names."""
         context = self._context
         for item_class, lot in self._lots.items():
             pieces = lot.pieces + self._pieces.pieces.get(item_class, 0)
@@ -235,7 +234,7 @@ class _Commissioner:
         return pack
 
     def _open(self, item_class: str, field: str = "") -> LotEntry:
-        """Returns the lot, after checking the manufacturer. Indexes a new expiry date."""
+        """Returns a lot's entry, with any new expiry. The sender must be its manufacturer."""
         opened = self._lots.get(item_class)
         if opened is not None:
             return opened

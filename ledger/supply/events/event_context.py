@@ -1,4 +1,4 @@
-"""The execution context of one event, with the operations that all effects share.
+"""The execution context of one EPCIS event, with the helpers that all event handlers share.
 
 It reads and writes items, checks custody and quality holds, attaches field paths to rejections, and
 adds up the quantities moved.
@@ -37,7 +37,7 @@ EMPTY: Final = ContainerEntry(0, 0, 0, 0, (), (), 0, (), None, (), 0)
 
 
 class EventContext:
-    """An event being executed. `number` is the event's number, and `organization` its sender's."""
+    """The state of an EPCIS event being executed, with its sequence number and organization."""
 
     __slots__ = (
         "_class_holds",
@@ -69,23 +69,23 @@ class EventContext:
         self.policies: SupplyPolicies = supply_policies(request.state)
         self.moves = Moves()
         self.verdict = verdict_of(action)
-        """The event's verdict on its goods (`ledger.supply.quality.verdicts`)."""
+        """Whether the event puts its goods on quality hold, releases them, or neither (None)."""
         self.shipment: int | None = None
-        """The shipment that the event concerns, if there is exactly one."""
+        """The number of the shipment that the event affects, if there is exactly one."""
         self.before: Status | None = None
-        """The status of the items before a final event, if they all had the same one."""
+        """The items' common status before the event made it final. Used to reverse the event."""
         self.guard: Callable[[str], None] | None = None
         """A check that runs on every item before it is processed."""
         self._class_holds: dict[str, Hold | None] = {}
 
     def named(self) -> Iterator[str]:
-        """Yields the event's parent, then its items."""
+        """Yields the name of the event's parent container, if any, and then those of its items."""
         if self.action.parent is not None:
             yield self.action.parent
         yield from names_in(self.action.items)
 
     def each(self, groups: ItemGroups, field: str, touch: Callable[[str], None]) -> None:
-        """Calls `touch` for every item. A rejection gets the item's path below `field`."""
+        """Calls `touch` on each item in `groups`, adding the item's field path to a rejection."""
         touch = self._guarded(touch)
         for index, group in enumerate(groups):
             stem = f"{group.stem}/" if group.stem else ""
@@ -98,7 +98,7 @@ class EventContext:
                 raise Rejected(rejection.code, path) from None
 
     def at(self, field: str, touch: Callable[[str], None], item: str) -> None:
-        """Calls `touch` for `item`. A rejection gets the path `field`."""
+        """Calls `touch` on `item`, reporting any rejection at the field path `field`."""
         touch = self._guarded(touch)
         try:
             touch(item)
@@ -181,8 +181,7 @@ class EventContext:
         return entry if packed is None else resolve_emptied(self.state, entry, packed)
 
     def in_hand(self, item: str) -> ItemEntry:
-        """Returns an item's entry, requiring it to be unpacked and in the organization's
-        custody."""
+        """Returns the entry of an unpacked item in the organization's custody, or rejects it."""
         entry = self.find(item)
         self.check_loose(entry)
         if entry.custodian != self.organization:
@@ -197,7 +196,7 @@ class EventContext:
             raise Rejected("supply.in_transit")
 
     def history(self, subject: str, history: History) -> History:
-        """Returns the history of `subject` with this event added."""
+        """Appends this event to `history`, that of the item or lot `subject`, and returns it."""
         return append_event(self.state, subject, history, self.number)
 
     def write(self, item: str, entry: ItemEntry) -> None:
@@ -247,7 +246,7 @@ class EventContext:
         return self._class_holds[item_class]
 
     def settle(self) -> None:
-        """Writes the moves made so far. Raises `Rejected` if a location has too little."""
+        """Saves the pending stock changes. Raises `Rejected` if a location has too little stock."""
         fields = {
             each.item_class: f"quantities[{index}].amount"
             for index, each in enumerate(self.action.quantities)
@@ -257,7 +256,7 @@ class EventContext:
 
     @property
     def _moves_held(self) -> bool:
-        """True if held amounts may be moved. Packing is excluded, since it would drop the hold."""
+        """True if the event may move amounts on quality hold. Packing would drop the hold."""
         rule, action = self.rule, self.action
         if rule.effect == "ship":
             return action.declares_error or self.ships_held
@@ -272,7 +271,7 @@ class EventContext:
         return self.action.receiver is not None and (returned or self.verdict == "hold")
 
     def check_lots(self, lots: int) -> None:
-        """Limits the number of lots that one event moves, which bounds its writes."""
+        """Rejects an event that moves too many lots, to bound its state writes."""
         if lots > EVENT_LOTS_MAX:
             raise Rejected("supply.too_many_lots", "items")
 

@@ -1,9 +1,9 @@
-"""Final events, which apply to an item and its contents (invariant 13 of docs/ledger.md), and
-partial dispensing of one pack to several patients.
+"""Events that end an item's life cycle, and partial dispensing of a pack to several patients.
 
-An item that was dispensed, administered, destroyed, exported, decommissioned or consumed cannot
-move again, unless the event is reversed (`ledger.supply.events.undoing`). A partially dispensed
-item stays active until a final event, but cannot be sold again.
+The *final* statuses are dispensed, administered, destroyed, exported, decommissioned and consumed.
+They also apply to the item's contents (invariant 13 of docs/ledger.md). Such an item cannot move
+again, unless the event is reversed (`ledger.supply.events.undoing`). A partially dispensed item
+stays active until it gets a final status, but cannot be sold again.
 """
 
 from collections.abc import Mapping
@@ -29,7 +29,7 @@ DISPENSER_ROLES: Final[tuple[Role, ...]] = ("hospital", "clinic", "pharmacy")
 
 
 def finish(context: EventContext) -> None:
-    """Gives items and loose amounts the final status for the event's business step."""
+    """Gives the event's goods the final status for its business step, such as `destroyed`."""
     rule = context.rule
     if rule.who == "dispenser":
         _check_dispenser(context)
@@ -39,7 +39,7 @@ def finish(context: EventContext) -> None:
 
 
 def use(context: EventContext) -> None:
-    """Dispenses part of the named goods to a patient. The rest stays available for others."""
+    """Records that part of the event's goods was dispensed. The rest stays available."""
     _check_dispenser(context)
     used = Tally()
 
@@ -77,7 +77,7 @@ def reverse_use(context: EventContext, number: int) -> None:
 
 
 def index_non_binding(context: EventContext) -> None:
-    """Indexes a non-binding dispensing under the lots that the ledger knows. Nothing is moved."""
+    """Adds a dispensing event that is only logged (non-binding) to the index that recalls use."""
     if context.rule.who == "dispenser" and context.action.tag is not None:
         given = _stated(context)
         context.check_lots(len(given.classes()))
@@ -85,7 +85,7 @@ def index_non_binding(context: EventContext) -> None:
 
 
 def reverse_non_binding(context: EventContext, number: int) -> None:
-    """Reverses a non-binding event."""
+    """Removes the non-binding (log-only) event `number` from the dispensing index."""
     if context.rule.who == "dispenser" and context.action.tag is not None:
         remove_dispensing(context, number, _stated(context))
 
@@ -114,11 +114,11 @@ def _check_dispenser(context: EventContext) -> None:
 
 
 def finish_all(context: EventContext, status: Status, before: tuple[Status, ...]) -> Tally:
-    """Gives all named goods the final `status`, and returns their quantities.
+    """Gives the event's goods a final `status`, such as `destroyed`, and returns their quantities.
 
-    `before` lists the statuses that they may currently have. An event that is allowed for held
-    goods is also adverse: goods that it cannot finalize yet, because they are packed or in transit,
-    are put on quality hold instead (`ledger.supply.quality.verdicts`).
+    `before` lists the statuses that they may currently have. If the event is allowed for goods on
+    quality hold (as destruction is), goods that are packed or in transit keep their status and are
+    put on quality hold instead (`ledger.supply.quality.verdicts`).
     """
     tallies = {each: Tally() for each in before}
     found: dict[Status | None, None] = {}
@@ -162,8 +162,8 @@ def finish_all(context: EventContext, status: Status, before: tuple[Status, ...]
 def _has_to_wait(
     context: EventContext, item: str, entry: ItemEntry, finished: Mapping[str, None]
 ) -> bool:
-    """Returns True if the organization's item is in transit or in a container, including a
-    container that the same event has `finished`."""
+    """Returns True if the organization's item cannot get a final status because it is packed or in
+    transit. `finished` lists the items to which this event has already given one."""
     if entry.packed is None and entry.shipment is None:
         return False
     found = custody_of(context.state, item)
@@ -173,14 +173,14 @@ def _has_to_wait(
 
 
 def reverse_finish(context: EventContext, number: int, before: Status) -> None:
-    """Reverses the final event `number`, restoring the status `before`."""
+    """Reverses event `number`, changing its goods from a final status back to `before`."""
     restored = restore_all(context, context.rule.status, before)
     if context.rule.who == "dispenser":
         remove_dispensing(context, number, restored)
 
 
 def restore_all(context: EventContext, status: Status, before: Status) -> Tally:
-    """Restores the status `before` to goods finalized as `status`, and returns their quantities."""
+    """Changes the event's goods from `status` back to `before`, and returns their quantities."""
     tally = Tally()
 
     def restore(item: str) -> None:

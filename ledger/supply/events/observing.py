@@ -1,8 +1,8 @@
 """Observations: events that move nothing and are only added to the items' histories.
 
-The custodian can observe its items, even in transit if the event is adverse. For transport steps
-(`ledger.supply.events.steps`), so can both parties to a shipment, carriers and regulators. An
-organization whose device measured an item can observe it anywhere.
+The custodian can observe its items; in transit, it can also report them as unusable. Transport
+steps (`ledger.supply.events.steps`) can also be reported by a shipment's sender and receiver, by
+carriers and by regulators. An organization whose device measured an item can observe it anywhere.
 """
 
 from typing import Final
@@ -19,13 +19,13 @@ OBSERVER_ROLES: Final[tuple[Role, ...]] = ("carrier", "regulator")
 
 
 def observe(context: EventContext) -> None:
-    """Records an observation of everything that an event names."""
+    """Adds an observation event to the history of every item and lot that it lists."""
     context.each_subject(Observer(context).see)
     observe_amounts(context)
 
 
 def observe_amounts(context: EventContext, *, check_held: bool = False) -> Tally:
-    """Requires the organization to have the event's amounts, and returns them."""
+    """Returns the event's unserialized amounts, which the organization must have in stock."""
     amounts = context.amounts(check_held=check_held)
     for index, quantity in enumerate(context.action.quantities):
         holding = HOLDING.get(context.state, quantity.item_class, context.organization)
@@ -52,7 +52,7 @@ class Observer:
         self._measured = _measured(context)
 
     def see(self, item: str) -> None:
-        """Records an observation of one item."""
+        """Adds the event to an item's history, if the organization may observe that item."""
         context = self._context
         entry = context.find(item)
         outer = entry if entry.packed is None else self._outer(entry.packed.container)
@@ -63,7 +63,7 @@ class Observer:
         context.write(item, entry)
 
     def _outer(self, container: str) -> ItemEntry:
-        """Returns the entry of the outermost container around `container`, or its own."""
+        """Returns the entry of the outermost container, searching outward from `container`."""
         found = self._outermost.get(container)
         if found is None:
             found = self._context.known(container)
@@ -97,7 +97,7 @@ class Observer:
 
 
 def _measured(context: EventContext) -> dict[str, None]:
-    """Returns the items that the devices behind the event's readings are attached to."""
+    """Returns the items that carry the devices that took the event's readings."""
     found: dict[str, None] = {}
     for reading in context.action.readings:
         if reading.device is None:

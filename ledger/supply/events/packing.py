@@ -30,7 +30,7 @@ from ledger.supply.tallies import Tally
 
 
 def pack(context: EventContext) -> None:
-    """Packs items and loose amounts into the parent, commissioning it if it is unknown."""
+    """Packs the event's goods into its parent container, which is commissioned if it is new."""
     packer = Packer(context)
     context.each(context.action.items, "items", packer.add)
     packer.add_amounts(context.amounts(check_held=False))
@@ -38,7 +38,7 @@ def pack(context: EventContext) -> None:
 
 
 def unpack(context: EventContext) -> None:
-    """Unpacks the named goods from the parent, or everything if none are named."""
+    """Unpacks the event's goods from its parent container, or everything if it lists none."""
     if context.action.items or context.action.quantities:
         take_out(context)
     else:
@@ -46,7 +46,7 @@ def unpack(context: EventContext) -> None:
 
 
 def take_out(context: EventContext) -> None:
-    """Unpacks the named goods from the parent."""
+    """Unpacks only the goods that the event lists from its parent container."""
     unpacker = Unpacker(context)
     context.each(context.action.items, "items", unpacker.take)
     unpacker.take_amounts(context.amounts(check_held=False))
@@ -84,7 +84,7 @@ class Packer:
         self._worst_ms = None if is_empty(self._container) else self._container.worst_ms
 
     def add(self, item: str) -> None:
-        """Packs one item."""
+        """Packs one item into the container."""
         if item == self._parent:
             raise Rejected("supply.packed_in_itself")
         context = self._context
@@ -114,7 +114,7 @@ class Packer:
         context.write(item, replace(entry, packed=self._packed))
 
     def add_amounts(self, loose: Tally) -> None:
-        """Packs amounts."""
+        """Packs the unserialized amounts in `loose` into the container."""
         self._context.moves.pack(loose, self._context.organization)
         contents = loose.contents()
         self._tally.add(contents)
@@ -123,7 +123,7 @@ class Packer:
         self._loose = inside.contents()
 
     def close(self) -> None:
-        """Writes the container."""
+        """Saves the container's new contents and totals to the state."""
         context = self._context
         contents = self._tally.contents()
         if len(contents) > MIXED_LOTS_MAX:
@@ -160,7 +160,7 @@ class Unpacker:
         self._held = self._container.held
 
     def take(self, item: str) -> None:
-        """Unpacks one item, which inherits the container's quality holds and exposure."""
+        """Unpacks one item, which inherits the container's quality holds and time out of range."""
         context, parent = self._context, self._entry
         entry = context.find(item)
         packed = entry.packed
@@ -189,7 +189,8 @@ class Unpacker:
                 place_excursion(context.state, item, excursion)
 
     def take_amounts(self, loose: Tally) -> None:
-        """Unpacks amounts. They can inherit only event holds, so any other hold blocks this."""
+        """Unpacks unserialized amounts. Rejected if the container is on quality hold, unless an
+        event of the custodian placed the hold, in which case the amounts inherit it."""
         context = self._context
         inside = Tally(self._container.loose)
         for index, quantity in enumerate(context.action.quantities):
@@ -204,7 +205,7 @@ class Unpacker:
         self._loose = inside.contents()
 
     def close(self) -> None:
-        """Writes the container."""
+        """Saves the container's remaining contents and totals to the state."""
         left = Tally(self._container.contents)
         left.add(self._taken.contents(), -1)
         container = replace(
@@ -219,9 +220,9 @@ class Unpacker:
         self._write(container)
 
     def empty(self) -> None:
-        """Empties the container without writing the entries of its items.
+        """Empties the container without updating the entries of its items.
 
-        Their state follows from `EmptiedEntry` and the generation (`custody.resolve_emptied`).
+        `custody.resolve_emptied` later derives their state from the `EmptiedEntry` written here.
         """
         context, container = self._context, self._container
         if container.loose:
@@ -258,7 +259,7 @@ class Unpacker:
             context.moves.hold(loose, context.organization)
 
     def _write(self, container: ContainerEntry) -> None:
-        """Writes the container. Emptying it ends its excursion, which concerned the contents."""
+        """Saves the container. Once empty, it is no longer on hold for a temperature excursion."""
         context, entry = self._context, self._entry
         if not entry.lot and is_empty(container):
             EXCURSION.put(context.state, self._parent, entry=None)

@@ -1,7 +1,7 @@
 """Receiving: custody passes when the named receiver confirms (invariant 8 of docs/ledger.md).
 
-Each item is received once, and anything not named in a receipt stays in transit. The sender may
-void the part that has not been received.
+Each item is received once, and goods that no receiving event lists stay in transit. The sender may
+void the part of a shipment that has not been received.
 """
 
 from typing import Final
@@ -20,11 +20,11 @@ from ledger.supply.tallies import Tally
 RECEIPTS_MAX: Final = 16
 """The number of recent receiving events kept in a shipment's entry."""
 LOOSE_SHIPMENTS_MAX: Final = 64
-"""The maximum number of shipments that one received amount is drawn from, oldest first."""
+"""The maximum number of shipments that one received unserialized amount is deducted from."""
 
 
 def receive(context: EventContext) -> None:
-    """Receives items and amounts. The rest of the shipment stays in transit."""
+    """Gives the receiver custody of the event's goods. Unlisted goods stay in transit."""
     arrivals = Arrivals(context, returning=False)
     context.each_subject(arrivals.take)
     arrivals.take_amounts(context.organization)
@@ -32,8 +32,8 @@ def receive(context: EventContext) -> None:
 
 
 def accept(context: EventContext) -> None:
-    """Receives goods in transit, or observes goods already in custody, but not both in one
-    event."""
+    """Handles the `accepting` step: receives the goods if they are in transit, and otherwise only
+    records an observation. One event cannot mix the two cases."""
     seen_moving = [False, False]
     arrivals, observer = Arrivals(context, returning=False), Observer(context)
 
@@ -68,7 +68,7 @@ def void(context: EventContext) -> None:
 
 
 class _Arrival:
-    """The arriving part of one shipment."""
+    """The goods from one shipment that the current event receives or returns."""
 
     def __init__(self, shipment: ShipmentEntry) -> None:
         self.shipment = shipment
@@ -78,8 +78,7 @@ class _Arrival:
 
 
 class Arrivals:
-    """The goods that an event delivers, by shipment: to the receiver, or to the sender if
-    voided."""
+    """Collects the goods that an event receives, or returns to their sender if `returning`."""
 
     def __init__(self, context: EventContext, *, returning: bool) -> None:
         self._context = context
@@ -87,7 +86,7 @@ class Arrivals:
         self._arrivals: dict[int, _Arrival] = {}
 
     def take(self, item: str) -> None:
-        """Receives or returns one item."""
+        """Takes one item out of transit and gives the event's organization custody of it."""
         context = self._context
         entry = context.find(item)
         if entry.packed is not None:
@@ -113,8 +112,7 @@ class Arrivals:
                 raise Rejected("supply.not_in_transit", f"quantities[{index}].amount")
 
     def _draw(self, receiver: str, item_class: str, wanted: int) -> int:
-        """Draws up to `wanted` millionths from the oldest shipments, and returns the total
-        drawn."""
+        """Takes up to `wanted` millionths from the oldest shipments and returns the total."""
         state, found, looked = self._context.state, 0, 0
         prefix = SHIPMENT_LOOSE.prefix_for(receiver, item_class)
         for key, entry in list(state.scan(prefix, SHIPMENT_LOOSE)):
@@ -144,7 +142,7 @@ class Arrivals:
         return arrival
 
     def close(self) -> None:
-        """Writes the shipments and updates the holdings."""
+        """Saves the updated shipments, and moves the goods into the organization's stock."""
         context, lots = self._context, 0
         numbers = [number for number, each in self._arrivals.items() if each.items or each.loose]
         for number in numbers:
@@ -179,7 +177,7 @@ class Arrivals:
 
 
 def return_all(context: EventContext, number: int, receipt: int) -> None:
-    """Reverses the receiving event `receipt`, putting its goods back in transit."""
+    """Reverses the receiving event `receipt`, putting its goods back in shipment `number`."""
     shipment, carried, count = read_shipment(context.state, number), Tally(), 0
     sender, receiver = shipment.sender, shipment.receiver
 

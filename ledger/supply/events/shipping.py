@@ -91,7 +91,7 @@ def read_shipment(state: Overlay, number: int) -> ShipmentEntry:
 
 
 def write_shipment(state: Overlay, number: int, shipment: ShipmentEntry) -> None:
-    """Writes a shipment, keeping its three index entries while any of it is in transit."""
+    """Saves a shipment. While goods are in transit, indexes it by due time, sender and receiver."""
     is_open = bool(shipment.open or shipment.items)
     due = NumberEntry(shipment.due_ms) if is_open else None
     SHIPMENT.put(state, number, entry=shipment)

@@ -1,8 +1,8 @@
-"""Maps business steps to effects, and to the parties who may capture them.
+"""Maps each EPCIS business step to its effect on the ledger and to who may capture it.
 
 Steps and dispositions are those of CBV 2.0 (GS1 Core Business Vocabulary, 7.1 and 7.2), without URI
-prefixes. The first matching row applies; an event that matches none is an observation by the
-custodian. `administering` and the disposition `exported` are extensions that CBV lacks.
+prefixes. The first matching row of `TABLE` applies; an event that matches none is an observation by
+the custodian. `administering` and the disposition `exported` are Medlock extensions.
 """
 
 from typing import Final, Literal, NamedTuple
@@ -31,8 +31,8 @@ pharmacy. `party` is the custodian, either side of the shipment, a carrier or a 
 
 
 class Rule(NamedTuple):
-    """The effect of an event. `held` allows it for items on quality hold. `status` is the items'
-    new status, and `before` lists the statuses that they may currently have."""
+    """What an event does and who may capture it. If `held` is true, it is allowed for items on
+    quality hold. It changes the items' status from one of `before` to `status`."""
 
     effect: Effect
     who: Who
@@ -55,10 +55,10 @@ class Row(NamedTuple):
 
 _MOVED: Final[tuple[EventKind, ...]] = ("object", "aggregation", "transaction")
 _SEEN: Final[tuple[EventAction, ...]] = ("OBSERVE", "ADD")
-"""Only transaction events reach these rows with ADD, as when a shipment links items to orders."""
+"""EPCIS actions for events about existing items. ADD is for transaction events, such as orders."""
 _ENDED: Final[tuple[EventAction, ...]] = ("ADD", "OBSERVE", "DELETE")
-"""Any type of event can dispense or destroy a pack. Only object events reach these rows with
-DELETE, and only transaction events (such as a prescription) with ADD."""
+"""EPCIS actions for events that dispense or destroy a pack. In practice, DELETE comes from object
+events, and ADD from transaction events (such as a prescription)."""
 ADMINISTERING: Final = "administering"
 PARTIALLY_DISPENSED: Final = "partially_dispensed"
 """The disposition of a pack that stays in use for other patients."""
@@ -137,11 +137,10 @@ TABLE: Final[tuple[Row, ...]] = (
 )
 
 EXPORTED: Final = "exported"
-"""The disposition of a shipment that leaves the consortium, which is final."""
+"""The disposition of goods that leave the consortium. They cannot be moved again afterward."""
 
 RETURNED: Final = "returned"
-"""The disposition that allows shipping held items, as adverse dispositions also do
-(`ledger.supply.quality.conditions`)."""
+"""The disposition of goods that are sent back. It allows shipping them despite a quality hold."""
 
 
 def rule_of(event: SupplyCapture | EventEntry) -> Rule:

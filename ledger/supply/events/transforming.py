@@ -35,7 +35,7 @@ def reverse_transformation(context: EventContext) -> None:
 
 
 def _link(context: EventContext, used: list[str], made: list[str], change: int) -> None:
-    """Links inputs to outputs, through a shared lot if the transformation spans several events."""
+    """Links the input lots `used` to the output lots `made`, so that recalls reach the outputs."""
     state, transformation = context.state, context.action.transformation
     if transformation is None:
         link(state, used, made, change)

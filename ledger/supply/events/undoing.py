@@ -1,8 +1,9 @@
 """Error declarations, which reverse an organization's own event (invariant 13 of docs/ledger.md).
 
-A declaration is a marked copy of the event (EPCIS 2.0, 7.4.1.4). An event is reversed as a whole,
-within the policy's time limit, and only if no later event on its items is in effect. The items keep
-exposure and quality holds gained since. Both events stay in the history and link to each other.
+A declaration is a copy of the event that is marked as erroneous (EPCIS 2.0, 7.4.1.4). An event is
+reversed as a whole, within the policy's time limit, and only if all later events on its items were
+reversed too. The items keep any quality holds and time out of temperature range gained since. Both
+events stay in the history and link to each other.
 """
 
 from typing import Final
@@ -32,9 +33,9 @@ EVENTS_SEARCHED_MAX: Final = RECENT_EVENTS_MAX
 
 
 def undo(context: EventContext) -> int | None:
-    """Reverses the event that a declaration names, and returns its number.
+    """Reverses the event that an error declaration refers to, and returns that event's number.
 
-    If there is no such event, a binding declaration is rejected and any other is just recorded.
+    If there is no such event, a binding declaration is rejected. A non-binding one is only logged.
     """
     action = context.action
     number = EVENT_NUMBER.get(context.state, action.event, context.request.author, action.binding)
@@ -66,7 +67,7 @@ def _check(context: EventContext, entry: EventEntry) -> None:
 
 
 class _Guard:
-    """Checks that no later event on the items is still in effect."""
+    """Checks that an event can be reversed: every later event on its items must be reversed."""
 
     def __init__(self, context: EventContext, number: int) -> None:
         self._context = context
@@ -74,7 +75,7 @@ class _Guard:
         self._reversed: dict[int, bool] = {}
 
     def check(self, item: str) -> None:
-        """Requires all later events of an item to be reversed events or their declarations."""
+        """Raises `Rejected` if `item` has a later event that has not been reversed."""
         history = self._context.known(item).history
         for number in latest(self._context.state, item, history, EVENTS_SEARCHED_MAX):
             if number == self._number:

@@ -20,7 +20,7 @@ from ledger.schema.supply_fields import (
 from ledger.supply.amounts import is_canonical
 
 ITEM_BYTES_MAX: Final = 160
-"""The length limit of `supply_fields.Item`, which also applies to a stem and name combined."""
+"""The maximum length of an item's full name, including its group's prefix (`stem`)."""
 _TRADE_ITEM: Final = "01/"
 _PACK: Final = re.compile(r"01/[0-9]{14}/21/[^/]+\Z")
 _PACKS: Final = re.compile(r"01/[0-9]{14}/21\Z")
@@ -29,13 +29,13 @@ _NESTING: Final = ("aggregation", "association")
 
 
 def check_product(action: ProductRegister, field: str) -> None:
-    """Raises `InvalidMessage` if a temperature range is reversed."""
+    """Raises `InvalidMessage` if a product's minimum temperature is above its maximum."""
     if action.range_mc is not None and action.range_mc[0] > action.range_mc[1]:
         raise InvalidMessage("action.empty_period", f"{field}.range_mc", "ends before it starts")
 
 
 def check_capture(action: SupplyCapture, field: str) -> None:
-    """Raises `InvalidMessage` with a path below `field` if an event is inconsistent."""
+    """Raises `InvalidMessage` if an event is malformed. `field` is the action's path in errors."""
     _check_kind(action, field)
     names = _check_groups(action.items, f"{field}.items")
     names += _check_groups(action.outputs, f"{field}.outputs")
@@ -97,7 +97,7 @@ def _check_kind(action: SupplyCapture, field: str) -> None:
 
 
 def _check_groups(groups: ItemGroups, field: str) -> int:
-    """Checks groups of items, and returns the number of items."""
+    """Checks that item names are valid, sorted and unique, and returns the number of items."""
     stems = [group.stem for group in groups]
     if stems != sorted(set(stems)):
         raise InvalidMessage("action.not_in_order", field, "stems are unsorted or repeated")

@@ -21,8 +21,8 @@ from ledger.supply.naming import gtin_of, is_product
 RECALLS_MAX: Final = 64
 """The maximum number of active recalls on one lot or product."""
 RECALLS_PER_MEMBER_MAX: Final = 8
-"""The limit per organization. Without it, an ingredient's manufacturer could use up all slots and
-keep others from recalling the finished product."""
+"""The maximum number of active recalls per organization on one lot or product. It keeps an
+ingredient's manufacturer from using all slots and blocking recalls of the finished product."""
 
 
 def lot_or_new(request: Request, item_class: str) -> LotEntry:
@@ -36,7 +36,7 @@ def lot_or_new(request: Request, item_class: str) -> LotEntry:
 
 
 def recall_class(request: Request, item_class: str, recall: SupplyId, field: str) -> None:
-    """Adds a recall by the sender's organization to a lot or product in its scope."""
+    """Marks a lot or product as recalled by `recall`, which the sender's organization opened."""
     recalled, opener = Recalled(recall, None), request.organization or ""
     if is_product(item_class):
         key = PRODUCT.key(item_class.removeprefix("01/"))
@@ -52,7 +52,7 @@ def recall_class(request: Request, item_class: str, recall: SupplyId, field: str
 
 
 def own_holds(state: EntryReader, item_class: str) -> int:
-    """Returns the quality hold bits of a lot or product. For a lot, its product's are excluded."""
+    """Returns the quality hold flags set directly on a lot or product, without inherited ones."""
     find = product_of if is_product(item_class) else lot_of
     entry = find(state, item_class)
     return 0 if entry is None else entry.holds
@@ -75,7 +75,7 @@ def change_holds(request: Request, item_class: str, *, bit: int, held: bool) -> 
 def with_recall(
     state: Overlay, recalls: tuple[Recalled, ...], recalled: Recalled, opener: str, field: str
 ) -> tuple[Recalled, ...]:
-    """Returns `recalls` without lifted ones, plus a new recall by the organization `opener`."""
+    """Returns the active `recalls` plus `recalled`, a new one by the organization `opener`."""
     kept = active_recalls(state, recalls)
     entries = [RECALL.get(state, each.recall) for each in kept]
     own = sum([each is not None and each.organization == opener for each in entries])

@@ -1,9 +1,10 @@
 """The cold chain: applies device readings, and tracks the time that items spend out of range.
 
-A device's readings apply to the item that it is attached to and all of its contents. Time outside
-the strictest range of those products is added to that item's exposure once, however many devices
-report it; `ledger.supply.custody` adds it to the contents. An item goes on quality hold when its
-exposure or a measurement gap exceeds a product's limit (invariant 12 of docs/ledger.md).
+A device's readings apply to the item that it is attached to and all of its contents. The item's
+*exposure* is its total time outside the strictest temperature range of those products. Each period
+counts once, however many devices report it, and `ledger.supply.custody` adds it to the contents. An
+item goes on quality hold when its exposure or a gap between readings exceeds a product's limit
+(invariant 12 of docs/ledger.md).
 """
 
 from typing import NamedTuple
@@ -25,7 +26,7 @@ OUTSIDE_MAX = 8
 
 
 class Limits(NamedTuple):
-    """The strictest limits among all products in an item."""
+    """The strictest temperature range and time limits among all products in an item."""
 
     low_mc: int
     high_mc: int
@@ -34,10 +35,10 @@ class Limits(NamedTuple):
 
 
 def measure(context: EventContext) -> None:
-    """Applies an event's readings to its items.
+    """Applies an event's temperature readings to its items.
 
-    Without an attached device, an in-range reading proves nothing, but an out-of-range reading
-    counts as an adverse report by the custodian.
+    If a reading does not come from an attached device, it cannot prove that the goods were in
+    range. If it is out of range, it still counts as the custodian's report that they are unusable.
     """
     around: dict[str, None] = {}
     for index, reading in enumerate(context.action.readings):
@@ -109,7 +110,7 @@ def _around(context: EventContext) -> dict[str, None]:
 def limits_of(
     state: EntryReader, entry: ItemEntry, container: ContainerEntry | None
 ) -> Limits | None:
-    """Returns the limits for an item and its contents, or None if no product has a range."""
+    """Returns the strictest temperature limits of an item and its contents, or None."""
     classes = [entry.lot] if entry.lot else []
     if container is not None:
         classes.extend(content.item_class for content in container.contents)
@@ -196,7 +197,7 @@ def _hold_if_exceeded(
 
 
 def check_reporting_gap(state: Overlay, item: str, now_ms: int) -> None:
-    """Puts an item on quality hold if its devices were silent too long. Runs before unpacking."""
+    """Puts an item on quality hold if its sensors have not reported for too long."""
     entry, container = item_of(state, item), CONTAINER.get(state, item)
     if entry is None or container is None or not container.devices:
         return
@@ -211,8 +212,8 @@ def check_reporting_gap(state: Overlay, item: str, now_ms: int) -> None:
 def merge_period(
     outside: tuple[Span, ...], from_ms: int, to_ms: int
 ) -> tuple[tuple[Span, ...], int]:
-    """Merges a period into `outside`, and returns the sorted periods and the time that was
-    added."""
+    """Adds a period to the out-of-range periods `outside`. Returns the merged periods in order, and
+    the number of milliseconds that were not already covered."""
     start_ms, end_ms, known_ms = from_ms, to_ms, 0
     apart: list[Span] = []
     for span in outside:
@@ -226,7 +227,7 @@ def merge_period(
 
 
 def worst_of(entry: ItemEntry, container: ContainerEntry | None) -> int | None:
-    """Returns the longest stored exposure of an item or its contents, or None if it is empty."""
+    """Returns the longest time out of range among an item's goods, or None if it has no goods."""
     own_ms = entry.exposure_ms if entry.lot else None
     if container is None or is_empty(container):
         return own_ms
@@ -235,7 +236,7 @@ def worst_of(entry: ItemEntry, container: ContainerEntry | None) -> int | None:
 
 
 def _raise_worst(state: Overlay, entry: ItemEntry, container: ContainerEntry) -> None:
-    """Propagates a packed item's exposure to the `worst_ms` of the containers around it."""
+    """Updates the longest time out of range (`worst_ms`) of each container around an item."""
     worst_ms = worst_of(entry, container)
     if worst_ms is None:
         return

@@ -1,4 +1,4 @@
-"""Classifies the terms of an event by what they imply about the condition of its goods.
+"""Classifies business steps, dispositions and alerts by whether the goods may still be used.
 
 The tables cover every business step and disposition of CBV 2.0 (sections 7.1 and 7.2) and every
 sensor alert. `ledger.supply.quality.verdicts` applies the result.
@@ -123,13 +123,13 @@ _OPPOSITE: Final[Mapping[Verdict | None, Verdict | None]] = MappingProxyType(
 
 
 def verdict_of(event: SupplyCapture | EventEntry) -> Verdict | None:
-    """Returns an event's verdict on its goods. One adverse term outweighs all others."""
+    """Returns whether an event implies `hold` or `release` for its goods, or None. `hold` wins."""
     found = dict(_terms(event)).values()
     return "hold" if "hold" in found else "release" if "release" in found else None
 
 
 def adverse_term(event: EventEntry) -> str | None:
-    """Returns the first term of an event that marks its goods as unusable, or None."""
+    """Returns the event's first disposition, alert or step that implies a hold, or None."""
     return next((term for term, verdict in _terms(event) if verdict == "hold"), None)
 
 

@@ -22,10 +22,10 @@ from ledger.supply.quality.roles import (
 
 
 def dispose(request: Request, action: ExcursionDispose) -> None:
-    """Records the decision of the manufacturer's quality unit.
+    """Records the manufacturer's decision on an item after a temperature excursion.
 
-    `release` lifts the quality hold and resets the exposure. After `destroy` the item stays on
-    hold, and can only be destroyed or returned.
+    `release` lifts the quality hold and resets the item's time out of range. After `destroy` the
+    item stays on hold, and can only be destroyed or returned.
     """
     found = require_active(request.state, action.item, "item")
     organization = signs_for(request, QUALITY_KINDS)
@@ -52,8 +52,8 @@ def dispose(request: Request, action: ExcursionDispose) -> None:
 
 
 def _reset_exposure(request: Request, item: str) -> None:
-    """Resets the exposure of an item and its contents. A non-empty container keeps its own value,
-    because the contents' is relative to it; `cleared_ms` marks their new baseline."""
+    """Resets the time out of range of an item and its contents. A non-empty container keeps its
+    value, which its contents depend on, and stores it as their new baseline (`cleared_ms`)."""
     entry = item_of(request.state, item)
     assert entry is not None, "the caller has read the item"
     container = CONTAINER.get(request.state, item)

@@ -83,7 +83,7 @@ def next_event(state: EntryReader) -> EventNumber:
 def place_excursion(state: Overlay, item: Item, excursion: ExcursionEntry) -> None:
     """Puts an item on quality hold after a temperature excursion or a measurement gap.
 
-    An earlier entry is kept unless the item was cleared, so a decision to destroy it is final.
+    An earlier excursion is replaced only if it was released, so a decision to destroy is final.
     """
     known = EXCURSION.get(state, item)
     if known is None or known.disposal == "release":

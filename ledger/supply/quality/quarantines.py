@@ -1,8 +1,8 @@
 """Rules for quarantining items, lots and products.
 
 Each organization places its own quarantine, so a custodian cannot lift one ordered by the
-manufacturer or a regulator. The item's bits record the roles (`HELD_BY_CUSTODIAN`, …), and are
-inherited by anything unpacked from it. The entries record who placed each one, why and when.
+manufacturer or a regulator. Flags on the item (`HELD_BY_CUSTODIAN`, …) record which roles placed
+one, and anything unpacked from it inherits them. Quarantine entries record who, why and when.
 """
 
 from collections.abc import Mapping
@@ -46,7 +46,7 @@ BITS: Final[Mapping[Right, int]] = MappingProxyType(
 
 
 def place(request: Request, action: QuarantinePlace) -> None:
-    """Places a quarantine in the strongest role that the sender has for the subject."""
+    """Quarantines goods as a regulator, manufacturer or custodian: the first role that applies."""
     organization = signs_for(request, SITE_KINDS)
     if organization is None:
         raise Rejected("quarantine.not_permitted", "subject")
@@ -65,11 +65,13 @@ def place(request: Request, action: QuarantinePlace) -> None:
 
 
 def release(request: Request, action: QuarantineRelease) -> None:
-    """Lifts a quarantine. The sender must be a person at its organization or at a regulator.
+    """Lifts a quarantine. The sender must be a person at a regulator or at the member that placed
+    it.
 
-    An item that inherited the hold from a container has no entry; an organization that now has the
-    same role can lift it by naming itself in the action. A custodian's action also lifts the holds
-    caused by its events (`ledger.supply.quality.conditions`), on an item or on its loose amount.
+    An item that inherited the hold from a container has no quarantine entry. An organization that
+    now has the same role can lift that hold by naming itself in the action. When a custodian sends
+    the action, it also lifts the holds that its own events placed on the item or unpacked amount
+    (`ledger.supply.quality.conditions`).
     """
     organization = signs_for(request, PERSON_KINDS)
     if organization is None or not decides_for(request, PERSON_KINDS, action.organization):
@@ -97,8 +99,7 @@ def release(request: Request, action: QuarantineRelease) -> None:
 
 
 def _inherited(request: Request, subject: str, organization: str) -> tuple[Right, ...]:
-    """Returns the roles of an item's inherited holds that the sender may lift. Regulators lift
-    all."""
+    """Returns the roles whose quarantines the item inherited and the sender may lift."""
     entry = None if is_class(subject) else item_of(request.state, subject)
     if entry is None:
         raise Rejected("quarantine.unknown", "subject")

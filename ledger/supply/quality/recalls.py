@@ -1,9 +1,9 @@
 """Rules for recalling lots and products.
 
 A recall is written to lots and products rather than items, so one write per lot reaches goods that
-are in transit, packed or not yet commissioned. It extends to all derived lots, and that set cannot
-grow meanwhile, because recalled goods cannot be transformed. Each site finds its patients off the
-chain, by its dispensing tags, and acknowledges with counts.
+are in transit, packed or not yet commissioned. It extends to all lots made from them. No new ones
+can appear, because recalled goods cannot be transformed. Each member identifies its patients off
+the chain from the tags in its dispensing events, and reports only counts.
 """
 
 from typing import Final
@@ -40,11 +40,11 @@ from ledger.supply.quality.roles import (
 )
 
 FOLLOWED_MAX: Final = 256
-"""The maximum number of links to derived lots that one action follows."""
+"""The maximum number of links from input lots to output lots that one recall action follows."""
 
 
 def open_recall(request: Request, action: RecallOpen) -> None:
-    """Opens a recall, or continues one that has more derived lots to cover."""
+    """Opens a recall, or extends an existing one to more of the lots made from its goods."""
     organization = signs_for(request, QUALITY_KINDS)
     if organization is None:
         raise Rejected("recall.not_permitted", "recall")
@@ -92,7 +92,7 @@ def _open(request: Request, action: RecallOpen, organization: str) -> RecallEntr
 
 
 def _follow(state: Overlay, recall: bytes, entry: RecallEntry, ahead: Ahead) -> RecallEntry:
-    """Extends a recall to the lots derived from its goods, resuming at `ahead`."""
+    """Extends a recall to the lots made from its goods, starting at the saved cursor `ahead`."""
     covered, position, outcome = entry.covered, ahead.position, ahead.outcome
     for _ in range(FOLLOWED_MAX):
         if position == covered:
@@ -118,7 +118,7 @@ def _follow(state: Overlay, recall: bytes, entry: RecallEntry, ahead: Ahead) -> 
 
 
 def _links_of(covered: CoveredEntry) -> str:
-    """Returns the link source for a lot or product that a recall covers."""
+    """Returns the name under which the lots made from a recalled lot or product are listed."""
     gtin = gtin_of(covered.item_class)
     named = covered.source is None and is_product(covered.item_class)
     return whole_product(gtin) if named and gtin is not None else covered.item_class
@@ -133,7 +133,7 @@ def _is_covered(state: Overlay, item_class: str, recall: bytes) -> bool:
 
 
 def acknowledge(request: Request, action: RecallAcknowledge) -> None:
-    """Records an organization's findings, which it can update while the recall is open."""
+    """Records or updates an organization's counts of goods and patients for an open recall."""
     if signs_for(request, SITE_KINDS) is None:
         raise Rejected("recall.not_permitted", "recall")
     if _read(request, action.recall).closed_ms is not None:

@@ -23,11 +23,11 @@ SITE_KINDS: Final[tuple[PrincipalKind, ...]] = (
     "clinician",
     "service",
 )
-"""The kinds that can report, quarantine, request verifications and acknowledge recalls."""
+"""The kinds of principal that can report, quarantine or verify goods and acknowledge recalls."""
 PERSON_KINDS: Final[tuple[PrincipalKind, ...]] = ("administrator", "auditor", "clinician")
-"""The kinds that can lift a quarantine."""
+"""The kinds of principal that can lift a quarantine."""
 QUALITY_KINDS: Final[tuple[PrincipalKind, ...]] = ("administrator", "auditor")
-"""The quality unit (21 CFR 211.22), which issues recalls and decides on excursions and suspects."""
+"""The kinds of principal in a quality unit (21 CFR 211.22), who issue recalls and release goods."""
 
 
 def signs_for(request: Request, kinds: tuple[PrincipalKind, ...]) -> str | None:
@@ -36,7 +36,8 @@ def signs_for(request: Request, kinds: tuple[PrincipalKind, ...]) -> str | None:
 
 
 def decides_for(request: Request, kinds: tuple[PrincipalKind, ...], member: str) -> bool:
-    """Returns True if the sender has one of `kinds` at `member`, its successor or a regulator."""
+    """Returns True if the sender is a principal of one of `kinds` and belongs to a regulator, to
+    `member`, or to the member that succeeded it."""
     organization = signs_for(request, kinds)
     return organization is not None and (
         organization == acting_for(request.state, member) or is_regulator(request)
@@ -54,7 +55,7 @@ def require_active(state: EntryReader, item: str, field: str) -> Custody:
 
 
 def check_serial(state: EntryReader, item: str, field: str) -> None:
-    """Rejects a lot or product whose packs are serialized, since those must be named individually.
+    """Rejects `item` if it names a lot or product whose packs must be identified by serial number.
     An unknown lot is accepted, because counterfeits often have one."""
     if not is_class(item):
         return

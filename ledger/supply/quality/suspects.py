@@ -1,11 +1,11 @@
 """Rules for reporting items as counterfeit, stolen, diverted or tampered with.
 
-Any organization can report an item, even an unknown one, as counterfeits often are. Only a report
-by the custodian, the manufacturer or a regulator places a quality hold, so that no one can block
-others' goods. The manufacturer closes reports (`ledger.supply.quality.verifications`).
+Any organization can report an item, even one that is not on the ledger. Only a report by the
+custodian, the manufacturer or a regulator places a quality hold, so that no one can block others'
+goods. The manufacturer closes reports (`ledger.supply.quality.verifications`).
 
-Unserialized goods are reported by lot. A report by the manufacturer or a regulator holds the whole
-lot; any other holds only the reporter's own loose amount.
+Unserialized goods are reported by lot. A report by the manufacturer or a regulator puts the whole
+lot on hold. Any other report affects only the reporter's own unpacked stock.
 """
 
 from hashlib import sha256
@@ -78,7 +78,7 @@ def _hold(request: Request, report: SuspectEntry) -> None:
 def mark_suspect(
     request: Request, verification: bytes, manufacturer: str, item: str, reason: SuspectReason
 ) -> None:
-    """Records a manufacturer's adverse verdict as a suspect report, and puts the item on hold."""
+    """Files a suspect report and places a quality hold for an item that failed verification."""
     report = sha256(_VERDICT + verification).digest()[:_ID_BYTES]
     entry = _keep(request, report, manufacturer, item, reason, None)
     found = custody_of(request.state, item)

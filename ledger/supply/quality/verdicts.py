@@ -1,8 +1,8 @@
 """Places and lifts quality holds based on the custodian's own events.
 
-An adverse event from the custodian takes effect immediately, without proof, like a quarantine. The
-hold ends with a favorable event, or when a person lifts it (`ledger.supply.quality.quarantines`).
-Other organizations' events have no effect here; they report goods as suspect instead.
+An event in which the custodian marks goods as unusable (`damaged`, for example) puts them on hold
+immediately. The hold ends when an event marks them as usable, or a person lifts it
+(`ledger.supply.quality.quarantines`). Other organizations must file a suspect report instead.
 """
 
 from chain.errors import Rejected
@@ -17,7 +17,7 @@ from ledger.supply.tallies import Tally
 
 
 def apply_verdict(context: EventContext) -> None:
-    """Applies an event's verdict to those of its goods that are in the organization's custody."""
+    """Places or lifts the quality hold that an event implies, on goods in the sender's custody."""
     if context.verdict is None:
         return
     _apply_to_amounts(context)
@@ -40,7 +40,7 @@ def apply_verdict(context: EventContext) -> None:
 
 
 def _apply_to_amounts(context: EventContext) -> None:
-    """Applies the verdict to loose amounts, at the location where the event leaves them."""
+    """Places or lifts the quality hold on the event's unpacked amounts at their new location."""
     action, effect, location = context.action, context.rule.effect, context.organization
     if action.parent is not None or effect in {"finish", "use"}:
         # The amounts are either used up, or in a container whose verdict they inherit.

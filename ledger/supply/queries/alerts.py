@@ -38,9 +38,9 @@ from ledger.supply.queries.quality import is_open, subject_of
 from ledger.supply.queries.recalled import LOTS_READ_MAX, covered_lots
 
 ENTRIES_READ_MAX: Final = 1_000
-"""The maximum number of entries read for one page."""
+"""The maximum number of state entries read for one page of alerts."""
 OPEN_RECALL_COST: Final = 50
-"""The number of entries that an open recall counts as, since it is read lot by lot."""
+"""How much an open recall counts toward `ENTRIES_READ_MAX`, since all of its lots are read."""
 DETAILS_MAX: Final = 16
 
 SupplyAlertKind = Literal[
@@ -60,8 +60,9 @@ SupplyAlertKind = Literal[
     "suspect",
     "verification",
 ]
-"""The kind of an alert. The `recall.…` kinds mean that the member has, will receive, has sent or
-has dispensed recalled goods (until it acknowledges), or that there were too many lots to check."""
+"""The kind of an alert. The `recall.…` kinds say how recalled goods affect the member.
+`recall.dispensed` lasts until it acknowledges, and `recall.unclear` means too many lots to check.
+"""
 
 
 class SupplyAlert(NamedTuple):
@@ -89,15 +90,15 @@ class _View(NamedTuple):
 
 
 _Found: TypeAlias = Iterator[tuple[bytes, tuple[SupplyAlert, ...]]]
-"""The key of each entry read, with its alerts."""
+"""An iterator of (state key, alerts for that entry) pairs."""
 
 
 def alerts(
     state: StateReader, member: str, at_ms: int, limit: int, after: bytes = b""
 ) -> AlertPage:
-    """Returns about `limit` alerts for `member` at `at_ms`; one entry's alerts are never split.
+    """Returns a page of about `limit` alerts for `member`, as of the time `at_ms`.
 
-    `after` is the `next` cursor of the previous page.
+    `after` is the previous page's `next` cursor. Alerts from one state entry stay on one page.
     """
     view, found = _View(state, member, at_ms), list[SupplyAlert]()
     first, start = (after[0], after[1:]) if after else (0, b"")

@@ -1,8 +1,8 @@
-"""Identifies rejected events that are evidence of counterfeit, stolen or held goods.
+"""Identifies rejected events that are evidence of counterfeit, stolen or blocked goods.
 
 Nodes let these events into blocks, where they are recorded as rejected. A serial number that is
-commissioned twice, a shipment received by the wrong party, or a recalled pack at the counter is as
-informative as a suspect report.
+commissioned twice, a shipment received by the wrong party, or an attempt to dispense a recalled
+pack is as informative as a suspect report.
 """
 
 import re
@@ -42,7 +42,7 @@ EVIDENCE: Final[Mapping[str, tuple[str, tuple[Effect, ...]]]] = MappingProxyType
         "supply.not_enough": ("rejected.quantity", (*_LEAVING, "receive", "pack")),
     }
 )
-"""Maps each rejection code that counts as evidence to its kind and the effects it applies to."""
+"""Maps suspicious rejection codes to a kind of evidence and the event effects that qualify."""
 
 _PATH: Final = re.compile(
     r"actions\[(?P<action>[0-9]{1,6})\]\."
@@ -51,14 +51,14 @@ _PATH: Final = re.compile(
 
 
 class Attempt(NamedTuple):
-    """The kind of an attempt (such as `rejected.counterfeit`) and the items or classes involved."""
+    """A suspicious rejected event: its kind (such as `rejected.counterfeit`) and its goods."""
 
     kind: str
     subjects: tuple[str, ...]
 
 
 def evidence_in(actions: Mapping[int, Action], result: Result) -> Iterator[Attempt]:
-    """Yields the attempt that a rejected transaction is evidence of, if any."""
+    """Yields an `Attempt` if a transaction's rejection suggests counterfeit or misused goods."""
     path = _PATH.match(result.field)
     if path is None or result.code not in EVIDENCE:
         return

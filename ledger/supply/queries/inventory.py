@@ -1,4 +1,4 @@
-"""Reads a lot's inventory by location from its holdings, and expands products into their lots."""
+"""Reads the quantity of a lot at each location, and lists the lots of products."""
 
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
@@ -35,7 +35,7 @@ class Inventory(NamedTuple):
 
 
 def inventory_of(state: StateReader, item_class: str, after: str = "") -> Iterator[Inventory]:
-    """Yields a lot's inventory at every location after `after`, sorted."""
+    """Yields a lot's quantity at each location, in name order, starting after location `after`."""
     prefix = HOLDING.prefix_for(item_class)
     start = prefix + after.encode("ascii") if after else b""
     for key, raw in state.scan(prefix, start):
@@ -56,9 +56,9 @@ def inventory_of(state: StateReader, item_class: str, after: str = "") -> Iterat
 
 
 def lots_of(state: StateReader, scope: Sequence[str], after: str = "") -> Iterator[str]:
-    """Yields the distinct lots in the sorted `scope`, in order, after the lot `after`.
+    """Yields the distinct lots in `scope`, a sorted list of lots and products, after lot `after`.
 
-    A product expands to its goods without a lot, and to each of its known lots.
+    For a product, it yields the product's own name (for goods without a lot) and each known lot.
     """
     products = {each for each in scope if is_product(each)}
     for item_class in scope:

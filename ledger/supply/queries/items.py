@@ -47,8 +47,8 @@ class ItemView(NamedTuple):
 
 
 class Holder(NamedTuple):
-    """The quantity of a lot at one location: in transit from `member` if there is a `receiver`, and
-    otherwise at `member` in `status`. `packed` is the part of `amount` that is in containers."""
+    """The quantity of a lot at one location. The goods are in transit from `member` if `receiver`
+    is set, and otherwise at `member`. `packed` is the part of `amount` that is in containers."""
 
     member: str
     receiver: str | None
@@ -59,7 +59,7 @@ class Holder(NamedTuple):
 
 
 def item(state: StateReader, item: str, now_ms: int) -> ItemView | None:
-    """Returns an item as of `now_ms`, or None if it was never commissioned."""
+    """Returns an item's custody and quality holds at `now_ms`, or None if it is unknown."""
     reader = decoded(state)
     custody = custody_of(reader, item)
     if custody is None:
@@ -73,7 +73,7 @@ def item(state: StateReader, item: str, now_ms: int) -> ItemView | None:
 
 
 def lot(state: StateReader, item_class: str) -> LotEntry | None:
-    """Returns a lot, or a product without lots."""
+    """Returns the entry of a lot (or of a product that has no lots), or None if it is unknown."""
     return LOT.get(decoded(state), item_class)
 
 
@@ -97,7 +97,7 @@ def organization_at(state: StateReader, gln: str) -> str | None:
 def holders(
     state: StateReader, item_class: str, limit: int, after: str = ""
 ) -> tuple[tuple[str, Holder], ...]:
-    """Returns up to `limit` (location, quantity) pairs for a lot, sorted, after `after`."""
+    """Returns a page of a lot's (location, quantity) pairs, after the location `after`."""
     prefix = HOLDING.prefix_for(item_class)
     start = HOLDING.key(item_class, after) if after else b""
     found = []
@@ -117,7 +117,7 @@ def event(state: StateReader, number: int) -> EventEntry | None:
 def event_number(
     state: StateReader, event: bytes, organization: str, *, binding: bool
 ) -> int | None:
-    """Returns the number of an organization's binding or non-binding event with the key `event`."""
+    """Returns the sequence number of an organization's event, given its hashed ID, or None."""
     entry = EVENT_NUMBER.get(decoded(state), event, organization_owner(organization), binding)
     return None if entry is None else entry.number
 
@@ -125,14 +125,14 @@ def event_number(
 def history(
     state: StateReader, subject: str, limit: int, before: int | None = None
 ) -> tuple[int, ...]:
-    """Returns up to `limit` event numbers of an item or lot below `before`, newest first."""
+    """Returns an item's or lot's last `limit` event numbers less than `before`, newest first."""
     return latest(decoded(state), subject, _history(state, subject), limit, before)
 
 
 def history_ascending(
     state: StateReader, subject: str, limit: int, after: int = 0
 ) -> tuple[int, ...]:
-    """Returns up to `limit` event numbers of an item or lot above `after`, oldest first."""
+    """Returns an item's or lot's first `limit` event numbers greater than `after`, oldest first."""
     return earliest(decoded(state), subject, _history(state, subject), limit, after)
 
 
@@ -150,7 +150,7 @@ def shipment(state: StateReader, number: int) -> ShipmentEntry | None:
 def shipments_from(
     state: StateReader, member: str, limit: int, after: int = 0
 ) -> tuple[tuple[int, ShipmentEntry], ...]:
-    """Returns up to `limit` open shipments from `member`, after number `after`."""
+    """Returns a page of shipments in transit from `member`, with numbers greater than `after`."""
     start = SHIPMENT_FROM.key(member, after) if after else b""
     return _shipments(state, SHIPMENT_FROM.prefix_for(member), start, limit)
 
@@ -158,7 +158,7 @@ def shipments_from(
 def shipments_to(
     state: StateReader, member: str, limit: int, after: int = 0
 ) -> tuple[tuple[int, ShipmentEntry], ...]:
-    """Returns up to `limit` open shipments to `member`, after number `after`."""
+    """Returns a page of shipments in transit to `member`, with numbers greater than `after`."""
     start = SHIPMENT_TO.key(member, after) if after else b""
     return _shipments(state, SHIPMENT_TO.prefix_for(member), start, limit)
 
@@ -166,8 +166,8 @@ def shipments_to(
 def overdue(
     state: StateReader, at_ms: int, limit: int, after: tuple[int, int] | None = None
 ) -> tuple[tuple[int, ShipmentEntry], ...]:
-    """Returns up to `limit` open shipments that were due before `at_ms`, earliest first. `after` is
-    a (due time, number) pair."""
+    """Returns up to `limit` shipments still in transit that were due before `at_ms`, earliest
+    first. `after` is the (due time, number) of the last shipment on the previous page."""
     start = b"" if after is None else SHIPMENT_DUE.key(*after)
     end = SHIPMENT_DUE.key(at_ms, 0)
     return _shipments(state, SHIPMENT_DUE.prefix, start, limit, end)

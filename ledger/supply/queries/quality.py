@@ -54,15 +54,15 @@ def recall(state: StateReader, recall: bytes) -> RecallEntry | None:
 def recalls(
     state: StateReader, limit: int, after: bytes = b""
 ) -> tuple[tuple[bytes, RecallEntry], ...]:
-    """Returns up to `limit` (id, entry) pairs by id, including closed recalls."""
+    """Returns a page of (id, recall) pairs with ids greater than `after`, including closed ones."""
     return RECALL.page(state, b"", limit, after)
 
 
 def acknowledgements(
     state: StateReader, recall: bytes
 ) -> tuple[tuple[str, AcknowledgementEntry | None], ...]:
-    """Returns each organization's acknowledgement, or None, sorted by id. Former members are
-    included, so that patients who got recalled goods from them are not overlooked."""
+    """Returns (organization id, recall acknowledgement or None) pairs, sorted by id. Former members
+    are included, so that patients who got recalled goods from them are not overlooked."""
     view = decoded(state)
     return tuple(
         (each.id, ACKNOWLEDGEMENT.get(view, recall, organization_owner(each.id)))
@@ -73,7 +73,7 @@ def acknowledgements(
 def quarantines(
     state: StateReader, limit: int, after: tuple[str, str] = ("", "")
 ) -> tuple[Quarantine, ...]:
-    """Returns up to `limit` active quarantines by subject, after (subject, organization)."""
+    """Returns a page of active quarantines. `after` is an (item or class, member) cursor."""
     subject, organization = after
     start = QUARANTINE.key(subject, organization_owner(organization)) if subject else b""
     found = islice(state.scan(QUARANTINE.prefix, start), limit)
@@ -86,12 +86,12 @@ def quarantines_of(state: StateReader, subject: str) -> tuple[QuarantineEntry, .
 
 
 def subject_of(key: bytes) -> str:
-    """Returns the item or class in a `quarantine/` key."""
+    """Extracts the name of the quarantined item or class from a `quarantine/` state key."""
     return key[len(QUARANTINE.prefix) : -OWNER_BYTES - 1].decode("ascii")
 
 
 def excursion(state: StateReader, item: str) -> ExcursionEntry | None:
-    """Returns an item's latest excursion, whether or not it was decided."""
+    """Returns an item's latest excursion, with the manufacturer's decision if any, or None."""
     return EXCURSION.get(decoded(state), item)
 
 
@@ -129,7 +129,7 @@ def _suspect(state: StateReader, report: bytes, entry: SuspectEntry) -> Suspect:
 
 
 def is_open(state: StateReader, entry: SuspectEntry) -> bool:
-    """Returns True unless the manufacturer's quality unit has since found the item genuine."""
+    """Returns True if a suspect report is open: the manufacturer has not found the item genuine."""
     cleared = SUSPICION.get(decoded(state), entry.item)
     return entry.cleared == (0 if cleared is None else cleared.cleared)
 
@@ -142,8 +142,8 @@ def verification(state: StateReader, verification: bytes) -> VerificationEntry |
 def verifications_open(
     state: StateReader, manufacturer: str, limit: int, after: bytes = b""
 ) -> tuple[tuple[bytes, VerificationEntry], ...]:
-    """Returns up to `limit` pending (id, request) pairs for a manufacturer and its predecessors,
-    oldest first. `after` is the id of a request, which may have been answered since."""
+    """Returns a page of unanswered verification requests to a manufacturer or the members that it
+    succeeded, as (id, request) pairs, oldest first. `after` is the last id on the previous page."""
     last = verification(state, after) if after else None
 
     def cursors(member: str) -> Iterator[bytes]:

@@ -1,7 +1,7 @@
 """Queries about the goods that a recall covers: who has them, and how much went to patients.
 
-All recall figures come from here. They are read from holdings and the dispensing index, so the cost
-depends on the number of lots and members rather than packs.
+All recall figures come from here. They are read from the stock totals per lot and the dispensing
+index, so the cost depends on the number of lots and members rather than packs.
 """
 
 from collections.abc import Iterator
@@ -22,11 +22,11 @@ LOTS_READ_MAX: Final = 10_000
 TO_PATIENTS: Final = ("administered", "dispensed")
 LAST: Final = (1 << 63) - 1
 _PIECE: Final = 10**-EXPONENT_MIN
-"""One piece, in millionths."""
+"""One serialized item expressed in millionths, the scale in which amounts are added."""
 
 
 class DispensingCursor(NamedTuple):
-    """A cursor into a recall's dispensings: event `number` of the `lot` covered at `position`."""
+    """A pagination cursor: the last lot and event read, and the lot's position in `covered`."""
 
     position: int
     lot: str
@@ -67,8 +67,8 @@ class Progress(NamedTuple):
 def covered(
     state: StateReader, recall: bytes, position: int = 0
 ) -> Iterator[tuple[int, CoveredEntry]]:
-    """Yields (position, entry) for a recall's scope and then its derived lots, from `position`
-    on."""
+    """Yields (index, entry) for each recalled lot or product, then for the lots made from them.
+    Starts at the index `position`."""
     prefix = RECALL_COVERED.prefix_for(recall)
     after = RECALL_COVERED.key(recall, position - 1) if position else b""
     for key, raw in state.scan(prefix, after):
@@ -78,8 +78,8 @@ def covered(
 def covered_lots(
     state: StateReader, recall: bytes, position: int = 0, after: str = ""
 ) -> Iterator[tuple[int, str]]:
-    """Yields (position, lot) for each distinct lot that a recall covers, after the lot `after` at
-    `position`."""
+    """Yields (index, lot) for each distinct lot that a recall covers, expanding products into lots.
+    Resumes after the lot named `after`, at the index `position` of `covered`."""
     entry = RECALL.get(decoded(state), recall)
     scope = () if entry is None else entry.scope
     for at, each in covered(state, recall, position):
@@ -91,15 +91,15 @@ def covered_lots(
 
 
 def dispensers(state: StateReader, lot: str) -> Iterator[tuple[str, int]]:
-    """Yields each member that dispensed part of a lot, with its number of events."""
+    """Yields (member, number of dispensing events) for each member that dispensed from a lot."""
     prefix = DISPENSING_COUNT.prefix_for(lot)
     for key, raw in state.scan(prefix):
         yield key[len(prefix) :].decode("ascii"), DISPENSING_COUNT.decode(raw).number
 
 
 def progress_of(state: StateReader, recall: bytes) -> tuple[tuple[Progress, ...], bool]:
-    """Returns the progress of each member that has or had recalled goods or has acknowledged,
-    sorted by id, and whether the lots were truncated."""
+    """Returns the recall progress of each affected or acknowledging member, sorted by id, and a
+    flag that is True if lots beyond `LOTS_READ_MAX` were left out."""
     found: dict[str, _Figures] = {}
     cut = False
     for examined, (_, lot) in enumerate(covered_lots(state, recall)):
@@ -128,7 +128,7 @@ class _Figures:
 
     def __init__(self) -> None:
         self.held: dict[str, int] = {}
-        """Millionths by unit."""
+        """The recalled goods in stock or in transit, in millionths of each unit."""
         self.dispensed: dict[str, int] = {}
         self.dispensings = 0
 

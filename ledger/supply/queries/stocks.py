@@ -28,7 +28,7 @@ class Stock(NamedTuple):
 
 
 def stocks(state: StateReader, item_class: str, now_ms: int) -> tuple[Stock, ...]:
-    """Returns all stocks of a lot or product at `now_ms`, sorted. Reads every lot and location."""
+    """Returns the stock of a lot or product by expiry and location. Reads all of its lots."""
     reader = decoded(state)
     found: dict[str, Stock] = {}
     for lot in lots_of(state, (item_class,)):

@@ -48,13 +48,13 @@ from ledger.supply.queries.quality import is_open
 
 EVENTS_SHOWN: Final = 16
 QUARANTINES_SHOWN_MAX: Final = 16
-"""The maximum number of quarantines returned per subject."""
+"""The maximum number of quarantines returned for one item, lot or product."""
 
 
 class Reason(NamedTuple):
-    """The reason for a quality hold on `subject`. `reason` comes from a quarantine or a report, or
-    is the adverse term in the custodian's event. `source` is the recalled lot or product that the
-    subject was made from. Fields that do not apply are None."""
+    """Why the item or class `subject` is on quality hold. `reason` is the one given in a quarantine
+    or suspect report, or an event's term such as `damaged`. `source` is the recalled lot or product
+    that the subject was made from. Fields that do not apply are None."""
 
     hold: Hold
     subject: str
@@ -176,7 +176,7 @@ def _marked(state: DecodedState, subject: str, holds: int) -> Iterator[Reason]:
 
 
 def _reported(state: DecodedState, subject: str) -> Reason:
-    """Returns the suspect report on `subject`, without details if it concerned a container."""
+    """Returns the reason for a suspect hold, without details if a container passed it on."""
     report = SUSPECT_HOLD.get(state, subject)
     if report is None or not is_open(state, report):
         return Reason("suspect", subject)

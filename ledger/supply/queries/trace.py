@@ -32,7 +32,7 @@ from ledger.state import StateReader, decoded
 from ledger.supply.naming import names_in
 
 STEPS_MAX: Final = 512
-"""The maximum number of steps in a trace, across all legs."""
+"""The maximum number of events in a trace, across all items and lots that it follows."""
 TRANSFORMATIONS_MAX: Final = 8
 """The maximum number of consecutive transformations followed in either direction."""
 LEGS_MAX: Final = 128
@@ -46,7 +46,7 @@ ActionAt = Callable[[Hash, int], SupplyCapture | None]
 
 
 class Step(Record, frozen=True):
-    """An event of the traced item (`level` 0) or of one of its containers (1 is the innermost)."""
+    """One event in a trace. `level` is 0 for the item's own event, 1 for its container's, etc."""
 
     number: EventNumber
     subject: str
@@ -55,14 +55,14 @@ class Step(Record, frozen=True):
 
 
 Way = Literal["itself", "origin", "outcome"]
-"""A leg's relation to the trace: the traced item, an input that it came from, or an output."""
+"""How a `Leg` relates to the traced item: the item itself, an input to it, or made from it."""
 
 
 class Leg(Record, frozen=True):
-    """The `steps` of one item or lot, in chain order.
+    """The part of a trace that lists the events of one item or lot, in chain order.
 
-    The first leg is the traced item. Every other leg is an origin or an outcome of leg number `of`.
-    `cut` is true if steps or branches were omitted.
+    The first leg is the traced item. Every other leg is an input or output of the leg at index
+    `of`. `cut` is true if events or related goods were omitted.
     """
 
     subject: str
@@ -73,8 +73,9 @@ class Leg(Record, frozen=True):
 
 
 class Trace(Record, frozen=True):
-    """A trace. `cut` is true if anything was omitted. If the first leg was truncated, `after` is
-    the number of its last step, from which another trace can continue."""
+    """The history of an item or lot and of related goods, with one `Leg` each. `cut` is true if
+    anything was omitted. If the first leg was truncated, `after` is the event number to resume at.
+    """
 
     legs: Annotated[tuple[Leg, ...], Meta(min_length=1, max_length=LEGS_MAX)]
     cut: bool
@@ -83,8 +84,8 @@ class Trace(Record, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class _Packing:
-    """A stay in `container`, from event `start` to event `end` inclusive. `emptied` is true if it
-    ended because the whole container was emptied."""
+    """A period that an item spent in `container`, from event `start` to event `end` inclusive.
+    `emptied` is true if it ended because the whole container was emptied."""
 
     container: str
     start: int
@@ -112,7 +113,7 @@ class _Tracer:
     _seen: set[str] = field(default_factory=set)
 
     def trace(self, subject: str, after: int) -> Trace:
-        """Traces an item or lot, and then its branches breadth-first."""
+        """Traces an item or lot, then the goods linked to it by transformations."""
         self._seen.add(subject)
         waiting = deque([_Branch(subject, "itself", 0, 0)])
         while waiting:
@@ -123,7 +124,7 @@ class _Tracer:
         return Trace(tuple(self.legs), self.cut, last)
 
     def _leg(self, branch: _Branch, after: int) -> list[_Branch]:
-        """Adds the leg of one item or lot, and returns its branches."""
+        """Traces one item or lot, and returns the inputs and outputs to trace next."""
         steps: dict[int, Step] = {}
         self._follow(branch.subject, 0, _Packing("", after + 1, _FOREVER, emptied=False), steps)
         kept = tuple([steps[number] for number in sorted(steps)][: self.left])
@@ -176,7 +177,7 @@ class _Tracer:
     def _packings(
         self, subject: str, history: History, first: int, last: int
     ) -> Iterator[_Packing]:
-        """Yields the item's stays in containers, from event `first` to event `last`."""
+        """Yields the periods that an item spent in containers between events `first` and `last`."""
         inside = self._inside_before(subject, history, first)
         for number, event in self._events(subject, history, first, last):
             if not _moves(event) or event.parent == subject:
@@ -200,8 +201,8 @@ class _Tracer:
         return None
 
     def _ended(self, container: str, start: int, last: int) -> _Packing:
-        """Returns a stay in a container. It may end before `last`, because an event that empties a
-        whole container does not name the items."""
+        """Returns an item's period in `container` from event `start` to `last`, or to an earlier
+        event that emptied the container. Such an event is not in the item's own history."""
         history = history_of(self.state, container)
         if history is not None and self._was_emptied(container):
             for number, event in self._events(container, history, start + 1, last):
@@ -225,8 +226,8 @@ class _Tracer:
                 yield number, event
 
     def _beyond(self, subject: str, step: Step, way: Way) -> Iterator[tuple[str, Way]]:
-        """Yields the other side of an item's transformation. Origins are followed only to their
-        origins, and outcomes only to their outcomes."""
+        """Yields the inputs of a transformation that made `subject`, or the outputs of one that
+        consumed it. The trace never reverses its direction, `way`."""
         event = step.event
         action = self.action_at(event.transaction, event.action_index)
         if action is None:
@@ -241,8 +242,8 @@ class _Tracer:
 
 
 def trace(state: StateReader, subject: str, action_at: ActionAt, after: int = 0) -> Trace | None:
-    """Traces an item or lot after event `after`, in up to `STEPS_MAX` steps. None if it is
-    unknown."""
+    """Traces an item or lot through up to `STEPS_MAX` events, starting after event number `after`.
+    Returns None if it is unknown."""
     base = decoded(state)
     if history_of(base, subject) is None:
         return None
