@@ -75,7 +75,7 @@ def result_tree(results: Sequence[Result]) -> MerkleTree:
 
 
 def result_root(results: Sequence[Result]) -> bytes:
-    """Returns the root of `result_tree`, with a fast path for blocks without rejections."""
+    """Returns the Merkle root of a block's transaction results; faster if none was rejected."""
     if results.count(OK) == len(results):
         return root_of_equal(_OK_LEAF, len(results))
     return result_tree(results).root

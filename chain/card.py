@@ -52,7 +52,7 @@ def card_fingerprint(member: Member) -> str:
 
 
 def check_card(card: Card, field: str) -> None:
-    """Raises `InvalidMessage`, pointing below `field`, unless the card is valid and signed."""
+    """Raises `InvalidMessage` unless the card is valid and signed. `field` prefixes error paths."""
     check_card_content(card, field)
     check_card_signatures(card, field)
 

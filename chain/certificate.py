@@ -20,14 +20,14 @@ class Commit(Record, frozen=True, tag="commit"):
 
 
 class Seal(Record, frozen=True):
-    """One validator's signature over a `Commit`."""
+    """One validator's signature over a `Commit` (a commit seal, unrelated to encryption)."""
 
     validator: MemberId
     signature: Signature
 
 
 class Certificate(Record, frozen=True):
-    """A quorum of commit seals for one (height, view, block), ordered by validator."""
+    """A quorum of signatures over the same `Commit` vote, ordered by validator."""
 
     height: Height
     view: Unsigned
@@ -40,8 +40,8 @@ CERTIFICATE: Final = Codec[Certificate](Certificate, name="certificate", bytes_m
 
 
 def check_certificate_shape(certificate: Certificate, validators: ValidatorSet) -> None:
-    """Raises `InvalidMessage` unless the seals are a sorted quorum of distinct validators. Does not
-    verify signatures."""
+    """Raises `InvalidMessage` unless the certificate's signers are sorted, distinct and form a
+    quorum of `validators`. Does not verify their signatures."""
     names = [seal.validator for seal in certificate.seals]
     if names != sorted(set(names)):
         raise InvalidMessage("certificate.order", "certificate.seals", "must be sorted and unique")
@@ -61,7 +61,7 @@ def check_certificate_shape(certificate: Certificate, validators: ValidatorSet) 
 def check_certificate(
     certificate: Certificate, validators: ValidatorSet, genesis_hash: bytes
 ) -> None:
-    """Raises `InvalidMessage` unless a quorum of `validators` signed and every seal is valid."""
+    """Raises `InvalidMessage` unless a quorum of `validators` signed and all signatures verify."""
     check_certificate_shape(certificate, validators)
     signed = payload(
         genesis_hash,

@@ -108,9 +108,9 @@ def cause_of(error: msgspec.ValidationError) -> tuple[str, str]:
 
 
 def field_pointer(shape: Any, path: str, name: str, packed: bytes = b"") -> str:
-    """Converts a msgspec index path such as "[2][0]" into field names below `name`.
+    """Converts a msgspec error path such as "[2][0]" to a dotted field path starting with `name`.
 
-    If `shape` is a union, the names depend on the value, which must be passed as `packed`.
+    If the type `shape` is a union, pass the encoded value as `packed` to select the variant.
     """
     return "".join((name, *_field_names(_type_info(shape), path, packed))).lstrip(".")
 
@@ -163,7 +163,7 @@ def _items(packed: bytes) -> list[bytes]:
 
 
 def _resolve(kind: inspect.Type, items: list[bytes]) -> inspect.Type:
-    """Strips annotations from `kind`; for a union, returns the member that matches `items`."""
+    """Unwraps an annotated type. For a union, picks the variant whose tag is `items[0]`."""
     while isinstance(kind, inspect.Metadata):
         kind = kind.type
     if isinstance(kind, inspect.UnionType) and items:

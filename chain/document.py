@@ -27,7 +27,7 @@ def to_document(value: Any) -> Any:
 def from_document(
     shape: type[T], document: Any, field: str = "", *, ignore_unknown: bool = False
 ) -> T:
-    """Converts JSON data to `shape`. Raises `InvalidMessage` with a pointer to the first bad field.
+    """Converts JSON data to the type `shape`. Raises `InvalidMessage` naming the first bad field.
 
     Unknown fields are errors unless `ignore_unknown` is set, which is only for API responses.
     """
@@ -53,7 +53,7 @@ _TYPES: Final[dict[Any, inspect.Type]] = {}
 
 
 def _type_info(shape: Any) -> inspect.Type:
-    """Returns `inspect.type_info(shape)` from a cache, which the program's types bound."""
+    """Returns `inspect.type_info(shape)`, cached. The cache has one entry for each type."""
     if shape not in _TYPES:
         _TYPES[shape] = inspect.type_info(shape)
     return _TYPES[shape]

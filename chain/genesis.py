@@ -69,7 +69,7 @@ class Parameters(Record, frozen=True):
 
 
 class Range(NamedTuple):
-    """The inclusive range and the description of a parameter."""
+    """A consortium parameter's lowest and highest allowed values, and its description."""
 
     lowest: int
     highest: int

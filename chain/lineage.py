@@ -34,9 +34,10 @@ Lineage = Annotated[tuple[LineageStep, ...], Meta(max_length=LINEAGE_MAX)]
 def check_certified(
     header: Header, certificate: Certificate, lineage: Sequence[LineageStep], genesis: Genesis
 ) -> ValidatorSet:
-    """Verifies `certificate` and the lineage, and returns the validator set of the header's height.
+    """Verifies that a quorum signed `header`, and returns the validator set of its height.
 
-    Raises `InvalidMessage` (`lineage.*`, `certificate.*`) if verification fails.
+    `lineage` lists the validator set changes since genesis. Raises `InvalidMessage` (`lineage.*`,
+    `certificate.*`) if verification fails.
     """
     validators, height = genesis.validators, 0
     for index, step in enumerate(lineage):

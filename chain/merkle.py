@@ -63,10 +63,10 @@ class MerkleTree:
 
 
 def verify_path(leaf: bytes, sides: int, path: Sequence[bytes], root: bytes) -> bool:
-    """Returns whether hashing `leaf` along `path`, on the given `sides`, yields `root`.
+    """Returns whether the audit `path` proves that `leaf` is in the tree with this `root`.
 
-    RFC 9162 §2.1.3.2 derives the sides from the leaf index and the tree size. Several sizes give
-    the same sides, so an unsigned size could be altered without detection. The sides cannot.
+    Bit i of `sides` is set if sibling i is on the left. RFC 9162 §2.1.3.2 uses the leaf index and
+    tree size instead, but an unsigned size could be altered without detection.
     """
     if sides >> len(path):
         return False

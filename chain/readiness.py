@@ -13,8 +13,8 @@ from chain.types import MemberId, Milliseconds, PublicKey, RulesVersion, Signatu
 
 
 class Readiness(Record, frozen=True):
-    """A claim that the node of `member` has `consensus_key`, the chain up to `height` and the rules
-    up to `rules_version`. `at_ms` is the later of the node's clock and the chain's time."""
+    """A node's claim that it has `consensus_key`, stores the chain up to `height` and supports
+    rules up to `rules_version`. `at_ms` is the later of its clock and the chain's time."""
 
     member: MemberId
     consensus_key: PublicKey
@@ -34,14 +34,14 @@ READINESS: Final = Codec[Readiness](Readiness, name="readiness", bytes_max=512)
 
 
 def sign_readiness(readiness: Readiness, key: SigningKey, genesis_hash: bytes) -> SignedReadiness:
-    """Signs `readiness` with `key`, which must be the key that it names."""
+    """Signs a readiness statement. `key` must match the statement's `consensus_key`."""
     assert readiness.consensus_key == key.public, "the statement must name the signing key"
     signature = key.sign(genesis_hash, Domain.READINESS, READINESS.encode(readiness))
     return SignedReadiness(readiness, signature)
 
 
 def check_readiness(signed: SignedReadiness, genesis_hash: bytes) -> None:
-    """Raises `InvalidMessage` unless the named key signed the statement for this network."""
+    """Raises `InvalidMessage` unless the statement's `consensus_key` signed it for this network."""
     canonical = READINESS.encode(signed.readiness)
     message = payload(genesis_hash, Domain.READINESS, canonical)
     if not verify(signed.readiness.consensus_key, signed.signature, message):

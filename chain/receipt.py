@@ -24,8 +24,8 @@ Path = Annotated[tuple[Hash, ...], Meta(max_length=32)]
 
 
 class Receipt(Record, frozen=True):
-    """The proof for one encoded `SignedTransaction`. A transaction and its result have the same
-    index, so both Merkle paths share `sides` (see `chain.merkle`)."""
+    """Proof that a transaction was committed with `result`. The bit mask `sides` says which
+    siblings are on the left, and applies to both Merkle paths (see `chain.merkle`)."""
 
     transaction: Annotated[bytes, Meta(max_length=TRANSACTION_BYTES_MAX + 128)]
     result: Result

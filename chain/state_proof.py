@@ -28,8 +28,8 @@ _Siblings = Annotated[
 
 
 class StateProof(Record, frozen=True):
-    """The pairs in a key's `bucket`, and for each level from the bucket up, the concatenated
-    digests of its `siblings`."""
+    """A Merkle proof for one state key. `bucket` is the tree leaf that would contain the key, and
+    `siblings` has the concatenated sibling digests of each level, from the bottom up."""
 
     bucket: Annotated[bytes, Meta(max_length=BUCKET_BYTES_MAX)]
     siblings: Annotated[tuple[_Siblings, ...], Meta(max_length=LEVELS_MAX)]
@@ -46,7 +46,7 @@ def bucket_index(key_digest: bytes, levels: int) -> int:
 
 
 def verify_state_proof(proof: StateProof, key: bytes, root: bytes) -> bytes | None:
-    """Returns SHA-256 of the value of `key` under `root`, or None if the key is absent.
+    """Verifies `proof` against a state root. Returns the value's SHA-256, or None if absent.
 
     Raises `InvalidMessage` (`state_proof.*`) if the proof is invalid.
     """

@@ -98,7 +98,7 @@ def approval_payload(
 
 
 def check_shape(transaction: Transaction) -> None:
-    """Runs the checks that need no state. Raises `InvalidMessage` if one fails."""
+    """Raises `InvalidMessage` for duplicate attachments or co-signers, or a bad co-signer key."""
     hashes = [attachment.hash for attachment in transaction.attachments]
     if len(set(hashes)) != len(hashes):
         raise InvalidMessage("transaction.repeated_attachment", "attachments")

@@ -51,7 +51,7 @@ class ValidatorSet:
     """The validators of one height, ordered by member ID. Each has one vote."""
 
     def __init__(self, validators: tuple[Validator, ...]) -> None:
-        """Raises `InvalidMessage` if the set is empty or has duplicates or invalid keys."""
+        """Builds the set. Raises `InvalidMessage` if it is empty or has duplicates or bad keys."""
         ordered = tuple(sorted(validators, key=lambda validator: validator.member))
         if not 1 <= len(ordered) <= VALIDATORS_MAX:
             raise InvalidMessage("validators.count", "validators", "between 1 and 100")

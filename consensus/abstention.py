@@ -16,12 +16,12 @@ HEIGHTS_BEYOND = 2
 
 
 def statuses_needed(validators: ValidatorSet) -> int:
-    """Returns how many other validators must prove their tip before the end is known."""
+    """Returns how many other validators must report their tip to fix when an abstention ends."""
     return validators.n - validators.quorum + validators.f + 1
 
 
 class Abstention:
-    """Collects proven tips. The end is fixed once enough are known, so it cannot keep moving."""
+    """Determines the height at which a replica that lost its vote record may vote again."""
 
     def __init__(self, me: str) -> None:
         self._me = me
@@ -45,12 +45,12 @@ class Abstention:
             self.ends_at = max(heights) + HEIGHTS_BEYOND
 
     def reach(self, before: Tip, tip: Tip) -> bool:
-        """Advances from `before` to `tip`, and returns whether the abstention is over.
+        """Handles the tip moving from `before` to `tip`, and returns whether voting may resume.
 
-        A change of validators invalidates the proofs, so counting restarts. The abstention cannot
-        have ended just before such a change: a quorum of the old set decided it, so an honest
-        validator among those counted had a tip at most one height below it, which puts the end
-        above it.
+        If the validator set changed, the tips reported by peers are discarded and counting
+        restarts. The abstention cannot have ended just before such a change: a quorum of the old
+        set decided it, so one of the counted honest validators had a tip at most one height below
+        it, and the abstention ends above it.
         """
         if before.validators != tip.validators:
             self._proven.clear()
@@ -58,5 +58,5 @@ class Abstention:
         return self.is_over(tip.header.height)
 
     def is_over(self, tip_height: int) -> bool:
-        """Returns whether the local tip is at least two heights above the highest proven tip."""
+        """Returns whether the local tip is at least two above the highest that peers reported."""
         return self.ends_at is not None and tip_height >= self.ends_at

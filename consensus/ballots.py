@@ -73,7 +73,7 @@ class Ballots:
         return sorted(at for member, at in self._views.items() if at > view and member != me)
 
     def prepares(self, view: int, block_hash: bytes) -> tuple[SignedPrepare, ...]:
-        """Returns the Prepares for this exact proposal, ordered by validator."""
+        """Returns the Prepares for `block_hash` in `view`, ordered by validator."""
         return tuple(
             SignedPrepare(member, signed.signature)
             for member, signed in sorted(self._slots[Prepare].items())
@@ -81,7 +81,7 @@ class Ballots:
         )
 
     def voters(self, kind: type[Prepare | Commit], view: int, block_hash: bytes) -> set[str]:
-        """Returns the validators whose vote of `kind` is for this exact proposal."""
+        """Returns the validators that cast a vote of `kind` for `block_hash` in `view`."""
         slots = self._slots[kind]
         return {member for member, signed in slots.items() if _votes_for(signed, view, block_hash)}
 
@@ -103,8 +103,7 @@ class Ballots:
         )
 
     def certificate(self) -> Certificate | None:
-        """Returns a quorum of Commits for one (view, hash) in any view, if there is one (rule
-        5)."""
+        """Returns a certificate if a quorum sent Commits for the same view and block (rule 5)."""
         commits = self._slots[Commit]
         if len(commits) < self._validators.quorum:
             return None

@@ -21,8 +21,7 @@ class _Verdict:
 
 
 class Candidates:
-    """Candidate blocks for the height after `tip`, by hash. The caller bounds them with
-    `retain`."""
+    """The blocks proposed for the next height, by hash. Call `retain` to drop unneeded ones."""
 
     def __init__(self, tip: Tip, timing: Timing, emit: Callable[[Effect], None]) -> None:
         self._tip = tip
@@ -56,14 +55,14 @@ class Candidates:
         self._verdicts[block_hash] = _Verdict(ok=True, fresh=True)
 
     def record_verdict(self, block_hash: bytes, ok: bool) -> None:  # noqa: FBT001 - the verdict is the argument
-        """Records the response to `Validate`, unless no validation is pending."""
+        """Records whether a block is valid. Does nothing unless its validation was requested."""
         fresh = self._checking.pop(block_hash, None)
         if fresh is not None:
             self._verdicts[block_hash] = _Verdict(ok, fresh)
 
     def check(self, block_hash: bytes, now: float, *, fresh: bool) -> bool | None:
-        """Returns whether the block is valid. If unknown, requests it or its validation and returns
-        None."""
+        """Returns whether the block is valid, or None while it is being fetched or validated. If
+        `fresh` is set, its timestamp must also agree with the local clock."""
         verdict = self._verdicts.get(block_hash)
         if verdict is not None:
             if verdict.ok and (verdict.fresh or not fresh):

@@ -19,8 +19,8 @@ PASSED_OVER_BLOCKS: Final = 2
 
 
 class WatchedTransaction(NamedTuple):
-    """An admissible transaction of `member` that has been waiting since `received_s`. Lower lanes
-    have priority; `weight` is in the ledger's unit."""
+    """A pending transaction that the primary could include, waiting since `received_s`. A lower
+    `lane` number means a higher priority."""
 
     id: bytes
     member: str
@@ -59,7 +59,7 @@ class _Watched:
 
 
 class CensorshipWatch:
-    """Watches the longest-waiting admissible transactions of each member."""
+    """Detects a primary that keeps leaving valid pending transactions out of its blocks."""
 
     def __init__(self, timeout_s: float = 5.0) -> None:
         self.timeout_s = timeout_s
@@ -69,7 +69,7 @@ class CensorshipWatch:
         self._passed: dict[bytes, _Watched] = {}
 
     def watch(self, transaction: WatchedTransaction) -> None:
-        """Starts watching a transaction that is next in line for its sender."""
+        """Starts checking whether blocks skip `transaction`, which must be its sender's next."""
         if (
             transaction.id not in self._watched
             and self._counts[transaction.member] < WATCHED_MEMBER_MAX
@@ -106,7 +106,7 @@ class CensorshipWatch:
                 self._pass_over(transaction_id, watched, block.proposer, now)
 
     def suspect(self, now: float) -> str | None:
-        """Returns a primary to replace, if any, at most once for each transaction and primary."""
+        """Returns a primary suspected of censorship, or None; once per skipped transaction."""
         for watched in self._passed.values():
             if (
                 watched.blocks >= PASSED_OVER_BLOCKS

@@ -12,9 +12,9 @@ from consensus.votes import VoteRecord
 
 
 class Persist(Value, frozen=True):
-    """Writes any unstored `blocks`, then `record`, and syncs. A failure stops the node.
+    """Writes new `blocks` and then the vote `record` to disk and syncs. A failure stops the node.
 
-    `keep` names previously stored blocks that the record still needs. All others may be deleted.
+    `keep` has the hashes of stored blocks that the record still needs. Others may be deleted.
     """
 
     record: VoteRecord
@@ -72,7 +72,7 @@ class CatchUp(Value, frozen=True):
 
 
 class PollPeers(Value, frozen=True):
-    """Asks peers whether this height has been decided, although nothing proves that it has."""
+    """Asks peers whether they have decided the current height, in case this node missed it."""
 
 
 class SendDecided(Value, frozen=True):

@@ -49,7 +49,7 @@ class Evidence(Record, frozen=True):
 
     @property
     def slot(self) -> bytes:
-        """The encoded height, view and kind. At most one pair is kept for each author and slot."""
+        """The encoded height, view and kind of the votes. It identifies an author's offense."""
         message = self.first.message
         position = message.height.to_bytes(8, "big") + message.view.to_bytes(8, "big")
         return position + bytes([_KINDS.index(type(message))])
@@ -79,7 +79,8 @@ class EvidenceLog:
         self._found: dict[str, set[_Slot]] = {}
 
     def observe(self, signed: Signed) -> Evidence | None:
-        """Returns the evidence that `signed` completes, once per (author, kind, height, view)."""
+        """Records `signed`. Returns evidence if it conflicts with an earlier vote, but only once
+        for each author, kind, height and view."""
         vote = _vote(signed)
         if vote is None:
             return None
@@ -94,8 +95,7 @@ class EvidenceLog:
         return Evidence(first, vote)
 
     def forget_from(self, height: int) -> None:
-        """Forgets messages for `height` and above, which the outgoing validator set had
-        verified."""
+        """Forgets messages from `height` on, as they were verified with an old validator set."""
         for slots in self._authors.values():
             for slot in [slot for slot in slots if slot[1] >= height]:
                 del slots[slot]

@@ -48,7 +48,7 @@ class Voter:
 
     `view` is the highest view in its messages for this height; `vote` and `vote_view` describe its
     latest vote. `height`, `phase` and `hears` (the validators it is directly connected to) come
-    from its latest Status.
+    from its latest Status heartbeat.
     """
 
     member: str
@@ -120,7 +120,7 @@ def explain(
 
 
 def _waiting_for(state: HeightState, phase: Stage, *, work_pending: bool) -> Waiting:
-    """Returns the next step that the height needs."""
+    """Returns what the replica is waiting for before it can decide the current height."""
     if state.finalizing:
         return "disk"
     if phase == "observing" and state.certificate is not None:
@@ -201,7 +201,7 @@ OWN_CANDIDATES_MAX: Final = 4
 
 
 def usage(state: HeightState, future: FutureVotes) -> tuple[Usage, ...]:
-    """Returns the usage of a replica's tables, which is O(n) (docs/consensus.md, rule 27)."""
+    """Returns how many votes and blocks a replica stores, with their O(n) limits (rule 27)."""
     n = state.tip.validators.n
     kinds = len(DOMAINS) - 1  # Status messages are never buffered
     candidates_max = VALIDATOR_CANDIDATES_MAX * n + OWN_CANDIDATES_MAX

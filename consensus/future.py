@@ -14,7 +14,7 @@ HEIGHTS_AHEAD_MAX: Final = 10
 
 
 class FutureVotes:
-    """Stores the packet with the highest view for each (height, validator, kind)."""
+    """Buffers votes for later heights, keeping the highest view per height, validator and kind."""
 
     def __init__(self) -> None:
         self._packets: dict[int, dict[tuple[str, type[Message]], Packet]] = {}
@@ -32,10 +32,10 @@ class FutureVotes:
             slots[key] = packet if keep_block else Packet(packet.signed, None)
 
     def reach(self, height: int, before: ValidatorSet, after: ValidatorSet) -> tuple[Packet, ...]:
-        """Returns the packets for `height` in arrival order, and drops those for lower heights.
+        """Removes and returns the packets for `height` in arrival order, dropping older ones.
 
-        Buffered packets were verified against the set `before`. If the set changed, only packets
-        whose signer has the same key in `after` are kept; retransmission replaces the rest.
+        `before` and `after` are the old and new validator sets. If they differ, only packets whose
+        signer has the same key in both are kept; peers retransmit the rest.
         """
         if before != after:
             self._packets = {

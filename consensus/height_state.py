@@ -33,8 +33,7 @@ from consensus.votes import Accepted, VoteRecord
 
 @dataclass(frozen=True, slots=True)
 class ProposalDue:
-    """A request to build a block for (height, view). Only a new view may start with an empty
-    one."""
+    """A request to build a block for (height, view). The block may be empty only after view 0."""
 
     height: int
     view: int
@@ -43,7 +42,7 @@ class ProposalDue:
 
 @dataclass(frozen=True, slots=True)
 class Proposal:
-    """The block that the primary of `view` proposed. `fresh` is false if it is re-proposed."""
+    """The block proposed in `view`. `fresh` is false if it was carried over from an older view."""
 
     view: int
     block_hash: bytes
@@ -128,7 +127,7 @@ class HeightState:
         return self.ballots.others_at(self.view, self.me) + 1 >= self.quorum
 
     def proposal_due(self, *, work_pending: bool) -> ProposalDue | None:
-        """Returns a request if this replica must propose a fresh block now (rules 2 and 8)."""
+        """Returns a request to build a block if this replica must propose one (rules 2 and 8)."""
         if not self.is_primary or self.has_proposed:
             return None
         if self.view == 0:
@@ -154,7 +153,8 @@ class HeightState:
         return is_own and (self.view > 0 or len(block.transactions) > 0)
 
     def keeps_old_proposer(self, certificate: Certificate | None, proposer: str) -> bool:
-        """Returns whether a later view decided the block of a replaced primary (rule 13)."""
+        """Returns whether `certificate` shows that, after a view change, a block was decided whose
+        `proposer` was no longer the primary (rule 13)."""
         if certificate is None or certificate.height != self.height or certificate.view == 0:
             return False
         return proposer != self.primary_of(certificate.view)
@@ -197,8 +197,8 @@ class HeightState:
             self.store_block(asked.prepared.block_hash, block)
 
     def required_certificate(self, now: float) -> PreparedCertificate | None:
-        """Returns the certificate whose block this view must re-propose, once a quorum of
-        ViewChanges is usable. Requests any prepared blocks that are missing (rule 8)."""
+        """Returns the prepared certificate whose block this view must re-propose, or None if there
+        is none or too few ViewChanges are usable. Requests missing prepared blocks (rule 8)."""
         for signed in self.ballots.view_changes(self.view):
             if signed.view_change.prepared is not None:
                 self.candidates.fetch(signed.view_change.prepared.block_hash, now)
@@ -236,8 +236,8 @@ class HeightState:
         return Packet(own, block) if block is not None else None
 
     def denied_votes(self, member: str, status: Status) -> tuple[Packet, ...]:
-        """Returns the votes of `member` that its own Status does not account for, which suggests
-        that its vote record is an old copy (rule 28)."""
+        """Returns the stored votes of `member` that its latest Status implies it never cast. This
+        suggests that its vote record was restored from an old copy (rule 28)."""
         if status.height != self.height or status.phase not in {"new", "view_change"}:
             return ()
         votes = [self.ballots.vote(kind, member) for kind in (ViewChange, Prepare, Commit)]
@@ -250,7 +250,7 @@ class HeightState:
         )
 
     def catch_up(self) -> CatchUp:
-        """Returns the `CatchUp` effect for this height's verified certificate."""
+        """Returns a request to download the block that this height's certificate decided."""
         certificate = self.certificate
         assert certificate is not None, "catching up requires a certificate"
         signers = (seal.validator for seal in certificate.seals if seal.validator != self.me)

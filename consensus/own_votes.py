@@ -47,7 +47,7 @@ def _prepares_of(
 
 
 def sealed_by(member: str, certificate: Certificate) -> Iterator[Commit]:
-    """Yields the Commit of `member` if the certificate contains its seal."""
+    """Yields the Commit vote of `member` if it is one of the certificate's signers."""
     if any(seal.validator == member for seal in certificate.seals):
         yield Commit(certificate.height, certificate.view, certificate.block_hash)
 
@@ -78,8 +78,8 @@ def rules_out(record: VoteRecord, vote: Message) -> bool:
 def _is_missing(
     vote: PrePrepare | NewView | Prepare | Commit, latest: Any, known_from: int
 ) -> bool:
-    """Returns whether `vote` differs from `latest` although its view is `known_from` or higher,
-    where the record is complete."""
+    """Returns whether the record lacks `vote`. `latest` is the recorded vote of the same kind, and
+    votes in views below `known_from` are never reported, as the record omits them."""
     is_latest = latest is not None and (latest.view, latest.block_hash) == (
         vote.view,
         vote.block_hash,

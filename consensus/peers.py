@@ -31,7 +31,7 @@ class Peers:
         self._asked_at: float | None = None
 
     def connect(self, member: str) -> None:
-        """Records a new connection. Drops the old Status, as a restart may reset its sequence."""
+        """Records a new connection and forgets the peer's last Status, as it may have restarted."""
         self._connected.add(member)
         self._lost_at.pop(member, None)
         self._status.pop(member, None)
@@ -52,7 +52,7 @@ class Peers:
         return tuple(sorted(self._connected))
 
     def lost_at(self, member: str) -> float | None:
-        """Returns when the connection was lost, or None if it is up or never was."""
+        """Returns when `member` disconnected, or None if it is connected or never connected."""
         return self._lost_at.get(member)
 
     def mark_alive(self, member: str, now: float) -> None:
@@ -88,8 +88,7 @@ class Peers:
         return sum(status is not None and status.height > height for status in statuses)
 
     def may_follow_hint(self, now: float) -> bool:
-        """Returns True at most once per `response_s`, to rate-limit reactions to unverified
-        hints."""
+        """Returns whether to act on a peer's unverified claim to be ahead (rate-limited)."""
         if self._asked_at is not None and now - self._asked_at < self._timing.response_s:
             return False
         self._asked_at = now
@@ -118,7 +117,7 @@ class Peers:
         return True
 
     def start_pushing(self, now: float) -> None:
-        """Starts the resend backoff for a proposal that was just broadcast."""
+        """Starts each peer's backoff timer for resending the block that was just proposed."""
         self._pushes.clear()
         interval_s = self._timing.retransmit_s
         for member in self._connected:

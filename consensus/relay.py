@@ -15,7 +15,7 @@ but a duplicate that took another route is not (ADR 0033)."""
 
 
 class RelayTable:
-    """Tracks which peers lack a link to which authors, and what was recently relayed."""
+    """Decides which peers need a consensus message relayed, as they have no link to its author."""
 
     def __init__(self, me: str) -> None:
         self._me = me

@@ -168,7 +168,7 @@ class Replica:
 
     @property
     def abstains_until(self) -> int | None:
-        """The height whose certificate ends the abstention, once it is known."""
+        """The height after which this abstaining replica may vote again, or None if unknown."""
         return self._abstention.ends_at if self._abstention is not None else None
 
     @property
@@ -179,7 +179,7 @@ class Replica:
 
     @property
     def proposal_due(self) -> ProposalDue | None:
-        """The block that the engine should build and pass to `propose`, if any (rules 2 and 8)."""
+        """A request for the engine to build a block and call `propose`, or None (rules 2, 8)."""
         return self._state.proposal_due(work_pending=self._work_pending) if self._can_vote else None
 
     def block(self, block_hash: bytes) -> Block | None:
@@ -193,7 +193,7 @@ class Replica:
         return explain(*known, work_pending=self._work_pending, abstains_until=until)
 
     def usage(self) -> tuple[Usage, ...]:
-        """Returns the usage and limits of this replica's tables."""
+        """Returns how many votes and blocks this replica stores, with their limits."""
         return usage(self._state, self._future)
 
     # Inputs.
@@ -266,7 +266,7 @@ class Replica:
         return self._apply_rules(now)
 
     def validated(self, block_hash: bytes, ok: bool, now: float) -> list[Effect]:  # noqa: FBT001
-        """Handles the response to `Validate`, unless it is no longer awaited."""
+        """Handles the engine's verdict on a block. A verdict that is not awaited is ignored."""
         self._state.candidates.record_verdict(block_hash, ok)
         return self._apply_rules(now)
 
@@ -327,7 +327,7 @@ class Replica:
         return self._apply_rules(now)
 
     def suspect_primary(self, primary: str, now: float) -> list[Effect]:
-        """Requests view 1 at the next height if the censoring `primary` would lead it (rule 21)."""
+        """Flags `primary` as censoring. If it leads the next height, requests view 1 (rule 21)."""
         self._suspected = primary
         return self._apply_rules(now)
 
@@ -417,14 +417,14 @@ class Replica:
             self._on_certificate(sender, status.tip)
 
     def _on_certificate(self, source: str, certificate: Certificate) -> None:
-        """Handles a peer's tip. Only a certificate for this exact height stops voting (rule 23)."""
+        """Handles a peer's tip certificate. One for the current height stops voting (rule 23)."""
         if certificate.height > self.height:
             self._emit(CatchUp(certificate, source))
         elif self._state.certificate is None:
             self._state.certificate, self._state.source = certificate, source
 
     def _detect_unrecorded_votes(self, votes: Iterable[Message]) -> None:
-        """Starts abstaining if the record rules out one of these votes with our key (rule 28)."""
+        """Stops voting if a vote signed with this node's key contradicts its record (rule 28)."""
         for vote in votes:
             is_recorded = (
                 self._signer.can_sign and self._abstention is None and not self._is_below_record
@@ -529,11 +529,10 @@ class Replica:
             state.candidates.fetch(state.certificate.block_hash, now)
 
     def _retry_catch_up(self, now: float) -> None:
-        """Unblocks a replica that has a certificate, and so no longer votes, but cannot finalize.
+        """Retries finalizing a certified block that is still missing or not yet validated.
 
-        The certificate's source may withhold the block while other validators have it and wait for
-        our vote. Or validation may be waiting for attachments, which a certified block does not
-        need.
+        The replica no longer votes at this height, so it must not wait forever. The peer that sent
+        the certificate may be withholding the block, or validation may be waiting for attachments.
         """
         state, certificate = self._state, self._state.certificate
         assert certificate is not None, "catching up requires a certificate"
@@ -556,8 +555,7 @@ class Replica:
         return has_jumped
 
     def _repropose(self, now: float) -> bool:
-        """Re-proposes a prepared block in a new view (rule 8). See `proposal_due` for fresh
-        ones."""
+        """As a new primary, re-proposes the block prepared in an earlier view, if any (rule 8)."""
         state = self._state
         if state.view == 0 or not state.is_primary or state.has_proposed or not self._can_vote:
             return False
@@ -636,8 +634,8 @@ class Replica:
 
     @property
     def _can_vote(self) -> bool:
-        """Whether voting is safe. It is not for an observer, while abstaining, below the height of
-        the vote record, or once this height has a certificate."""
+        """Whether voting is safe. False for an observer, during an abstention, while the chain is
+        behind the vote record, or once this height has a certificate."""
         return (
             self._signer.can_sign
             and self._abstention is None
@@ -664,7 +662,7 @@ class Replica:
         return signed
 
     def _retransmissions(self) -> tuple[Packet, ...]:
-        """Returns this view's own messages (rule 11). `_resend_missing` adds blocks on demand."""
+        """Returns this replica's messages in this view, without blocks, to resend (rule 11)."""
         own = self._state.own
         return tuple(Packet(own[kind], None) for kind in _RESENT if kind in own)
 
@@ -672,8 +670,7 @@ class Replica:
         return self._signer.status(self._state, self._phase, self._peers.connected)
 
     def _broadcast_status(self, now: float) -> None:
-        """Broadcasts a Status. The view 0 primary repeats it sooner, as backups watch for
-        silence."""
+        """Broadcasts a Status and schedules the next, which is sooner for the view 0 primary."""
         is_watched = self.view == 0 and self._state.is_primary
         interval_s = self._timing.primary_status_s if is_watched else self._timing.status_s
         self._timers.status = now + interval_s

@@ -30,7 +30,7 @@ class Tip:
         return self.header.hash
 
     def extended_by(self, block: Block) -> bool:
-        """Returns whether the header's position, time, validators and proposer follow this tip."""
+        """Returns whether the header of `block` makes it a valid successor of this tip."""
         header = block.header
         return (
             header.chain_id == self.header.chain_id

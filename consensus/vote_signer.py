@@ -20,7 +20,6 @@ class VoteSigner:
     """Signs messages for `me` with the key of the current height."""
 
     def __init__(self, me: str, signer: Signer, first_sequence: int) -> None:
-        """Numbers Status messages from `first_sequence`."""
         self.me = me
         self._signer = signer
         self._sequence = first_sequence

@@ -25,7 +25,7 @@ class FairBudget:
 
     @classmethod
     def among(cls, total: int, owners: Iterable[Hashable]) -> "FairBudget":
-        """Returns a budget in which each occurrence of an owner in `owners` uses one unit."""
+        """Returns a budget of `total` units, with one unit charged for each item in `owners`."""
         budget = cls(total)
         for owner in owners:
             budget.take((owner,), 1)
@@ -37,15 +37,15 @@ class FairBudget:
         return self._used.get((), 0)
 
     def used_by(self, path: Path) -> int:
-        """Returns the amount used under `path`."""
+        """Returns the amount used by the party or user that `path` identifies."""
         return self._used.get(path, 0)
 
     def usage(self, name: str, filled_by: Producer) -> Usage:
-        """Returns the budget's usage report."""
+        """Returns a report, labeled `name`, of how much of the budget is used and its limits."""
         return Usage(name, filled_by, self.used, self.total // 2, self.total)
 
     def available(self, path: Path) -> int:
-        """Returns how much more `path` may take now. The result can be negative."""
+        """Returns how much more the party or user at `path` may take. It can be negative."""
         part, used = self.total, self._used.get((), 0)
         for prefix in _prefixes(path)[1:]:
             own = self._used.get(prefix, 0)
@@ -53,8 +53,7 @@ class FairBudget:
         return part - used
 
     def take(self, path: Path, amount: int) -> None:
-        """Charges `amount` to `path` unconditionally. Check `available` first to enforce the
-        limit."""
+        """Charges `amount` to the party or user at `path`, even if it exceeds `available`."""
         for prefix in _prefixes(path):
             used = self._used.get(prefix, 0) + amount
             if used:
@@ -63,7 +62,7 @@ class FairBudget:
                 self._used.pop(prefix, None)
 
     def give_back(self, path: Path, amount: int) -> None:
-        """Returns `amount` from the share of `path` to the budget."""
+        """Releases `amount` that was charged to the party or user at `path`."""
         self.take(path, -amount)
 
 

@@ -1,4 +1,4 @@
-"""A fair queue."""
+"""A queue that serves its producers in turn, so that none can starve the others."""
 
 from collections import deque
 from collections.abc import Hashable

@@ -1,4 +1,4 @@
-"""A bounded table with fair eviction."""
+"""A size-limited table that, when full, evicts from the owner with the most entries."""
 
 from collections import OrderedDict
 from collections.abc import Hashable, Iterator

@@ -1,4 +1,4 @@
-"""Usage reports for bounded tables and queues."""
+"""Reports of how full a node's size-limited tables and queues are."""
 
 from collections.abc import Callable, Iterable, Iterator
 from enum import Flag, auto
@@ -17,8 +17,8 @@ class Producer(Flag):
 
 
 class Usage(NamedTuple):
-    """The usage of one table, in the table's own unit. `used` never exceeds `limit`, and no single
-    producer gets more than `share`."""
+    """How full one size-limited table or queue is, in its own unit (such as entries or bytes).
+    `limit` is the capacity, and `share` the most that a single producer may use."""
 
     name: str
     filled_by: Producer
@@ -33,13 +33,14 @@ class Usage(NamedTuple):
 
 
 class Tables:
-    """A registry of a node's bounded tables. Iterating over it yields their current usage."""
+    """A registry of a node's size-limited tables and queues. Iterating yields a `Usage` for
+    each."""
 
     def __init__(self) -> None:
         self._reports: list[Callable[[], Iterable[Usage]]] = []
 
     def add(self, report: Callable[[], Iterable[Usage]]) -> None:
-        """Registers a function that reports the usage of some tables."""
+        """Registers a function that returns a `Usage` for each table that a component owns."""
         self._reports.append(report)
 
     def __iter__(self) -> Iterator[Usage]:

@@ -47,8 +47,8 @@ class Connection:
         wall_ms: Callable[[], int],
         frame: Callable[["Connection", int, bytes], Awaitable[None] | None],
     ) -> None:
-        """`dialer` is the member that dialed, `instance` the peer's nonce and `version` the wire
-        version. `frame` handles each frame; it may raise `InvalidMessage` or return an awaitable.
+        """`dialer` is the member that connected, and `instance` the peer's random per-start ID.
+        `frame` handles each received frame; it may raise `InvalidMessage` or return an awaitable.
         """
         self.member = member
         self.channel = channel
@@ -96,7 +96,7 @@ class Connection:
         return True
 
     def close(self, reason: str, *, fault: InvalidMessage | None = None) -> None:
-        """Makes `serve` return soon. Only the first reason is recorded."""
+        """Starts closing the connection. If called repeatedly, the first `reason` is kept."""
         if self.ended is None:
             self.ended = reason
             self.fault = fault
@@ -104,8 +104,7 @@ class Connection:
         self._closing.set()
 
     def probe(self) -> None:
-        """Pings a peer that seems to consider this connection dead; `tick` enforces the
-        deadline."""
+        """Pings the peer to test the connection. `tick` closes it if nothing arrives in time."""
         if self._probe_from is None:
             self._probe_from = self._clock()
             self._ping()

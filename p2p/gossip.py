@@ -79,11 +79,11 @@ class Gossip:
         self._members_count = 1
 
     def set_members_count(self, count: int) -> None:
-        """Sets the mesh size, including this node, which selects pushing or announcing."""
+        """Sets the node count, which decides whether to send full transactions or only IDs."""
         self._members_count = count
 
     def connected(self, member: str, held_ids: Iterable[bytes] = ()) -> None:
-        """Adds a peer and queues an announcement of `held_ids` for it."""
+        """Adds a peer and queues an announcement to it of the pending transactions `held_ids`."""
         self.disconnected(member)
         self._peers[member] = _Peer()
         for identifier in held_ids:
@@ -100,8 +100,8 @@ class Gossip:
     def add(
         self, identifier: bytes, *, source: str | None = None, direct: Collection[str] = ()
     ) -> None:
-        """Spreads a transaction that this node now has. `source` is the peer that sent it (None for
-        a client), and `direct` are the peers that the source reaches itself."""
+        """Queues a new transaction for gossip. `source` is the peer that sent it (None for a
+        client). Peers in `direct` are skipped, because the source is connected to them."""
         if self._wanted:
             self._settle(identifier)
         for member in self._peers:
@@ -109,13 +109,13 @@ class Gossip:
                 self._queue_for(member, identifier)
 
     def offer(self, ids: Collection[bytes]) -> None:
-        """Announces `ids` to all peers. They are never pushed, as most peers already have them."""
+        """Queues an announcement of these transaction IDs, without content, for every peer."""
         for peer in self._peers.values():
             for identifier in ids:
                 self._enqueue(peer.announced, identifier)
 
     def announced(self, member: str, ids: Iterable[bytes], now_s: float) -> None:
-        """Requests the unseen `ids` from `member`, or records it as a fallback source."""
+        """Requests transactions that `member` announced, unless another peer was already asked."""
         if member not in self._peers:
             return
         for identifier in ids:
@@ -138,7 +138,7 @@ class Gossip:
             self._settle(identifier)
 
     def flush(self, now_s: float, send: Send) -> None:
-        """Sends what is queued. Anything that `send` does not accept stays queued, in order."""
+        """Sends queued gossip to each peer. Whatever `send` declines stays queued, in order."""
         self._ask_others(now_s)
         encoded: dict[tuple[bytes, ...], tuple[int, bytes]] = {}
         for member, peer in self._peers.items():
@@ -149,12 +149,12 @@ class Gossip:
 
     @property
     def waiting_ids(self) -> int:
-        """The total number of IDs queued for all peers."""
+        """The number of transaction IDs waiting to be sent or announced, summed over all peers."""
         return sum(len(n.full) + len(n.announced) for n in self._peers.values())
 
     @property
     def wanted_ids(self) -> int:
-        """The number of IDs with an outstanding request."""
+        """The number of transactions that were requested from peers and have not arrived."""
         return len(self._wanted)
 
     def _queue_for(self, member: str, identifier: bytes) -> None:
@@ -276,12 +276,13 @@ class Reminders:
         """(due time, IDs) rows. IDs are batched because most are committed before they are due."""
 
     def add(self, ids: Sequence[bytes], now_s: float) -> None:
-        """Schedules `ids` to be offered again one interval from now."""
+        """Schedules these transactions to be announced to peers again after one interval."""
         if ids:
             self._rows.append((now_s + self._interval_s, ids))
 
     def due(self, now_s: float, count_max: int, held: Container[bytes]) -> list[bytes]:
-        """Returns and reschedules up to `count_max` due IDs. Drops those no longer in `held`."""
+        """Returns up to `count_max` transaction IDs that are due to be announced again, and
+        reschedules them. IDs that are not in `held`, the pending transactions, are dropped."""
         due: list[bytes] = []
         while self._rows and self._rows[0][0] <= now_s and len(due) < count_max:
             due_s, ids = self._rows.popleft()
@@ -302,7 +303,7 @@ class Seen:
         self._ids: OrderedDict[bytes, None] = OrderedDict()
 
     def add(self, identifier: bytes) -> bool:
-        """Adds the ID and returns whether it is new. Adding it again does not refresh it."""
+        """Adds an ID and returns whether it is new. A repeated ID keeps its eviction order."""
         if identifier in self._ids:
             return False
         if len(self._ids) == self._count_max:

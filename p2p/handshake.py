@@ -18,7 +18,7 @@ RejectionCode = Annotated[str, Meta(max_length=64)]
 
 
 class Hello(Record, frozen=True, tag="hello", forbid_unknown_fields=False):
-    """A node's introduction. `instance` is random for each start, which reveals a restart."""
+    """The first message on a connection. `instance` is a random ID that changes on restart."""
 
     genesis_hash: Hash
     member: MemberId

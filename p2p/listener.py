@@ -29,7 +29,7 @@ ServerSocket = web.WebSocketResponse[Literal[False]]
 
 @dataclass(frozen=True, slots=True)
 class Arrival:
-    """An upgraded inbound socket and its remote `address`."""
+    """An inbound WebSocket after TLS and the HTTP upgrade, with the peer's certificate."""
 
     socket: ServerSocket
     certificate_der: bytes | None
@@ -48,7 +48,7 @@ class Listener:
     def __init__(
         self, listen: tuple[str, int], limits: Limits, context: Callable[[], SSLContext]
     ) -> None:
-        """`context` is called for each socket, so that membership changes apply immediately."""
+        """`context` returns the current TLS context, so that membership changes apply at once."""
         self.refused_count = 0
         self._listen = listen
         self._limits = limits
@@ -103,7 +103,7 @@ class Listener:
                 task.add_done_callback(self._forget)
 
     def _evict_oldest(self) -> None:
-        """Drops the oldest handshake, the least likely to be honest: those take milliseconds."""
+        """Drops the oldest unfinished handshake. Honest peers finish within milliseconds."""
         oldest, _ = self._handshakes.popitem(last=False)
         oldest.cancel()
         self.refused_count += 1

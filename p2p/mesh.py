@@ -9,7 +9,7 @@ from p2p.versions import SoftwareVersion
 
 
 class Channel(Enum):
-    """The two connections between a pair of peers, so that bulk data never delays a vote."""
+    """The type of a peer connection. Votes have their own, so that bulk data never delays them."""
 
     CONSENSUS = "consensus"
     BULK = "bulk"
@@ -99,4 +99,4 @@ class Mesh(Protocol):
         """Drops and blocks connections to `members`. For development only."""
 
     def heal(self) -> None:
-        """Undoes every `cut`."""
+        """Allows connections again to all members that `cut` blocked."""

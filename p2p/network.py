@@ -216,14 +216,14 @@ class Network:
             self._disconnect(peer, "banned")
 
     def cut(self, members: Collection[str]) -> None:
-        """Drops and blocks connections to `members`, replacing any earlier cut."""
+        """Drops and blocks connections to `members`, and unblocks all other members."""
         self._cut = frozenset(members)
         for member in sorted(self._cut & self._peers.keys()):
             self._disconnect(self._peers[member], "cut")
         self._refresh_all()
 
     def heal(self) -> None:
-        """Undoes every `cut` and redials immediately."""
+        """Unblocks all members that `cut` blocked and redials them immediately."""
         self._cut = frozenset()
         for peer in self._peers.values():
             for link in peer.links.values():

@@ -28,7 +28,10 @@ class _Entry:
 
 
 class Outbox:
-    """A FIFO queue of frames. `due_s` delays a frame for development, and must not decrease."""
+    """A connection's FIFO send queue. Each frame waits until its `due_s`, to simulate latency.
+
+    `due_s` must not decrease from one frame to the next.
+    """
 
     def __init__(self, bytes_max: int) -> None:
         self.bytes = 0
@@ -68,8 +71,8 @@ class Outbox:
         return queue[0].due_s if queue else None
 
     def take(self, now_s: float, bytes_max: int, frames_max: int) -> list[Frame]:
-        """Removes the due frames for the next message: one of any size, or several that together
-        fit in `bytes_max`. A control frame is always returned alone."""
+        """Removes and returns the frames for the next WebSocket message: one of any size, or
+        several that together fit in `bytes_max`. A ping or pong is always returned alone."""
         taken: list[Frame] = []
         size = 0
         while len(taken) < frames_max:

@@ -45,7 +45,7 @@ def common_version(ours: SoftwareVersion, theirs: SoftwareVersion) -> int | None
 
 
 def outgoing(version: int, kind: int, payload: bytes) -> bytes:
-    """Converts a payload to wire `version` for sending."""
+    """Converts a frame payload to the format of wire protocol `version` before it is sent."""
     translation = WIRE_VERSIONS[version].get(kind)
     return payload if translation is None else translation.outgoing(payload)
 

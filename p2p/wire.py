@@ -119,8 +119,8 @@ class BlockRange(Record, frozen=True):
 
 
 class AttachmentRequest(Record, frozen=True):
-    """A request for up to `length` bytes of attachments in total, starting at `offset` in the
-    first. The response is an `AttachmentChunk`."""
+    """A request for the content of the attachments in `hashes`, up to `length` bytes in total.
+    `offset` is the byte position to start at in the first. The response is an `AttachmentChunk`."""
 
     request: RequestNumber
     hashes: Annotated[tuple[Hash, ...], Meta(min_length=1, max_length=ASKED_ATTACHMENTS_MAX)]
@@ -151,7 +151,7 @@ class AttachmentHave(Record, frozen=True):
 
 
 class AttachmentOffer(Record, frozen=True):
-    """An offer of a new upload of `size` bytes, for peers to copy before a transaction names it."""
+    """Announces a new attachment, so that peers can copy it before a transaction refers to it."""
 
     hash: Hash
     size: Annotated[int, Meta(ge=0, lt=2**48)]

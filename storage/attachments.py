@@ -46,7 +46,7 @@ _ERASED: Final = b""
 
 
 class _Pack:
-    """A pack's durable length and its number of live attachments."""
+    """The synced size of a pack (a file of small attachments) and how many it still contains."""
 
     def __init__(self, size: int, live: int) -> None:
         self.size = size
@@ -57,7 +57,7 @@ class _Pack:
 
 
 class AttachmentStore:
-    """The attachment store. It is thread-safe."""
+    """Stores attachments on disk by their SHA-256 hash. It is thread-safe."""
 
     def __init__(
         self,
@@ -101,7 +101,7 @@ class AttachmentStore:
         disk: Disk | None = None,
         pairs: KeyValues | None = None,
     ) -> "AttachmentStore":
-        """Creates a store. `compression` applies to the index; `pairs` replaces its LevelDB."""
+        """Creates a store. Its index is a new LevelDB, unless a database is passed as `pairs`."""
         disk = disk or RealDisk()
         files = PackFiles(disk, directory)
         files.create()
@@ -138,7 +138,7 @@ class AttachmentStore:
         return digest in self._pending or self._holds(digest)
 
     def lacking(self, hashes: Iterable[bytes]) -> list[bytes]:
-        """Returns the `hashes` that are not stored."""
+        """Returns the hashes, among those given, of attachments that are not stored here."""
         return [each for each in self._pending.others(hashes) if not self._holds(each)]
 
     def erased(self, digest: bytes) -> bool:
@@ -146,7 +146,7 @@ class AttachmentStore:
         return self._index.get(keyspace.ATTACHMENT + digest) == _ERASED
 
     def committed(self, hashes: Iterable[bytes]) -> set[bytes]:
-        """Returns the `hashes` that a block has committed, whether stored, awaited or erased."""
+        """Returns the given attachment hashes that a block has committed, even if not stored."""
         with self._lock:
             return {each for each in self._pending.others(hashes) if self._is_known(each)}
 
@@ -160,12 +160,12 @@ class AttachmentStore:
         )
 
     def awaited_among(self, hashes: Iterable[bytes]) -> list[bytes]:
-        """Returns the `hashes` that are committed but not stored here."""
+        """Returns the given attachment hashes that are committed but not stored here."""
         return [each for each in hashes if self.is_awaited(each)] if self._missing else []
 
     @property
     def missing(self) -> int:
-        """The number of awaited attachments."""
+        """The number of attachments that are committed but not stored here."""
         return self._missing
 
     def size(self, digest: bytes) -> int:
@@ -173,7 +173,8 @@ class AttachmentStore:
         return self._location(digest).size
 
     def read(self, digest: bytes) -> bytes:
-        """Returns the verified content. Raises `AttachmentMissing`, `…Erased` or `…Damaged`."""
+        """Returns an attachment's content after verifying its hash. Raises `AttachmentMissing`,
+        `AttachmentErased` or `AttachmentDamaged`."""
         location = self._location(digest)
         raw = self._files.read(location, 0, location.size)
         if sha256(raw).digest() != digest:
@@ -185,8 +186,8 @@ class AttachmentStore:
         return self._files.read(self._location(digest), start, size)
 
     def stream(self, digest: bytes, chunk_bytes: int = CHUNK_BYTES) -> Iterator[bytes]:
-        """Yields the content in chunks. The last is withheld until the hash is verified, so damage
-        raises `AttachmentDamaged` and leaves the stream visibly short."""
+        """Yields an attachment in chunks. The hash is verified before the last chunk, so corrupt
+        content raises `AttachmentDamaged` and is never delivered in full."""
         location = self._location(digest)
         running = sha256()
         held: bytes | None = None
@@ -201,7 +202,7 @@ class AttachmentStore:
             yield held
 
     def put(self, digest: bytes, raw: bytes, owner: bytes = NOBODY) -> None:
-        """Stores one attachment, as `put_many` does."""
+        """Stores the attachment `raw` under its hash, unsynced, charged to `owner`'s quota."""
         self.put_many([(digest, raw)], {digest: owner})
 
     def put_many(
@@ -209,8 +210,8 @@ class AttachmentStore:
     ) -> set[bytes]:
         """Stores (hash, content) pairs without syncing, and returns the hashes that were new.
 
-        `owners` gives the quota account of each (`PendingAttachment.owner`). The caller must have
-        verified the hashes. Raises `AttachmentErased` or `QuotaExceeded` without storing anything.
+        `owners` maps each hash to the account whose quota it uses. The caller must have verified
+        the hashes. Raises `AttachmentErased` or `QuotaExceeded` without storing anything.
         """
         owners = owners or {}
         with self._lock:
@@ -278,7 +279,7 @@ class AttachmentStore:
     def mark_committed(self, hashes: Iterable[bytes]) -> list[bytes]:
         """Durably marks attachments as committed, so that they never expire.
 
-        Returns those that are not stored. They become awaited, and are exempt from the quota.
+        Returns the hashes of those not stored here. They can be stored later without using quota.
         """
         with self._lock:
             named = dict.fromkeys(hashes)
@@ -299,12 +300,13 @@ class AttachmentStore:
             self._claimed.update(hashes)
 
     def release_claims(self) -> None:
-        """Releases all claims once the height is decided."""
+        """Ends the exemptions from expiry and quota that `claim` gave to proposed attachments."""
         with self._lock:
             self._claimed.clear()
 
     def expire(self, before_ms: int, named: Container[bytes]) -> None:
-        """Drops attachments that arrived before `before_ms` and are neither claimed nor `named`."""
+        """Deletes uncommitted attachments that arrived before `before_ms`, except those whose hash
+        is in `named` or was passed to `claim`."""
         with self._lock:
             self.drop(
                 [
@@ -317,7 +319,8 @@ class AttachmentStore:
             )
 
     def awaited(self, after: bytes = b"", count_max: int | None = None) -> list[bytes]:
-        """Returns, in order, up to `count_max` awaited hashes that are greater than `after`."""
+        """Returns up to `count_max` hashes of attachments that are committed but not stored here,
+        in sorted order, starting after the hash `after`."""
         start = keyspace.AWAITED + after + b"\0" if after else keyspace.AWAITED
         with self._lock:
             pairs = self._index.scan(start, keyspace.after_prefix(keyspace.AWAITED))
@@ -331,22 +334,22 @@ class AttachmentStore:
 
     @property
     def pending_bytes(self) -> int:
-        """The number of bytes of the quota in use."""
+        """The bytes that uncommitted attachments and unfinished uploads occupy in the quota."""
         return self._pending.used_bytes
 
     def usage(self) -> Usage:
-        """Returns the usage of the quota."""
+        """Returns how much of the quota for uncommitted attachments is used, and its limits."""
         return self._pending.budget.usage("uploads", Producer.MEMBERS | Producer.CALLERS)
 
     def drop(self, hashes: Iterable[bytes]) -> None:
-        """Overwrites and removes the `hashes` that are pending. They can be stored again later."""
+        """Wipes the given attachments if they are uncommitted. They can be stored again later."""
         with self._lock:
             pending = [each for each in dict.fromkeys(hashes) if each in self._pending]
             self._destroy(pending, marker=None)
 
     def erase(self, hashes: Iterable[bytes]) -> None:
-        """Durably overwrites attachments and blocks them permanently, even ones never stored here.
-        If a crash interrupts this, `open` finishes it."""
+        """Durably overwrites attachments and prevents them from ever being stored, even if they are
+        not here yet. If a crash interrupts this, `open` finishes it."""
         with self._lock:
             self._destroy(
                 [each for each in dict.fromkeys(hashes) if not self.erased(each)], marker=_ERASED
@@ -366,7 +369,7 @@ class AttachmentStore:
         return digest in self._unsynced or bool(self._index.get(keyspace.ATTACHMENT + digest))
 
     def _is_known(self, digest: bytes) -> bool:
-        """Returns whether the attachment is stored, erased or awaited."""
+        """Returns whether the attachment is stored, erased, or committed but not yet received."""
         if digest in self._unsynced or self._index.get(keyspace.ATTACHMENT + digest) is not None:
             return True
         return self.is_awaited(digest)
@@ -389,7 +392,7 @@ class AttachmentStore:
         return changes
 
     def _subject_to_quota(self, hashes: Collection[bytes]) -> list[bytes]:
-        """Returns the `hashes` that count against the quota: those neither claimed nor awaited."""
+        """Returns the `hashes` that use quota: those not in a proposed or committed block."""
         claimed, awaited = self._claimed, set(self.awaited_among(hashes))
         return [each for each in hashes if each not in claimed and each not in awaited]
 
@@ -435,7 +438,7 @@ class AttachmentStore:
         sizes: Mapping[bytes, int],
         owners: Mapping[bytes, bytes],
     ) -> None:
-        """Registers unsynced content in `pack`, given its encoded `locations`."""
+        """Records that attachments were written to file number `pack` but are not yet synced."""
         now_ms = self._clock_ms()
         self._unsynced.update(locations)
         self._unsynced_files.add(pack)
@@ -469,8 +472,8 @@ class AttachmentStore:
             self._pending.release(owner, reserved)
 
     def _destroy(self, hashes: Sequence[bytes], marker: bytes | None) -> None:
-        """Records the intent in the index and then overwrites the content. Because the intent is
-        durable first, a crash cannot leave unindexed ciphertext behind."""
+        """Removes attachments from the index, marks them for wiping, and then overwrites them. The
+        mark is durable first, so a crash cannot leave unindexed ciphertext behind."""
         if not hashes:
             return
         self.sync()
@@ -508,8 +511,8 @@ class AttachmentStore:
                 del self._packs[number]
 
     def _unreadable(self, digest: bytes, location: Location) -> Exception:
-        """Returns the error for a hash mismatch. Damaged content is dropped and, if it was
-        committed, awaited again."""
+        """Returns the error for a hash mismatch. Corrupt content is deleted and, if it was
+        committed, listed as missing so that it is fetched again."""
         with self._lock:
             try:
                 if self._location(digest) != location:
@@ -550,7 +553,7 @@ class AttachmentStore:
             self._overwrite(doomed)
 
     def _recover(self) -> None:
-        """Reconciles the index with the files, however the last run ended."""
+        """Makes the index and the attachment files consistent after a shutdown or crash."""
         for name in self._disk.names(self._files.incoming):
             self._disk.remove(self._files.incoming / name)
         for name in self._disk.names(self._files.large):

@@ -109,7 +109,7 @@ class BlockReader:
         return None if raw is None else int.from_bytes(raw, "big")
 
     def find_transaction(self, transaction_id: bytes) -> tuple[int, int] | None:
-        """Returns a committed transaction's (height, index), searching the latest era first."""
+        """Returns a committed transaction's block height and index in that block, or None."""
         return self._find(transaction_id, 0)
 
     def transactions_count(self) -> int:
@@ -146,7 +146,7 @@ class BlockReader:
         return next((raw for _, raw in self._pairs.scan(start, stop, backwards=True)), None)
 
     def evidence(self) -> list[bytes]:
-        """Returns everything stored by `Store.keep_evidence`."""
+        """Returns all stored evidence of equivocation, encoded."""
         stop = keyspace.after_prefix(keyspace.EVIDENCE)
         return [raw for _, raw in self._pairs.scan(keyspace.EVIDENCE, stop)]
 
@@ -157,7 +157,7 @@ class BlockReader:
         return [keyspace.height_in(key) for key, _ in pairs]
 
     def lineage_steps(self, below: int) -> tuple[LineageStep, ...]:
-        """Returns the validator set changes under `below` in the form that receipts use."""
+        """Returns the proof of each validator set change before height `below`, for receipts."""
         return tuple(self._lineage_step(height) for height in self.lineage(below))
 
     def _lineage_step(self, height: int) -> LineageStep:

@@ -38,7 +38,7 @@ _PREFIX: Final = "buckets-"
 
 
 class BucketFile:
-    """A file of buckets. One thread writes it, and any thread may read it concurrently."""
+    """A file of state tree buckets. One thread writes it; any thread may read it concurrently."""
 
     def __init__(self, file: DiskFile, path: Path, number: int) -> None:
         """Use `BucketFolder` instead."""
@@ -91,7 +91,7 @@ class BucketFile:
         self._checks.extend(map(crc32, run))
 
     def finish(self) -> None:
-        """Writes the table and makes the file durable."""
+        """Appends the table of bucket sizes and checksums, and syncs the file."""
         rows = array("I")
         for index, check in enumerate(self._checks):
             rows.append(self._ends[index + 1] - self._ends[index])
@@ -102,7 +102,7 @@ class BucketFile:
         self.finished = True  # only after the sync: a block's batch may now refer to the file
 
     def load(self, count: int) -> None:
-        """Reads the table of a finished file of `count` buckets, or raises `StoreDamaged`."""
+        """Reads the sizes and checksums of the file's `count` buckets, or raises `StoreDamaged`."""
         table_bytes = count * _ROW_BYTES
         start = self._file.size() - table_bytes - _CHECK_BYTES
         magic = self._file.read_at(0, len(_MAGIC))
@@ -137,14 +137,14 @@ class BucketFolder:
     deleted together with their database."""
 
     def __init__(self, disk: Disk, directory: Path, *, cycle_changes: int = CYCLE_CHANGES) -> None:
-        """`cycle_changes` is the number of changed pairs over which one file is written."""
+        """Writing each bucket file is spread over `cycle_changes` changes to state keys."""
         self.cycle_changes = cycle_changes
         self._disk = disk
         self._directory = directory
 
     def create(self, named: int) -> BucketFile:
-        """Creates the file after number `named`, the one that the store refers to (0 for none).
-        Removes all others, which are obsolete or were left by crashes."""
+        """Creates bucket file number `named` + 1, where `named` is the file in use (0 for none).
+        Deletes all other bucket files, which are obsolete or were left by crashes."""
         self._disk.make_directory(self._directory)
         keep = self._path(named).name
         for name in self._disk.names(self._directory):

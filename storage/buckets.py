@@ -52,7 +52,7 @@ key is deleted."""
 
 
 class Step(NamedTuple):
-    """The writes to add to a block's batch, and the completed file that they refer to, if any."""
+    """A block's database writes for the buckets, and the bucket file that it completes, if any."""
 
     changes: Changes
     height: int
@@ -60,7 +60,7 @@ class Step(NamedTuple):
 
 
 class Buckets:
-    """The buckets, by index. One thread writes; any thread may call `get` and `after`."""
+    """The state tree's buckets (its leaves). One thread writes; any may call `get` and `after`."""
 
     def __init__(
         self,
@@ -119,9 +119,9 @@ class Buckets:
                     yield index, now
 
     def step(self, height: int, changes: Mapping[int, Pairs]) -> Step:
-        """Advances the next file and returns the writes for block `height`, given its `changes`.
+        """Writes part of the next bucket file and returns the database writes for block `height`.
 
-        Nothing visible changes until `apply`, so this can be retried after an `OSError`.
+        Readers see `changes` only after `apply`, so this can be retried after an `OSError`.
         """
         journal = b"".join(changes.values())
         # `height - 1`: the file will not contain this block's changes, so its journal must stay.
@@ -142,7 +142,7 @@ class Buckets:
         return Step(batch, height, file)
 
     def apply(self, step: Step, changes: Mapping[int, Pairs]) -> None:
-        """Updates memory after the batch of `step` has been written."""
+        """Makes a block's `changes` visible to readers, once its database writes are stored."""
         if step.file is not None:
             self._switch_to(step.file)
         self._add_pending(changes)
@@ -156,7 +156,7 @@ class Buckets:
                 file.close()
 
     def _write_due(self, tip: int, more: int) -> None:
-        """Writes the part of the next file that is due after `more` changed pairs."""
+        """Writes buckets to the next file, in proportion to `more`, the number of changed keys."""
         if self._folder is None:
             return
         cycle_changes = self._folder.cycle_changes
@@ -234,7 +234,7 @@ class Buckets:
 
 
 def pairs_of(writes: Mapping[bytes, bytes | None]) -> list[bytes]:
-    """Converts writes to changed pairs. A value of None deletes the key."""
+    """Returns key digest ‖ value digest for each write. A deletion (None) has a zero digest."""
     return [
         sha256(key).digest() + (_DELETED if value is None else sha256(value).digest())
         for key, value in writes.items()
@@ -242,7 +242,7 @@ def pairs_of(writes: Mapping[bytes, bytes | None]) -> list[bytes]:
 
 
 def by_bucket(changes: Iterable[bytes], count: int) -> dict[int, Pairs]:
-    """Groups the `changes` of distinct keys by their bucket, out of `count`, in index order."""
+    """Groups changed pairs, one for each key, by bucket index in a tree of `count` buckets."""
     pairs, shift = b"".join(sorted(changes)), 33 - count.bit_length()
     # After sorting, each bucket's changes are contiguous, and the last one marks their end.
     ends = {
@@ -277,7 +277,7 @@ def find_value(bucket: bytes, key_digest: bytes) -> bytes | None:
 
 
 def split(pairs: bytes) -> list[bytes]:
-    """Splits concatenated pairs into a list."""
+    """Splits concatenated 64-byte entries (key digest ‖ value digest) into a list."""
     count = len(pairs) // PAIR_BYTES
     if count <= 1:
         return [pairs] if count else []

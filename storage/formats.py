@@ -13,8 +13,8 @@ from storage.protocols import KeyValues
 
 
 class Conversion(NamedTuple):
-    """A conversion that runs once `rules_version` is active. `batches` yields its writes, and must
-    cope with a partly converted store because it is called again after a crash."""
+    """An upgrade of the store's format that runs once `rules_version` is active. `batches` yields
+    its writes, and must handle a partly converted store, as it runs again after a crash."""
 
     rules_version: int
     batches: Callable[[KeyValues], Iterable[Sequence[tuple[bytes, bytes | None]]]]
@@ -35,7 +35,7 @@ def check_format(found: int) -> None:
 
 
 def convert(pairs: KeyValues, rules_version: int) -> None:
-    """Runs the conversions that are due under `rules_version`."""
+    """Upgrades the database `pairs` to the newest store format that `rules_version` allows."""
     stored = pairs.get(keyspace.FORMAT)
     assert stored is not None, "an opened store has a format"
     found = stored[0]

@@ -29,8 +29,7 @@ CHECKED_BODIES: Final = 10
 
 
 def mark_path(directory: Path) -> Path:
-    """Returns the path of a database's mark. It is outside the directory, so it survives its
-    loss."""
+    """Returns the file that records a database's highest block. It is outside `directory`."""
     return directory.with_name(directory.name + "-mark")
 
 
@@ -42,7 +41,7 @@ def create_store(
     cache_bytes: int = BLOCK_CACHE_BYTES,
     disk: Disk | None = None,
 ) -> LedgerStore:
-    """Creates a store and its mark, or raises `StoreExists`. Replaces a deleted store's mark."""
+    """Creates a ledger store and a new high-water mark file for it, or raises `StoreExists`."""
     pairs = LevelKeyValues.create(directory, compression, cache_bytes)
     try:
         return create_over(pairs, directory, buckets, disk or RealDisk())

@@ -55,7 +55,7 @@ def height_in(key: bytes) -> int:
 
 
 def transaction(era: int, transaction_id: bytes) -> bytes:
-    """Returns the key of a transaction's position."""
+    """Returns the database key that stores a transaction's height and index in its block."""
     return TRANSACTION + era.to_bytes(4, "big") + transaction_id
 
 
@@ -65,6 +65,6 @@ def pack(number: int) -> bytes:
 
 
 def after_prefix(prefix: bytes) -> bytes | None:
-    """Returns the smallest key above all that start with `prefix`, or None if there is none."""
+    """Returns the exclusive upper bound for scanning keys with `prefix`, or None if unbounded."""
     stem = prefix.rstrip(b"\xff")
     return stem[:-1] + bytes([stem[-1] + 1]) if stem else None

@@ -22,17 +22,17 @@ _CHECK_BYTES: Final = 32
 
 
 class Mark(NamedTuple):
-    """A number and 32 bytes associated with it: a block hash, or zeros."""
+    """The value of a high-water mark: a height or sequence number, and a block hash or zeros."""
 
     number: int
     note: bytes
 
 
 class HighWaterMark:
-    """An open mark file. Only one thread may write it."""
+    """A file that durably stores a number that only increases. Only one thread may write it."""
 
     def __init__(self, disk: Disk, path: Path) -> None:
-        """Opens a mark. Raises `StoreMissing`, or `StoreDamaged` if neither slot is intact."""
+        """Opens the file. Raises `StoreMissing`, or `StoreDamaged` if both copies are corrupt."""
         self.path = path
         try:
             self._file: DiskFile = disk.open(path)

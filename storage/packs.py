@@ -27,7 +27,7 @@ _LOCATION: Final = struct.Struct(">IQQ32s")
 
 
 class Location(Value, frozen=True):
-    """The location of `size` bytes: at `offset` in pack number `pack`, or in the file of `hash`."""
+    """Where an attachment is stored: at `offset` in a shared pack file, or in its own file."""
 
     pack: int
     offset: int
@@ -107,7 +107,8 @@ class PackFiles:
         self._current.sync()
 
     def repair_tail(self, number: int, start: int) -> list[Location]:
-        """Returns the intact records from `start` on, and truncates at the first damaged one."""
+        """Returns the locations of a pack's intact attachments from byte `start` on, and truncates
+        the file at the first corrupt one."""
         file = self._disk.open(self._pack(number))
         try:
             locations, end = [], start
@@ -142,7 +143,7 @@ class PackFiles:
             file.close()
 
     def chunks(self, location: Location, chunk_bytes: int) -> Iterator[bytes]:
-        """Yields the unverified content in chunks, which fall short if the file is truncated."""
+        """Yields an attachment in unverified chunks, with bytes missing if its file is cut off."""
         for start in range(0, location.size, chunk_bytes):
             yield self.read(location, start, chunk_bytes)
 
@@ -176,7 +177,7 @@ class PackFiles:
             file.close()
 
     def remove_pack(self, number: int) -> None:
-        """Deletes a pack that has no live attachments."""
+        """Deletes a pack file. All of its attachments must already have been removed."""
         self._disk.remove(self._pack(number))
 
     def close(self) -> None:

@@ -42,10 +42,10 @@ class PendingAttachment(Value, frozen=True, order=True):
 
 
 class PendingAttachments:
-    """The pending attachments, under a fair byte quota. The store's lock must be held."""
+    """The set of uncommitted attachments and their byte quota. Callers must hold the store lock."""
 
     def __init__(self, pairs: KeyValueReader, bytes_max: int) -> None:
-        """Restores the set from the log in `pairs`."""
+        """Restores the uncommitted attachments from their log in the database `pairs`."""
         self.budget = FairBudget(bytes_max)
         self._entries: dict[bytes, bytes] = {}
         """Entries in their packed log form (`_ARRIVAL`), which takes one object instead of four."""
@@ -65,15 +65,14 @@ class PendingAttachments:
         return digest in self._entries
 
     def __iter__(self) -> Iterator[PendingAttachment]:
-        """Iterates in no particular order."""
         return starmap(PendingAttachment, map(_ARRIVAL.unpack, self._entries.values()))
 
     def others(self, hashes: Iterable[bytes]) -> list[bytes]:
-        """Returns the `hashes` that are not pending."""
+        """Returns the given attachment hashes that are not in this set."""
         return list(filterfalse(self._entries.__contains__, hashes))
 
     def add(self, arrived: Iterable[tuple[bytes, int, int, bytes]]) -> None:
-        """Adds entries with the fields of `PendingAttachment`. `arrivals` makes this durable."""
+        """Adds (hash, size, arrival time, owner) entries in memory. `arrivals` logs them."""
         sizes: dict[bytes, int] = {}
         for digest, size, arrived_ms, owner in arrived:
             self._entries[digest] = _ARRIVAL.pack(digest, size, arrived_ms, owner)
@@ -84,7 +83,7 @@ class PendingAttachments:
             self.reserve(owner, size)
 
     def remove(self, hashes: Iterable[bytes]) -> list[bytes]:
-        """Removes and returns the `hashes` that were pending. `departures` makes this durable."""
+        """Removes attachments in memory and returns the hashes found. `departures` logs them."""
         gone = []
         sizes: dict[bytes, int] = {}
         for digest in hashes:
@@ -97,7 +96,7 @@ class PendingAttachments:
         return gone
 
     def check(self, more: Mapping[bytes, int]) -> None:
-        """Raises `QuotaExceeded` unless every owner's additional bytes in `more` fit together."""
+        """Raises `QuotaExceeded` unless the quota has room for `more`, a map of owner to bytes."""
         taken: list[tuple[bytes, int]] = []
         try:
             for owner, size in more.items():
@@ -116,14 +115,14 @@ class PendingAttachments:
         self.budget.take(_path(owner), size)
 
     def release(self, owner: bytes, size: int) -> None:
-        """Returns `size` bytes of the share of `owner` to the quota."""
+        """Frees `size` bytes of the quota that were charged to `owner`."""
         self.budget.give_back(_path(owner), size)
 
     def arrivals(self, hashes: Iterable[bytes]) -> Changes:
-        """Returns the writes that log the arrival of the `hashes` that are pending.
+        """Returns the database writes that log these attachments as added to the set.
 
-        All other pending attachments must be durable by the same batch, because compaction rewrites
-        the log with all of them.
+        The writes may compact the log, which lists every attachment in the set, so all of them must
+        be durable once the batch is written.
         """
         changes: Changes = []
         if len(self._keys) > LOG_KEYS_MAX + 2 * (len(self._entries) // KEY_ENTRIES_MAX):
@@ -135,7 +134,7 @@ class PendingAttachments:
         return changes
 
     def departures(self, hashes: Sequence[bytes]) -> Changes:
-        """Returns the writes that log the departure of `hashes`, whose arrivals must be durable."""
+        """Returns the database writes that log the removal of previously logged attachments."""
         return [self._entry(_DEPARTED + b"".join(part)) for part in _parts(hashes)]
 
     def _entry(self, raw: bytes) -> tuple[bytes, bytes]:

@@ -117,8 +117,8 @@ class Store(Protocol):
         else may use the store in the meantime."""
 
     def remember_recent(self, window_ms: int) -> None:
-        """Builds a filter over the last `window_ms` of block time, so that `is_recent` can rule out
-        new IDs without a disk read. This reads every ID in the window once."""
+        """Builds an in-memory filter of the transactions committed in the last `window_ms` of block
+        time, so that `is_recent` rarely needs the disk. This reads each of their IDs once."""
 
     def is_recent(self, transaction_id: bytes) -> bool:
         """Returns whether the transaction is committed. One older than the `remember_recent` window
@@ -134,7 +134,7 @@ class Store(Protocol):
         """Returns the encoded validator set of `height`, or None if it is still the genesis set."""
 
     def evidence(self) -> list[bytes]:
-        """Returns everything stored by `keep_evidence`."""
+        """Returns all stored evidence of equivocation, encoded."""
 
     def keep_evidence(self, key: bytes, raw: bytes) -> None:
         """Durably stores evidence of equivocation."""
@@ -153,7 +153,7 @@ class Store(Protocol):
 
 
 class KeyValueReader(Protocol):
-    """Read access to ordered byte pairs. Corruption raises `StoreDamaged`; it is never returned."""
+    """Read access to a sorted key-value database. Reading corrupt data raises `StoreDamaged`."""
 
     def get(self, key: bytes) -> bytes | None: ...
 
@@ -178,7 +178,7 @@ class KeyValues(KeyValueReader, Protocol):
 
 
 class DiskFile(Protocol):
-    """An open file. Reads and writes complete or raise `OSError`; reads stop at the end."""
+    """An open file. Operations complete fully or raise `OSError`; reads are short only at EOF."""
 
     def read_at(self, offset: int, size: int) -> bytes: ...
 

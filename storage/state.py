@@ -40,9 +40,9 @@ class BucketReader(Protocol):
 
 
 class StagedTree:
-    """An update that can be applied to the tree it was computed from.
+    """A computed but unapplied update to the state tree, valid only while its root is `base`.
 
-    `changes` are the changed pairs by bucket, and `levels` the changed nodes from the bottom up.
+    `changes` are the changed entries by bucket, and `levels` the changed nodes from the bottom up.
     """
 
     __slots__ = ("base", "changes", "levels", "root", "writes")
@@ -83,7 +83,7 @@ class StateTree:
         return self._root
 
     def load(self, buckets: Iterable[tuple[int, bytes]]) -> None:
-        """Computes all digests of an empty tree from its buckets."""
+        """Fills a new, empty tree by hashing the stored (index, bucket) pairs."""
         digests = [(index, sha256(b"\0" + bucket).digest()) for index, bucket in buckets]
         self._apply(*self._propagate(digests))
 
@@ -99,7 +99,7 @@ class StateTree:
         return StagedTree(base, writes, changes, *self._propagate(digests))
 
     def apply(self, staged: StagedTree) -> None:
-        """Applies `staged`, whose buckets must already be stored."""
+        """Applies an update computed by `stage`. Its bucket changes must already be stored."""
         assert staged.base == self.root, "staged on a different state"
         self._apply(staged.levels, staged.root)
 
@@ -143,7 +143,7 @@ class StateTree:
 
 
 def _parents(level: Nodes, children: Digests) -> Nodes:
-    """Returns copies of the parents of `children` in `level`, updated with their digests."""
+    """Returns updated copies of the nodes in `level` whose child digests are in `children`."""
     parents: Nodes = {}
     for index, digest in children:
         parent = index // ARITY

@@ -93,7 +93,7 @@ _PAIR: Final = Struct(f">I{PAIR_BYTES - _PREFIX.size}x")
 
 
 class KnownKeys:
-    """A filter of all state keys seen since startup. One thread writes; any number read."""
+    """A bitmap filter that rules out absent state keys without a database read. One writer only."""
 
     def __init__(self, bits: int = BITS_MAX) -> None:
         self._shift = 8 * _PREFIX.size - bits
@@ -105,7 +105,7 @@ class KnownKeys:
         return KnownKeys(min(BITS_MAX, buckets.bit_length() - 1 + _BITS_PER_BUCKET))
 
     def add(self, pairs: bytes) -> None:
-        """Adds the keys of these state tree pairs."""
+        """Adds the keys in `pairs`, a concatenation of key digest ‖ value digest entries."""
         known, shift = self._map, self._shift
         for (prefix,) in _PAIR.iter_unpack(pairs):
             position = prefix >> shift
@@ -215,7 +215,7 @@ class LedgerStore(BlockReader):
 
     @property
     def mark(self) -> Mark | None:
-        """The highest tip that was ever durable here, or None if no mark is kept."""
+        """The height and hash of the highest block ever synced here, or None if not tracked."""
         return None if self._mark is None else self._mark.mark
 
     def tip(self) -> StoredTip | None:

@@ -76,7 +76,8 @@ class _Small(Record, frozen=True):
 
 
 class _Slot(Record, frozen=True):
-    """A slot's content. `names` are the blocks in files; `record` is None before the first save."""
+    """The content of one of the two alternating vote record files. `names` are the hashes of blocks
+    stored in separate files; `record` is None before the first save."""
 
     sequence: Annotated[int, Meta(ge=0)]
     record: Annotated[bytes, Meta(max_length=RECORD_BYTES_MAX)] | None
@@ -104,7 +105,7 @@ class VoteStore:
         self.condition: Condition = "ok"
 
     def create(self) -> None:
-        """Durably creates an empty store, or raises `StoreExists`. Only `init` may call this."""
+        """Creates an empty vote store, or raises `StoreExists`. Only for a brand-new node."""
         if self._disk.names(self.directory):
             raise StoreExists("votes.exist", f"{self.directory} is not empty")
         self._create()
@@ -118,7 +119,7 @@ class VoteStore:
         self._disk.sync_directory(self.directory.parent)
 
     def load(self) -> StoredVotes:
-        """Returns the durable record. Unless its condition is "ok", `renew` must precede `save`."""
+        """Reads the vote record. If its condition is not "ok", call `renew` before `save`."""
         stored = self._load()
         if stored.condition == "ok" and self._disk.exists(self.directory / _CONTRADICTED):
             self._usable = False
@@ -160,16 +161,16 @@ class VoteStore:
         return self.condition != "ok"
 
     def distrust(self) -> None:
-        """Durably marks the store as lost, because a vote is known that the record lacks."""
+        """Durably marks the record as untrusted, as it lacks a vote signed with this node's key."""
         self._write(self.directory / _CONTRADICTED, b"")
         self._disk.sync_directory(self.directory)
         self.condition = "contradicted"
         self._usable = False
 
     def renew(self) -> None:
-        """Durably replaces a lost store with an empty one.
+        """Durably replaces a missing or untrusted vote store with an empty one.
 
-        This is safe only after the abstention, when earlier votes can no longer matter.
+        This is safe only once the replica has abstained past every height it may have voted at.
         """
         assert self.lost, "an intact vote record must never be discarded"
         first = 0
@@ -193,10 +194,10 @@ class VoteStore:
         assert self.load().condition == "ok", "the new store must load"
 
     def accept_loss(self, note: bytes) -> None:
-        """Permanently records an operator's override `note`, then renews the lost store.
+        """Records an operator's decision to vote despite a lost vote record, and resets the store.
 
-        The note never excuses a later loss. A crash in between leaves the note and the loss, and
-        the operator must override again.
+        `note` is kept permanently and covers only this loss. If a crash comes before the reset, the
+        operator must repeat the override.
         """
         assert self.lost, "an intact vote record must never be discarded"
         assert len(note) <= OVERRIDE_BYTES_MAX
@@ -211,7 +212,7 @@ class VoteStore:
         self.renew()
 
     def overrides(self) -> tuple[bytes, ...]:
-        """Returns the notes of all overrides, oldest first."""
+        """Returns the notes that operators recorded with `accept_loss`, oldest first."""
         found = (self._read(self.directory / name) for name in self._override_names())
         return tuple(raw for raw in found if raw is not None)
 
@@ -225,10 +226,10 @@ class VoteStore:
     def save(
         self, record: bytes, blocks: Mapping[bytes, bytes], keep: Collection[bytes] = ()
     ) -> None:
-        """Durably replaces the record.
+        """Durably replaces the vote record and stores the blocks that it refers to.
 
-        It refers to `blocks` (by hash; written unless already stored) and to the stored blocks in
-        `keep`. All others are deleted. After an `OSError`, no more saves are allowed, because only
+        `blocks` maps hashes to encoded blocks, and `keep` lists stored blocks that are still
+        needed. All others are deleted. After an `OSError`, no more saves are allowed, because only
         a restart can determine what reached the disk.
         """
         assert self._usable, "the store is not loaded, is lost, or had a write error"
