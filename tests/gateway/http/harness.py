@@ -106,7 +106,8 @@ class Hospital:
         outcome = (await asyncio.gather(self.following, return_exceptions=True))[0]
         self.following = None
         self.gateway.close()
-        assert isinstance(outcome, asyncio.CancelledError), outcome
+        if not isinstance(outcome, asyncio.CancelledError):
+            raise AssertionError("the gateway stopped by itself") from outcome
 
     @property
     def base(self) -> str:

@@ -11,7 +11,7 @@ from unittest.mock import Mock
 import pytest
 
 from client.wallets.wallet import recipient
-from gateway.database import DatabaseProblem, cursors
+from gateway.database import DatabaseProblem, Rows, cursors
 from gateway.fair_executor import THREADS
 from gateway.fhir.index.matches import Matches
 from gateway.records import record_index
@@ -116,8 +116,13 @@ async def test_rows_and_cursor_change_atomically(
     def stored() -> tuple[list[bytes], bool]:
         return list(ours.known(records)), ours.cursor(record_index.CURSOR) == 1_000
 
-    def full(*_: object) -> None:
-        raise DatabaseProblem("database.full")
+    advance = cursors.advance
+
+    def full(rows: Rows, name: str, height: int) -> None:
+        # Background tasks advance other cursors meanwhile, some in a database that cannot fail.
+        if name == record_index.CURSOR:
+            raise DatabaseProblem("database.full")
+        advance(rows, name, height)
 
     with monkeypatch.context() as patch:
         patch.setattr(cursors, "advance", full)

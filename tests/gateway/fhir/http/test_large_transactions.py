@@ -60,7 +60,7 @@ async def test_no_function_is_called_quadratically(hospitals: Hospitals, tmp_pat
 async def test_opens_categories_and_announces_attachments_in_batches(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(writing, "TRANSACTION_CATEGORIES_MAX", 15)
+    monkeypatch.setattr(writing, "OPENED_CATEGORIES_MAX", 15)
     reply = await harness.a.post(
         "", transaction(*(patient("Many", str(each)) for each in range(20)))
     )
