@@ -63,8 +63,8 @@ ADMINISTRATIVE_TYPES: Final = frozenset(
         "ValueSet",
     }
 )
-"""Resource types that are never about a patient. In a file, only these may belong to an
-organization, whose records every member can open. All other types need a patient."""
+"""Resource types that never describe a patient. Only these can be stored as organization-owned
+records, because every member can read those. All other types need a patient."""
 _RECORD_NUMBER: Final[Value] = {
     "coding": [{"system": "http://terminology.hl7.org/CodeSystem/v2-0203", "code": "MR"}]
 }

@@ -63,8 +63,8 @@ class FetchBlock(Value, frozen=True):
 class CatchUp(Value, frozen=True):
     """Starts synchronization, because peers have decided this height or a later one.
 
-    A certificate for the current height has been verified. One for a later height is only a hint
-    from `source`, since its validators are not known yet, and does not stop this replica voting.
+    A certificate for the current height has been verified. A certificate for a later height cannot
+    be verified yet, so it is only a hint and does not stop this replica from voting.
     """
 
     certificate: Certificate

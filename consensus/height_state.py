@@ -218,7 +218,7 @@ class HeightState:
         self.candidates.retain(wanted | self.ballots.prepared_hashes())
 
     def count(self, signed: Signed) -> None:
-        """Counts one of this replica's own messages and keeps it for retransmission."""
+        """Counts this replica's own message toward a quorum and keeps it for retransmission."""
         message = signed.message
         if message.view == self.view:
             self.own[type(message)] = signed

@@ -82,7 +82,7 @@ class Candidate(NamedTuple):
 
 
 class Progress(NamedTuple):
-    """How far indexing has got. `seen` is the last event number examined. No event up to `settled`
+    """The indexing progress. `seen` is the last event number examined. No event up to `settled`
     is waiting for a download. `indexed` counts the indexed events. None of them ever decreases."""
 
     seen: int = 0

@@ -76,7 +76,7 @@ class EventIndexer:
         return self.progress.indexed
 
     async def wait_until_settled_past(self, number: int) -> int:
-        """Waits until indexing is complete past event `number`. Returns how far it has got."""
+        """Waits until an event after `number` is settled. Returns the last settled number."""
         async with self._progressed:
             await self._progressed.wait_for(lambda: self.progress.settled > number)
         return self.progress.settled

@@ -142,8 +142,9 @@ def verification(state: StateReader, verification: bytes) -> VerificationEntry |
 def verifications_open(
     state: StateReader, manufacturer: str, limit: int, after: bytes = b""
 ) -> tuple[tuple[bytes, VerificationEntry], ...]:
-    """Returns a page of unanswered verification requests to a manufacturer or the members that it
-    succeeded, as (id, request) pairs, oldest first. `after` is the last id on the previous page."""
+    """Returns a page of the open verification requests to a manufacturer and to the former members
+    that it replaced, as (id, request) pairs, oldest first. `after` is the previous page's last id.
+    """
     last = verification(state, after) if after else None
 
     def cursors(member: str) -> Iterator[bytes]:

@@ -159,7 +159,7 @@ or another member with all of its principals."""
 
 
 def party_of(known: KnownPrincipal, node_member: str) -> Party:
-    """Returns the `Party` that a principal's resource use counts against at this node."""
+    """Returns the account against which this node's resource limits charge a principal."""
     return known.principal if known.member == node_member else known.member
 
 
