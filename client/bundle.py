@@ -233,7 +233,9 @@ def _resource(value: dict[str, Value], full_url: str | None, field: str) -> Reso
     resource_id = _text(value, "id", field)
     if resource_id is not None and not _ID.match(resource_id):
         raise InvalidMessage(
-            "bundle.wrong_id", below(field, "id"), "expected 1 to 64 of A-Z a-z 0-9 - ."
+            "bundle.wrong_id",
+            below(field, "id"),
+            "expected 1 to 64 letters, digits, hyphens or dots",
         )
     content = canonical(value)
     if len(content) > RESOURCE_BYTES_MAX:

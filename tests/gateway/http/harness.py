@@ -106,8 +106,9 @@ class Hospital:
         outcome = (await asyncio.gather(self.following, return_exceptions=True))[0]
         self.following = None
         self.gateway.close()
-        if not isinstance(outcome, asyncio.CancelledError):
-            raise AssertionError("the gateway stopped by itself") from outcome
+        if isinstance(outcome, Exception):
+            raise outcome
+        assert isinstance(outcome, asyncio.CancelledError), "the gateway stopped by itself"
 
     @property
     def base(self) -> str:
