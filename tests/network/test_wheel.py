@@ -180,7 +180,7 @@ def test_the_simulator_runs_seeds_and_scenarios_and_writes_a_trace_page(installe
     report = json.loads((installed.path / "report.json").read_text("utf-8"))
     assert report["result"] == "pass"
     assert report["commit"] == "unknown", "the project's commit must not be reported as Medlock's"
-    assert "holds" in installed.run("medlock", "simulate", SCENARIO)
+    assert "power-cut.toml: passed" in installed.run("medlock", "simulate", SCENARIO)
     installed.run("medlock", "simulate", "--repro", "3", "--trace", "run.html")
     assert "</html>" in (installed.path / "run.html").read_text("utf-8")
 
