@@ -224,10 +224,12 @@ async def test_no_accepted_edge_case_stops_a_node(network: Testnet) -> None:
 async def test_nodes_reject_the_edge_cases_that_the_ledger_rejects(network: Testnet) -> None:
     rejected = [each for each in try_all() if each.outcome != "ok"]
     codes = await submit_all(network, rejected)
+    # A gateway opens epoch 1 by itself after a consent or key change, and may win that race.
+    raced = ("key.unknown_epoch", 1, "ok")
     differing = {
         f"{each.tag} {each.case.field} {each.value!r:.80}: {code}, not {each.outcome}"
         for each, code in zip(rejected, codes, strict=True)
-        if code != each.outcome and code not in RACE_CODES
+        if code not in {each.outcome, *RACE_CODES} and (each.outcome, each.value, code) != raced
     }
     assert not differing, "\n".join(sorted(differing))
     await check_all_nodes(network)

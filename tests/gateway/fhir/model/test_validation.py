@@ -273,7 +273,7 @@ def test_preserves_decimals() -> None:
         (b'{"resourceType":"Patient","id":"\xff"}', "json.not_utf8"),
         (b'{"resourceType":"Patient","id":"\\ud800"}', "json.lone_surrogate"),
         (b"[" * 100 + b"]" * 100, "json.too_deep"),
-        (b"[" * 5_000, "json.too_deep"),
+        (b"[" * 5_000 + b"]" * 5_000, "json.too_deep"),
         (b"[]", "fhir.not_a_resource"),
         (b"{}", "fhir.no_type"),
         (b'{"resourceType":7}', "fhir.no_type"),
