@@ -201,7 +201,7 @@ OWN_CANDIDATES_MAX: Final = 4
 
 
 def usage(state: HeightState, future: FutureVotes) -> tuple[Usage, ...]:
-    """Returns how many votes and blocks a replica stores, with their O(n) limits (rule 27)."""
+    """Counts the stored votes and blocks against their limits (rule 27 of docs/consensus.md)."""
     n = state.tip.validators.n
     kinds = len(DOMAINS) - 1  # Status messages are never buffered
     candidates_max = VALIDATOR_CANDIDATES_MAX * n + OWN_CANDIDATES_MAX

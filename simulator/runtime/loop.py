@@ -216,8 +216,14 @@ class VirtualLoop(asyncio.BaseEventLoop):
         """Makes this the running loop, even inside a test that has its own loop."""
         outer = events._get_running_loop()  # noqa: SLF001 - as asyncio's own loops do
         assert outer is not self, "the simulation is already running"
+        # Since Python 3.14, a thread can have only one current task, even across loops.
+        task = None if outer is None else asyncio.current_task(outer)
+        if task:
+            asyncio._leave_task(task.get_loop(), task)  # noqa: SLF001
         events._set_running_loop(self)  # noqa: SLF001
         try:
             yield
         finally:
             events._set_running_loop(outer)  # noqa: SLF001
+            if task:
+                asyncio._enter_task(task.get_loop(), task)  # noqa: SLF001
