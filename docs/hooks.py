@@ -83,10 +83,10 @@ def settings() -> Iterator[str]:
 def errors() -> Iterator[str]:
     yield "# Error codes"
     yield "## Command errors"
-    yield table(
-        "Code | Exit status | Error | Reason | Fix",
-        ((code, int(e.exit_code), e.cause, e.why, e.fix) for code, e in sorted(ERRORS.items())),
-    )
+    for code, error in sorted(ERRORS.items()):
+        yield f"### {code}: {error.cause}"
+        details = f"- Reason: {error.why}\n- Fix: {error.fix}\n- Exit status: {error.exit_code:d}"
+        yield details.replace("<", "&lt;")  # Markdown would treat <principal> as an HTML tag.
     for title, meaning, codes in (
         ("Rejected transactions", "The transaction violates a rule and has no effect.", REJECTIONS),
         ("Invalid transactions", "No block may contain the transaction.", INVALID),
