@@ -146,6 +146,21 @@ def test_every_installed_module_can_be_imported(installed: Project, wheel: Path)
     installed.run("python", "-W", "error", "-c", "from medlock import *")
 
 
+def test_the_wheel_contains_every_data_file(wheel: Path) -> None:
+    """`package-data` in pyproject.toml names packages, so moving a data file can drop it."""
+    names = set(contents(wheel))
+    packages = {name.split("/")[1] for name in names if name.endswith("/__init__.py")}
+    # The web package also holds npm files that are used only to build and check the web app.
+    data_files = {
+        f"medlock/{path.relative_to(ROOT)}"
+        for package in packages - {"web"}
+        for path in (ROOT / package).rglob("*")
+        if path.is_file() and path.suffix not in {".py", ".pyc"}
+    }
+    assert data_files
+    assert data_files - names == set()
+
+
 def test_the_tutorial_works_with_the_installed_wheel(
     installed: Project, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
