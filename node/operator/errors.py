@@ -378,23 +378,6 @@ class StoreCorrupt(OperatorError):
     fix = "medlock inspect --dir DIR reports the damage and the command that repairs it"
 
 
-class VoteRecordLost(OperatorError):
-    code, exit_code = "E052", Exit.INTEGRITY
-    cause = "the vote record is damaged or missing"
-    why = "a node that has lost its vote record could vote twice"
-    fix = (
-        "check with medlock inspect --dir DIR. The node abstains until voting is safe; if too few"
-        " others are voting, run medlock votes accept-loss --dir DIR"
-    )
-
-
-class StateDiverged(OperatorError):
-    code, exit_code = "E053", Exit.INTEGRITY
-    cause = "this node computed a different state than the quorum signed"
-    why = "its store or its software differs from that of the other nodes"
-    fix = "stop the node, keep its directory, compare software versions, and report the problem"
-
-
 class VoteRecordIntact(OperatorError):
     code, exit_code = "E054", Exit.CHECK_FAILED
     cause = "the vote record is not lost"
