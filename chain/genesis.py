@@ -36,6 +36,7 @@ from chain.validators import Validator, ValidatorSet
 
 GENESIS_BYTES_MAX: Final = 4 << 20
 MEMBERS_MAX: Final = 1_000
+_DAY_MS: Final = 86_400_000
 Positive = Annotated[int, Meta(ge=1, le=2**53)]
 
 
@@ -76,32 +77,36 @@ class Range(NamedTuple):
     meaning: str
 
 
-# The lower bounds must admit the largest governance proposal and vote (so that any change can be
-# undone), the batches in which gateways grant keys, and the validity period that clients use. The
-# upper bounds keep a block within the longest timeout and limit the wait for a dead primary.
+# No value in these ranges may halt the chain or disable a safety function. The lower bounds admit
+# the largest vote, recall, key rotation and gateway batch. The upper bounds of timeout_base_ms,
+# censorship_ms and timestamp_drift_ms_max add up to less than the validity of a gateway's
+# transactions, which a faulty primary could otherwise keep out of the chain until they expire.
 PARAMETER_RANGES: Final = {
     "actions_max": Range(64, ACTIONS_MAX, "actions in a transaction"),
     "attachments_max": Range(64, ATTACHMENTS_MAX, "attachments of a transaction"),
     "transaction_bytes_max": Range(262_144, TRANSACTION_BYTES_MAX, "size of a transaction"),
-    "transaction_weight_max": Range(512, 16_384, "state writes of a transaction"),
+    "transaction_weight_max": Range(1_024, 16_384, "state writes of a transaction"),
     "inline_attachment_bytes_max": Range(
         65_536, INLINE_ATTACHMENT_BYTES_MAX, "size of the attachments sent with a transaction"
     ),
-    "attachment_bytes_max": Range(65_536, 1 << 30, "size of an attachment"),
+    "attachment_bytes_max": Range(262_144, 1 << 30, "size of an attachment"),
     "validity_ms_max": Range(3_600_000, 86_400_000, "how long a transaction may be valid"),
     "block_bytes_max": Range(TRANSACTION_BYTES_MAX, 8 << 20, "size of a block"),
     "block_transactions_max": Range(1, BLOCK_TRANSACTIONS_MAX, "transactions in a block"),
-    "block_weight_max": Range(512, 32_768, "state writes of a block"),
-    "key_overlap_ms_max": Range(0, 1 << 40, "how long a replaced key may stay valid"),
+    "block_weight_max": Range(1_024, 32_768, "state writes of a block"),
+    "key_overlap_ms_max": Range(3_600_000, 366 * _DAY_MS, "how long a replaced key may stay valid"),
     "term_blocks": Range(1, 1_000_000, "blocks before the primary rotates"),
-    "timeout_base_ms": Range(100, 60_000, "timeout of the first view of a height"),
+    "timeout_base_ms": Range(100, 15_000, "timeout of the first view of a height"),
     "timeout_ms_max": Range(5_000, 600_000, "longest timeout of a view"),
     "idle_timeout_ms": Range(2_000, 600_000, "how long an idle primary may be silent"),
-    "censorship_ms": Range(1_000, 600_000, "how long a primary may skip a transaction"),
-    "timestamp_drift_ms_max": Range(5_000, 600_000, "allowed drift of a block's timestamp"),
-    "recovery_wait_ms": Range(1, 1 << 40, "how long a patient can object to new keys"),
+    "censorship_ms": Range(1_000, 15_000, "how long a primary may skip a transaction"),
+    "timestamp_drift_ms_max": Range(5_000, 20_000, "allowed drift of a block's timestamp"),
+    "recovery_wait_ms": Range(_DAY_MS, 30 * _DAY_MS, "how long a patient can object to new keys"),
 }
 """The parameters that a vote can change."""
+TESTNET_PARAMETERS: Final = {"recovery_wait_ms": 60_000}
+"""The parameters of a test network. A genesis file may set them although they are out of range, but
+a vote may not."""
 _AT_LEAST: Final = {
     "timeout_ms_max": "timeout_base_ms",
     "block_weight_max": "transaction_weight_max",
@@ -192,9 +197,10 @@ def check_genesis(genesis: Genesis) -> None:
 def check_parameters(parameters: Parameters) -> None:
     """Raises `InvalidMessage` naming a parameter whose value could halt the chain."""
     for name, (lowest, highest, _) in PARAMETER_RANGES.items():
-        if name in _AT_LEAST and getattr(parameters, name) < getattr(parameters, _AT_LEAST[name]):
+        value = getattr(parameters, name)
+        if name in _AT_LEAST and value < getattr(parameters, _AT_LEAST[name]):
             cause = f"must be at least {_AT_LEAST[name]}"
-        elif not lowest <= getattr(parameters, name) <= highest:
+        elif not lowest <= value <= highest and value != TESTNET_PARAMETERS.get(name):
             cause = f"must be between {lowest} and {highest}"
         else:
             continue

@@ -44,16 +44,14 @@ def highest_parameters_in(state: EntryReader) -> Parameters:
 
 
 def latest_activation(state: EntryReader) -> ActivationEntry | None:
-    """Returns the last approved rules version and its first height, or None if there is none."""
+    """Returns the last approved rules version, unless it was canceled, or None."""
     return ACTIVATION.get(state)
 
 
 def pending_activation(state: EntryReader) -> ActivationEntry | None:
-    """Returns the rules version that is approved but not yet active, with its height, or None."""
+    """Returns the rules version that is approved but not yet active, or None."""
     found = latest_activation(state)
-    if found is None or found.version == parameters_in(state).rules_version:
-        return None
-    return found
+    return found if found is not None and found.height is None else None
 
 
 def validators(state: StateReader) -> ValidatorSet:

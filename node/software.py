@@ -1,6 +1,7 @@
 """Checks this software version for compatibility with the chain and with peers (ADR 0048)."""
 
 from collections.abc import Iterator, Sequence
+from datetime import UTC, datetime
 from importlib.metadata import version
 from typing import Final, Literal, get_args
 
@@ -52,7 +53,7 @@ def warnings_of(
     if activation is not None and activation.version > software.rules_version:
         yield NodeWarning(
             "software.too_old",
-            f"{_needs(activation)}; this node runs {software.name} and will stop at that height",
+            f"{_needs(activation)}; this node runs {software.name} and will stop then",
             "stop the node, install that version and start the node again",
         )
     for peer in peers:
@@ -81,4 +82,8 @@ def warnings_of(
 
 
 def _needs(activation: ActivationEntry) -> str:
-    return f"this chain needs Medlock {activation.release} or later from height {activation.height}"
+    if activation.height is None:
+        start = datetime.fromtimestamp(activation.at_ms // 1_000, UTC).isoformat()
+    else:
+        start = f"height {activation.height}"
+    return f"this chain needs Medlock {activation.release} or later from {start}"

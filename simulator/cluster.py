@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from chain.genesis import Genesis, Parameters
 from chain.validators import ValidatorSet
-from ledger.schema.consortium import PROPOSAL, RulesActivate
+from ledger.schema.consortium import PROPOSAL, RulesActivate, RulesCancel
 from ledger.schema.identity import PARAMETERS
 from simulator.consortium import Consortium
 from simulator.runtime.clocks import EPOCH_MS
@@ -68,15 +68,17 @@ class ValidatorHistory:
 
 
 class Activation(NamedTuple):
-    """A rule activation and the height of the block that decided it."""
+    """A rules activation, the height of the block that decided it, and its block time. `height` is
+    the first height at which the new rules apply, or None until the time has come."""
 
     subject: RulesActivate
     decided: int
+    at_ms: int
+    height: int | None = None
 
-    @property
-    def height(self) -> int:
-        """The first height at which the new rules apply."""
-        return self.decided + self.subject.after_blocks
+    def is_active(self, height: int) -> bool:
+        """Returns whether the new rules are known to apply at `height`."""
+        return self.height is not None and height >= self.height
 
 
 class ParameterHistory:
@@ -93,7 +95,7 @@ class ParameterHistory:
         self._values = [genesis.parameters]
 
     def committed(self, machine: Machine, committed: Committed) -> None:
-        height = committed.block.header.height
+        height, now_ms = committed.block.header.height, committed.block.header.timestamp_ms
         if not machine.honest or height <= self._decided:
             return
         self._decided = height
@@ -102,7 +104,13 @@ class ParameterHistory:
             self._values.append(PARAMETERS.decode(raw))
         for entry in map(PROPOSAL.decode, committed.written(PROPOSAL.prefix)):
             if entry.status == "enacted" and isinstance(entry.subject, RulesActivate):
-                self.activation = Activation(entry.subject, height)
+                at_ms = max(now_ms + entry.subject.after_ms, entry.subject.at_ms or 0)
+                self.activation = Activation(entry.subject, height, at_ms)
+            elif entry.status == "enacted" and isinstance(entry.subject, RulesCancel):
+                self.activation = None
+        activation = self.activation
+        if activation is not None and activation.height is None and activation.at_ms <= now_ms:
+            self.activation = activation._replace(height=height + 1)
 
     def at(self, height: int) -> Parameters:
         """Returns the parameters at `height`, or the latest known ones for a future height."""
@@ -118,7 +126,7 @@ class ParameterHistory:
         activation = self.activation
         if activation is None:
             return self._values[0].rules_version
-        if height >= activation.height:
+        if activation.is_active(height):
             return activation.subject.version
         return self.at(min(height, activation.decided)).rules_version
 

@@ -2,7 +2,7 @@
 
 from typing import Final
 
-FORMAT_VERSION: Final = 3
+FORMAT_VERSION: Final = 4
 """The format of a new store, saved under `FORMAT`. See `storage.formats`."""
 FORMAT: Final = b"m/format"
 GENESIS: Final = b"m/genesis"

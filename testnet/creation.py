@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from chain.genesis import TESTNET_PARAMETERS
 from client.crypto.sealing import Random
 from client.files import write_atomically
 from client.genesis_file import save_card, save_genesis
@@ -30,8 +31,6 @@ from testnet.state import PASSPHRASE, WALLETS, Testnet, TestnetNode, save_testne
 
 CHAIN_ID: Final = "medlock-testnet"
 DIAL_CAP_S: Final = 1
-PARAMETERS: Final = {"recovery_wait_ms": 60_000}
-"""Ledger parameters that cut the wait for a patient key recovery to one minute, for development."""
 PATIENT_SYSTEMS: Final = (
     "urn:example:hospital-a:mrn",
     "urn:example:hospital-b:mrn",
@@ -77,7 +76,7 @@ def make_testnet(path: Path, settings: Settings) -> Testnet:
     )
     p2p = {node.name: node.p2p for node in nodes}
     cards = [each.card((p2p.get(each.id, ""),)) for each in organizations]
-    genesis = make_genesis(cards, CHAIN_ID, None, PARAMETERS, time.time_ns() // 1_000_000)
+    genesis = make_genesis(cards, CHAIN_ID, None, TESTNET_PARAMETERS, time.time_ns() // 1_000_000)
     testnet = Testnet(
         path,
         CHAIN_ID,

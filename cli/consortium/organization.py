@@ -138,8 +138,8 @@ async def reinstate(session: Session, name: str) -> None:
 async def remove(session: Session, name: str, successor: str | None, loss: str | None) -> None:
     """Propose to remove ORG from the consortium permanently.
 
-    Requires an administrator of any member. ORG must not be a validator, and must have no goods or
-    open shipments.
+    Requires an administrator of any member. ORG must not be a validator. Its stock stays recorded
+    under its name.
     """
     await propose(session, OrganizationRelease(name, successor, loss or ""))
 

@@ -73,7 +73,7 @@ async def propose_command(session: Session, change: ParametersChange) -> None:
     except InvalidMessage as error:
         raise InvalidArgument(
             f"{error.field.removeprefix('parameters.')} {error.cause}",
-            why="other values could halt the chain, and no vote could undo that",
+            why="other values could halt the chain or disable a safety function",
             fix="medlock consortium parameters show lists the values and their limits",
         ) from None
     await propose(session, change)

@@ -16,18 +16,21 @@ from chain.readiness import SignedReadiness, check_readiness
 from cli.arguments import EXISTING_FILE, hex_id
 from cli.error_mapping import explain
 from cli.options import entry_document
-from cli.output import column_table, lines, print_document, print_list, print_progress
+from cli.output import column_table, lines, one_line, print_document, print_list, print_progress
 from cli.session import Session, administrator_command, member_command
 from client import endpoints
 from client.api import decode
 from client.errors import ClientError
 from client.files import read_bounded
+from client.models.consortium import RemainingGoods
 from client.models.node import ReadinessStatements
 from ledger.schema.consortium import (
     OrganizationAdmit,
     OrganizationRelease,
     ParametersChange,
+    ProposalRecount,
     RulesActivate,
+    RulesCancel,
     Subject,
     concerned,
 )
@@ -78,14 +81,26 @@ async def show(session: Session, proposal: bytes) -> None:
     cast = column_table(
         votes, "no votes yet", organization="organization", vote="side", at="voted_ms"
     )
-    summary = lines(head | {"subject": _shown(found.entry.subject)})
-    print_document(head | {"votes": votes}, f"{summary}\n\n{cast}")
+    parts = [lines(head | {"subject": _shown(found.entry.subject)}), cast]
+    goods = None if found.goods is None else to_document(found.goods)
+    if found.goods is not None:
+        parts.append(_describe_goods(found.goods))
+    print_document(head | {"votes": votes, "goods": goods}, "\n\n".join(parts))
 
 
-@proposal.command()
-@click.argument("proposal", type=hex_id(16))
-@click.argument("side", type=click.Choice(get_args(Side)))
-@click.option(
+def _describe_goods(goods: RemainingGoods) -> str:
+    listed = [
+        *(f"  lot {one_line(each)}" for each in goods.lots),
+        *(f"  shipment {each}, which can still be received" for each in goods.shipments_from),
+        *(f"  shipment {each}, which its sender can void" for each in goods.shipments_to),
+        *([] if goods.is_complete else ["  and more"]),
+    ]
+    if not listed:
+        return "The member leaves no goods behind."
+    return "\n".join(["These goods stay recorded under the member's name:", *listed])
+
+
+_readiness_option = click.option(
     "--readiness",
     "given",
     callback=lambda _context, _option, paths: [
@@ -95,7 +110,7 @@ async def show(session: Session, proposal: bytes) -> None:
     multiple=True,
     help="A file with a readiness statement from a node's API, instead of --ask. Repeatable.",
 )
-@click.option(
+_ask_option = click.option(
     "--ask",
     "nodes",
     metavar="URL",
@@ -105,6 +120,13 @@ async def show(session: Session, proposal: bytes) -> None:
         "--readiness: all nodes of the test network, or the node that receives the vote."
     ),
 )
+
+
+@proposal.command()
+@click.argument("proposal", type=hex_id(16))
+@click.argument("side", type=click.Choice(get_args(Side)))
+@_readiness_option
+@_ask_option
 @administrator_command
 async def vote(
     session: Session,
@@ -119,11 +141,7 @@ async def vote(
     include readiness statements: from the candidate (admission), from a quorum of the remaining
     validators (removal), or from all validators (new rules).
     """
-    subject = (await session.api.get(endpoints.PROPOSAL, proposal)).entry.subject
-    required_keys = (await session.api.get(endpoints.MEMBERS)).readiness_keys(subject)
-    if required_keys and (nodes or not given):
-        given += await _fetch_statements(session, required_keys, nodes)
-    statements = _select_statements(session, required_keys, given)
+    statements = await _readiness_for(session, proposal, given, nodes)
     builder = session.builder()
     builder.vote(proposal, side, statements)
     ready = [each.readiness.member for each in statements]
@@ -132,6 +150,36 @@ async def vote(
     print_document(
         made, f"voted {side} at height {made['height']}; the proposal is {made['status']}"
     )
+
+
+@proposal.command()
+@click.argument("proposal", type=hex_id(16))
+@_readiness_option
+@_ask_option
+@administrator_command
+async def recount(
+    session: Session, proposal: bytes, given: list[SignedReadiness], nodes: tuple[str, ...]
+) -> None:
+    """Count the votes again, and apply the proposal if it passes. Requires an administrator.
+
+    Use this within 14 days after a proposal to suspend a member has expired, to count only the
+    members that voted. It also passes an open proposal that needs fewer votes than before, because
+    members have been suspended or removed.
+    """
+    statements = await _readiness_for(session, proposal, given, nodes)
+    made = await session.submit(ProposalRecount(proposal, statements), proposal=proposal)
+    print_document(made, f"recounted at height {made['height']}; the proposal has passed")
+
+
+async def _readiness_for(
+    session: Session, proposal: bytes, given: list[SignedReadiness], nodes: Sequence[str]
+) -> tuple[SignedReadiness, ...]:
+    """Returns the readiness statements that a proposal needs, from files and from nodes."""
+    subject = (await session.api.get(endpoints.PROPOSAL, proposal)).entry.subject
+    required_keys = (await session.api.get(endpoints.MEMBERS)).readiness_keys(subject)
+    if required_keys and (nodes or not given):
+        given += await _fetch_statements(session, required_keys, nodes)
+    return _select_statements(session, required_keys, given)
 
 
 async def propose(session: Session, subject: Subject) -> None:
@@ -177,7 +225,7 @@ def _about(subject: Subject) -> str:
     match subject:
         case ParametersChange():
             return " ".join(f"{each.name}={each.value}" for each in subject.values)
-        case RulesActivate():
+        case RulesActivate() | RulesCancel():
             return f"version {subject.version}"
         case _:
             return str(concerned(subject))

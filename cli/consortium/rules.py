@@ -5,9 +5,11 @@ from typing import Any
 import click
 
 from cli.consortium.proposal import propose
-from cli.output import print_document, table
+from cli.options import timestamp
+from cli.output import format_time, print_document, table
 from cli.session import Session, administrator_command, member_command
-from ledger.schema.consortium import ACTIVATION_BLOCKS, ACTIVATION_BLOCKS_MAX, RulesActivate
+from ledger.schema.consortium import ACTIVATION_MS, ACTIVATION_MS_MAX, RulesActivate, RulesCancel
+from ledger.schema.policies import DAY_MS
 from ledger.versions import RULE_SETS
 from node.operator.errors import InvalidArgument
 
@@ -50,12 +52,17 @@ def _supported(_context: click.Context, _argument: click.Parameter, version: int
 @click.argument("version", type=click.IntRange(min=1), callback=_supported)
 @click.option(
     "--after",
-    "after_blocks",
-    metavar="BLOCKS",
-    type=click.IntRange(1, ACTIVATION_BLOCKS_MAX),
-    default=ACTIVATION_BLOCKS,
-    show_default=True,
-    help="Number of blocks between the deciding vote and activation.",
+    "after_days",
+    metavar="DAYS",
+    type=click.IntRange(0, ACTIVATION_MS_MAX // DAY_MS),
+    help="Activate this many days after the deciding vote. Default, without --at: 7.",
+)
+@click.option(
+    "--at",
+    "at_ms",
+    metavar="TIME",
+    type=timestamp,
+    help="Activate at this time (ISO 8601; UTC if it has no zone), within the next 90 days.",
 )
 @click.option(
     "--forced",
@@ -66,12 +73,26 @@ def _supported(_context: click.Context, _argument: click.Parameter, version: int
     ),
 )
 @administrator_command
-async def activate(session: Session, version: int, after_blocks: int, *, forced: bool) -> None:
+async def activate(
+    session: Session, version: int, after_days: int | None, at_ms: int | None, *, forced: bool
+) -> None:
     """Propose to activate VERSION. Requires an administrator of any member.
 
-    The deciding vote must prove that every validator supports it. Activation cannot be undone.
+    The deciding vote must prove that every validator supports it. Until the activation time,
+    another vote can reschedule or cancel it. After that, it cannot be undone.
     """
-    await propose(session, RulesActivate(version, RULE_SETS[version].release, after_blocks, forced))
+    default_ms = ACTIVATION_MS if at_ms is None else 0
+    after_ms = default_ms if after_days is None else after_days * DAY_MS
+    release = RULE_SETS[version].release
+    await propose(session, RulesActivate(version, release, after_ms, forced, at_ms))
+
+
+@rules.command()
+@click.argument("version", type=click.IntRange(1, 2**32 - 1))
+@administrator_command
+async def cancel(session: Session, version: int) -> None:
+    """Propose to cancel the scheduled activation of VERSION. Requires an administrator."""
+    await propose(session, RulesCancel(version))
 
 
 def summary(found: dict[str, Any]) -> str:
@@ -82,6 +103,7 @@ def summary(found: dict[str, Any]) -> str:
     if activation["version"] == found["version"]:
         return f"{active} since height {activation['height']}"
     return (
-        f"{active}; version {activation['version']} activates at height {activation['height']} "
-        f"and requires Medlock {activation['release']} or later"
+        f"{active}; version {activation['version']} activates after the first block from "
+        f"{format_time(activation['at_ms'])} on, and requires Medlock "
+        f"{activation['release']} or later"
     )

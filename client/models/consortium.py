@@ -63,10 +63,21 @@ class Consortium(Record, frozen=True):
         }
 
 
+class RemainingGoods(Record, frozen=True):
+    """The goods that a member would leave behind: its lots in stock, and the numbers of shipments
+    in transit from and to it. If `is_complete` is false, at least one list has been shortened."""
+
+    lots: tuple[str, ...]
+    shipments_from: tuple[Unsigned, ...]
+    shipments_to: tuple[Unsigned, ...]
+    is_complete: bool
+
+
 class CountedProposal(Record, frozen=True, rename={"entry": "proposal"}):
     """A proposal with its votes. `voters` is the number of members eligible to vote, and `needed`
-    the number of votes required to pass. Votes of members that were suspended later are still
-    listed. `fingerprint` identifies the member card if the proposal admits an organization."""
+    the number of votes required to pass. An open proposal omits the votes of members that were
+    suspended after voting. `fingerprint` identifies the member card if the proposal admits an
+    organization. `goods` is present if the proposal removes a member."""
 
     id: ProposalId
     entry: ProposalEntry
@@ -74,6 +85,7 @@ class CountedProposal(Record, frozen=True, rename={"entry": "proposal"}):
     voters: Unsigned
     needed: Unsigned
     fingerprint: str | None
+    goods: RemainingGoods | None
 
 
 class PrincipalDetails(Record, frozen=True):

@@ -6,11 +6,12 @@ This module must not depend on vote counting, or on which rules versions the sof
 from msgspec.structs import astuple, replace
 
 from chain.errors import InvalidMessage, Rejected
-from chain.genesis import PARAMETER_RANGES, Parameters, check_parameters
+from chain.genesis import PARAMETER_RANGES, TESTNET_PARAMETERS, Parameters, check_parameters
 from ledger.queries import highest_parameters_in, parameters_in, pending_activation
 from ledger.request import BlockContext, Request
 from ledger.schema.consortium import (
     ACTIVATION,
+    ACTIVATION_MS_MAX,
     HIGHEST_PARAMETERS,
     ActivationEntry,
     ParametersChange,
@@ -31,6 +32,8 @@ def check_change(request: Request, subject: ParametersChange, field: str) -> Non
     for index, each in enumerate(subject.values):
         if each.name not in PARAMETER_RANGES:
             raise Rejected("parameters.not_changeable", f"{field}.values[{index}].name")
+        if each.value == TESTNET_PARAMETERS.get(each.name):
+            raise Rejected("parameters.out_of_range", f"{field}.values.{each.name}")
     present = parameters_in(request.state)
     proposed = changed(present, subject)
     if proposed == present:
@@ -52,26 +55,32 @@ def change(request: Request, subject: ParametersChange) -> None:
 
 
 def check_activation(request: Request, subject: RulesActivate, field: str) -> None:
-    """Rejects a proposed rules version unless it follows the active one and is not yet approved."""
-    active = parameters_in(request.state).rules_version
-    pending = pending_activation(request.state)
-    if subject.version <= (active if pending is None else pending.version):
+    """Rejects a rules version that does not follow the active one, or a time that is out of range.
+    Each vote repeats this check, so a proposal cannot pass after its activation time."""
+    active, now_ms = parameters_in(request.state).rules_version, request.block.timestamp_ms
+    if subject.version <= active:
         raise Rejected("proposal.no_change", field)
     if subject.version != active + 1:
         raise Rejected("rules.not_next", f"{field}.version")
+    if subject.at_ms is not None and subject.at_ms <= now_ms:
+        raise Rejected("rules.time_passed", f"{field}.at_ms")
+    if subject.at_ms is not None and subject.at_ms > now_ms + ACTIVATION_MS_MAX:
+        raise Rejected("rules.time_too_far", f"{field}.at_ms")
 
 
 def schedule(request: Request, subject: RulesActivate) -> None:
-    """Records the height at which an approved rules version takes effect."""
-    height = request.block.height + subject.after_blocks
-    entry = ActivationEntry(subject.version, subject.release, height)
+    """Records the activation time of an approved rules version."""
+    # A time rather than a height: one member can produce any number of blocks in a few seconds.
+    at_ms = max(request.block.timestamp_ms + subject.after_ms, subject.at_ms or 0)
+    entry = ActivationEntry(subject.version, subject.release, at_ms, None)
     ACTIVATION.put(request.state, entry=entry)
 
 
 def end_block(state: Overlay, block: BlockContext) -> None:
-    """Activates the approved rules version if it is scheduled to start with the next block."""
+    """Activates the approved rules version for the next block once its time has come."""
     pending = pending_activation(state)
-    if pending is not None and pending.height == block.height + 1:
+    if pending is not None and pending.at_ms <= block.timestamp_ms:
         following = replace(parameters_in(state), rules_version=pending.version)
         PARAMETERS.put(state, entry=following)
+        ACTIVATION.put(state, entry=replace(pending, height=block.height + 1))
         state.keep()

@@ -62,20 +62,9 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
                 "rejoin, it must be admitted under a new id."
             ),
         ),
-        "organization.has_goods": Explanation(
-            (
-                "The organization still has goods in its custody, which would be left without a "
-                "custodian."
-            ),
-            "Ask it to ship, dispense or destroy the goods first, and to capture those events.",
-        ),
         "organization.has_seat": Explanation(
             "The organization is still a validator.",
             "Remove it from the validator set first, with medlock consortium validator remove.",
-        ),
-        "organization.has_shipments": Explanation(
-            "Shipments from or to the organization are still in transit.",
-            "Each shipment must first be received, or voided by its sender.",
         ),
         "organization.id_taken": Explanation(
             "An existing principal has the id that would be this organization's owner id.",
@@ -108,8 +97,8 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "parameters.out_of_range": Explanation(
             (
-                "The value could halt the chain: it is out of range or conflicts with another "
-                "parameter."
+                "The value is out of range or conflicts with another parameter, so it could halt "
+                "the chain or disable a safety function."
             ),
             (
                 "See the limits with medlock consortium parameters show. timeout_ms_max must be "
@@ -134,12 +123,24 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Only administrators can open proposals and vote.",
             "Send the transaction as an administrator.",
         ),
+        "proposal.overtaken": Explanation(
+            "After this proposal was opened, the members decided another one on the same matter.",
+            "If the change is still wanted, open a new proposal.",
+        ),
         "proposal.too_few_voters": Explanation(
             (
                 "Too few members are eligible to vote. At least two must agree, and suspended "
                 "members and the member concerned cannot vote."
             ),
             "Reinstate suspended members first.",
+        ),
+        "proposal.undecided": Explanation(
+            (
+                "The recount did not find enough votes. An expired suspension needs more than two "
+                "thirds of the votes cast, from more than half of the members that are not "
+                "suspended."
+            ),
+            "Wait for more votes. If the proposal has expired, open a new one.",
         ),
         "proposal.unknown": Explanation(
             "No proposal has this id.", "Check the id, or open the proposal first."
@@ -173,6 +174,14 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
                 "validator that is changing its key has not caught up with the chain."
             ),
             "Let the node catch up, check its clock, and fetch a new readiness statement.",
+        ),
+        "rules.time_passed": Explanation(
+            "The proposed activation time is in the past, so operators could not prepare for it.",
+            "Propose a later time, or omit --at to activate the rules 7 days after the vote.",
+        ),
+        "rules.time_too_far": Explanation(
+            "The proposed activation time is more than 90 days away.",
+            "Propose an earlier time, or wait before you propose this one.",
         ),
         "rules.not_next": Explanation(
             "Rules versions must be activated in sequence.",

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from chain.errors import Rejected
 from ledger.authority import is_organization_suspended, organization_of, treats_patients
+from ledger.governance.decisions import require_proposal
 from ledger.governance.succession import acting_for, check_not_former
 from ledger.identity import recoveries
 from ledger.identity.rekeying import end_all_epochs
@@ -14,8 +15,7 @@ from ledger.ids import organization_owner
 from ledger.queries import highest_parameters_in
 from ledger.records import categories
 from ledger.request import Request
-from ledger.schema.consortium import PROPOSAL, OrganizationRelease
-from ledger.schema.goods import SHIPMENT_FROM, SHIPMENT_TO, STOCKED
+from ledger.schema.consortium import OrganizationRelease
 from ledger.schema.identity import ORGANIZATION, SUSPENSION, VALIDATOR_SET, SuspensionEntry
 from ledger.schema.record import KeyRelease
 from ledger.schema.succession import (
@@ -33,17 +33,16 @@ HANDOVER_KINDS: Final = ("administrator", "service")
 
 
 def check_departure(state: Overlay, subject: OrganizationRelease, field: str) -> None:
-    """Rejects a member's removal if it is a validator, has goods, or its successor is unfit."""
+    """Rejects a member's removal if it is a validator or its successor is unfit.
+
+    Stock and shipments do not prevent a removal, because a member that can no longer sign could
+    never get rid of them.
+    """
     member, here = subject.organization, f"{field}.organization"
     current = VALIDATOR_SET.get(state)
     assert current is not None, "genesis writes validators"
     if any(each.member == member for each in current.validators):
         raise Rejected("organization.has_seat", here)
-    if STOCKED.get(state, member) is not None:
-        raise Rejected("organization.has_goods", here)
-    for table in (SHIPMENT_FROM, SHIPMENT_TO):
-        if next(state.scan(table.prefix_for(member), table), None) is not None:
-            raise Rejected("organization.has_shipments", here)
     if subject.successor is not None:
         _check_successor(state, member, subject.successor, f"{field}.successor")
 
@@ -106,9 +105,7 @@ def accept(request: Request, action: HandoverAccept) -> None:
 
 def _succession(request: Request, proposal: bytes) -> OrganizationRelease:
     """Returns the member removal in `proposal`, which must be open and name a successor."""
-    entry = PROPOSAL.get(request.state, proposal)
-    if entry is None:
-        raise Rejected("proposal.unknown", "proposal")
+    entry = require_proposal(request, proposal)
     if not entry.is_open(request.block.timestamp_ms):
         raise Rejected("proposal.ended", "proposal")
     if not isinstance(entry.subject, OrganizationRelease) or entry.subject.successor is None:

@@ -1,8 +1,8 @@
 """Rules for proposals: one vote per member, a threshold and a deadline (invariants 15 and 16 of
 docs/ledger.md).
 
-Every vote triggers a recount against the current membership, so the vote of a member that has since
-been suspended no longer counts.
+Every vote triggers a count against the current membership. `ledger.governance.decisions` determines
+which proposals and votes a later decision has ended.
 """
 
 from typing import Any, assert_never
@@ -11,12 +11,15 @@ from msgspec.structs import replace
 
 from chain.errors import Rejected
 from ledger.authority import is_organization_suspended
-from ledger.governance import amendments, departures, membership, organizations
+from ledger.governance import amendments, decisions, departures, membership, organizations
+from ledger.governance.decisions import require_proposal
 from ledger.governance.succession import check_not_former
-from ledger.governance.voting import VOTES_MIN, Count, count
+from ledger.governance.voting import VOTES_MIN, Count, among_votes_cast, count
 from ledger.ids import OWNER_BYTES, organization_owner
+from ledger.queries import pending_activation
 from ledger.request import Request
 from ledger.schema.consortium import (
+    ACTIVATION,
     PROPOSAL,
     VOTE,
     OrganizationAdmit,
@@ -26,19 +29,22 @@ from ledger.schema.consortium import (
     ParametersChange,
     ProposalEntry,
     ProposalOpen,
+    ProposalRecount,
     ProposalVote,
     RulesActivate,
+    RulesCancel,
     Subject,
     ValidatorAdmit,
     ValidatorRemove,
     VoteEntry,
     concerned,
 )
+from ledger.schema.fields import ProposalStatus
 from ledger.schema.identity import ORGANIZATION, OWNER, SUSPENSION, SuspensionEntry
-from ledger.schema.policies import VotingRules, voting_rules
+from ledger.schema.policies import voting_rules
 from ledger.schema.succession import ADMISSION, FORMER_MEMBER, AdmissionEntry
 from ledger.schema.table import Table
-from ledger.state import EntryScanner
+from ledger.state import Overlay
 
 
 def open_proposal(request: Request, action: ProposalOpen) -> None:
@@ -48,7 +54,7 @@ def open_proposal(request: Request, action: ProposalOpen) -> None:
         raise Rejected("proposal.exists", "proposal")
     _check_subject(request, action.subject, "subject")
     rules, now_ms = voting_rules(request.state), request.block.timestamp_ms
-    if count_votes(request.state, action.proposal, action.subject, rules).status == "declined":
+    if count_votes(request.state, action.proposal, action.subject).status == "declined":
         raise Rejected("proposal.too_few_voters", "subject")
     entry = ProposalEntry(
         action.subject,
@@ -58,6 +64,7 @@ def open_proposal(request: Request, action: ProposalOpen) -> None:
         now_ms + rules.proposal_ms,
         "open",
         None,
+        decisions.count_decisions(request.state, action.subject),
     )
     PROPOSAL.put(request.state, action.proposal, entry=entry)
 
@@ -65,47 +72,69 @@ def open_proposal(request: Request, action: ProposalOpen) -> None:
 def vote(request: Request, action: ProposalVote) -> None:
     """Records a vote, and applies the proposal once enough members are in favor. If the deciding
     vote lacks required readiness statements, it is rejected and can be cast again."""
-    member = _require_administrator(request)
-    entry = PROPOSAL.get(request.state, action.proposal)
-    if entry is None:
-        raise Rejected("proposal.unknown", "proposal")
-    now_ms = request.block.timestamp_ms
+    member, state = _require_administrator(request), request.state
+    entry, now_ms = require_proposal(request, action.proposal), request.block.timestamp_ms
     if not entry.is_open(now_ms):
         raise Rejected("proposal.ended", "proposal")
-    if member == _abstainer(entry.subject, len(_members(request.state))):
+    if member == _abstainer(entry.subject, len(_members(state))):
         raise Rejected("proposal.concerned", "proposal")
-    key = VOTE.key(action.proposal, request.author)
-    if request.state.read(key, VOTE) is not None:
+    earlier = VOTE.get(state, action.proposal, request.author)
+    if earlier is not None and not decisions.is_void(state, earlier):
         raise Rejected("proposal.voted_already", "proposal")
     _check_subject(request, entry.subject, "proposal")
     ready = membership.count_ready(request, entry.subject, action.readiness)
-    request.state.write(key, VOTE, VoteEntry(member, request.sender, action.side, now_ms))
-    rules = voting_rules(request.state)
-    status = count_votes(request.state, action.proposal, entry.subject, rules).status
+    cast = VoteEntry(member, request.sender, action.side, now_ms)
+    VOTE.put(state, action.proposal, request.author, entry=cast)
+    status = count_votes(state, action.proposal, entry.subject).status
     if member == _successor(entry.subject) and action.side == "against":
         status = "declined"
-    if status == "open":
-        return
+    if status != "open":
+        _decide(request, action.proposal, entry, status, ready)
+
+
+def recount(request: Request, action: ProposalRecount) -> None:
+    """Applies a proposal that has enough votes although no vote has decided it."""
+    _require_administrator(request)
+    entry, now_ms = require_proposal(request, action.proposal), request.block.timestamp_ms
+    rules, is_open = voting_rules(request.state), entry.is_open(now_ms)
+    # Suspending absent members is enough to let all other proposals pass again. The deadline keeps
+    # old votes from being used against a member long after they were cast.
+    may_count_late = isinstance(entry.subject, OrganizationSuspend) and entry.is_open(
+        now_ms - rules.proposal_ms
+    )
+    if not (is_open or may_count_late):
+        raise Rejected("proposal.ended", "proposal")
+    _check_subject(request, entry.subject, "proposal")
+    ready = membership.count_ready(request, entry.subject, action.readiness)
+    counted = count_votes(request.state, action.proposal, entry.subject)
+    if (counted if is_open else among_votes_cast(counted, rules)).status != "enacted":
+        raise Rejected("proposal.undecided", "proposal")
+    _decide(request, action.proposal, entry, "enacted", ready)
+
+
+def _decide(
+    request: Request, proposal: bytes, entry: ProposalEntry, status: ProposalStatus, ready: int
+) -> None:
+    """Ends a proposal with `status`, and applies it if it has passed."""
     if status == "enacted":
-        _apply(request, action.proposal, entry.subject, ready)
-    decided = replace(entry, status=status, decided_ms=now_ms)
-    PROPOSAL.put(request.state, action.proposal, entry=decided)
+        _apply(request, proposal, entry.subject, ready)
+        decisions.record_decision(request, entry.subject)
+    decided = replace(entry, status=status, decided_ms=request.block.timestamp_ms)
+    PROPOSAL.put(request.state, proposal, entry=decided)
 
 
-def count_votes(
-    state: EntryScanner, proposal: bytes, subject: Subject, rules: VotingRules
-) -> Count:
+def count_votes(state: Overlay, proposal: bytes, subject: Subject) -> Count:
     """Counts the votes on a proposal, excluding suspended members and the member it is about."""
     members = _members(state)
     barred = set(_ids(state, SUSPENSION))
     if (member := _abstainer(subject, len(members))) is not None:
         barred.add(organization_owner(member))
     cast = state.scan(VOTE.prefix_for(proposal), VOTE)
-    votes = {key[-OWNER_BYTES:]: entry.side for key, entry in cast}
-    return count(members, barred, votes, rules)
+    votes = {key[-OWNER_BYTES:]: it.side for key, it in cast if not decisions.is_void(state, it)}
+    return count(members, barred, votes, voting_rules(state))
 
 
-def _members(state: EntryScanner) -> list[bytes]:
+def _members(state: Overlay) -> list[bytes]:
     """Returns the owner ids of the current members."""
     former = set(_ids(state, FORMER_MEMBER))
     known = _ids(state, OWNER)
@@ -131,11 +160,12 @@ def _check_successor_agrees(request: Request, proposal: bytes, subject: Subject)
     if successor is None:
         return
     # A vote against would already have declined the proposal.
-    if VOTE.get(request.state, proposal, organization_owner(successor)) is None:
+    cast = VOTE.get(request.state, proposal, organization_owner(successor))
+    if cast is None or decisions.is_void(request.state, cast):
         raise Rejected("successor.not_agreed", "proposal")
 
 
-def _ids(state: EntryScanner, table: Table[Any, bytes]) -> list[bytes]:
+def _ids(state: Overlay, table: Table[Any, bytes]) -> list[bytes]:
     return [key[len(table.prefix) :] for key, _ in state.scan(table.prefix, table)]
 
 
@@ -158,10 +188,9 @@ def _check_subject(request: Request, subject: Subject, field: str) -> None:
             organizations.check_admissible(state, subject.card, f"{field}.card")
         case OrganizationRelease():
             departures.check_departure(state, subject, field)
-        case OrganizationSuspend():
-            _check_changes(not is_organization_suspended(state, subject.organization), field)
-        case OrganizationReinstate():
-            _check_changes(is_organization_suspended(state, subject.organization), field)
+        case OrganizationSuspend() | OrganizationReinstate():
+            is_suspended = is_organization_suspended(state, subject.organization)
+            _check_changes(is_suspended == isinstance(subject, OrganizationReinstate), field)
         case ValidatorAdmit():
             membership.check_admissible(request, subject.organization, field)
         case ValidatorRemove():
@@ -170,6 +199,9 @@ def _check_subject(request: Request, subject: Subject, field: str) -> None:
             amendments.check_change(request, subject, field)
         case RulesActivate():
             amendments.check_activation(request, subject, field)
+        case RulesCancel():
+            pending = pending_activation(state)
+            _check_changes(pending is not None and pending.version == subject.version, field)
         case _:
             assert_never(subject)
 
@@ -208,6 +240,8 @@ def _apply(request: Request, proposal: bytes, subject: Subject, ready: int) -> N
         case RulesActivate():
             membership.check_upgraded(request, subject, ready)
             amendments.schedule(request, subject)
+        case RulesCancel():
+            ACTIVATION.put(request.state, entry=None)
         case _:
             assert_never(subject)
 

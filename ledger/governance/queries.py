@@ -1,34 +1,38 @@
 """Queries about proposals, votes and suspended members."""
 
 from ledger.authority import is_organization_suspended
+from ledger.governance.decisions import current_proposal, is_void, with_status
 from ledger.governance.proposals import count_votes
 from ledger.governance.voting import Count
 from ledger.queries import members
 from ledger.schema.consortium import PROPOSAL, VOTE, ProposalEntry, VoteEntry
-from ledger.schema.policies import voting_rules
-from ledger.state import ScannedState, StateReader, decoded
+from ledger.state import Overlay, StateReader, decoded
 
 
 def proposal(state: StateReader, proposal: bytes) -> ProposalEntry | None:
     """Returns a proposal, or None."""
-    return PROPOSAL.get(decoded(state), proposal)
+    return current_proposal(decoded(state), proposal)
 
 
 def proposals(
     state: StateReader, limit: int, after: bytes = b""
 ) -> tuple[tuple[bytes, ProposalEntry], ...]:
     """Returns up to `limit` proposals of any status as (id, entry) pairs, sorted by id."""
-    return PROPOSAL.page(state, b"", limit, after)
+    view, page = decoded(state), PROPOSAL.page(state, b"", limit, after)
+    return tuple((each, with_status(view, entry)) for each, entry in page)
 
 
 def votes_on(state: StateReader, proposal: bytes) -> tuple[VoteEntry, ...]:
-    """Returns all votes on a proposal, even those of members since suspended or removed."""
-    return tuple(vote for _, vote in VOTE.scan(state, proposal))
+    """Returns the votes on a proposal. While it is open, void votes are omitted."""
+    view, votes = decoded(state), [vote for _, vote in VOTE.scan(state, proposal)]
+    entry = current_proposal(view, proposal)
+    is_open = entry is not None and entry.status == "open"
+    return tuple(each for each in votes if not (is_open and is_void(view, each)))
 
 
 def count_on(state: StateReader, proposal: bytes, entry: ProposalEntry) -> Count:
     """Counts the votes on a proposal, including only members that are currently eligible."""
-    return count_votes(ScannedState(state), proposal, entry.subject, voting_rules(decoded(state)))
+    return count_votes(Overlay(decoded(state)), proposal, entry.subject)
 
 
 def suspended_members(state: StateReader) -> tuple[str, ...]:

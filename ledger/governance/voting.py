@@ -1,4 +1,4 @@
-"""Counts the votes on a proposal. The count is the same for every kind of proposal."""
+"""Counts the votes on a proposal."""
 
 from collections.abc import Collection, Mapping
 from typing import Final, NamedTuple
@@ -36,6 +36,21 @@ def count(
     """Tallies the `votes` of `members`, ignoring members in `barred`, who may not vote."""
     voters = [member for member in members if member not in barred]
     sides = [votes.get(voter) for voter in voters]
-    share = len(voters) * rules.numerator // rules.denominator + 1
-    needed = max(min(VOTES_MIN, len(members)), share)
+    needed = max(min(VOTES_MIN, len(members)), _threshold(len(voters), rules))
     return Count(len(voters), needed, sides.count("for"), sides.count("against"))
+
+
+def among_votes_cast(counted: Count, rules: VotingRules) -> Count:
+    """Recounts an expired proposal to suspend a member, applying the threshold to the votes cast.
+
+    More than half of the members that are not suspended must still be in favor.
+    """
+    # Add the member to be suspended, which has no vote. Otherwise two members out of four could
+    # suspend the other two.
+    majority = (counted.voters + 1) // 2 + 1
+    cast = counted.in_favor + counted.against
+    return counted._replace(voters=cast, needed=max(majority, _threshold(cast, rules)))
+
+
+def _threshold(voters: int, rules: VotingRules) -> int:
+    return voters * rules.numerator // rules.denominator + 1

@@ -1,7 +1,8 @@
 """Proposals, votes and node announcements.
 
 A proposal's subject describes the proposed change. To add a kind of subject, declare it here, add
-it to `Subject`, and implement its effect in `ledger.governance.proposals`.
+it to `Subject`, implement its effect in `ledger.governance.proposals`, and list the decisions that
+overtake it in `ledger.governance.decisions`.
 """
 
 from typing import Annotated, Final, TypeAlias
@@ -23,12 +24,13 @@ from chain.types import (
 )
 from chain.validators import VALIDATORS_MAX
 from ledger.schema.fields import ProposalId, ProposalStatus, Side
+from ledger.schema.policies import DAY_MS
 from ledger.schema.succession import Loss
-from ledger.schema.table import SINGLETON, Table, binary
+from ledger.schema.table import SINGLETON, Table, binary, terminated, text
 
-ACTIVATION_BLOCKS: Final = 1_000
-"""The default number of blocks between the deciding vote and the activation of new rules."""
-ACTIVATION_BLOCKS_MAX: Final = 1_000_000
+ACTIVATION_MS: Final = 7 * DAY_MS
+"""The default time between the deciding vote and the activation of new rules."""
+ACTIVATION_MS_MAX: Final = 90 * DAY_MS
 
 
 class OrganizationAdmit(Record, frozen=True, tag="organization.admit"):
@@ -89,16 +91,25 @@ class ParametersChange(Record, frozen=True, tag="parameters.change"):
 
 
 class RulesActivate(Record, frozen=True, tag="rules.activate"):
-    """Switches to a new rules version, `after_blocks` blocks after the vote that approves it.
+    """Schedules a new rules version, replacing an earlier schedule for the same version.
 
-    `release` tells operators the first software version that includes these rules. With `forced`,
-    only a quorum of validators, rather than all, must show that they support them.
+    The activation time is `after_ms` after the deciding vote, or `at_ms` if that is later. The
+    first block at or after that time is the last one under the old rules. `release` tells operators
+    the first software version that includes the new rules. With `forced`, only a quorum of
+    validators, rather than all, must show that they support them.
     """
 
     version: RulesVersion
     release: VersionName
-    after_blocks: Annotated[int, Meta(ge=1, le=ACTIVATION_BLOCKS_MAX)]
+    after_ms: Annotated[int, Meta(ge=0, le=ACTIVATION_MS_MAX)]
     forced: bool
+    at_ms: Milliseconds | None = None
+
+
+class RulesCancel(Record, frozen=True, tag="rules.cancel"):
+    """Cancels the scheduled activation of a rules version."""
+
+    version: RulesVersion
 
 
 Subject: TypeAlias = (
@@ -110,6 +121,7 @@ Subject: TypeAlias = (
     | ValidatorRemove
     | ParametersChange
     | RulesActivate
+    | RulesCancel
 )
 """The change that a proposal would make."""
 
@@ -119,7 +131,7 @@ def concerned(subject: Subject) -> str | None:
     match subject:
         case OrganizationAdmit():
             return subject.card.id
-        case ParametersChange() | RulesActivate():
+        case ParametersChange() | RulesActivate() | RulesCancel():
             return None
         case _:
             return subject.organization
@@ -151,6 +163,20 @@ class ProposalVote(Record, frozen=True, tag="proposal.vote"):
     readiness: Annotated[tuple[SignedReadiness, ...], Meta(max_length=VALIDATORS_MAX)] = ()
 
 
+class ProposalRecount(Record, frozen=True, tag="proposal.recount"):
+    """Counts the votes on a proposal again, and applies the proposal if it passes.
+
+    An open proposal can pass without a new vote after members have been suspended or removed. A
+    proposal to suspend a member can also be recounted for one voting period after it expires. That
+    count ignores members that did not vote. `readiness` is the same as in a deciding vote.
+
+    Sender: an administrator.
+    """
+
+    proposal: ProposalId
+    readiness: Annotated[tuple[SignedReadiness, ...], Meta(max_length=VALIDATORS_MAX)] = ()
+
+
 class NodeAnnounce(Record, frozen=True, tag="node.announce"):
     """Registers or replaces an organization's node. For a validator, this rotates its consensus
     key.
@@ -164,11 +190,15 @@ class NodeAnnounce(Record, frozen=True, tag="node.announce"):
     readiness: SignedReadiness
 
 
-ConsortiumAction: TypeAlias = ProposalOpen | ProposalVote | NodeAnnounce
+ConsortiumAction: TypeAlias = ProposalOpen | ProposalVote | ProposalRecount | NodeAnnounce
 
 
 class ProposalEntry(Record, frozen=True):
-    """A proposal. It accepts votes while it is `open` and block time < `expires_ms`."""
+    """A proposal. It accepts votes while it is `open` and block time < `expires_ms`.
+
+    `prior_decisions` is the number of related decisions at the time it was opened. The proposal is
+    overtaken as soon as there is one more.
+    """
 
     subject: Subject
     organization: MemberId
@@ -177,6 +207,7 @@ class ProposalEntry(Record, frozen=True):
     expires_ms: Milliseconds
     status: ProposalStatus
     decided_ms: Milliseconds | None
+    prior_decisions: Unsigned
 
     def is_open(self, at_ms: int) -> bool:
         """Returns True if the proposal accepts votes at block time `at_ms`."""
@@ -192,16 +223,27 @@ class VoteEntry(Record, frozen=True):
     voted_ms: Milliseconds
 
 
+class DecisionEntry(Record, frozen=True):
+    """The number of proposals that passed on one matter, and the time of the latest one."""
+
+    count: Unsigned
+    decided_ms: Milliseconds
+
+
 class ActivationEntry(Record, frozen=True):
-    """A rules version approved by vote. `height` is the first block that uses it."""
+    """A rules version approved by vote, with its activation time. `height` is the first block that
+    uses it, or None while the activation is pending."""
 
     version: RulesVersion
     release: VersionName
-    height: Height
+    at_ms: Milliseconds
+    height: Height | None
 
 
 ACTIVATION: Final = Table("activation", ActivationEntry, SINGLETON)
-"""The most recently approved rules version, and the height at which it takes effect."""
+"""The most recently approved rules version, and when it takes effect."""
+DECISION: Final = Table("decision/", DecisionEntry, terminated("subject type") + text("name"))
+"""The proposals that have passed, by type of subject and by the member or parameter concerned."""
 HIGHEST_PARAMETERS: Final = Table("highest-parameters", Parameters, SINGLETON)
 """The highest value each parameter has ever had. Absent until a parameter changes."""
 PROPOSAL: Final = Table("proposal/", ProposalEntry, binary("proposal"))

@@ -430,8 +430,8 @@ HISTORY_PAGE: Final = Table("history/", PageEntry, terminated("item or class") +
 """Earlier events of an item or lot, in fixed-size pages."""
 HOLDING: Final = Table("holding/", HoldingEntry, terminated("class") + text("location"))
 """The quantity of a lot at each location (see `ledger.supply.holdings`)."""
-STOCKED: Final = Table("stocked/", NumberEntry, text("member"))
-"""The number of lots that each member has in stock."""
+STOCKED: Final = Table("stocked/", NumberEntry, terminated("member") + text("class"))
+"""The lots that each member has in stock."""
 OUTCOME: Final = Table("outcome/", OutcomeEntry, terminated("source") + text("class"))
 """The lots that were made from each source lot or product (`01/GTIN/`), as linked lists. The entry
 with an empty class is the head of its list."""

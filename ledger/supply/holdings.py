@@ -157,18 +157,10 @@ class Moves:
             )
             is_stocked = bool(sums.pieces or sums.count)
             HOLDING.put(state, *at, entry=after if is_stocked else None)
-            if is_stocked != sums.was_stocked:
-                _count_lot(state, at[1], 1 if is_stocked else -1)
-
-
-def _count_lot(state: Overlay, location: str, change: int) -> None:
-    """Adds `change` to the number of lots that a member has in stock. Stock is keyed by lot, so
-    this counter is the only way to tell in bounded time whether a member has any goods."""
-    member, _, _ = parts_of(location)
-    if member == location:
-        before = STOCKED.get(state, member)
-        lots = (0 if before is None else before.number) + change
-        STOCKED.put(state, member, entry=NumberEntry(lots) if lots else None)
+            item_class, location = at
+            if is_stocked != sums.was_stocked and parts_of(location)[0] == location:
+                listed = NumberEntry(0) if is_stocked else None
+                STOCKED.put(state, location, item_class, entry=listed)
 
 
 @dataclass(slots=True)

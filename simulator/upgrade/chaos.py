@@ -14,8 +14,8 @@ from simulator.faults.swarm import FaultProfile
 from simulator.simulation import NotReached, Simulation
 from simulator.upgrade.releases import Samples
 
-AFTER_BLOCKS: Final = (1, 1, 2, 3, 5, 8)
-CHANGE_BLOCKS: Final = 4
+AFTER_MS: Final = (0, 0, 100, 500, 1_500, 4_000)
+CHANGE_FACTOR: Final = 4
 """The factor on the activation delay that leaves time for a validator change to happen first."""
 DOWNGRADE_SHARE: Final = 0.2
 """The probability that an operator downgrades a machine, if one can be downgraded."""
@@ -86,7 +86,8 @@ class UpgradeChaos(Chaos):
     def _is_near(self) -> bool:
         """Returns whether the chain is between the deciding vote and the activation height."""
         activation = self._simulation.parameters.activation
-        return activation is not None and self._simulation.validators.decided <= activation.height
+        decided = self._simulation.validators.decided
+        return activation is not None and not activation.is_active(decided - 1)
 
     def _change_version(self) -> None:
         """Downgrades or upgrades one machine, preferring one that stopped for an upgrade."""
@@ -113,10 +114,10 @@ class UpgradeChaos(Chaos):
     def _propose(self) -> None:
         """Proposes activating the new rules, even if no node has the new software yet."""
         if self._forced and self._simulation.parameters.activation is None:
-            after_blocks = self._upgrades.choice(AFTER_BLOCKS)
+            after_ms = self._upgrades.choice(AFTER_MS)
             if self._profile.membership:
-                after_blocks *= CHANGE_BLOCKS
-            subject = self._releases.activation(after_blocks, forced=self._forced.pop(0))
+                after_ms *= CHANGE_FACTOR
+            subject = self._releases.activation(after_ms, forced=self._forced.pop(0))
             self._simulation.amendments.activate(subject)
             self.is_proposed = True
 
@@ -168,7 +169,7 @@ def draw_parameters(current: Parameters, rng: Random) -> dict[str, int]:
     for name in (*rng.sample(_EXERCISED, 3), rng.choice(list(PARAMETER_RANGES))):
         lowest, highest, _ = PARAMETER_RANGES[name]
         if name in _TIMEOUTS:
-            highest = TIMEOUT_MS_MAX
+            highest = min(highest, TIMEOUT_MS_MAX)
         between = rng.randint(lowest, min(highest, 4 * lowest + 1))
         values[name] = rng.choice((lowest, between, highest))
     try:

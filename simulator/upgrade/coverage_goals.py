@@ -86,7 +86,7 @@ class UpgradeCoverageTracker(Observer):
         has_old = any(simulation.machines[each].release == releases.old for each in validators)
         carried = {self._samples.versions.get(raw) for raw in committed.block.transactions}
         is_deciding, is_first = height == activation.decided, height == activation.height
-        is_between = activation.decided < height < activation.height
+        is_between = activation.decided < height and not activation.is_active(height)
         self._note(
             {
                 "plain": is_deciding and not activation.subject.forced,

@@ -22,9 +22,9 @@ class Releases(NamedTuple):
     added: Callable[[bytes], Action]
     withdrawn: Callable[[bytes], Action]
 
-    def activation(self, after_blocks: int, *, forced: bool) -> RulesActivate:
+    def activation(self, after_ms: int, *, forced: bool) -> RulesActivate:
         """Returns the proposal that activates the new rules."""
-        return RulesActivate(self.new.rules_version, self.new.name, after_blocks, forced)
+        return RulesActivate(self.new.rules_version, self.new.name, after_ms, forced)
 
 
 class Samples:

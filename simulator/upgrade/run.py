@@ -88,7 +88,7 @@ def _require_activation(simulation: Simulation, core: list[str], samples: Sample
     """Checks that the `core` nodes activate the new rules and then enforce them."""
     releases, history, node = samples.releases, simulation.parameters, core[0]
     if history.activation is None:
-        simulation.amendments.activate(releases.activation(2, forced=True))
+        simulation.amendments.activate(releases.activation(1, forced=True))
         require(
             simulation,
             lambda: not simulation.amendments.pending,

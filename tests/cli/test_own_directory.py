@@ -46,7 +46,9 @@ BY_ADMINISTRATORS = {
     ),
     *(
         "consortium parameters propose",
+        "consortium proposal recount",
         "consortium rules activate",
+        "consortium rules cancel",
         "consortium validator admit",
         "consortium validator remove",
     ),
@@ -96,6 +98,7 @@ ARGUMENTS = {
     "consortium organization remove": ["hospital-b", "--loss", "nothing"],
     "consortium parameters propose": ["term_blocks=5"],
     "consortium rules activate": ["1"],
+    "consortium rules cancel": ["2"],
     "careplan propose": [PLAN, "--patient", ID],
     "careplan revise": [LONG_ID, PLAN],
     "supply capture": ["event.json"],

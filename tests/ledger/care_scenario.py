@@ -63,6 +63,7 @@ from tests.ledger.governance_harness import (
     announcement,
     departure,
     ready,
+    recount,
     removal,
     suspension,
     vote,
@@ -228,6 +229,7 @@ def _care_and_erasure(harness: Harness) -> list[list[Prepared]]:
             harness.prepared("admin-b", vote("in")),
             harness.prepared("admin-b", vote("in", "for", ready(harness, "regulator"))),
             harness.prepared("admin-w", announcement(harness, "wholesaler", 1)),
+            harness.prepared("admin-b", recount("in")),
         ],
         [
             harness.prepared("admin-b", OrganizationRekey(rekeyed, 0)),

@@ -20,8 +20,10 @@ from ledger.schema.consortium import (
     ParametersChange,
     ParameterValue,
     ProposalOpen,
+    ProposalRecount,
     ProposalVote,
     RulesActivate,
+    RulesCancel,
     ValidatorAdmit,
     ValidatorRemove,
 )
@@ -89,8 +91,24 @@ def change(name: str, **values: int) -> ProposalOpen:
     return ProposalOpen(person(name), ParametersChange(changed))
 
 
-def activation(name: str, version: int, after: int = 3, *, forced: bool = False) -> ProposalOpen:
-    return ProposalOpen(person(name), RulesActivate(version, f"0.{version}.0", after, forced))
+def activation(
+    name: str,
+    version: int,
+    after_ms: int = 3_000,
+    *,
+    forced: bool = False,
+    at_ms: int | None = None,
+) -> ProposalOpen:
+    subject = RulesActivate(version, f"0.{version}.0", after_ms, forced, at_ms)
+    return ProposalOpen(person(name), subject)
+
+
+def cancellation(name: str, version: int) -> ProposalOpen:
+    return ProposalOpen(person(name), RulesCancel(version))
+
+
+def recount(name: str, *readiness: SignedReadiness) -> ProposalRecount:
+    return ProposalRecount(person(name), readiness)
 
 
 def vote(name: str, side: Side = "for", *readiness: SignedReadiness) -> ProposalVote:

@@ -32,7 +32,13 @@ from node.blocks.execution import Executed, Executor
 from node.blocks.mempool import Entry
 from storage.memory import memory_store
 from tests.ledger.edge_cases.harness import EdgeCaseHarness, Step, by, members
-from tests.ledger.edge_cases.scenarios import SCENARIOS, ScenarioFactory, founding, rekey
+from tests.ledger.edge_cases.scenarios import (
+    SCENARIOS,
+    UNREPEATABLE,
+    ScenarioFactory,
+    founding,
+    rekey,
+)
 from tests.ledger.edge_cases.trials import Case
 from tests.ledger.edge_cases.values import edge_values, locations_of
 from tests.ledger.governance_harness import activation, card_of, change, joining
@@ -98,8 +104,9 @@ class Recorder(EdgeCaseHarness):
 
     def run_scenarios(self) -> None:
         self.apply(self.run_until_example(founding(self)))
-        # Rekeying ends all epochs, which the other scenarios do not expect, so it runs last.
-        for run, scenario in enumerate(sorted(SCENARIOS, key=lambda each: each is rekey), 1):
+        # The other scenarios do not expect ended epochs or other voters, so these run last.
+        last = (rekey, *UNREPEATABLE)
+        for run, scenario in enumerate(sorted(SCENARIOS, key=lambda each: each in last), 1):
             step = self.run_until_example(scenario(self, str(run)))
             self._commit_rejected(variants(scenario, step))
             self.commit(prepare(self.signed(step), self.parameters))
@@ -147,7 +154,7 @@ def record(version: int) -> Recording:
         )
         for each in queries.validators(harness.state)
     ]
-    harness.decide(activation("two", 2, after=2), shown)
+    harness.decide(activation("two", 2, after_ms=1), shown)
     harness.commit()
     if version == 2:
         harness.apply(by("hospital-a-admin", next_version.NoticePost(digest("notice"))))

@@ -148,7 +148,7 @@ def test_no_replay_after_the_validity_limit_is_raised_and_lowered(
 
 
 def test_larger_attachments_of_earlier_blocks_are_still_fetched(one: Voted) -> None:
-    one.set(attachment_bytes_max=65_536)
+    one.set(attachment_bytes_max=262_144)
     assert one.node.replication._bytes_max() == 1 << 30
 
 
@@ -166,7 +166,7 @@ def test_peer_with_other_parameters_or_rules_is_not_penalized(one: Voted) -> Non
 
 def test_pending_transactions_are_rechecked_under_newly_active_rules(one: Voted) -> None:
     usual, strict = one.awaited(one.transaction()), one.awaited(one.signed(DEVICE))
-    one.apply_proposal(RulesActivate(2, NEW.name, 1, forced=True))
+    one.apply_proposal(RulesActivate(2, NEW.name, 0, forced=True))
     assert strict.exception().code == next_version.STRICTER
     (waiting,) = one.node.parts.mempool
     one.decide(one.executed(waiting.prepared.raw, one.signed(NoticePost(digest("n")))).block)
@@ -175,7 +175,7 @@ def test_pending_transactions_are_rechecked_under_newly_active_rules(one: Voted)
 
 def test_client_is_told_to_retry_if_the_rules_change_during_admission(one: Voted) -> None:
     before = one.node.parameters
-    one.apply_proposal(RulesActivate(2, NEW.name, 1, forced=True))
+    one.apply_proposal(RulesActivate(2, NEW.name, 0, forced=True))
     one.node.parameters = before
     with pytest.raises(Busy, match=r"rules\.changed"):
         one.result(NodeBackend(one.node).submit(one.transaction(), ()))
@@ -183,7 +183,7 @@ def test_client_is_told_to_retry_if_the_rules_change_during_admission(one: Voted
 
 def test_build_overtaken_by_an_activation_drops_no_transaction(one: Voted) -> None:
     entry, tip = one.pool(one.transaction()), one.node.engine.tip
-    one.apply_proposal(RulesActivate(2, NEW.name, 1, forced=True))
+    one.apply_proposal(RulesActivate(2, NEW.name, 0, forced=True))
     executor = one.node.proposals._executor
     executed, stale = executor.build(tip.header, tip.validators, [entry], one.now_ms, "d")
     assert (executed.prepared, stale) == ([], [])
@@ -193,10 +193,10 @@ def test_old_software_warns_after_the_vote_and_stops_at_the_activation(
     one: Voted,
 ) -> None:
     store = one.node.parts.store
-    one.apply_proposal(RulesActivate(2, NEW.name, 2, forced=True))
+    one.apply_proposal(RulesActivate(2, NEW.name, 1, forced=True))
     one.node.active = ActiveParameters(store, OLD)
     (warning,) = one.node.health.warnings()
-    assert warning.cause.startswith("this chain needs Medlock 0.2.0 or later from height 3;")
+    assert warning.cause.startswith("this chain needs Medlock 0.2.0 or later from 20")
     one.decide(one.executed().block)
     assert one.node.health.warnings() == ()
     with pytest.raises(OperatorError, match=r"E037.*from height 3; install it and start again"):

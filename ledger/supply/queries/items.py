@@ -21,6 +21,7 @@ from ledger.schema.goods import (
     SHIPMENT_DUE,
     SHIPMENT_FROM,
     SHIPMENT_TO,
+    STOCKED,
     EventEntry,
     History,
     LotEntry,
@@ -145,6 +146,12 @@ def _history(state: StateReader, subject: str) -> History:
 def shipment(state: StateReader, number: int) -> ShipmentEntry | None:
     """Returns the shipment created by event `number`, or None."""
     return SHIPMENT.get(decoded(state), number)
+
+
+def lots_in_stock(state: StateReader, member: str, limit: int) -> tuple[str, ...]:
+    """Returns the first `limit` lots that `member` has in stock, sorted by name."""
+    page = STOCKED.page(state, member.encode() + b"\0", limit)
+    return tuple(name.decode() for name, _ in page)
 
 
 def shipments_from(

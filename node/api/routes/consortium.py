@@ -11,6 +11,7 @@ from client.models.consortium import (
     OrganizationList,
     OrganizationSummary,
     PrincipalDetails,
+    RemainingGoods,
     StaffMember,
 )
 from client.models.paging import Page
@@ -20,8 +21,9 @@ from ledger.governance import queries as governance_queries
 from ledger.governance.succession import acting_for
 from ledger.identity.proxies import PROXY_KINDS
 from ledger.ids import organization_owner
-from ledger.schema.consortium import OrganizationAdmit
+from ledger.schema.consortium import OrganizationAdmit, OrganizationRelease
 from ledger.state import StateReader, decoded
+from ledger.supply.queries import items
 from node.api.auth.access import ANY_TOKEN, COMMON_DATA, Scope, scoped
 from node.api.auth.visibility import is_or_acts_for
 from node.api.server.calls import Call
@@ -31,6 +33,7 @@ from node.api.server.problems import not_found
 from node.api.server.routing import Router
 
 ROUTES: Final = Router()
+REMAINING_GOODS_MAX: Final = 100
 
 
 @ROUTES.get(endpoints.ORGANIZATIONS, ANY_TOKEN)
@@ -109,6 +112,18 @@ async def get_proposal(call: Call) -> CountedProposal:
         count = governance_queries.count_on(state, proposal, entry)
         votes, subject = governance_queries.votes_on(state, proposal), entry.subject
         card = card_fingerprint(subject.card) if isinstance(subject, OrganizationAdmit) else None
-        return CountedProposal(proposal, entry, votes, count.voters, count.needed, card)
+        goods = None
+        if isinstance(subject, OrganizationRelease):
+            goods = _remaining_goods(state, subject.organization)
+        return CountedProposal(proposal, entry, votes, count.voters, count.needed, card, goods)
 
     return await read_state(call, read)
+
+
+def _remaining_goods(state: StateReader, member: str) -> RemainingGoods:
+    limit = REMAINING_GOODS_MAX
+    lots = items.lots_in_stock(state, member, limit + 1)
+    sent = tuple(number for number, _ in items.shipments_from(state, member, limit + 1))
+    due = tuple(number for number, _ in items.shipments_to(state, member, limit + 1))
+    is_complete = max(len(lots), len(sent), len(due)) <= limit
+    return RemainingGoods(lots[:limit], sent[:limit], due[:limit], is_complete)

@@ -348,6 +348,35 @@ def test_rejects_an_invalid_parameter_and_shows_its_limits(
     assert cli.fails(*proposing)["cause"] == cause
 
 
+def test_activation_time_is_checked_and_only_a_scheduled_version_can_be_canceled(
+    cli: GovernanceCommands,
+) -> None:
+    rules, sender = ("consortium", "rules"), ("--as", "regulator-administrator")
+    with next_version.installed():
+        past = cli.fails(*rules, "activate", 2, "--at", "2020-01-01", *sender)
+        soon = cli.ok(*rules, "activate", 2, "--after", 1, *sender)["subject"]
+    assert "rules.time_passed" in past["cause"]
+    assert "Propose a later time" in past["fix"]
+    assert (soon["after_ms"], soon["at_ms"]) == (86_400_000, None)
+    assert "proposal.no_change" in cli.fails(*rules, "cancel", 2, *sender)["cause"]
+
+
+def test_recount_applies_a_proposal_that_needs_fewer_votes_after_a_suspension(
+    cli: GovernanceCommands,
+) -> None:
+    terms = cli.proposed("consortium", "parameters", "propose", "term_blocks=77")
+    out = cli.proposed("consortium", "organization", "suspend", "hospital-b")
+    recount = ("consortium", "proposal", "recount", terms, "--as", "regulator-administrator")
+    for member in ("regulator", "hospital-a"):
+        cli.vote(terms, member)
+    assert "proposal.undecided" in cli.fails(*recount)["cause"]
+    for member in ("regulator", "hospital-a"):
+        cli.vote(out, member)
+    assert "the proposal has passed" in cli.output(*recount)
+    shown = cli.ok("consortium", "parameters", "show", "--as", "hospital-a")
+    assert shown["parameters"]["term_blocks"] == 77
+
+
 def test_proposing_rules_requires_software_that_supports_them(cli: GovernanceCommands) -> None:
     activating = ("consortium", "rules", "activate", 2, "--as", "regulator-administrator")
     assert "up to version 1, not 2" in cli.fails(*activating)["cause"]
@@ -357,8 +386,9 @@ def test_proposing_rules_requires_software_that_supports_them(cli: GovernanceCom
         "type": "rules.activate",
         "version": 2,
         "release": "0.2.0",
-        "after_blocks": 1_000,
+        "after_ms": 7 * 86_400_000,
         "forced": False,
+        "at_ms": None,
     }
     cli.vote(made["proposal"], "regulator")
     cli.vote(made["proposal"], "hospital-b")

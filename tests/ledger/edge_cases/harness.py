@@ -32,7 +32,13 @@ from ledger.execute import check
 from ledger.genesis import genesis_writes
 from ledger.prepare import check_embedded_signatures, prepare
 from ledger.schema.consent import AccessLog
-from ledger.schema.consortium import NodeAnnounce, OrganizationAdmit, ProposalOpen, ProposalVote
+from ledger.schema.consortium import (
+    NodeAnnounce,
+    OrganizationAdmit,
+    ProposalOpen,
+    ProposalRecount,
+    ProposalVote,
+)
 from ledger.schema.fields import Deferred
 from ledger.schema.record import KeyRelease
 from ledger.schema.recovery import KeyReseal
@@ -133,7 +139,7 @@ class EdgeCaseHarness(SupplyHarness):
         match action:
             case NodeAnnounce():
                 return replace(action, readiness=self._signed_readiness(action.readiness))
-            case ProposalVote():
+            case ProposalVote() | ProposalRecount():
                 return replace(
                     action, readiness=tuple(map(self._signed_readiness, action.readiness))
                 )

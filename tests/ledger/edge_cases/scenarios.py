@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from chain.card import sign_card
 from chain.keys import EncryptionKey
+from chain.readiness import sign_readiness
 from chain.transport import transport_certificate
 from ledger.ids import access_id, emergency_summary, organization_owner
 from ledger.schema.care import (
@@ -29,7 +30,7 @@ from ledger.schema.consent import (
     ProxyRevoke,
     ReaderIntroduce,
 )
-from ledger.schema.consortium import NodeAnnounce, ProposalOpen, ProposalVote
+from ledger.schema.consortium import NodeAnnounce, ProposalOpen, ProposalRecount, ProposalVote
 from ledger.schema.fields import Deferred, Period, StandingKey
 from ledger.schema.goods import PartyRegister, ProductRegister, ProductShare, SupplyCapture
 from ledger.schema.identity import (
@@ -90,14 +91,17 @@ from tests.ledger.edge_cases.harness import (
 from tests.ledger.governance_harness import (
     activation,
     admission,
+    cancellation,
     card_of,
     change,
     departure,
     joining,
     keys_of,
+    ready,
     reinstatement,
     removal,
     suspension,
+    votes_of,
 )
 from tests.ledger.harness import (
     ENCRYPTION,
@@ -123,6 +127,7 @@ from tests.ledger.supply.quality_harness import (
     verification_response,
 )
 
+VALIDATORS: Final = ("hospital-a", "hospital-b", "manufacturer", "wholesaler")
 KEYS: Final = digest("keys of a clinic")
 
 
@@ -621,8 +626,9 @@ def propose_parameters(_: EdgeCaseHarness, run: str) -> Scenario:
     yield example("hospital-a-admin", change(f"parameters {run}", key_overlap_ms_max=HOUR_MS))
 
 
-def propose_rules(_: EdgeCaseHarness, run: str) -> Scenario:
-    yield example("hospital-a-admin", activation(f"rules {run}", 2))
+def propose_rules(harness: EdgeCaseHarness, run: str) -> Scenario:
+    at_ms = harness.timestamp_ms + HOUR_MS
+    yield example("hospital-a-admin", activation(f"rules {run}", 2, at_ms=at_ms))
 
 
 def propose_suspension(_: EdgeCaseHarness, run: str) -> Scenario:
@@ -645,6 +651,31 @@ def vote_on_admission(harness: EdgeCaseHarness, run: str) -> Scenario:
     proposal = admission(f"proposal {run}", OBSERVER)
     yield by("hospital-a-admin", proposal)
     yield example("hospital-b-admin", ProposalVote(proposal.proposal, "for", (readiness(harness),)))
+
+
+def recount_admission(harness: EdgeCaseHarness, run: str) -> Scenario:
+    """Suspends a member that does not vote, after which three votes are enough."""
+    proposal, absent = admission(f"proposal {run}", OBSERVER), suspension(f"absent {run}", LEAVING)
+    yield by("hospital-a-admin", proposal, absent)
+    for name in VALIDATORS[:3]:
+        yield by(f"{name}-admin", ProposalVote(proposal.proposal, "for"))
+    for name in VALIDATORS:
+        yield by(f"{name}-admin", ProposalVote(absent.proposal, "for"))
+    yield example("hospital-b-admin", ProposalRecount(proposal.proposal, (readiness(harness),)))
+
+
+def propose_cancellation(harness: EdgeCaseHarness, run: str) -> Scenario:
+    proposal = activation(f"rules {run}", 2, HOUR_MS)
+    yield by("hospital-a-admin", proposal)
+    upgraded = tuple(
+        sign_readiness(
+            ready(harness, name, rules=2).readiness, key(votes_of(name)), harness.genesis_hash
+        )
+        for name in VALIDATORS
+    )
+    for name in (*VALIDATORS, OBSERVER):
+        yield by(f"{name}-admin", ProposalVote(proposal.proposal, "for", upgraded))
+    yield example("hospital-a-admin", cancellation(f"cancel {run}", 2))
 
 
 def announce_node(harness: EdgeCaseHarness, run: str) -> Scenario:
@@ -850,6 +881,8 @@ def respond_to_verification(harness: EdgeCaseHarness, run: str) -> Scenario:
 
 ScenarioFactory: TypeAlias = Callable[[EdgeCaseHarness, str], Scenario]
 
+UNREPEATABLE: Final = (propose_cancellation, recount_admission)
+"""Scenarios that change the voters or schedule new rules, so they cannot share a network."""
 SCENARIOS: Final[tuple[ScenarioFactory, ...]] = (
     enroll,
     rekey,
@@ -911,6 +944,7 @@ SCENARIOS: Final[tuple[ScenarioFactory, ...]] = (
     propose_admission,
     propose_removal,
     vote_on_admission,
+    *UNREPEATABLE,
     announce_node,
     register_party,
     register_product,

@@ -14,11 +14,13 @@ from ledger.execute import execute
 from ledger.prepare import prepare, prepare_again
 from ledger.schema.consortium import ParametersChange, ParameterValue, ProposalOpen
 from ledger.schema.identity import PrincipalEnroll
+from ledger.schema.policies import DAY_MS
 from ledger.state import decoded
 from tests.ledger.governance_harness import (
     activation,
     admission,
     announcement,
+    cancellation,
     card_of,
     change,
     decide,
@@ -28,6 +30,7 @@ from tests.ledger.governance_harness import (
     vote,
 )
 from tests.ledger.harness import (
+    BLOCK_MS,
     ENCRYPTION,
     Harness,
     digest,
@@ -92,7 +95,7 @@ class TestParameters:
             )
 
     def test_conflicting_changes_are_not_both_applied(self, harness: Harness) -> None:
-        assert decide(harness, change("base", timeout_base_ms=20_000), THREE[:2]) == OK
+        assert decide(harness, change("base", timeout_base_ms=15_000), THREE[:2]) == OK
         assert decide(harness, change("cap", timeout_ms_max=10_000), THREE) == OK
         assert harness.submit("admin-w", vote("base")).code == "parameters.out_of_range"
 
@@ -123,8 +126,13 @@ def upgraded(harness: Harness, *members: str) -> list:
 
 def activate(harness: Harness, after: int = 3) -> int:
     """Approves rules version 2 and returns its first height."""
-    assert decide(harness, activation("two", 2, after), THREE, upgraded(harness, *VALIDATORS)) == OK
-    return harness.height + after
+    assert (
+        decide(
+            harness, activation("two", 2, after * BLOCK_MS), THREE, upgraded(harness, *VALIDATORS)
+        )
+        == OK
+    )
+    return harness.height + after + 1
 
 
 def rejection(raw: bytes, parameters: Parameters) -> tuple[str, str, str]:
@@ -161,8 +169,50 @@ class TestRules:
         assert harness.submit("admin-a", activation("one", 1)).code == "proposal.no_change"
         assert harness.submit("admin-a", activation("three", 3)).code == "rules.not_next"
         activate(harness, 10)
-        assert harness.submit("admin-a", activation("again", 2)).code == "proposal.no_change"
         assert harness.submit("admin-a", activation("three", 3)).code == "rules.not_next"
+
+    def test_no_number_of_blocks_shortens_the_grace_period(self, harness: Harness) -> None:
+        week = activation("two", 2, 7 * DAY_MS)
+        assert decide(harness, week, THREE, upgraded(harness, *VALIDATORS)) == OK
+        due_ms = harness.timestamp_ms + 7 * DAY_MS
+        for _ in range(200):
+            harness.commit()
+        harness.timestamp_ms = due_ms - BLOCK_MS - 1
+        harness.commit()
+        assert harness.parameters.rules_version == 1
+        assert harness.submit("admin-a", DEVICE) == OK, "the last block under the old rules"
+        assert harness.parameters.rules_version == 2
+        assert queries.latest_activation(decoded(harness.state)).height == harness.height + 1
+
+    def test_another_vote_reschedules_an_activation(self, harness: Harness) -> None:
+        activate(harness, 90 * DAY_MS // BLOCK_MS)
+        at_ms = harness.timestamp_ms + DAY_MS
+        sooner = activation("sooner", 2, 0, at_ms=at_ms)
+        assert decide(harness, sooner, THREE, upgraded(harness, *VALIDATORS)) == OK
+        harness.timestamp_ms = at_ms - BLOCK_MS
+        assert harness.parameters.rules_version == 1
+        harness.commit()
+        assert harness.parameters.rules_version == 2
+
+    def test_another_vote_cancels_an_activation(self, harness: Harness) -> None:
+        assert harness.submit("admin-a", cancellation("early", 2)).code == "proposal.no_change"
+        activate(harness, 100)
+        assert harness.submit("admin-a", cancellation("other", 3)).code == "proposal.no_change"
+        assert decide(harness, cancellation("stop", 2), THREE) == OK
+        harness.pass_time(DAY_MS)
+        harness.commit()
+        assert harness.parameters.rules_version == 1
+        assert queries.pending_activation(decoded(harness.state)) is None
+
+    def test_activation_time_must_be_in_the_next_90_days(self, harness: Harness) -> None:
+        for ahead_ms, code in ((0, "rules.time_passed"), (90 * DAY_MS + 1, "rules.time_too_far")):
+            proposal = activation("two", 2, at_ms=harness.next_block.timestamp_ms + ahead_ms)
+            assert harness.submit("admin-a", proposal) == Result(code, "actions[0].subject.at_ms")
+        tomorrow = activation("two", 2, at_ms=harness.timestamp_ms + DAY_MS)
+        assert decide(harness, tomorrow, THREE[:2]) == OK
+        harness.pass_time(DAY_MS)
+        late = vote("two", "for", *upgraded(harness, *VALIDATORS))
+        assert harness.submit("admin-w", late).code == "rules.time_passed"
 
     def test_current_software_stops_at_the_activation(self, harness: Harness) -> None:
         first = activate(harness)

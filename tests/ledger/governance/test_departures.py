@@ -21,12 +21,13 @@ from ledger.schema.care import (
 )
 from ledger.schema.consent import AccessDispute, AccessResolve
 from ledger.schema.consortium import OrganizationRelease, ProposalOpen
-from ledger.schema.goods import ProductShare
+from ledger.schema.goods import EventContent, ProductShare
 from ledger.schema.identity import OrganizationRekey, PrincipalEnroll
 from ledger.schema.person import PatientMerge
 from ledger.schema.record import CategoryRotate, RecordPut
 from ledger.schema.recovery import RecoveryComplete, RecoveryOpen
 from ledger.schema.succession import HandoverAccept, HandoverOffer, KeyInherited
+from ledger.supply.queries.items import lots_in_stock
 from ledger.supply.queries.quality import verifications_open
 from ledger.supply.queries.recalled import progress_of
 from node.network.peers import peer_addresses
@@ -128,7 +129,7 @@ def test_no_proposal_restores_a_former_member(
 ) -> None:
     assert without_validator.submit("admin-b", admission("early", "hospital-a")) == OK
     assert decide(without_validator, departure("p", "hospital-a"), STAYING) == OK
-    assert without_validator.submit("admin-b", vote("early")).code == "organization.former"
+    assert without_validator.submit("admin-b", vote("early")).code == "proposal.overtaken"
     for propose in (reinstatement, admission, suspension, departure):
         assert without_validator.submit("admin-b", propose("q", "hospital-a")) == Result(
             "organization.former", "actions[0].subject.organization"
@@ -161,27 +162,37 @@ def test_validator_cannot_be_removed_from_the_consortium() -> None:
     )
 
 
-def test_member_with_goods_or_shipments_cannot_be_removed() -> None:
+def test_suspended_member_is_removed_despite_its_stock_and_shipments() -> None:
+    chain = SupplyHarness()
+    assert chain.commission("manufacturer", *map(pack, "123")).ok
+    assert chain.ship("manufacturer", "wholesaler", *map(pack, "123")).ok
+    assert chain.receive("wholesaler", pack("1"), pack("2")).ok
+    assert chain.ship("wholesaler", "hospital", pack("1")).ok
+    agree(chain, suspension("out", "wholesaler"), "wholesaler")
+    leave(chain, "wholesaler")
+
+    assert lots_in_stock(chain.state, "wholesaler", 9) == (lot(),)
+    assert chain.custody(pack("2")).custodian == "wholesaler"
+    for member in ("hospital", "manufacturer"):
+        rotated = CategoryRotate(organization_owner(member), GENERAL, 1, digest("seals"))
+        assert chain.submit(f"{member}-service", rotated) == OK
+    content = EventContent(GENERAL, 1, digest("document"), digest("commitment"))
+    assert chain.receive("hospital", pack("1"), content=content) == OK
+    assert chain.observe("manufacturer", "void_shipping", pack("3"), content=content) == OK
+    assert chain.submit("manufacturer-admin", recall(lot())) == OK
+
+
+def test_stock_index_lists_only_lots_that_the_member_has() -> None:
     chain, amount = SupplyHarness(), quantities((lot("bulk"), 5, 0, "KGM"))
-    remove_validator(chain, "manufacturer")
-    remove_validator(chain, "hospital")
-
-    def rejection(member: str) -> str:
-        name = f"p {chain.height}"
-        return chain.submit("manufacturer-admin", departure(name, member)).code
-
-    assert chain.commission("manufacturer", pack("1"), pack("2"), quantities=amount).ok
-    assert rejection("manufacturer") == "organization.has_goods"
-    assert chain.ship("manufacturer", "hospital", pack("1"), pack("2")).ok
-    assert rejection("manufacturer") == "organization.has_goods"
+    assert chain.commission("manufacturer", pack("1"), quantities=amount).ok
+    assert lots_in_stock(chain.state, "manufacturer", 9) == (lot(), lot("bulk"))
     assert chain.ship("manufacturer", "hospital", quantities=amount).ok
-    assert rejection("manufacturer") == rejection("hospital") == "organization.has_shipments"
-    assert chain.receive("hospital", pack("1"), pack("2"), quantities=amount).ok
-    assert (rejection("manufacturer"), rejection("hospital")) == ("ok", "organization.has_goods")
-    assert chain.dispense("hospital", pack("1"), quantities=amount).ok
-    assert rejection("hospital") == "organization.has_goods"
-    assert chain.dispense("hospital", pack("2")).ok
-    assert rejection("hospital") == "ok"
+    assert lots_in_stock(chain.state, "manufacturer", 9) == (lot(),)
+    assert lots_in_stock(chain.state, "hospital", 9) == ()
+    assert chain.receive("hospital", quantities=amount).ok
+    assert lots_in_stock(chain.state, "hospital", 9) == (lot("bulk"),)
+    assert chain.dispense("hospital", quantities=amount).ok
+    assert lots_in_stock(chain.state, "hospital", 9) == ()
 
 
 @pytest.mark.parametrize(

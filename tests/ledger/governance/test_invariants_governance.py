@@ -107,8 +107,12 @@ class Votes(RuleBasedStateMachine):
         sides = [proposal.votes.get(each) for each in voters]
         if sides.count("for") >= needed:
             proposal.decided = True
+            for other in self.proposals:
+                other.decided |= other.member == proposal.member
             if proposal.suspends:
                 self.suspended.append(proposal.member)
+                for other in self.proposals:
+                    other.votes.pop(proposal.member, None)
             else:
                 self.suspended.remove(proposal.member)
         elif len(voters) - sides.count("against") < needed:

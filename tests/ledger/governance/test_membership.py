@@ -298,10 +298,11 @@ def test_rejects_ineligible_candidates(harness: Harness) -> None:
         "validator.suspended", f"{where}.organization"
     )
     assert harness.submit("admin-w", vote("in", "for", ready(harness, "regulator"))) == Result(
-        "validator.suspended", "actions[0].proposal.organization"
+        "proposal.overtaken", "actions[0].proposal"
     )
     decide(harness, reinstatement("back", "regulator"), OTHERS_THAN_R)
-    assert harness.submit("admin-w", vote("in", "for", ready(harness, "regulator"))) == OK
+    again = admission("again", "regulator")
+    assert decide(harness, again, OTHERS_THAN_R, [ready(harness, "regulator")]) == OK
 
 
 def test_validator_set_has_a_maximum_size(harness: Harness) -> None:

@@ -14,7 +14,7 @@ from ledger.genesis import genesis_writes
 from ledger.governance import organizations
 from ledger.ids import organization_owner
 from ledger.prepare import check_embedded_signatures
-from ledger.schema.consortium import PROPOSAL, VOTE
+from ledger.schema.consortium import DECISION, PROPOSAL, VOTE
 from ledger.schema.identity import VALIDATOR_SET, PrincipalEnroll
 from ledger.schema.succession import ADMISSION
 from tests.ledger.edge_cases.values import edge_values, fields_of, locations_of, replaced
@@ -96,7 +96,7 @@ def test_admitted_members_match_a_genesis_with_all_of_them() -> None:
     entries = {
         name: value
         for name, value in harness.state.entries.items()
-        if not name.startswith((PROPOSAL.prefix, VOTE.prefix, ADMISSION.prefix))
+        if not name.startswith((PROPOSAL.prefix, VOTE.prefix, ADMISSION.prefix, DECISION.prefix))
     }
     assert entries == genesis_writes(everybody)
     assert entries[VALIDATOR_SET.key()] != genesis_writes(founded)[VALIDATOR_SET.key()]

@@ -91,6 +91,7 @@ def test_members_suspend_and_reinstate_another(harness: Harness) -> None:
         opened_ms + EXPIRY_MS,
         "open",
         None,
+        0,
     )
     assert reads(harness, "meanwhile") == OK
     assert harness.submit("admin-w", vote("out")) == OK
@@ -208,16 +209,6 @@ def test_validates_the_proposal_subject(harness: Harness) -> None:
     assert harness.submit("admin-a", vote("none")) == Result(
         "proposal.unknown", "actions[0].proposal"
     )
-
-
-def test_superseded_proposal_accepts_no_votes(harness: Harness) -> None:
-    harness.submit("admin-a", suspension("slow", "hospital-b"), vote("slow"))
-    decide(harness, suspension("fast", "hospital-b"), OTHERS_THAN_B)
-    overtaken = Result("proposal.no_change", "actions[0].proposal")
-    assert harness.submit("admin-r", vote("slow")) == overtaken
-    # Voting resumes once the proposal would change something again.
-    decide(harness, reinstatement("in", "hospital-b"), OTHERS_THAN_B)
-    assert harness.submit("admin-r", vote("slow")) == OK
 
 
 def test_suspended_members_vote_stops_counting(harness: Harness) -> None:

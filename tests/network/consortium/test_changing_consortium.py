@@ -35,7 +35,7 @@ from tests.support.next_version import NoticePost
 from tests.support.waiting import async_until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
-AFTER_BLOCKS = 20
+ACCEPTED_MIN = 20
 
 
 async def failing_routes(consortium: Consortium, node: str) -> list[str]:
@@ -170,7 +170,7 @@ async def test_a_partial_upgrade_activates_nothing_and_can_be_rolled_back(
         assert highest == {A: 2, B: 2, MANUFACTURER: 1, WHOLESALER: 1, NEW: 1}
 
         opened = await consortium.run_as(
-            B, "consortium", "rules", "activate", 2, "--after", AFTER_BLOCKS, version=NEXT_VERSION
+            B, "consortium", "rules", "activate", 2, version=NEXT_VERSION
         )
         consortium.activation = opened["proposal"]
         await consortium.vote(opened, A, B, MANUFACTURER)
@@ -201,21 +201,24 @@ async def test_a_downgraded_node_stops_cleanly_when_new_rules_activate(
     async with consortium.load():
         for name in (MANUFACTURER, WHOLESALER, NEW):
             await consortium.restart(name, NEXT_VERSION)
-    # No load here, so that the chain cannot reach the activation height before the downgrade.
-    deciding = (
-        "consortium",
-        "proposal",
-        "vote",
-        consortium.activation,
-        "for",
-        *consortium.readiness_options(*NODES, NEW),
-    )
-    first = (await consortium.run_as(NEW, *deciding, version=NEXT_VERSION))["height"] + AFTER_BLOCKS
-    await consortium.restart(WHOLESALER, OLD_VERSION)
-    needs = f"this chain needs Medlock 0.2.0 or later from height {first}"
+    readiness = consortium.readiness_options(*NODES, NEW)
 
-    await async_until(lambda: needs in consortium.log(WHOLESALER))
-    assert needs in (await consortium.status(WHOLESALER))["warnings"][0]["cause"]
+    async def decide(proposal: str) -> int:
+        vote = ("consortium", "proposal", "vote", proposal, "for", *readiness)
+        return (await consortium.run_as(NEW, *vote, version=NEXT_VERSION))["height"]
+
+    await decide(consortium.activation)
+    await consortium.restart(WHOLESALER, OLD_VERSION)
+    scheduled = "this chain needs Medlock 0.2.0 or later from 20"
+    await async_until(lambda: scheduled in consortium.log(WHOLESALER))
+    assert scheduled in (await consortium.status(WHOLESALER))["warnings"][0]["cause"]
+
+    now = ("consortium", "rules", "activate", 2, "--after", 0, "--forced")
+    opened = await consortium.run_as(B, *now, version=NEXT_VERSION)
+    await consortium.vote(opened, A, B, MANUFACTURER)
+    await consortium.wait_for_height((await consortium.status(B))["height"], NEW)
+    first = await decide(opened["proposal"]) + 1
+    needs = f"this chain needs Medlock 0.2.0 or later from height {first}"
     async with consortium.load():
         for again in (OLD_VERSION, NEXT_VERSION):
             code, output = await consortium.wait_for_exit(WHOLESALER)
@@ -284,7 +287,7 @@ async def test_every_accepted_transaction_has_a_receipt_that_verifies_offline(
                 raw = await api.receipt(bytes.fromhex(each["id"]))
                 verify_receipt(RECEIPT.decode(raw), genesis)
                 on_chain.add(each["id"])
-    assert len(consortium.accepted) > AFTER_BLOCKS
+    assert len(consortium.accepted) > ACCEPTED_MIN
     assert {each.hex() for each in consortium.accepted} - on_chain == set()
     export = tmp_path / "chain"
     await consortium.run_as(NEW, "chain", "export", "-o", export, version=NEXT_VERSION)

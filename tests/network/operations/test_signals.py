@@ -78,7 +78,7 @@ async def view_changes(network: Testnet) -> list[bytes]:
 @pytest.fixture
 def steady(tmp_path: Path) -> Iterator[Testnet]:
     """A network whose consensus timeout is too long for a busy machine to cause a view change."""
-    with patch.dict(creation.PARAMETERS, timeout_base_ms=10_000):
+    with patch.dict(creation.TESTNET_PARAMETERS, timeout_base_ms=10_000):
         Testnet(tmp_path / "testnet").make()
     with running(tmp_path / "testnet") as network:
         yield network

@@ -40,6 +40,7 @@ from tests.ledger.edge_cases.harness import (
     Step,
 )
 from tests.ledger.edge_cases.scenarios import (
+    UNREPEATABLE,
     founding,
     log_access_to_a_category,
     rekey,
@@ -205,8 +206,12 @@ class ScenarioRunner:
         return done.result.code, RECEIPT.decode(done.receipt).header.timestamp_ms
 
 
+def repeatable_trials() -> list[Trial]:
+    return [each for each in try_all() if each.case.scenario not in UNREPEATABLE]
+
+
 async def test_no_accepted_edge_case_stops_a_node(network: Testnet) -> None:
-    accepted = [each for each in try_all() if each.outcome == "ok"]
+    accepted = [each for each in repeatable_trials() if each.outcome == "ok"]
     codes = await submit_all(network, accepted)
     rejected = {
         f"{each.tag} {each.case.field} {each.value!r:.80}: {code}"
@@ -222,7 +227,7 @@ async def test_no_accepted_edge_case_stops_a_node(network: Testnet) -> None:
 
 
 async def test_nodes_reject_the_edge_cases_that_the_ledger_rejects(network: Testnet) -> None:
-    rejected = [each for each in try_all() if each.outcome != "ok"]
+    rejected = [each for each in repeatable_trials() if each.outcome != "ok"]
     codes = await submit_all(network, rejected)
     # A gateway opens epoch 1 by itself after a consent or key change, and may win that race.
     raced = ("key.unknown_epoch", 1, "ok")

@@ -74,7 +74,7 @@ def overtaken(seed: int) -> Outcome:
         simulation.drop(Filter({"message": "transactions", "source": ["d"]}))
         simulation.drop(lambda frame, packet: frame.source == "d" and packet is not None)
         samples.submit(simulation, "d", RELEASES.old)
-        simulation.amendments.activate(RELEASES.activation(1, forced=True))
+        simulation.amendments.activate(RELEASES.activation(0, forced=True))
         simulation.until(lambda: not simulation.amendments.pending)
         simulation.heal()
         for _ in simulation.names:

@@ -8,6 +8,7 @@ import pytest
 from p2p.versions import WIRE_VERSIONS, SoftwareVersion, Translation
 from p2p.wire import Kind
 from simulator.checks.invariants import INVARIANTS
+from simulator.cluster import Activation
 from simulator.faults.swarm import FaultProfile
 from simulator.runtime.filters import Filter
 from simulator.simulation import Simulation
@@ -40,13 +41,13 @@ class UpgradeHarness:
         self.simulation.until(lambda: submission.state != "pending")
         return submission.error or submission.state
 
-    def force_activation(self, after_blocks: int) -> int:
-        """Forces the activation and returns the first height of the new rules."""
+    def force_activation(self, after_ms: int) -> Activation:
+        """Forces an activation that is due `after_ms` after the deciding vote."""
         simulation = self.simulation
-        simulation.amendments.activate(RELEASES.activation(after_blocks, forced=True))
+        simulation.amendments.activate(RELEASES.activation(after_ms, forced=True))
         simulation.until(lambda: not simulation.amendments.pending)
         assert simulation.parameters.activation is not None
-        return simulation.parameters.activation.height
+        return simulation.parameters.activation
 
 
 @pytest.fixture
@@ -110,7 +111,7 @@ def test_nodes_without_a_common_wire_version_do_not_connect(
 
 def test_unforced_activation_waits_for_the_last_validator(harness: UpgradeHarness) -> None:
     simulation = harness.simulation
-    simulation.amendments.activate(RELEASES.activation(1, forced=False))
+    simulation.amendments.activate(RELEASES.activation(0, forced=False))
     simulation.advance(5)
     assert simulation.amendments.pending
     assert "not ready" in harness.goals.reached()
@@ -127,7 +128,8 @@ def test_old_node_stops_and_cannot_start_until_it_is_upgraded(
     harness: UpgradeHarness,
 ) -> None:
     simulation = harness.simulation
-    first = harness.force_activation(1)
+    first = harness.force_activation(0).height
+    assert first is not None
     simulation.until(lambda: simulation.machines["d"].outdated)
     simulation.advance(1)
     assert harness.result_of("a", NEW) == "acknowledged"
@@ -145,10 +147,11 @@ def test_validator_is_admitted_between_the_vote_and_the_activation(
     harness: UpgradeHarness,
 ) -> None:
     simulation = harness.simulation
-    first = harness.force_activation(12)
+    harness.force_activation(30_000)
     add_validator(simulation, "e")
-    while simulation.height("a") < first - 1:
-        assert harness.result_of("a", OLD) == "acknowledged"
+    simulation.advance(30)
+    assert harness.result_of("a", OLD) == "acknowledged", "the last block under the old rules"
+    simulation.advance(1)
     assert harness.result_of("e", NEW) == "acknowledged"
     assert "validators change" in harness.goals.reached()
 

@@ -87,8 +87,9 @@ function nodeAlerts(session, { equivocators, validator_removal, gateway, warning
     t("network.alerts.equivocation", { who: session.nameOf(each) }),
   );
   if (validator_removal) texts.push(t("network.alerts.validator_removal"));
+  const { activation } = rules;
   for (const code of new Set(warnings.map((each) => each.code)))
-    texts.push(t(`network.warnings.${code}`, rules.activation ?? {}));
+    texts.push(t(`network.warnings.${code}`, { ...activation, when: activation && dateTime(activation.at_ms) }));
   if (gateway?.failures.count) texts.push(t("network.alerts.failures", gateway.failures));
   return texts.map((text) => ({ text }));
 }

@@ -5,7 +5,8 @@ import { t } from "../lib/i18n.js";
 
 /**
  * Returns all proposals with their `state`, newest first. Open proposals include their votes, and
- * `isWaiting` if this organization can still vote.
+ * `isWaiting` if this organization can still vote. An expired suspension has `mayRecount` for one
+ * more voting period.
  * @param {Session} session
  */
 export async function proposalsFor(session) {
@@ -15,8 +16,12 @@ export async function proposalsFor(session) {
     session.list("/v1/proposals?limit=200"),
   ]);
   for (const each of proposals) {
-    const { status, expires_ms, subject } = each.proposal;
+    const { status, opened_ms, expires_ms, subject } = each.proposal;
     each.state = status === "open" && expires_ms <= session.nowMs() ? "expired" : status;
+    each.mayRecount =
+      each.state === "expired" &&
+      subject.type === "organization.suspend" &&
+      session.nowMs() < expires_ms + (expires_ms - opened_ms);
     if (each.state !== "open") continue;
     Object.assign(each, await session.get(`/v1/proposals/${each.id}`));
     const voted = each.votes.map((/** @type {any} */ vote) => vote.organization);

@@ -31,12 +31,17 @@ export default function Votes({ session }) {
       html`<h2>${t("network.votes.ended")}</h2>
         <ul class="list">
           ${ended.map(
-            ({ proposal, state }) =>
+            ({ id, proposal, state, mayRecount }) =>
               html`<li>
                 ${subjectText(session, proposal.subject)}<br />
                 <span class="muted"
                   >${t(`network.votes.states.${state}`, { date: date(proposal.decided_ms ?? proposal.expires_ms) })}</span
                 >
+                ${
+                  mayRecount &&
+                  html`<p>${t("network.votes.recount_hint")}</p>
+                    <${Recount} id=${id} ...${context} />`
+                }
               </li>`,
           )}
         </ul>`
@@ -44,18 +49,19 @@ export default function Votes({ session }) {
   <//>`;
 }
 
-/** @param {Context & {found: {id: string, proposal: any, votes: any[], voters: number, needed: number, isWaiting: boolean, fingerprint: string | null}}} props */
+/** @param {Context & {found: {id: string, proposal: any, votes: any[], voters: number, needed: number, isWaiting: boolean, fingerprint: string | null, goods: any}}} props */
 function Proposal({ session, consortium, reload, found }) {
-  const { id, proposal, votes, voters, needed, isWaiting, fingerprint } = found;
-  const { card, type, forced, successor, loss } = proposal.subject;
+  const { id, proposal, votes, voters, needed, isWaiting, fingerprint, goods } = found;
+  const { card, type, forced, successor, loss, after_ms, at_ms } = proposal.subject;
   const keys = requiredKeys(consortium, proposal.subject);
   const { member } = session.network;
   const count = votes.filter(
     ({ side, organization }) =>
-      side === "for" &&
-      !consortium.suspended.includes(organization) &&
-      consortium.members.some((each) => each.id === organization),
+      side === "for" && consortium.members.some((each) => each.id === organization),
   ).length;
+  const when = dateTime(Math.max(session.nowMs() + (after_ms ?? 0), at_ms ?? 0));
+  const hasGoods =
+    goods && goods.lots.length + goods.shipments_from.length + goods.shipments_to.length > 0;
 
   /** @param {{side: string}} values @param {FormData} all */
   async function vote({ side }, all) {
@@ -75,7 +81,8 @@ function Proposal({ session, consortium, reload, found }) {
 
   return html`<article class="card">
     <h2>${subjectText(session, proposal.subject)}</h2>
-    <p>${t(`network.effects.${type}`, proposal.subject)}</p>
+    <p>${t(`network.effects.${type}`, { ...proposal.subject, when })}</p>
+    ${hasGoods && html`<p>${t("network.votes.goods")}</p>`}
     ${type === "rules.activate" && forced && html`<p><strong>${t("network.votes.forced_rules")}</strong></p>`}
     ${successor && html`<p>${t("network.votes.successor", { who: session.nameOf(successor) })}</p>`}
     ${
@@ -112,9 +119,20 @@ function Proposal({ session, consortium, reload, found }) {
         ${keys.size > 0 && html`<${Field} type="file" name="readiness" multiple accept=".json" label=${t("network.votes.readiness")} hint=${t("network.votes.readiness_hint")} />`}
       <//>`
     }
+    ${count >= needed && keys.size === 0 && html`<${Recount} id=${id} session=${session} reload=${reload} />`}
     ${keys.has(member) && html`<div class="actions"><${Button} kind="secondary" action=${save}>${t("network.votes.save_readiness")}<//></div>`}
     <${Details}><code>${id}</code><//>
   </article>`;
+}
+
+/** @param {{id: string, session: Session, reload: () => unknown}} props */
+function Recount({ id, session, reload }) {
+  if (session.wallet.kind !== "administrator") return null;
+  const recount = () =>
+    session.submit([{ type: "proposal.recount", proposal: id, readiness: [] }]).then(reload);
+  return html`<div class="actions">
+    <${Button} action=${recount}>${t("network.votes.recount")}<//>
+  </div>`;
 }
 
 /**

@@ -1,0 +1,115 @@
+"""Ends the proposals and votes that a later decision has overtaken (invariant 15 of
+docs/ledger.md).
+
+A decision only increments a counter, which each proposal compares with the value it was opened at.
+The deciding vote therefore costs the same no matter how many proposals a hostile member has opened.
+"""
+
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+from msgspec.structs import replace
+
+from chain.codec import Record
+from chain.errors import Rejected
+from ledger.request import Request
+from ledger.schema.consortium import (
+    DECISION,
+    PROPOSAL,
+    DecisionEntry,
+    OrganizationAdmit,
+    OrganizationReinstate,
+    OrganizationRelease,
+    OrganizationSuspend,
+    ParametersChange,
+    ProposalEntry,
+    RulesActivate,
+    RulesCancel,
+    Subject,
+    ValidatorAdmit,
+    ValidatorRemove,
+    VoteEntry,
+    concerned,
+)
+from ledger.state import EntryReader
+
+OVERTAKEN_BY: Final[Mapping[type[Record], tuple[type[Record], ...]]] = {
+    OrganizationAdmit: (),
+    OrganizationRelease: (OrganizationReinstate, ValidatorAdmit),
+    OrganizationSuspend: (OrganizationRelease,),
+    OrganizationReinstate: (OrganizationRelease,),
+    ValidatorAdmit: (OrganizationSuspend, OrganizationRelease),
+    ValidatorRemove: (),
+    ParametersChange: (),
+    RulesActivate: (RulesCancel,),
+    RulesCancel: (RulesActivate,),
+}
+"""For each type of subject, the other types of decision that end a proposal on the same member or
+parameter. A decision of the proposal's own type always ends it."""
+
+
+def record_decision(request: Request, subject: Subject) -> None:
+    """Records that a proposal on `subject` was applied, which ends the proposals it overtakes."""
+    kind = _tag(type(subject))
+    for name in _names(subject):
+        before = DECISION.get(request.state, kind, name)
+        entry = DecisionEntry(1 if before is None else before.count + 1, request.block.timestamp_ms)
+        DECISION.put(request.state, kind, name, entry=entry)
+
+
+def count_decisions(state: EntryReader, subject: Subject) -> int:
+    """Returns the number of decisions so far that would overtake a proposal on `subject`."""
+    return sum(each.count for each in _related(state, subject))
+
+
+def current_proposal(state: EntryReader, proposal: bytes) -> ProposalEntry | None:
+    """Returns a proposal with its current status, or None."""
+    entry = PROPOSAL.get(state, proposal)
+    return None if entry is None else with_status(state, entry)
+
+
+def with_status(state: EntryReader, entry: ProposalEntry) -> ProposalEntry:
+    """Returns a stored proposal with its current status. The status `overtaken` is never stored."""
+    if entry.status in {"enacted", "declined"}:
+        return entry
+    if count_decisions(state, entry.subject) == entry.prior_decisions:
+        return entry
+    decided_ms = max(each.decided_ms for each in _related(state, entry.subject))
+    return replace(entry, status="overtaken", decided_ms=decided_ms)
+
+
+def require_proposal(request: Request, proposal: bytes) -> ProposalEntry:
+    """Returns a proposal. Raises `Rejected` if it does not exist or has been overtaken."""
+    entry = current_proposal(request.state, proposal)
+    if entry is None:
+        raise Rejected("proposal.unknown", "proposal")
+    if entry.status == "overtaken":
+        raise Rejected("proposal.overtaken", "proposal")
+    return entry
+
+
+def is_void(state: EntryReader, vote: VoteEntry) -> bool:
+    """Returns True if the voter has been suspended since it voted.
+
+    The vote stays void after a reinstatement, because it may have been cast with a stolen key.
+    """
+    suspension = DECISION.get(state, _tag(OrganizationSuspend), vote.organization)
+    return suspension is not None and vote.voted_ms <= suspension.decided_ms
+
+
+def _related(state: EntryReader, subject: Subject) -> Iterator[DecisionEntry]:
+    for kind in (type(subject), *OVERTAKEN_BY[type(subject)]):
+        for name in _names(subject):
+            if (entry := DECISION.get(state, _tag(kind), name)) is not None:
+                yield entry
+
+
+def _names(subject: Subject) -> list[str]:
+    """Returns the parameters or the member that `subject` changes. Rules have an empty name."""
+    if isinstance(subject, ParametersChange):
+        return [each.name for each in subject.values]
+    return [concerned(subject) or ""]
+
+
+def _tag(kind: type[Record]) -> str:
+    return str(kind.__struct_config__.tag)
