@@ -75,7 +75,9 @@ def check_card_signatures(card: Card, field: str) -> None:
     """Raises `InvalidMessage` unless every signing key on the card has signed it."""
     signers = _signers(card)
     if len(card.signatures) != len(signers):
-        raise InvalidMessage("card.not_signed", f"{field}.signatures", "expected one for each key")
+        raise InvalidMessage(
+            "card.not_signed", f"{field}.signatures", "expected one per signing key"
+        )
     message = payload(_NO_NETWORK, Domain.CARD, MEMBER.encode(card.member))
     for index, (public, signature) in enumerate(zip(signers, card.signatures, strict=True)):
         if not verify(public, signature, message):

@@ -70,7 +70,7 @@ def check_certificate(
     )
     for index, seal in enumerate(certificate.seals):
         public_key = validators.key(seal.validator)
-        assert public_key is not None, "every signer was checked to be a validator"
+        assert public_key is not None, "a certificate's signer must be a validator"
         if not verify(public_key, seal.signature, signed):
             raise InvalidMessage(
                 "certificate.wrong_signature", f"certificate.seals[{index}].signature"

@@ -21,7 +21,7 @@ FORMAT_VERSION: Final = 1
 _VERSION_BYTE: Final = bytes([FORMAT_VERSION])
 _INDEX: Final = re.compile(r"\[(\d+|\.\.\.)\]")
 _QUOTES_INPUT: Final = ("Invalid enum value", "Invalid value", "Object contains unknown field")
-_INVALID_VALUE: Final = "not an allowed value"
+_INVALID_VALUE: Final = "the value is not one of the allowed values"
 _ENCODE: Final = msgspec.msgpack.Encoder().encode
 
 
@@ -131,7 +131,7 @@ def _version_error(version: int, name: str) -> InvalidMessage:
                 "upgrade Medlock"
             ),
         )
-    return InvalidMessage("codec.malformed", name, "does not start with a format version")
+    return InvalidMessage("codec.malformed", name, "the data does not start with a format version")
 
 
 def _field_names(kind: inspect.Type, path: str, packed: bytes) -> Iterator[str]:

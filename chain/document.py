@@ -182,7 +182,7 @@ def _bytes_from(document: Any, *, hexadecimal: bool, field: str) -> bytes:
         form = "hex" if hexadecimal else "base64url"
         raise InvalidMessage("document.wrong_value", field, f"expected {form}") from None
     if document != (raw.hex() if hexadecimal else _base64url(raw)):
-        raise InvalidMessage("document.wrong_value", field, "not in canonical form")
+        raise InvalidMessage("document.wrong_value", field, "the encoding is not canonical")
     return raw
 
 

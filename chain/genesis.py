@@ -82,24 +82,24 @@ class Range(NamedTuple):
 # censorship_ms and timestamp_drift_ms_max add up to less than the validity of a gateway's
 # transactions, which a faulty primary could otherwise keep out of the chain until they expire.
 PARAMETER_RANGES: Final = {
-    "actions_max": Range(64, ACTIONS_MAX, "actions in a transaction"),
-    "attachments_max": Range(64, ATTACHMENTS_MAX, "attachments of a transaction"),
-    "transaction_bytes_max": Range(262_144, TRANSACTION_BYTES_MAX, "size of a transaction"),
-    "transaction_weight_max": Range(1_024, 16_384, "state writes of a transaction"),
+    "actions_max": Range(64, ACTIONS_MAX, "maximum actions per transaction"),
+    "attachments_max": Range(64, ATTACHMENTS_MAX, "maximum attachments per transaction"),
+    "transaction_bytes_max": Range(262_144, TRANSACTION_BYTES_MAX, "maximum size of a transaction"),
+    "transaction_weight_max": Range(1_024, 16_384, "maximum state writes per transaction"),
     "inline_attachment_bytes_max": Range(
-        65_536, INLINE_ATTACHMENT_BYTES_MAX, "size of the attachments sent with a transaction"
+        65_536, INLINE_ATTACHMENT_BYTES_MAX, "maximum attachment bytes sent with a transaction"
     ),
-    "attachment_bytes_max": Range(262_144, 1 << 30, "size of an attachment"),
+    "attachment_bytes_max": Range(262_144, 1 << 30, "maximum size of an attachment"),
     "validity_ms_max": Range(3_600_000, 86_400_000, "how long a transaction may be valid"),
-    "block_bytes_max": Range(TRANSACTION_BYTES_MAX, 8 << 20, "size of a block"),
-    "block_transactions_max": Range(1, BLOCK_TRANSACTIONS_MAX, "transactions in a block"),
-    "block_weight_max": Range(1_024, 32_768, "state writes of a block"),
+    "block_bytes_max": Range(TRANSACTION_BYTES_MAX, 8 << 20, "maximum size of a block"),
+    "block_transactions_max": Range(1, BLOCK_TRANSACTIONS_MAX, "maximum transactions per block"),
+    "block_weight_max": Range(1_024, 32_768, "maximum state writes per block"),
     "key_overlap_ms_max": Range(3_600_000, 366 * _DAY_MS, "how long a replaced key may stay valid"),
-    "term_blocks": Range(1, 1_000_000, "blocks before the primary rotates"),
-    "timeout_base_ms": Range(100, 15_000, "timeout of the first view of a height"),
-    "timeout_ms_max": Range(5_000, 600_000, "longest timeout of a view"),
+    "term_blocks": Range(1, 1_000_000, "blocks that one primary proposes in a row"),
+    "timeout_base_ms": Range(100, 15_000, "timeout of the first attempt to decide a block"),
+    "timeout_ms_max": Range(5_000, 600_000, "longest timeout of an attempt to decide a block"),
     "idle_timeout_ms": Range(2_000, 600_000, "how long an idle primary may be silent"),
-    "censorship_ms": Range(1_000, 15_000, "how long a primary may skip a transaction"),
+    "censorship_ms": Range(1_000, 15_000, "how long a primary may leave a transaction out"),
     "timestamp_drift_ms_max": Range(5_000, 20_000, "allowed drift of a block's timestamp"),
     "recovery_wait_ms": Range(_DAY_MS, 30 * _DAY_MS, "how long a patient can object to new keys"),
 }
@@ -183,13 +183,15 @@ def check_genesis(genesis: Genesis) -> None:
     check_parameters(parameters)
     ids = [member.id for member in genesis.members]
     if ids != sorted(set(ids)):
-        raise InvalidMessage("genesis.members", "members", "IDs must be sorted and unique")
+        raise InvalidMessage("genesis.members", "members", "member IDs must be sorted and unique")
     principals: set[bytes] = set()
     for index, member in enumerate(genesis.members):
         check_member(member, f"members[{index}]", principals)
     certificates = [each.node.transport_certificate for each in genesis.members if each.node]
     if len(set(certificates)) != len(certificates):
-        raise InvalidMessage("genesis.repeated_certificate", "members", "must differ for each node")
+        raise InvalidMessage(
+            "genesis.repeated_certificate", "members", "two nodes share a certificate"
+        )
     if genesis.first_proposer not in genesis.validators:
         raise InvalidMessage("genesis.proposer", "first_proposer", "must be a validator")
 

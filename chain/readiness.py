@@ -35,7 +35,7 @@ READINESS: Final = Codec[Readiness](Readiness, name="readiness", bytes_max=512)
 
 def sign_readiness(readiness: Readiness, key: SigningKey, genesis_hash: bytes) -> SignedReadiness:
     """Signs a readiness statement. `key` must match the statement's `consensus_key`."""
-    assert readiness.consensus_key == key.public, "the statement must name the signing key"
+    assert readiness.consensus_key == key.public, "the statement must name the key that signs it"
     signature = key.sign(genesis_hash, Domain.READINESS, READINESS.encode(readiness))
     return SignedReadiness(readiness, signature)
 

@@ -95,7 +95,7 @@ def _check_trusted(receipt: Receipt, trusted: tuple[int, bytes] | None) -> None:
         raise InvalidMessage(
             "receipt.trusted_not_shown",
             "trusted",
-            "the receipt contains no block at that height; use the receipt's own height",
+            "the receipt contains no block at the trusted height; use the receipt's own height",
         )
     if shown[height] != block_hash:
-        raise InvalidMessage("receipt.other_history", "trusted", "the block hashes differ")
+        raise InvalidMessage("receipt.other_history", "trusted", "the trusted block's hash differs")

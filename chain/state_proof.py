@@ -60,7 +60,9 @@ def verify_state_proof(proof: StateProof, key: bytes, root: bytes) -> bytes | No
         digest = sha256(b"\1" + siblings[:offset] + digest + siblings[offset:]).digest()
         index //= ARITY
     if digest != root:
-        raise InvalidMessage("state_proof.wrong_root", "siblings", "does not match the root")
+        raise InvalidMessage(
+            "state_proof.wrong_root", "siblings", "the proof does not lead to the state root"
+        )
     return pairs.get(key_digest)
 
 
@@ -70,12 +72,12 @@ def _pairs(bucket: bytes, key_digest: bytes, levels: int) -> dict[bytes, bytes]:
     An honest root always satisfies this; the check stops a dishonest one from hiding a key.
     """
     if len(bucket) % PAIR_BYTES:
-        raise InvalidMessage("state_proof.pairs", "bucket", "ends with an incomplete pair")
+        raise InvalidMessage("state_proof.pairs", "bucket", "the last key-value pair is incomplete")
     digests = [bucket[i : i + DIGEST_BYTES] for i in range(0, len(bucket), PAIR_BYTES)]
     if any(digests[i] >= digests[i + 1] for i in range(len(digests) - 1)):
-        raise InvalidMessage("state_proof.pairs", "bucket", "the pairs are not sorted")
+        raise InvalidMessage("state_proof.pairs", "bucket", "the key-value pairs are not sorted")
     index = bucket_index(key_digest, levels)
     if any(bucket_index(digest, levels) != index for digest in digests):
-        raise InvalidMessage("state_proof.pairs", "bucket", "contains a key of another bucket")
+        raise InvalidMessage("state_proof.pairs", "bucket", "a key belongs in another bucket")
     values = range(DIGEST_BYTES, len(bucket), PAIR_BYTES)
     return {digest: bucket[i : i + DIGEST_BYTES] for digest, i in zip(digests, values, strict=True)}

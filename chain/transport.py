@@ -42,7 +42,9 @@ def check_transport_certificate(certificate: bytes, field: str) -> None:
         raise InvalidMessage("certificate.malformed", field, "not a Medlock node certificate")
     check_public_key(public_key, field)
     if not verify(public_key, signature, signed):
-        raise InvalidMessage("certificate.not_self_signed", field, "signed with another key")
+        raise InvalidMessage(
+            "certificate.not_self_signed", field, "the certificate is not signed with its own key"
+        )
 
 
 def check_address(address: str, field: str) -> None:

@@ -80,7 +80,7 @@ def proof_file(command: Callable[..., R]) -> Callable[..., R]:
 
 def directory_instead(of: str) -> Callable[[Command], Command]:
     """Declares `--dir` as an alternative to the file argument or option named `of`."""
-    text = f"A node's directory, instead of {of}."
+    text = f"A node's directory, to use instead of {of}."
     return path_option("--dir", "directory", envvar="MEDLOCK_DIR", help=text)
 
 

@@ -287,14 +287,14 @@ def _own_wallet(directory: Directory, name: str) -> Path:
 
 
 def _no_wallet(default_wallet: OwnWallet | None) -> OperatorError:
-    fix = "pass --as WALLET, a file or a demo wallet"
+    fix = "pass --as with a wallet file or the name of a demo wallet"
     if default_wallet is None:
         why = "this command needs a personal wallet, which is not kept in a node's directory"
         return InvalidArgument("no wallet specified", why=why, fix=fix)
     return InvalidArgument(
         "no wallet specified",
         why="the command needs a wallet to authenticate with",
-        fix=f"{fix}; or --dir DIR, your node's directory",
+        fix=f"{fix}; or pass your node's directory with --dir DIR",
     )
 
 
@@ -337,11 +337,11 @@ def _address(options: ConnectionOptions, directory: Directory | None) -> Address
     config = NodeConfig() if directory is None else _config(directory)
     if options.api is not None:
         return Address(options.api, _trust(config, also_others=True), options.timeout_s)
-    assert directory is not None, "checked by the caller"
+    assert directory is not None, "a node directory is required if no API address is given"
     if not directory.has_node():
         raise InvalidArgument(
             f"{directory.path} has no node",
-            why="a member without a node must use another member's",
+            why="a member without a node must use another member's node",
             fix="also pass --api with the URL of that node",
         )
     if directory.running() is None:

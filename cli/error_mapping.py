@@ -39,7 +39,9 @@ _ERROR_BY_STATUS: Final = (
 _NOT_READ: Final = "the wallet needs a passphrase, and none could be read"
 _WHY: Final = {
     "api.url": "a token must never be sent unencrypted to another machine",
-    "api.other_address": "a sign-in for one node must not be usable at another",
+    "api.other_address": (
+        "a sign-in is bound to one node's address so that it cannot be replayed at another"
+    ),
     "sheet.mistyped": "the code's checksum does not match",
     "passphrase.none": _NOT_READ,
     "passphrase.unreadable": _NOT_READ,
@@ -50,10 +52,11 @@ _WHY: Final = {
 """Replacements for an error's default "why" text, by error code."""
 
 _MEMBERS: Final = "Check the ID; medlock consortium organization list shows the members."
-_LOCATE: Final = "medlock supply locate ITEM shows where it is."
+_LOCATE: Final = "Run medlock supply locate ITEM to see where the item is."
 _FIX: Final = {
     "access.basis_not_in_force": (
-        "medlock consent explain shows why. Cite an active basis, or ask the patient for consent."
+        "Run medlock consent explain to see why. Cite an active consent or emergency, or ask the "
+        "patient for consent."
     ),
     "auth.not_verified": (
         "use a current wallet for this consortium. A new member's wallets work once it has been "
@@ -61,12 +64,14 @@ _FIX: Final = {
     ),
     "auth.state_key": "pass a service or administrator wallet to --as",
     "http.body_too_large": "split the file into smaller ones",
-    "item.names_a_product": "specify a lot; medlock supply locate PRODUCT shows who has any",
+    "item.names_a_product": (
+        "specify a lot; medlock supply locate PRODUCT lists the members that have stock"
+    ),
     "organization.unknown": _MEMBERS,
     "product.unknown_organization": _MEMBERS,
     "readiness.other_key": (
-        "Fetch it from the node again; medlock consortium organization list --json shows the key "
-        "that the ledger expects."
+        "Fetch the readiness statement from the node again; medlock consortium organization list "
+        "--json shows the key that the ledger expects."
     ),
     "supply.not_custodian": (
         "medlock supply locate ITEM shows the custodian. Ask that member to capture the event, "
@@ -75,10 +80,10 @@ _FIX: Final = {
     "supply.not_in_container": _LOCATE,
     "supply.not_in_transit": _LOCATE,
     "supply.unknown_receiver": _MEMBERS,
-    "transaction.timeout": "medlock why-stalled shows which votes are missing",
+    "transaction.timeout": "run medlock why-stalled to see which votes are missing",
     "validator.not_ready": (
-        "Let their nodes catch up, then vote again with --ask URL for each node. An urgent "
-        "removal can be proposed with --forced."
+        "Let the validators' nodes catch up, then vote again with --ask URL for each node. An "
+        "urgent removal can be proposed with --forced."
     ),
 }
 """Replacements for the API's "fix" text that suggest a `medlock` command, by error code."""

@@ -76,7 +76,7 @@ read_purpose_option = click.option(
     type=click.Choice(get_args(Purpose)),
     default="TREAT",
     show_default=True,
-    help="The purpose of the read (HL7 v3 PurposeOfUse). ETREAT uses open emergency access.",
+    help="The purpose of the read (HL7 v3 PurposeOfUse). ETREAT reads under an open emergency.",
 )
 category_option = click.option(
     "--category",
@@ -93,7 +93,8 @@ outcome_option = click.option(
 standing_option = click.option(
     "--standing",
     is_flag=True,
-    help="Grant the keys now, so that records stay readable while the author's node is down.",
+    help="Give the reader the decryption keys now, so that records stay readable while the "
+    "author's node is down.",
 )
 
 

@@ -206,8 +206,8 @@ class Client:
         if found.certificate is None:
             raise NotVerified(
                 "state_proof.no_certificate",
-                "the node has no block that a quorum has certified",
-                "retry after the first block; until then, the genesis file is the whole state",
+                "the node cannot prove its state because no block has been committed yet",
+                "retry after the first block; until then, the genesis file defines the whole state",
                 "certificate",
             )
         if found.proof is None or found.lineage is None:
@@ -426,5 +426,5 @@ def _hash_mismatch() -> Tampered:
     return Tampered(
         "attachment.other_bytes",
         "the node returned an attachment that does not match the hash on the chain",
-        "fetch it from another node",
+        "fetch the attachment from another node",
     )

@@ -317,7 +317,7 @@ class TransactionBuilder:
         sealed to `reader`, the grantee's organization, in the same transaction.
         """
         consent = new_consent_id(patient, grantee, self.random(RANDOM_BYTES))
-        assert reader is not None or not standing, "standing keys need a reader"
+        assert reader is not None or not standing, "standing keys require a reader to seal them to"
         keys = tuple(
             StandingKey(
                 key.name.category, key.name.author, key.name.epoch, self._seal(key, (reader,))

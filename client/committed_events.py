@@ -75,11 +75,11 @@ async def difference(
         attachment = await api.attachment(entry.content.ciphertext)
         document = open_document(attachment, entry, key, chain_id)
     except (NotARecipient, Tampered) as error:
-        return f"this wallet cannot open the document on the chain to compare it ({error.code})"
+        return f"this wallet cannot decrypt the event on the chain to compare it ({error.code})"
     except ApiError as error:
         if error.status not in _GONE:
             raise
-        return "the node does not have the document on the chain to compare it"
+        return "the node does not have the earlier event's document, so it cannot be compared"
     return compared(recapture, entry, event_identity(document))
 
 
@@ -87,11 +87,11 @@ def compared(recapture: Recapture, entry: EventEntry, identity: EventIdentity) -
     """Describes how a committed event with this `identity` differs from the new capture, or returns
     "" if it is the same."""
     if identity != recapture.identity:
-        return "the document on the chain differs"
+        return "the event on the chain has different content"
     if entry.binding != recapture.binding:
         return "it was " + ("captured as binding" if entry.binding else "only recorded")
     if recapture.tags is not None and not _is_for(recapture.tags, entry.tag):
-        return "it was captured for another patient, or for none"
+        return "the event on the chain was captured for another patient, or for none"
     return ""
 
 

@@ -61,7 +61,7 @@ def open_document(attachment: bytes, entry: EventEntry, key: CategoryKey, chain_
         raise Tampered(
             "attachment.other_bytes",
             "the attachment does not match the hash on the chain",
-            "fetch it again from another node",
+            "fetch the attachment from another node",
         )
     record = event_record(key.name.author, entry.event)
     content_id = content_id_of(key, chain_id, record, 1)

@@ -91,7 +91,7 @@ def check_values(raw: bytes, field: str = "") -> None:
         raise InvalidMessage(
             "json.too_many_values",
             field,
-            f"at most {allowed} values are allowed in {len(raw)} bytes",
+            f"a JSON document of {len(raw)} bytes may have at most {allowed} values",
         )
 
 
@@ -127,7 +127,7 @@ def _load(raw: bytes) -> tuple[Value, tuple[str, str] | None]:
             f"invalid JSON at line {error.lineno}, column {error.colno}",
         )
     except RecursionError:
-        return None, ("json.too_deep", f"nested more than {DEPTH_MAX} levels deep")
+        return None, ("json.too_deep", f"the JSON is nested more than {DEPTH_MAX} levels deep")
     except _ConstantFound:
         return None, ("json.malformed", "NaN and Infinity are not valid JSON")
 

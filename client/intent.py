@@ -176,7 +176,7 @@ class IntentFile:
             raise WalletError(
                 "wallet.malformed",
                 error.cause,
-                "use the Medlock version that wrote it",
+                "use the Medlock version that wrote the file",
                 str(self.path),
             ) from None
 

@@ -136,7 +136,7 @@ def open_record(
         raise Tampered(
             "attachment.other_bytes",
             "the attachment does not match the hash on the chain",
-            "fetch it again from another node",
+            "fetch the attachment from another node",
         )
     content_id = content_id_of(key, chain_id, record, entry.version)
     plain = open_content(attachment, content_id, key, content.key_commitment)

@@ -6,11 +6,13 @@ from typing import Final
 from ledger.schema.policies import DAY_MS
 
 HOLDS: Final = {
-    "recalled": "it is recalled",
-    "expired": "it is expired",
-    "suspect": "it is reported as suspect",
-    "excursion": "it was outside its temperature range, and its manufacturer has not released it",
-    "quarantined": "it is in quarantine",
+    "recalled": "the goods are recalled",
+    "expired": "the goods have expired",
+    "suspect": "the goods are reported as suspect",
+    "excursion": (
+        "the goods were outside their temperature range, and the manufacturer has not released them"
+    ),
+    "quarantined": "the goods are in quarantine",
 }
 """The explanation of each kind of quality hold."""
 _SPANS: Final = ((DAY_MS, "day"), (3_600_000, "hour"), (60_000, "minute"))

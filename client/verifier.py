@@ -69,7 +69,7 @@ def _checked(what: str, check: Callable[[], T]) -> T:
     except InvalidMessage as error:
         raise NotVerified(
             error.code,
-            error.cause or f"a check of the {what} failed",
+            error.cause or f"the {what} failed verification",
             f"get the {what} again, and check that the genesis file is this network's",
             error.field,
         ) from None

@@ -47,7 +47,7 @@ def from_base64url(text: object, field: str) -> bytes:
     except (ValueError, binascii.Error):
         raise InvalidMessage("document.wrong_value", field, "expected base64url") from None
     if to_base64url(raw) != text:
-        raise InvalidMessage("document.wrong_value", field, "not the canonical encoding")
+        raise InvalidMessage("document.wrong_value", field, "the base64url text is not canonical")
     return raw
 
 

@@ -22,7 +22,7 @@ class FutureVotes:
     def add(self, packet: Packet, height: int, *, keep_block: bool) -> None:
         """Buffers `packet` if it is at most `HEIGHTS_AHEAD_MAX` above the current `height`."""
         message = packet.signed.message
-        assert not isinstance(message, Status), "a Status is never buffered"
+        assert not isinstance(message, Status), "a Status message must not be buffered"
         if not height < message.height <= height + HEIGHTS_AHEAD_MAX:
             return
         slots = self._packets.setdefault(message.height, {})

@@ -54,7 +54,7 @@ def sealed_by(member: str, certificate: Certificate) -> Iterator[Commit]:
 
 def rules_out(record: VoteRecord, vote: Message) -> bool:
     """Returns whether a replica with this `record` cannot have cast `vote`."""
-    assert record.height == vote.height, "the record and the vote must have the same height"
+    assert record.height == vote.height, "the vote record and the vote must have the same height"
     match vote:
         case PrePrepare() | NewView():
             proposal = record.proposal

@@ -21,7 +21,9 @@ class Tip:
     validators: ValidatorSet
 
     def __post_init__(self) -> None:
-        assert self.header.next_validators_hash == self.validators.hash, "wrong validator set"
+        assert self.header.next_validators_hash == self.validators.hash, (
+            "the validator set does not match the one in the header"
+        )
         assert (self.certificate is None) == (self.header.height == 0), "missing certificate"
 
     @cached_property

@@ -82,7 +82,7 @@ class Failures:
             try:
                 stored = _STORED.decode(raw)
             except InvalidMessage as error:
-                _LOG.error("cannot decode a stored failure: %s", error.code)
+                _LOG.error("cannot decode the stored entry for a failed action: %s", error.code)
                 continue
             self._waiting.put(stored.sender, stored.place, _PendingRetry(stored.error, 1, 0.0))
 
@@ -107,7 +107,9 @@ class Failures:
         stored = dict(await run_with_retries(self._backend, self._storage.items))
         kept = {_POSITION.encode(place) for _, place, _ in self._all()}
         for name in stored.keys() - kept:
-            _LOG.error("the failure table is full: dropped one failure, which will not be retried")
+            _LOG.error(
+                "the list of failed actions is full, so one was dropped and will not be retried"
+            )
             await run_with_retries(self._backend, partial(self._storage.remove, name))
 
     async def remove(self, place: FailurePosition, sender: bytes) -> None:

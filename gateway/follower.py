@@ -150,13 +150,13 @@ class BlockReader:
         """Reads the block at `height` from disk and returns its matching actions."""
         store = self._backend.store
         encoded, header = store.block_bytes(height), store.header(height)
-        assert encoded is not None, "every committed height has a block"
-        assert header is not None, "every committed height has a header"
+        assert encoded is not None, "a committed block is missing from the store"
+        assert header is not None, "a committed block's header is missing"
         # Most transactions only write records, so skip decoding unless a wanted tag occurs.
         if not self._contains_tag(encoded):
             return FollowedBlock(height, header.timestamp_ms, ())
         block, results = BLOCK.decode(encoded), store.results(height)
-        assert results is not None, "every stored block has results"
+        assert results is not None, "the results of a committed block are missing"
         followed = []
         for number, (raw, result) in enumerate(zip(block.transactions, results, strict=True)):
             if not result.ok or not self._contains_tag(raw):
@@ -305,7 +305,7 @@ class Follower:
             return
         if place.height > tip_height(self._backend):
             # The node lost its copy of the chain and is still downloading it.
-            await self._failures.add(place, sender, "waiting for the block")
+            await self._failures.add(place, sender, "this node has not downloaded the block yet")
             return
         block = await self._backend.in_thread(partial(self._blocks.read, place.height))
         same = [
@@ -370,7 +370,7 @@ async def _try_batch(consumer: BlockConsumer, blocks: Sequence[FollowedBlock]) -
 def tip_height(backend: Backend) -> int:
     """Returns the height of the node's latest committed block."""
     tip = backend.store.tip()
-    assert tip is not None, "a running node has a genesis block"
+    assert tip is not None, "the store has no genesis block"
     return tip.header.height
 
 

@@ -54,7 +54,7 @@ class Submitter:
     """Signs and commits transactions as the gateway's organization, whose ID is `member`."""
 
     def __init__(self, backend: Backend, wallet: Wallet, random: Random, clock: Clock) -> None:
-        assert wallet.organization is not None, "a service belongs to an organization"
+        assert wallet.organization is not None, "the gateway's wallet must have an organization"
         self.backend = backend
         self.wallet = wallet
         self.random = random
@@ -84,7 +84,7 @@ class Submitter:
     def next_block_ms(self) -> int:
         """Returns the earliest possible timestamp of the next block, in Unix milliseconds."""
         tip = self.backend.store.tip()
-        assert tip is not None, "a running node has a genesis block"
+        assert tip is not None, "the store has no genesis block"
         return next_block_ms(self.clock.wall_ms(), tip.header)
 
     def parameters(self) -> Parameters:

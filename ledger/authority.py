@@ -42,7 +42,7 @@ keys to a successor. Both are duties to its patients."""
 def organization_of(state: EntryReader, member: str) -> OrganizationEntry:
     """Returns the entry of an organization that is known to exist."""
     entry = ORGANIZATION.get(state, member)
-    assert entry is not None, "principals belong to members"
+    assert entry is not None, "a principal's organization is missing from the state"
     return entry
 
 

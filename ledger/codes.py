@@ -16,16 +16,17 @@ from ledger.supply.quality.codes import QUALITY_REJECTIONS
 _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
     {
         "access.basis_not_in_force": Explanation(
-            "The cited basis does not currently permit this access.",
+            "The consent, emergency or other basis that the access cites does not currently "
+            "permit it.",
             (
-                "Cite an active basis, or ask the patient for consent. GET "
+                "Cite an active consent or emergency, or ask the patient for consent. GET "
                 "/v1/patients/{id}/decision explains the decision."
             ),
         ),
         "access.consent_not_fitting": Explanation(
             (
-                "An approval must cite an active permission from this patient for the requester, "
-                "and a denial must not cite one."
+                "To approve an access request, the patient must cite an active consent that "
+                "permits the requester. To deny it, they must cite none."
             ),
             "Grant the consent first, either earlier or in the same transaction.",
         ),
@@ -42,8 +43,8 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "access.local_log_broken": Explanation(
             (
-                "The deferred access does not continue the organization's local log as committed "
-                "on the chain."
+                "An access made while there was no quorum does not follow the last committed line "
+                "of the organization's local access log."
             ),
             "Check whether the local log was modified, and commit all of its lines in order.",
         ),
@@ -54,13 +55,11 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             ),
             "Wait for a quorum, then log the access before reading.",
         ),
-        "access.not_disputed": Explanation(
-            "This access is not disputed.", "Check the id of the access."
-        ),
+        "access.not_disputed": Explanation("This access is not disputed.", "Check the access id."),
         "access.not_reader": Explanation(
             (
                 "The sender cannot log an access for this reader. Only clinicians, services, "
-                "patients and proxies can read, and only a service can sign for a colleague."
+                "patients and proxies can read, and only a service can log a colleague's access."
             ),
             "Send the transaction as the reader or as a service of the reader's organization.",
         ),
@@ -70,7 +69,7 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
                 "can resolve a dispute. If that hospital made the access, an auditor of another "
                 "hospital can resolve it."
             ),
-            "Send the transaction as one of these auditors.",
+            "Send the transaction as a privacy officer with that authority.",
         ),
         "access.reader_suspended": Explanation(
             "The reader or the reader's organization is suspended.",
@@ -134,7 +133,7 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "category.already_open": Explanation(
             "The author has already opened this category for this owner.",
-            "Use its current epoch, or a new category id.",
+            "Use the category's current epoch, or open a category with a new id.",
         ),
         "category.epoch_not_current": Explanation(
             "The content is encrypted under an epoch of the category key that has ended.",
@@ -156,14 +155,15 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "category.not_open": Explanation(
             "The author has not opened this category for this owner.",
-            "Open it with category.open first, either earlier or in the same transaction.",
+            "Open the category with category.open first, either earlier or in the same "
+            "transaction.",
         ),
         "consent.exists": Explanation(
             "A consent with this id already exists.", "Generate a new random id."
         ),
         "consent.grantee_unknown": Explanation(
             "The grantee is neither an organization nor a clinician of the consortium.",
-            "Check the grantee in the consent's id.",
+            "Check the grantee, whose id is part of the consent id.",
         ),
         "consent.revoked_already": Explanation(
             "This consent is already revoked.", "No action is needed."
@@ -200,7 +200,7 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
         "emergency.not_clinician": Explanation(
             "Only a clinician can open an emergency, and only a clinician of the same "
             "organization can close it.",
-            "Send the transaction as such a clinician.",
+            "Send the transaction as a clinician of the right organization.",
         ),
         "emergency.not_first": Explanation(
             "Opening an emergency must be the first action of its transaction.",
@@ -215,7 +215,7 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
                 "can review an emergency. If that hospital opened it, an auditor of another "
                 "hospital can review it."
             ),
-            "Send the transaction as one of these auditors.",
+            "Send the transaction as a privacy officer with that authority.",
         ),
         "emergency.not_treating": Explanation(
             "Only organizations that treat patients can open emergencies (policy treating_roles).",
@@ -242,8 +242,8 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
         "emergency.too_many": Explanation(
             "The organization has too many emergencies that are open or awaiting review.",
             (
-                "Close those that are no longer needed, and ask the patients' hospitals or a "
-                "regulator to review them."
+                "Close the emergencies that are no longer needed, and ask the patients' hospitals "
+                "or a regulator to review them."
             ),
         ),
         "emergency.unknown": Explanation("No emergency has this id.", "Check the id."),
@@ -258,19 +258,21 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
                 "Only an administrator or auditor of the patient's hospital or of a regulator "
                 "can approve an erasure."
             ),
-            "Send the transaction as one of these principals.",
+            "Send the transaction as a principal with that role.",
         ),
         "erasure.not_erased": Explanation(
-            'An erasure can be attested only when its status is "erased".',
+            "A member can attest that it deleted the data only after the erasure's status is "
+            '"erased".',
             "Wait until all approval steps have completed.",
         ),
         "erasure.not_pending": Explanation(
             "The erasure has already been completed or refused.",
-            "Check its status. If it was refused, request it again after the retention period.",
+            "Check the erasure's status. If it was refused, request it again after the retention "
+            "period.",
         ),
         "erasure.not_storing": Explanation(
             "Only an administrator or service of a member that runs a node can attest an erasure.",
-            "Send the transaction as one of these principals.",
+            "Send the transaction as a principal with that role.",
         ),
         "erasure.on_hold": Explanation(
             "A legal hold protects this data from erasure.", "Wait until the legal hold is lifted."
@@ -299,7 +301,7 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
                 "can place a legal hold. Only the organization that placed it or a regulator can "
                 "lift it."
             ),
-            "Send the transaction as one of these principals.",
+            "Send the transaction as a principal with that role.",
         ),
         "hold.released_already": Explanation(
             "This legal hold has already been lifted.", "No action is needed."
@@ -325,8 +327,8 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
                 "permanent key to replace."
             ),
             (
-                "End their sessions at the identity provider. Their keys then expire within five "
-                "minutes."
+                "End the person's sessions at the identity provider. Their keys then expire "
+                "within five minutes."
             ),
         ),
         "key.not_author": Explanation(
@@ -348,7 +350,8 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Send the transaction as the principal or as an administrator.",
         ),
         "key.overlap_too_long": Explanation(
-            "The overlap is longer than the parameter key_overlap_ms_max.",
+            "The overlap, during which the old key stays valid, is longer than the parameter "
+            "key_overlap_ms_max.",
             "Choose a shorter overlap.",
         ),
         "key.released_already": Explanation(
@@ -357,7 +360,7 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "key.too_many_overlapping": Explanation(
             "The principal already has the maximum number of valid signing keys.",
-            "Wait until one expires, or choose an overlap of 0.",
+            "Wait until an old key expires, or choose an overlap of 0.",
         ),
         "key.unknown_epoch": Explanation(
             "The author has not opened this epoch of the category.",
@@ -387,7 +390,7 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
                 "Staff can write only about patients and their own organization, and patients "
                 "only about themselves."
             ),
-            "Check the owner in the id.",
+            "Check that the id starts with the right patient or organization.",
         ),
         "owner.unknown": Explanation(
             "No registered patient or organization has this id.",
@@ -402,15 +405,15 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
                 "Only clinicians, administrators and services of hospitals and clinics can "
                 "register and manage patients."
             ),
-            "Send the transaction as one of these principals.",
+            "Send the transaction as a principal with that role.",
         ),
         "patient.not_sender": Explanation(
-            "Only the patient or one of the patient's proxies can do this.",
+            "Only the patient or one of the patient's proxies can send this action.",
             "Send the transaction as the patient or a proxy.",
         ),
         "patient.other_hospital": Explanation(
             "Only the hospital that registered both patients can merge or separate them.",
-            "Ask that hospital to do it.",
+            "Ask that hospital to merge or separate the patients.",
         ),
         "patient.same": Explanation(
             "A patient cannot be merged with or separated from themselves.",
@@ -483,22 +486,23 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "record.not_copied": Explanation(
             (
-                "A record can be moved only after all of its versions have been rewritten under "
-                "a new id that no other record was moved to."
+                "A record can be moved only after its author has copied all of its versions to a "
+                "new record that is not the target of another move."
             ),
             "Write every version again under a new id, then move the record.",
         ),
         "record.not_mover": Explanation(
             "Only administrators, clinicians and services can move records.",
-            "Send the transaction as one of these principals.",
+            "Send the transaction as a principal with that role.",
         ),
         "record.not_separated": Explanation(
-            "Records can be moved only between two patients whom their hospital has separated.",
+            "Records can be moved only between two patients whom their hospital has recorded as "
+            "different people.",
             "Ask the hospital to separate the patients first.",
         ),
         "record.not_writer": Explanation(
             "Only clinicians, devices, services and patients can write records.",
-            "Send the transaction as one of these principals.",
+            "Send the transaction as a principal with that role.",
         ),
         "record.retracted": Explanation(
             "The record was retracted as entered in error and cannot be changed.",
@@ -553,12 +557,13 @@ INVALID: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Log a separate access for each patient.",
         ),
         "access.unclear_basis": Explanation(
-            "An access must cite a consent or an emergency if, and only if, that is its basis.",
+            "An access based on a consent or an emergency must cite its id, and any other access "
+            "must cite none.",
             "Add or remove the id of the consent or emergency.",
         ),
         "access.unclear_target": Explanation(
             "An access must specify either records, or one category and its author.",
-            "Specify exactly one of the two.",
+            "Specify the records or the category, but not both.",
         ),
         "action.empty_period": Explanation(
             "A period or range ends before it starts.", "Correct the start or the end."
@@ -599,7 +604,8 @@ INVALID: Final[Mapping[str, Explanation]] = MappingProxyType(
         "capture.unclear_item": Explanation(
             (
                 "An item name is not in canonical form. Packs are 01/GTIN/21/serial, lots are "
-                "01/GTIN/10/lot, and a stem ends before the last slash."
+                "01/GTIN/10/lot, and the shared prefix (stem) of a group of items ends before "
+                "their last slash."
             ),
             "Use the client library to build item names.",
         ),
@@ -633,7 +639,7 @@ INVALID: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "codec.malformed": Explanation(
             "The data is not a format version followed by valid MessagePack.",
-            "Encode it with a Medlock client that uses the same format version.",
+            "Encode the data with a Medlock client that uses the same format version.",
         ),
         "codec.not_canonical": Explanation(
             "The value is not in its canonical encoding.",
@@ -641,7 +647,7 @@ INVALID: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "codec.too_large": Explanation(
             "The encoded value exceeds the size limit for its type.",
-            "Split it, and put large content into an attachment.",
+            "Split the value, and put large content into an attachment.",
         ),
         "codec.version_unsupported": Explanation(
             "The format version is newer than this software version supports.",
@@ -673,7 +679,8 @@ INVALID: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Generate a new random id for the principal.",
         ),
         "handover.shared": Explanation(
-            "The attachment of a handover is also used by another action.",
+            "The attachment that contains a departing member's keys is also used by another "
+            "action.",
             "Give each action its own attachment.",
         ),
         "key.invalid_point": Explanation(
@@ -704,7 +711,7 @@ INVALID: Final[Mapping[str, Explanation]] = MappingProxyType(
                 "A node's readiness statement is not signed for this network with the key that "
                 "it names."
             ),
-            "Fetch it from the node again, and submit it unchanged.",
+            "Fetch the statement from the node again, and submit it unchanged.",
         ),
         "recall.unclear_counts": Explanation(
             "The acknowledgement reports more notified patients than identified patients.",
@@ -779,7 +786,8 @@ INVALID: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "transaction.wrong_approval": Explanation(
             "The signature of an approval is not valid for the key that it names.",
-            "Co-sign the same sender, nonce and actions, for this network.",
+            "Ask the approver to sign exactly this sender, nonce and list of actions, for this "
+            "network.",
         ),
     }
 )

@@ -34,7 +34,7 @@ def parameters(state: StateReader) -> Parameters:
 def parameters_in(state: EntryReader) -> Parameters:
     """Returns the network parameters, including any uncommitted changes in `state`."""
     found = state.read(PARAMETERS.prefix, PARAMETERS)
-    assert found is not None, "genesis writes parameters"
+    assert found is not None, "the parameters are missing from the state"
     return found
 
 
@@ -57,7 +57,7 @@ def pending_activation(state: EntryReader) -> ActivationEntry | None:
 def validators(state: StateReader) -> ValidatorSet:
     """Returns the validator set for the next height."""
     raw = state.get(VALIDATOR_SET.key())
-    assert raw is not None, "genesis writes validators"
+    assert raw is not None, "the validator set is missing from the state"
     return ValidatorSet.decode(raw)
 
 

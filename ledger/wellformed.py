@@ -110,13 +110,17 @@ def _check_keys(
 def check_ordered(values: Sequence[Ordered], field: str) -> None:
     """Requires distinct values in ascending order, so that a set has exactly one encoding."""
     if list(values) != sorted(set(values)):
-        raise InvalidMessage("action.not_in_order", field, "must be sorted, without duplicates")
+        raise InvalidMessage("action.not_in_order", field, "the list must be sorted and distinct")
 
 
 def _check_departure(subject: OrganizationRelease, field: str) -> None:
     check_text(subject.loss, field)
     if (subject.successor is None) != bool(subject.loss):
-        raise InvalidMessage("organization.unclear_succession", field, "give a successor or a loss")
+        raise InvalidMessage(
+            "organization.unclear_succession",
+            field,
+            "name a successor or describe what is lost, but not both",
+        )
 
 
 def _check_consent(action: ConsentGrant, field: str) -> None:
@@ -135,18 +139,18 @@ def _check_access(action: AccessLog, field: str) -> None:
         raise InvalidMessage(
             "access.unclear_target",
             f"{field}.records",
-            "give either records, or a category and its author",
+            "specify either records, or a category and its author",
         )
     patient = owner_of(action.access)
     if any(owner_of(record) != patient for record in action.records):
         raise InvalidMessage(
-            "access.foreign_record", f"{field}.records", "belongs to another patient"
+            "access.foreign_record", f"{field}.records", "the record belongs to another patient"
         )
     if (action.basis in CITING) != (action.cited is not None):
         raise InvalidMessage(
             "access.unclear_basis",
             f"{field}.cited",
-            "required for a consent or an emergency, and only then",
+            "an access must cite an id if, and only if, it is based on a consent or an emergency",
         )
 
 
@@ -157,7 +161,7 @@ def _check_erasure(action: ErasureRequest, field: str) -> None:
         raise InvalidMessage(
             "erasure.unclear_scope",
             f"{field}.record",
-            "give one category or one record of the patient",
+            "specify at most one category or one record of the patient",
         )
 
 
@@ -172,5 +176,5 @@ def _check_quality(action: RecallOpen | RecallAcknowledge, field: str) -> None:
                 raise InvalidMessage(
                     "recall.unclear_counts",
                     f"{field}.notified",
-                    "cannot exceed the number of identified patients",
+                    "more patients are counted as notified than as identified",
                 )

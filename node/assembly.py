@@ -61,8 +61,8 @@ def assemble(parts: Parts, keys: Sequence[SigningKey], votes: VoteStore) -> Memb
     if stored.condition != "ok":
         _LOG.error(
             (
-                "vote record is %s: abstaining until this node is past every height it may have "
-                "voted at"
+                "the vote record is %s, so this node abstains until it is past every height at "
+                "which it may have voted"
             ),
             stored.condition,
         )

@@ -123,7 +123,7 @@ class DiskSpace:
             raise DiskFull(
                 f"{self._path} is on a disk with {free >> 20} MiB free",
                 fix=(
-                    "free up space on that disk; if the node must run for that, first rm "
+                    "free up space on that disk; if that requires a running node, first delete "
                     f"{self._reserve}"
                 ),
             )
@@ -160,7 +160,7 @@ class DiskSpace:
         message = {
             "enough": "the disk has enough free space again",
             "scarce": "the disk is filling up",
-            "low": "the disk is nearly full: rejecting client writes",
+            "low": "the disk is nearly full, so the node rejects writes from clients",
             "full": "the disk is full: stopping the node",
         }[level]
         log_level = logging.INFO if level == "enough" else logging.WARNING
@@ -220,6 +220,6 @@ def _allocate(path: Path, size: int) -> None:
         os.posix_fallocate(descriptor, 0, size)
     except OSError as error:
         path.unlink()
-        _LOG.warning("cannot create the reserve file: %s", error.strerror)
+        _LOG.warning("cannot create the file that reserves disk space: %s", error.strerror)
     finally:
         os.close(descriptor)

@@ -74,7 +74,7 @@ class EvidencePool:
         for author in self.authors:
             for _, evidence in sorted(self._known[author].items()):
                 key = validators_at(self._store, self._genesis, evidence.height).key(author)
-                assert key is not None, "stored evidence was verified"
+                assert key is not None, "stored evidence must be signed by a validator"
                 found.append(VerifiedEvidence(evidence, key))
         return tuple(found)
 

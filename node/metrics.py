@@ -23,7 +23,7 @@ class TableCollector(Collector):
     def collect(self) -> Iterator[GaugeMetricFamily]:
         used = GaugeMetricFamily(
             "medlock_table_used",
-            "Current usage of a bounded table",
+            "Current usage of each size-limited table in memory",
             labels=["table"],
         )
         limit = GaugeMetricFamily("medlock_table_limit", "Capacity of the table", labels=["table"])
@@ -42,11 +42,13 @@ class Metrics:
             "medlock_height_blocks", "Height of the last committed block", registry=self.registry
         )
         self.view = Gauge(
-            "medlock_consensus_view", "Current view of the next height", registry=self.registry
+            "medlock_consensus_view",
+            "Current view (attempt) in deciding the next block",
+            registry=self.registry,
         )
         self.view_changes = Counter(
             "medlock_consensus_decided_above_view_zero_total",
-            "Heights that took more than one view",
+            "Blocks that took more than one view to decide",
             registry=self.registry,
         )
         self.observing = Gauge(
@@ -107,7 +109,9 @@ class Metrics:
             registry=self.registry,
         )
         self.evidence = Counter(
-            "medlock_evidence_total", "Proofs of equivocation seen", registry=self.registry
+            "medlock_evidence_total",
+            "Proofs seen that a validator signed conflicting votes",
+            registry=self.registry,
         )
         self.not_ready = Gauge(
             "medlock_not_ready",

@@ -104,10 +104,13 @@ class NodeBackend:
             return outcome.transaction_id
         if self._node.is_stopping:
             outcome = Busy(
-                "node.stopping", "this node is stopping; use another, or try again later"
+                "node.stopping", "this node is stopping; use another node, or try again later"
             )
         elif isinstance(outcome, InvalidMessage) and outcome.code == "rules.changed":
-            outcome = Busy(outcome.code, "new rules have just become active; submit it again")
+            outcome = Busy(
+                outcome.code,
+                "new ledger rules have just become active; submit the transaction again",
+            )
         if isinstance(outcome, InvalidMessage | Rejected | Busy):
             parts.metrics.refused.labels(code=outcome.code).inc()
             return outcome
@@ -143,7 +146,7 @@ class NodeBackend:
             return None
         height, index = found
         results = self.store.results(height)
-        assert results is not None, "results are committed with their block"
+        assert results is not None, "the results of a committed block are missing"
         return Committed(height, index, results[index])
 
     def pending(self, transaction_id: bytes) -> bool:

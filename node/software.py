@@ -40,7 +40,7 @@ def check_software(
         needs = f"this chain needs version {version} of the rules"
         if activation is not None:
             needs = _needs(activation)
-        raise UpgradeRequired(f"{needs}; install it and start again")
+        raise UpgradeRequired(f"{needs}; install that software version and start the node again")
 
 
 def warnings_of(
@@ -77,7 +77,7 @@ def warnings_of(
                     f"{peer.member} runs Medlock {peer.software.name} and this node runs "
                     f"{software.name}; these versions are too far apart to connect"
                 ),
-                f"upgrade {older}; its data is kept",
+                f"upgrade {older}; the upgrade keeps its data",
             )
 
 

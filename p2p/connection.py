@@ -118,7 +118,7 @@ class Connection:
         if now - self.last_heard > limits.silence_s:
             self.close("silent")
         elif self._probe_from is not None and now - self._probe_from > limits.probe_s:
-            self.close("no response to a probe")
+            self.close("the peer did not respond to a ping")
         elif self._writing_since is not None and now - self._writing_since > limits.stalled_write_s:
             self.close("write stalled")
         elif not self._ping_open and now - self._ping_sent >= limits.ping_s:
@@ -197,7 +197,7 @@ class Connection:
         elif kind is WSMsgType.ERROR and isinstance(content, WebSocketError):
             too_large = content.code == 1009
             code = "frame.too_large" if too_large else "frame.malformed"
-            raise InvalidMessage(code, "frame", "rejected by the WebSocket reader")
+            raise InvalidMessage(code, "frame", "the WebSocket frame is malformed or too large")
         elif kind is WSMsgType.ERROR:
             self.close(f"lost: {type(content).__name__}")
         else:
@@ -234,7 +234,9 @@ class Connection:
         token, remote = payload[:PING_TOKEN_BYTES], payload[PING_TOKEN_BYTES:]
         latest = self._ping_count.to_bytes(PING_TOKEN_BYTES, "big")
         if not self._ping_open or token > latest:
-            raise InvalidMessage("frame.unasked_pong", "frame", "no matching ping was sent")
+            raise InvalidMessage(
+                "frame.unasked_pong", "frame", "the peer sent a pong without a ping"
+            )
         if token == latest:
             self.rtt_s = self._clock() - self._ping_sent
             remote_ms = int.from_bytes(remote, "big") + round(500 * self.rtt_s)

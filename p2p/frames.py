@@ -37,7 +37,7 @@ def encode(frames: Sequence[Frame], version: int) -> bytes:
 def decode(raw: bytes, frames_max: int, version: int) -> list[Frame]:
     """Returns the frames in a WebSocket message. Raises `InvalidMessage` (`frame.*`)."""
     if len(raw) < HEADER_BYTES:
-        raise InvalidMessage("frame.malformed", "frame", "shorter than its header")
+        raise InvalidMessage("frame.malformed", "frame", "the frame is shorter than its header")
     if raw[0] != version:
         raise InvalidMessage(
             "frame.version_unsupported",
@@ -69,9 +69,9 @@ def _decode_batch(raw: bytes, frames_max: int) -> list[Frame]:
             raise InvalidMessage("frame.malformed", "frame.batch", "a control frame in a batch")
         if len(frames) == frames_max:
             raise InvalidMessage(
-                "frame.too_many", "frame.batch", f"at most {frames_max} are allowed"
+                "frame.too_many", "frame.batch", f"a batch can have at most {frames_max} frames"
             )
         frames.append((kind, raw[start:position]))
     if len(frames) < 2:
-        raise InvalidMessage("frame.malformed", "frame.batch", "fewer than two frames")
+        raise InvalidMessage("frame.malformed", "frame.batch", "a batch needs at least two frames")
     return frames

@@ -67,9 +67,13 @@ def check_hello(raw: bytes, *, member: str, channel: str | None = None) -> Hello
     if isinstance(hello, Rejection):
         raise Refused(hello.code, hello.cause)
     if hello.member != member:
-        raise InvalidMessage(WRONG_MEMBER, "handshake.member", "does not match the certificate")
+        raise InvalidMessage(
+            WRONG_MEMBER, "handshake.member", "the member does not match the TLS certificate"
+        )
     if channel is not None and hello.channel != channel:
-        raise InvalidMessage(WRONG_CHANNEL, "handshake.channel", "not the requested channel")
+        raise InvalidMessage(
+            WRONG_CHANNEL, "handshake.channel", "the peer opened another channel than requested"
+        )
     return hello
 
 

@@ -91,7 +91,7 @@ class Listener:
                 except (BlockingIOError, ConnectionAbortedError):
                     continue  # the client has disconnected
                 except OSError as error:
-                    _LOG.warning("cannot accept: %s", error.strerror)
+                    _LOG.warning("cannot accept a peer connection: %s", error.strerror)
                     await asyncio.sleep(_OUT_OF_DESCRIPTORS_PAUSE_S)
                     continue
                 if len(self._handshakes) >= self._limits.handshakes_max:
@@ -135,7 +135,7 @@ class Listener:
                 serve = await handshake(arrival)
         except (OSError, ClientError, web.HTTPException) as error:
             self.refused_count += 1
-            _LOG.debug("refused %s: %s", address, type(error).__name__)
+            _LOG.debug("refused a connection from %s: %s", address, type(error).__name__)
         else:
             self._forget(task)
             if serve is not None:

@@ -183,7 +183,7 @@ class Network:
             self._start_dialing(peer)
 
     def send(self, member: str, channel: Channel, kind: int, payload: bytes) -> bool:
-        assert FIRST_KIND <= kind <= LAST_KIND, "this frame kind is reserved"
+        assert FIRST_KIND <= kind <= LAST_KIND, "this frame kind is reserved for the transport"
         peer = self._peers.get(member)
         connection = peer.links[channel].connection if peer else None
         if connection is None:
@@ -210,7 +210,7 @@ class Network:
             return
         peer.last_error = reason
         banned = self._scores.add(member, points, self._clock())
-        _LOG.warning("%s misbehaves (%s): %d points", member, reason, points)
+        _LOG.warning("%s violated the protocol (%s): %d penalty points", member, reason, points)
         if banned:
             _LOG.warning("%s is banned for %g s", member, self._limits.ban_s)
             self._disconnect(peer, "banned")
@@ -244,7 +244,7 @@ class Network:
 
     def _remove(self, member: str, *, forget: bool) -> None:
         peer = self._peers[member]
-        self._disconnect(peer, "no longer a member")
+        self._disconnect(peer, "the peer is no longer a member")
         del self._peers[member]
         if forget:
             self._scores.forget(member)
@@ -382,7 +382,7 @@ class Network:
         first = await socket.receive()
         if first.type is not WSMsgType.BINARY:
             if first.type in {WSMsgType.CLOSE, WSMsgType.CLOSING, WSMsgType.CLOSED}:
-                raise ConnectionAbortedError("closed before sending a Hello")
+                raise ConnectionAbortedError("the peer closed the connection before its handshake")
             raise InvalidMessage(handshake.NOT_HELLO, "handshake", "expected a binary message")
         hello = check_hello(first.data, member=member, channel=channel.value)
         if member in self._peers:

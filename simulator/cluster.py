@@ -225,7 +225,7 @@ class Cluster:
         """Returns a digest of the tip and the entire state of a running node."""
         store = self._process(name).store
         tip = store.tip()
-        assert tip is not None, "a running node has a tip"
+        assert tip is not None, "a running node's store has no blocks"
         digest = sha256(tip.header.hash)
         for key, value in store.state.scan(b""):
             digest.update(len(key).to_bytes(4, "big") + key + len(value).to_bytes(4, "big") + value)

@@ -30,7 +30,7 @@ VALID_MS: Final = 1_800_000
 
 def member_names(n: int, standbys: int = 0) -> tuple[str, ...]:
     """Returns the names of `n` validators, then of `standbys` members that may join them later."""
-    assert 1 <= n <= n + standbys <= MEMBERS_MAX, f"between 1 and {MEMBERS_MAX} members"
+    assert 1 <= n <= n + standbys <= MEMBERS_MAX, f"a simulation needs 1 to {MEMBERS_MAX} members"
     return NAMES[: n + standbys]
 
 

@@ -67,7 +67,7 @@ class Membership:
         self._request("remove", member, forced=forced)
 
     def _request(self, kind: ChangeKind, member: str, *, forced: bool = False) -> None:
-        assert not self._is_stopped, "changes are not allowed while the network heals"
+        assert not self._is_stopped, "validators cannot change while the network heals"
         proposal = self._administrators.new_proposal()
         key = self._cluster.consortium.keys[member].newest.public
         self._pending.append(Change(kind, member, forced, key, proposal))

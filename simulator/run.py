@@ -195,7 +195,7 @@ def heal_core(
             repair(simulation, name)
         elif name not in simulation.running:
             repair(simulation, name)
-        assert name in simulation.running, f"{name} does not start"
+        assert name in simulation.running, f"{name} failed to start after its repair"
     return core
 
 
@@ -239,7 +239,7 @@ def require_liveness(simulation: Simulation, core: list[str], views: DecisionVie
         simulation,
         lambda: len({simulation.height(name) for name in core}) == 1,
         core[0],
-        "the healed core does not converge",
+        "the honest nodes do not reach the same height after the faults end",
     )
     start_positions = {name: (simulation.height(name) + 1, simulation.view(name)) for name in core}
     # A running adversary may still be catching up on heights that were decided earlier.
@@ -251,14 +251,14 @@ def require_liveness(simulation: Simulation, core: list[str], views: DecisionVie
         submission = _submit_and_wait(simulation, core)
     if submission.state != "acknowledged":
         cause = submission.error or submission.state
-        description = f"the healed core does not accept a transaction: {cause}"
+        description = f"the honest nodes reject a transaction after the faults end: {cause}"
         raise Violation("live", core[0], simulation.height(core[0]), description)
     for height, view in views.highest.items():
         begun = max(
             (at for reached, at in start_positions.values() if reached == height), default=0
         )
         if height > decided and view > begun + simulation.validators.at(height).f + 2:
-            description = f"decided in view {view}, but the healed core started in view {begun}"
+            description = f"a block needed view {view} after the faults ended in view {begun}"
             raise Violation("live", core[0], height, description)
     require_acknowledged_on_chain(simulation, core)
 
@@ -295,7 +295,7 @@ def _require_pending_commits(simulation: Simulation, core: list[str]) -> None:
         simulation,
         lambda: not any(map(waits, waiting)),
         core[0],
-        "a pending transaction of the healed core is not committed",
+        "a pending transaction is not committed after the faults end",
     )
 
 
@@ -317,7 +317,7 @@ def _submit_and_wait(simulation: Simulation, core: list[str]) -> Submission:
             )
         ),
         core[0],
-        "the healed core does not commit",
+        "the honest nodes commit nothing after the faults end",
     )
     return submission
 
@@ -328,7 +328,7 @@ def require_acknowledged_on_chain(simulation: Simulation, core: list[str]) -> No
     _await_receipt_heights(simulation, receipts, core)
     for acknowledged in receipts:
         place = acknowledged.place
-        assert place is not None, "an acknowledged submission has a position"
+        assert place is not None, "an acknowledged transaction must have a chain position"
         for name in core:
             if not simulation.has_transaction(name, acknowledged.id):
                 description = f"a transaction acknowledged by {acknowledged.node} is lost"
@@ -336,7 +336,8 @@ def require_acknowledged_on_chain(simulation: Simulation, core: list[str]) -> No
             found = simulation.position(name, acknowledged.id)
             if found != (place.height, place.index):
                 description = (
-                    f"a transaction at {found} was acknowledged elsewhere by {acknowledged.node}"
+                    f"a transaction is at {found}, but {acknowledged.node} acknowledged another "
+                    "position"
                 )
                 raise Violation("live", name, place.height, description)
 
@@ -370,14 +371,14 @@ def require_convergence(simulation: Simulation) -> None:
         simulation,
         lambda: _all_run_at_one_tip(simulation, honest),
         honest[0],
-        "lagging nodes do not converge",
+        "lagging nodes do not catch up",
     )
     _end_abstention(simulation, honest)
     simulation.advance(1.0)
     digests = {simulation.state_digest(name) for name in honest if name in simulation.running}
     if len({simulation.machines[name].tip for name in honest}) == 1 and len(digests) > 1:
         height = simulation.height(honest[0])
-        raise Violation("live", honest[0], height, "states differ at the same tip")
+        raise Violation("live", honest[0], height, "nodes at the same block have different states")
     require_receipts(simulation, honest)
 
 
@@ -401,12 +402,12 @@ def require_receipts(simulation: Simulation, honest: list[str]) -> None:
     last = max(receipts, key=lambda each: each.place.height if each.place else 0)
     for name in honest:
         process = simulation.machines[name].process
-        assert process is not None, "all nodes have converged"
+        assert process is not None, "every node must be running after convergence"
         try:
             raw = ReceiptWriter(process.store).write(last.id)
             verify_receipt(RECEIPT.decode(raw or b""), simulation.genesis)
         except InvalidMessage as error:
-            description = f"its receipt does not verify: {error}"
+            description = f"the last acknowledged transaction's receipt does not verify: {error}"
             raise Violation("live", name, simulation.height(name), description) from error
 
 
@@ -488,7 +489,7 @@ class _TimedOut(SystemExit):
 @contextmanager
 def _alarm(seconds: int) -> Iterator[None]:
     def on_alarm(*_: object) -> None:
-        raise _TimedOut(f"not finished after {seconds} wall-clock seconds")
+        raise _TimedOut(f"the run did not finish in {seconds} wall-clock seconds")
 
     before = signal.signal(signal.SIGALRM, on_alarm)
     signal.alarm(seconds)

@@ -164,7 +164,7 @@ class Simulation(Cluster):
     restart = start
 
     def _start(self, machine: Machine) -> None:
-        assert machine.process is None, f"{machine.name} is up"
+        assert machine.process is None, f"{machine.name} is already running"
         machine.failed_to_start = machine.outdated = False
         try:
             process = machine.boot(self.network, self._metrics)
@@ -172,7 +172,7 @@ class Simulation(Cluster):
             machine.failed_to_start = True
             self._end_process(machine, "stop", f"refuses to start: {problem}")
             if isinstance(problem, StoreProblem) and machine.is_sound:
-                description = f"refuses to start although its data is intact: {problem}"
+                description = f"the node refuses to start although its data is intact: {problem}"
                 self.report(Violation("stopped", machine.name, machine.height, description))
             return
         except OperatorError as error:
@@ -204,7 +204,7 @@ class Simulation(Cluster):
         needed = self.parameters.version_at(machine.height + 1)
         is_due = needed > machine.release.rules_version or not machine.honest
         if not isinstance(error, UpgradeRequired) or not is_due:
-            description = f"stopped although it supports the next block's rules: {error}"
+            description = f"the node stopped although it supports the next block's rules: {error}"
             self.report(Violation("stopped", machine.name, machine.height, description))
 
     def install(self, name: str, release: SoftwareVersion) -> None:
@@ -291,7 +291,7 @@ class Simulation(Cluster):
         causes = _causes(failure) if failure is not None else []
         reason = (
             "; ".join(f"{type(each).__name__}: {each}" for each in causes)
-            or "its main task returned"
+            or "the node's main task returned"
         )
         if len(causes) == 1 and isinstance(causes[0], OperatorError):
             self._outdated(machine, causes[0])

@@ -142,7 +142,7 @@ class _Pool(Generic[Task, Result]):
 
     def _cause(self, worker: _Worker[Task]) -> str:
         if worker.killed:
-            return f"not finished after {self._limit_s(worker):g} wall-clock seconds; killed"
+            return f"the worker was killed after {self._limit_s(worker):g} wall-clock seconds"
         code = worker.process.exitcode or 0
         how = f"signal {-code}" if code < 0 else f"exit code {code}"
         return f"the worker process died ({how})"

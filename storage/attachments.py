@@ -607,7 +607,7 @@ class AttachmentWriter:
         """Appends `chunk`. Raises `AttachmentMismatch` if that exceeds the declared size."""
         assert self._file is not None, "closed"
         if self._written + len(chunk) > self._size:
-            raise AttachmentMismatch(f"more than {self._size} bytes")
+            raise AttachmentMismatch(f"the attachment exceeds its declared {self._size} bytes")
         self._running.update(chunk)
         self._file.write_at(self._written, chunk)
         self._written += len(chunk)

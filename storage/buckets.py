@@ -108,7 +108,7 @@ class Buckets:
         self._read_journal()
         raw = self._stored.get(keyspace.BUCKET_FILE)
         if raw is not None:
-            assert self._folder is not None, "a bucket file requires a folder"
+            assert self._folder is not None, "reading a bucket file requires the store's folder"
             self._file = self._folder.open(int.from_bytes(raw, "big"), self._count)
         for first in range(0, self._count, RUN_BUCKETS):
             run = self._read_run(first, min(first + RUN_BUCKETS, self._count))

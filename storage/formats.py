@@ -37,7 +37,7 @@ def check_format(found: int) -> None:
 def convert(pairs: KeyValues, rules_version: int) -> None:
     """Upgrades the database `pairs` to the newest store format that `rules_version` allows."""
     stored = pairs.get(keyspace.FORMAT)
-    assert stored is not None, "an opened store has a format"
+    assert stored is not None, "the store's format version is missing"
     found = stored[0]
     while found in CONVERSIONS and CONVERSIONS[found].rules_version <= rules_version:
         for batch in CONVERSIONS[found].batches(pairs):

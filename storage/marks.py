@@ -42,7 +42,9 @@ class HighWaterMark:
         intact = [(mark, i) for i, mark in enumerate(slots) if mark is not None]
         if not intact:
             self._file.close()
-            raise StoreDamaged("mark.damaged", f"{path} contains no readable mark")
+            raise StoreDamaged(
+                "mark.damaged", f"{path}, which records how much data was synced, is unreadable"
+            )
         self._file.sync()
         self._mark, self._slot = max(intact)
 

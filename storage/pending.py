@@ -79,7 +79,7 @@ class PendingAttachments:
             sizes[owner] = sizes.get(owner, 0) + size
         # A block has thousands of attachments but few owners, so update the budget once per owner.
         for owner, size in sizes.items():
-            assert len(owner) == len(NOBODY), "the log stores fixed-size owners"
+            assert len(owner) == len(NOBODY), "every owner ID in the log must have the same length"
             self.reserve(owner, size)
 
     def remove(self, hashes: Iterable[bytes]) -> list[bytes]:
@@ -102,7 +102,8 @@ class PendingAttachments:
             for owner, size in more.items():
                 if size and size > self.budget.available(_path(owner)):
                     raise QuotaExceeded(
-                        f"{self.used_bytes} of {self.budget.total} bytes are in use"
+                        f"uncommitted attachments use {self.used_bytes} of {self.budget.total} "
+                        "bytes"
                     )
                 self.reserve(owner, size)
                 taken.append((owner, size))

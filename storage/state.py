@@ -100,7 +100,7 @@ class StateTree:
 
     def apply(self, staged: StagedTree) -> None:
         """Applies an update computed by `stage`. Its bucket changes must already be stored."""
-        assert staged.base == self.root, "staged on a different state"
+        assert staged.base == self.root, "the update was staged on a different state"
         self._apply(staged.levels, staged.root)
 
     def prove(self, bucket: bytes, key_digest: bytes) -> StateProof:

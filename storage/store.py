@@ -276,7 +276,7 @@ class LedgerStore(BlockReader):
         assert certificate.block_hash == header.hash
         assert staged.root == header.state_root, "the state root differs from the header's"
         assert writes is staged.writes or writes == staged.writes, "different writes were staged"
-        assert staged.base == self._tree.root, "staged before the tip moved"
+        assert staged.base == self._tree.root, "staged for an earlier block"
         if transaction_ids is None:
             transaction_ids = [SIGNED.decode(raw).id for raw in block.transactions]
         changes = block_changes(

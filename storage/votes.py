@@ -191,7 +191,7 @@ class VoteStore:
         # again.
         self._disk.remove(self.directory / _CONTRADICTED)
         self._disk.sync_directory(self.directory)
-        assert self.load().condition == "ok", "the new store must load"
+        assert self.load().condition == "ok", "the new vote record cannot be loaded"
 
     def accept_loss(self, note: bytes) -> None:
         """Records an operator's decision to vote despite a lost vote record, and resets the store.
@@ -232,13 +232,13 @@ class VoteStore:
         needed. All others are deleted. After an `OSError`, no more saves are allowed, because only
         a restart can determine what reached the disk.
         """
-        assert self._usable, "the store is not loaded, is lost, or had a write error"
+        assert self._usable, "the vote record is not loaded, is lost, or had a write error"
         assert self._mark is not None
         assert len(record) <= RECORD_BYTES_MAX
         every = sorted({*blocks, *keep})
         assert len(every) <= BLOCKS_MAX
         known = {**self._small, **blocks}
-        assert self._stored.union(known).issuperset(every), "a block to keep was never stored"
+        assert self._stored.union(known).issuperset(every), "a needed block was never stored"
         small = {
             name: known[name]
             for name in every

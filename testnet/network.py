@@ -162,7 +162,7 @@ async def partition(testnet: Testnet, groups: Sequence[Sequence[str]]) -> list[l
     """
     named = [name for group in groups for name in group]
     if len(set(named)) != len(named):
-        raise InvalidArgument("a node is listed in more than one group")
+        raise InvalidArgument("a node is listed in more than one group of the partition")
     for name in named:
         testnet.node(name)
     rest = [node.name for node in testnet.nodes if node.name not in named]
@@ -270,5 +270,5 @@ def _start_failure(testnet: Testnet, name: str, returncode: int) -> OperatorErro
     details = f"; its output was:\n{output}" if output else ""
     return NetworkNotReady(
         f"{name} exited with code {returncode}{details}",
-        fix=f"medlock testnet logs {name} --dir {testnet.path}",
+        fix=f"read the node's log with medlock testnet logs {name} --dir {testnet.path}",
     )

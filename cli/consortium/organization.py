@@ -126,7 +126,9 @@ async def reinstate(session: Session, name: str) -> None:
 @organization.command()
 @click.argument("name", metavar="ORG")
 @click.option(
-    "--successor", metavar="ORG", help="The member that takes over its patients and keys."
+    "--successor",
+    metavar="ORG",
+    help="The member that takes over the removed member's patients and keys.",
 )
 @click.option("--loss", metavar="TEXT", help="If there is no successor, what will be lost.")
 @require(
@@ -159,7 +161,7 @@ async def hand_over(session: Session, proposal: bytes, successor: str) -> None:
     if member is None or subject != OrganizationRelease(member, successor, ""):
         raise InvalidArgument(
             f"this is not a proposal to remove your organization with {successor} as its successor",
-            fix=f"check it with medlock consortium proposal show {proposal.hex()}",
+            fix=f"check the proposal with medlock consortium proposal show {proposal.hex()}",
         )
     await session.organization(successor)
     keys = {each.id: each.encryption_key for each in await session.api.members()}
@@ -207,7 +209,7 @@ def rotate_key(invocation: Invocation, service_wallet: str | None, overlap_s: in
         made,
         (
             f"{made['organization']} has a new encryption key as of height {made['height']}; the "
-            f"overlap ends in {overlap_s} s. Back up the service wallet now."
+            f"old key is accepted for another {overlap_s} s. Back up the service wallet now."
         ),
     )
 

@@ -48,7 +48,7 @@ def _parse_change(
         if name not in PARAMETER_RANGES:
             raise InvalidArgument(
                 f"{name!r} is not a parameter that can be changed by vote",
-                fix="medlock consortium parameters show lists them",
+                fix="run medlock consortium parameters show to list the parameters",
             )
         if name in values or not (number.isascii() and number.isdigit()):
             raise InvalidArgument(f"invalid setting: {text}", fix=f"pass {name}=NUMBER once")
@@ -73,7 +73,7 @@ async def propose_command(session: Session, change: ParametersChange) -> None:
     except InvalidMessage as error:
         raise InvalidArgument(
             f"{error.field.removeprefix('parameters.')} {error.cause}",
-            why="other values could halt the chain or disable a safety function",
-            fix="medlock consortium parameters show lists the values and their limits",
+            why="a value outside the limits could halt the chain or disable a safety function",
+            fix="run medlock consortium parameters show to list the values and their limits",
         ) from None
     await propose(session, change)

@@ -214,7 +214,7 @@ def _revoke(runner: DemoRunner, patient: Patient, consent: str, sample: dict[str
     runner.check(
         description,
         not runner.session(description, OTHER, opens),
-        "no: it is sealed to the patient and to hospital A",
+        "no: the record is sealed only to the patient and hospital A",
         "yes",
     )
 
@@ -232,7 +232,7 @@ def _use_emergency_access(runner: DemoRunner, patient: Patient) -> None:
     runner.expect_success(
         "The clinician reads the emergency summary with their own wallet.",
         *("record", "get", patient.summary, *reading),
-        outcome=lambda found: f"it contains: {found['resourceType']}",
+        outcome=lambda found: f"the summary contains: {found['resourceType']}",
     )
     runner.expect_error(
         "The clinician cannot read any other record.",
@@ -304,7 +304,7 @@ def _erase(runner: DemoRunner, patient: Patient) -> None:
 
     async def ciphertext(session: Session) -> bytes:
         content = (await session.api.get(endpoints.RECORD, record)).entry.content
-        assert content is not None, "the record was never retracted"
+        assert content is not None, "the demo's record must not be retracted"
         return await session.api.attachment(content.ciphertext)
 
     description = "Do the nodes' disks contain the ciphertext of a record?"
@@ -313,8 +313,8 @@ def _erase(runner: DemoRunner, patient: Patient) -> None:
     runner.check(
         description,
         all(_contains(runner.network.path / name, needle) for name in names),
-        f"yes, all {len(names)} do",
-        "not all of them, so checking again after the erasure would prove nothing",
+        f"yes, all {len(names)} disks contain it",
+        "some disks lack the ciphertext, so checking again after the erasure would prove nothing",
     )
     requested = runner.expect_success(
         "The patient requests erasure again.",
@@ -339,7 +339,7 @@ def _erase(runner: DemoRunner, patient: Patient) -> None:
     runner.check(
         "Do the nodes' disks still contain the ciphertext?",
         not left,
-        "no, none of them do",
+        "no, no disk contains it",
         f"yes: {', '.join(left)}",
     )
     runner.expect_success(

@@ -171,7 +171,7 @@ def link(wallet: str, path: Path) -> None:
     type=click.IntRange(1, 100_000),
     default=50,
     show_default=True,
-    help="Number of lines.",
+    help="Number of log lines to show.",
 )
 @json_option
 def logs(name: str, path: Path, follow: bool, count: int) -> None:  # noqa: FBT001 - click's

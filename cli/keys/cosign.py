@@ -72,8 +72,8 @@ async def sign_draft(
     draft = await remote.wait_for(lambda each: each.draft)
     if not fits(opened, own, draft.action):
         raise VerificationFailed(
-            "the request to sign does not match the link; nothing was signed",
-            why="the node modified the draft",
+            "the transaction to sign does not match the co-signing link; nothing was signed",
+            why="the node modified the transaction",
             fix="tell the other person, and start again using a different node",
         )
     print_progress(_describe(opened, draft.action))
@@ -111,7 +111,7 @@ def _wallet(opened: Cosigning, file: Path, passphrase_fd: int | None) -> Wallet:
 def _describe(opened: Cosigning, action: CosignedAction) -> str:
     patient = f"patient {opened.patient.hex()}"
     if isinstance(action, PatientActivate):
-        return f"{opened.organization} will register these as the keys of {patient}."
+        return f"{opened.organization} will register this wallet's keys as the keys of {patient}."
     if not isinstance(action, ProxyAppoint):
         return f"{opened.organization} will replace the keys of {patient} after a waiting period."
     until = "revoked" if action.valid_until_ms is None else format_time(action.valid_until_ms)

@@ -44,7 +44,7 @@ async def replace_own_keys(
         if wallet.organization_keys and await gateway_service(session) == wallet.principal:
             raise InvalidArgument(
                 "a running gateway signs with this wallet's key",
-                why="the gateway would not have the new key",
+                why="the gateway would keep signing with the old key",
                 fix="run `medlock principal rotate-key --gateway --as ADMINISTRATOR`",
             )
         pending = _update(endpoint.unlocked, lambda it: with_pending_keys(it, os.urandom))
@@ -77,7 +77,7 @@ async def replace_by_card(
     kind = (await session.api.principal(card.id)).kind
     if kind != card.kind:
         raise MalformedFile(
-            f"the card's kind is {card.kind}, but the ledger's kind for this ID is {kind}",
+            f"the card is for a {card.kind}, but the ledger lists this ID as a {kind}",
             why="a principal's kind never changes, so the ID may belong to someone else",
             fix="check the ID with `medlock principal list`, and create the wallet again",
         )
@@ -89,7 +89,7 @@ def check_not_self(session: Session, principal: bytes) -> None:
     """Raises if `principal` is the caller, so that administrators cannot lock themselves out."""
     if principal == session.wallet.principal:
         raise InvalidArgument(
-            "this is the administrator's own ID",
+            "the card has the administrator's own ID",
             fix="run `medlock principal rotate-key --as WALLET` without a card",
         )
 
@@ -117,8 +117,9 @@ async def replace_organization_key(
         raise NotAuthorized("only an administrator can replace the organization's key")
     if (await gateway_service(session) is None) == (service_wallet is None):
         raise InvalidArgument(
-            "--service-wallet is required without a gateway, and not allowed with one",
-            why="the new key must be generated where the old one is used",
+            "--service-wallet is required if the organization runs no gateway, and not allowed "
+            "otherwise",
+            why="the new key must be generated in the wallet that has the old one",
         )
 
     async def submit(key: EncryptionKey) -> dict[str, Any]:
@@ -164,8 +165,8 @@ async def gateway_service(session: Session) -> bytes | None:
             return None
     if any(each.id == member and each.node for each in await session.api.members()):
         raise InvalidArgument(
-            f"this is not the node of {member}",
-            why="only that node knows whether a gateway is using the keys",
+            f"the selected node does not belong to {member}",
+            why="only the organization's own node knows whether its gateway is using the keys",
             fix="pass your organization's node with --api or --dir",
         )
     return None

@@ -164,10 +164,10 @@ def _describe(patient: bytes, entry: RecoveryEntry | None) -> str:
         return "no recovery"
     keys = GenesisPrincipal(patient, "patient", entry.signing_key, entry.encryption_key)
     opened = format_time(entry.opened_ms)
-    start = f"{entry.organization} announced the keys {fingerprint(keys)} at {opened}"
+    start = f"{entry.organization} requested new keys ({fingerprint(keys)}) at {opened}"
     if entry.status != "waiting":
         return f"{start}\n{entry.status} at {format_time(entry.ended_ms)}"
-    advice = "to object: medlock recovery cancel"
+    advice = "to object, run medlock recovery cancel"
     if entry.overruled_by is not None:
         advice = f"{entry.overruled_by} has overruled an objection"
     return f"{start}\nwaiting until {format_time(entry.due_ms)}; {advice}"

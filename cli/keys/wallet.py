@@ -144,7 +144,10 @@ def new(  # noqa: PLR0913 - one parameter per option
 @wallet.command()
 @_wallet
 @click.option(
-    "--card", "only_card", is_flag=True, help="Print only the card, which is safe to share."
+    "--card",
+    "only_card",
+    is_flag=True,
+    help="Print only the public keys (the card), which are safe to share.",
 )
 @directory_option
 @passphrase_option
@@ -219,7 +222,7 @@ def forget(
     unlocked = unlock_wallet(options)
     if unlocked.wallet.principal == patient:
         raise InvalidArgument(
-            "this is the patient's own wallet", fix="delete the wallet file instead"
+            "the selected wallet is the patient's own", fix="delete the wallet file instead"
         )
     update_wallet(
         unlocked.path,

@@ -52,7 +52,7 @@ def create(
         raise AlreadyExists(
             f"{output} already exists",
             why="replacing the genesis file of a running network would split it",
-            fix="pass --force to replace it",
+            fix="pass --force to replace the file",
         )
     made = make_genesis(
         [read_card(path) for path in cards],
@@ -108,8 +108,8 @@ def _check_own_card(found: Genesis, directory: Directory) -> None:
                     f"{card_fingerprint(member)}"
                 ),
                 why=(
-                    f"{directory.card_path} has {card_fingerprint(own)}; the author of the "
-                    "other card could act in your name"
+                    f"your {directory.card_path} has the fingerprint {card_fingerprint(own)}; the "
+                    "author of the other card could act in your name"
                 ),
                 fix="send your card again, and ask for a new genesis file",
             )

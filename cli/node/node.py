@@ -78,7 +78,8 @@ def find_peers(options: ConnectionOptions) -> None:
     nodes = [each.id for each in found.members if each.node is not None]
     print_document(
         {"height": found.height, "nodes": nodes},
-        f"until height {found.height}, the node will connect to {', '.join(nodes)}; restart it",
+        f"restart the node; it will connect to {', '.join(nodes)} until it reaches height "
+        f"{found.height}",
     )
 
 
@@ -263,8 +264,8 @@ def _describe(made: dict[str, Any]) -> str:
     if not made["announced"]:
         return "the node is already announced with these details; nothing was submitted"
     then = (
-        "it signs with this key from the next block"
+        "the node signs with this key from the next block"
         if made["validator"]
-        else "it follows the chain as an observer"
+        else "the node follows the chain as an observer"
     )
-    return f"announced at height {made['height']}; {then}"
+    return f"node announced at height {made['height']}; {then}"

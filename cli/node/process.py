@@ -105,7 +105,7 @@ def reload(path: Path) -> None:
     if not wait_until(lambda: read_outcome(directory) != before, RELOAD_S):
         raise ResponseTimeout(f"process {running.pid} did not report the result of the reload")
     outcome = read_outcome(directory)
-    assert outcome is not None, "the file has changed and is never deleted"
+    assert outcome is not None, "the file with the reload's result has disappeared"
     if outcome.error is not None:
         raise ERRORS[outcome.error.pop("code")](**outcome.error)
     report = [f"process {running.pid} reloaded its configuration"]

@@ -52,7 +52,7 @@ def export(options: ConnectionOptions, output: Path) -> None:
     unfinished.replace(output)
     print_document(
         {"file": str(output), "height": height, "bytes": output.stat().st_size},
-        f"{height} blocks in {output}",
+        f"exported {height} blocks to {output}",
     )
 
 

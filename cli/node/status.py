@@ -221,7 +221,10 @@ def _keys(keys: dict[str, Any]) -> str:
     begun = f"the organization's key was replaced at {format_time(keys['replaced_ms'])}"
     until = format_time(keys["overlap_until_ms"])
     if keys["overlap"]:
-        return f"{begun}; earlier epochs have ended, and those opened in the overlap end at {until}"
+        return (
+            f"{begun}; earlier category keys are retired, and those created during the overlap "
+            f"retire at {until}"
+        )
     return f"{begun}; complete: the old key cannot decrypt anything written since {until}"
 
 

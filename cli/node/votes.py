@@ -57,7 +57,7 @@ def accept_loss_command(
         )
         _confirm(override, confirmed=yes)
         accept_loss(store, override)
-    print_document(override.document(), f"{override.sentence()} Start it with medlock run.")
+    print_document(override.document(), f"{override.sentence()} Start the node with medlock run.")
 
 
 def _tip_height(directory: Directory) -> int | None:
@@ -66,14 +66,14 @@ def _tip_height(directory: Directory) -> int | None:
         return None
     with contextlib.closing(open_store(directory.data_path, directory.genesis().hash)) as store:
         tip = store.tip()
-        assert tip is not None, "an opened store has a chain"
+        assert tip is not None, "the store has no genesis block"
         return tip.header.height
 
 
 def _confirm(override: VoteOverride, *, confirmed: bool) -> None:
     """Explains the risk of voting without a vote record, and asks the operator to confirm."""
     upto = (
-        "any height, because its blocks are gone too"
+        "any height, because its blocks are also lost"
         if override.risky_to is None
         else (f"heights up to {override.risky_to} (or higher, if data/ was restored from a backup)")
     )

@@ -214,7 +214,7 @@ async def dispute(session: Session, access: bytes, note: str | None) -> None:
     sealed = await session.note(builder, note, patient, *home, regulators=True)
     builder.add(AccessDispute(access, sealed))
     made = await session.submit(builder, access=access)
-    print_document(made, f"disputed at height {made['height']}")
+    print_document(made, f"access disputed at height {made['height']}")
 
 
 @access.command()
@@ -227,7 +227,7 @@ async def resolve(session: Session, access: bytes, outcome: Outcome, note: str |
     builder = session.builder()
     builder.add(AccessResolve(access, outcome, await session.note(builder, note, owner_of(access))))
     made = await session.submit(builder, access=access, outcome=outcome)
-    print_document(made, f"{outcome}, recorded at height {made['height']}")
+    print_document(made, f"dispute resolved as {outcome} at height {made['height']}")
 
 
 async def _print_accesses(session: Session, found: AsyncIterator[ListedAccess], empty: str) -> None:

@@ -104,7 +104,7 @@ async def put_bundle(
                 # retry under its epoch.
                 if last or EPOCH_CODES not in error.cause:
                     raise
-    raise AssertionError("the second attempt returns or raises")
+    raise AssertionError("unreachable: the second attempt must return or raise")
 
 
 @dataclass(frozen=True, slots=True)
@@ -214,7 +214,7 @@ class BundleSubmitter:
             intent = file.load()
             if intent is None:
                 continue
-            print_progress("completing an earlier, unfinished command first")
+            print_progress("first completing a transaction that an earlier command left unfinished")
             try:
                 finished = await self.finish(file, intent, sent_before=True)
             except OperatorError as error:
@@ -334,7 +334,7 @@ def _commit_timeout(transaction_id: bytes) -> OperatorError:
     return CommitTimeout(
         f"timed out waiting for transaction {transaction_id.hex()}; it may still be committed",
         fix=(
-            "medlock why-stalled shows what is missing; then run the same command again to "
+            "run medlock why-stalled to see what is missing, then run the same command again to "
             "resume this transaction"
         ),
     )
@@ -343,7 +343,7 @@ def _commit_timeout(transaction_id: bytes) -> OperatorError:
 def _demo_wallet_path(endpoint: Endpoint, submission: BundleSubmission) -> Path | None:
     if submission.patient_wallet is None:
         return None
-    assert endpoint.testnet is not None, "only test networks have demo wallets"
+    assert endpoint.testnet is not None, "only a test network can have demo wallets"
     return endpoint.testnet.wallets / f"patient-{submission.patient_wallet.principal.hex()}.wallet"
 
 

@@ -229,7 +229,7 @@ async def _matches_reference(
 ) -> bool:
     """Returns whether the keyed hash `reference` refers to the record `listed`."""
     content = listed.entry.content
-    assert content is not None, "checked by the caller"
+    assert content is not None, "a retracted version has no content to open"
     try:
         key = await reader.category_key(category_name(listed.id, listed.entry, content))
         attachment = await session.api.attachment(content.ciphertext)

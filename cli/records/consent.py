@@ -34,7 +34,7 @@ from ledger.schema.consent import ConsentEntry, ConsentRevoke
 from ledger.schema.fields import STANDING_KEYS_MAX, Period, Purpose
 from node.operator.errors import InvalidArgument
 
-REVOCATION_EFFECT: Final = "No further reads are allowed under it. Earlier reads cannot be undone."
+REVOCATION_EFFECT: Final = "This consent allows no further reads. Earlier reads cannot be undone."
 
 
 consent = click.Group("consent")
@@ -106,7 +106,7 @@ async def grant(  # noqa: PLR0913 - one parameter per option
         f"until {'revoked' if until_ms is None else format_time(until_ms)}"
     )
     if made["exemptions"]:
-        text += "\nThis does not block all access:"
+        text += "\nThis denial does not block all access:"
     print_document(made, "\n  ".join([text, *made["exemptions"]]))
 
 
@@ -195,7 +195,7 @@ async def explain(
     ]
     may, when = "may" if found.permit else "may not", format_time(found.at_ms)
     text = [
-        f"{actor.hex()} {may} read this for {format_purposes([purpose])}, as of {when}.",
+        f"{actor.hex()} {may} read this data for {format_purposes([purpose])}, as of {when}.",
         found.explanation,
     ]
     if found.cited is not None:

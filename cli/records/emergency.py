@@ -60,7 +60,7 @@ async def open_command(
 async def close(session: Session, emergency: bytes) -> None:
     """End emergency access early, as a clinician of the organization that opened it."""
     made = await session.submit(EmergencyClose(emergency), emergency=emergency)
-    print_document(made, f"closed at height {made['height']}")
+    print_document(made, f"emergency closed at height {made['height']}")
 
 
 @emergency.command()
@@ -80,7 +80,7 @@ async def review(session: Session, emergency: bytes, outcome: Outcome, note: str
         sealed = await session.note(builder, note, patient, opener.organization, regulators=True)
     builder.add(EmergencyReview(emergency, outcome, sealed))
     made = await session.submit(builder, emergency=emergency, outcome=outcome)
-    print_document(made, f"{outcome}, recorded at height {made['height']}")
+    print_document(made, f"emergency reviewed as {outcome} at height {made['height']}")
 
 
 @emergency.command("list")

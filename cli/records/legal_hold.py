@@ -21,7 +21,7 @@ legal_hold = click.Group("legal-hold")
 
 @legal_hold.command()
 @required_patient_option
-@click.option("--category", help="Apply it to one category only: general, or a category ID.")
+@click.option("--category", help="Apply the hold to one category only: general, or a category ID.")
 @note_option
 @administrator_command
 async def place(session: Session, patient: bytes, category: str | None, note: str | None) -> None:
@@ -46,7 +46,7 @@ async def lift(session: Session, hold: bytes) -> None:
     Requires an administrator or auditor of the organization that placed it, or of a regulator.
     """
     made = await session.submit(HoldRelease(hold), hold=hold)
-    print_document(made, f"lifted at height {made['height']}")
+    print_document(made, f"legal hold lifted at height {made['height']}")
 
 
 @legal_hold.command("list")

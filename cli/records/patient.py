@@ -56,9 +56,10 @@ async def duplicates(session: Session, patient: bytes | None) -> None:
 def _advice(duplicate: dict[str, Any]) -> str:
     if duplicate["differs"]:
         return (
-            f"correct one of the record numbers: they differ in {', '.join(duplicate['differs'])}"
+            "correct one of the record numbers: the patients differ in "
+            f"{', '.join(duplicate['differs'])}"
         )
-    return "merge them" if duplicate["number"] else "merge them if they are the same person"
+    return "merge them" if duplicate["number"] else "merge the patients if they are the same person"
 
 
 @patient.command()
@@ -82,7 +83,8 @@ async def merge(session: Session, patient: bytes, into: bytes) -> None:
     "records",
     type=hex_id(32),
     multiple=True,
-    help="A record of the other person. Moving a Patient resource also moves everything about it.",
+    help="A record to move to the other person. Moving a Patient resource also moves everything "
+    "about it.",
 )
 @click.option(
     "--other", type=PRINCIPAL_ID, help="The other person's pseudonym (default: register them)."
@@ -104,5 +106,5 @@ async def separate(
     text = f"other patient  {made['other']}\nrecords moved  {len(made['moved'])}"
     if made["unclear"]:
         listed = "\n".join(made["unclear"])
-        text += f"\nThese could belong to either person; move them with --record:\n{listed}"
+        text += f"\nThese records could belong to either person; move them with --record:\n{listed}"
     print_document(made, text)

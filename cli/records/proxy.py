@@ -73,7 +73,7 @@ async def appoint(
 async def revoke(session: Session, proxy: bytes, patient: bytes | None) -> None:
     """Revoke an appointment, as the patient or the proxy."""
     made = await session.submit(ProxyRevoke(session.patient(patient), proxy), proxy=proxy)
-    print_document(made, f"revoked at height {made['height']}")
+    print_document(made, f"proxy revoked at height {made['height']}")
 
 
 @proxy.command("list")

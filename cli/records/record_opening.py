@@ -114,7 +114,7 @@ def _denied(
 
 
 async def _log(session: Session, record: bytes, claim: Claim, found: ExplainedDecision) -> None:
-    assert found.basis is not None, "a permitting decision has a basis"
+    assert found.basis is not None, "a decision that permits access must have a basis"
     builder = session.builder()
     builder.log_access(
         AccessClaim(
@@ -133,7 +133,7 @@ async def _log(session: Session, record: bytes, claim: Claim, found: ExplainedDe
 async def _await_key(reader: RecordReader, listed: ListedRecord, wait_s: float) -> None:
     """Waits until the author's node has granted the record's key."""
     content = listed.entry.content
-    assert content is not None, "checked by the caller"
+    assert content is not None, "a retracted version has no content to open"
     name = category_name(listed.id, listed.entry, content)
     deadline_s = time.monotonic() + wait_s
     pause_s = POLL_S

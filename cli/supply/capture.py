@@ -150,7 +150,7 @@ async def capture_file(
                 # Another wallet may have just opened the category or its next epoch.
                 if last or not any(each in error.cause for each in (EPOCH_CODES, _OPENED)):
                     raise
-    raise AssertionError("the second attempt returns or raises")
+    raise AssertionError("unreachable: the second attempt must return or raise")
 
 
 _OPENED: Final = "category.already_open"

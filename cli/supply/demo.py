@@ -319,7 +319,7 @@ class _SupplyDemo:
         self._expect_blocked("Hospital B is offered a counterfeit pack.", false, OTHER, "unknown")
         invented = events.dispensing(OTHER, [goods.pack(666)], _now_ms())
         self._try(
-            "Hospital B cannot dispense it.",
+            "Hospital B cannot dispense the counterfeit.",
             "invented", invented, OTHER, "supply.unknown_item",
         )  # fmt: skip
         self.runner.expect_success(
@@ -333,7 +333,7 @@ class _SupplyDemo:
             outcome=lambda made: f"requested at height {made['height']}",
         )
         self.runner.expect_success(
-            "The manufacturer responds.",
+            "The manufacturer responds to the verification request.",
             *("supply", "verification", "respond", requested["verification"], "counterfeit"),
             *("--as", MANUFACTURER),
             outcome=lambda made: f"{made['verdict']}, at height {made['height']}",
@@ -355,7 +355,7 @@ class _SupplyDemo:
             MANUFACTURER,
         )
         self._capture(
-            "Hospital A receives it.",
+            "Hospital A receives the expired pack.",
             self._event("expired-arrives", events.receiving(HOSPITAL, [pack], _now_ms())),
             HOSPITAL,
         )
@@ -377,7 +377,7 @@ class _SupplyDemo:
             MANUFACTURER, goods.bulk, "150", "KGM", WHOLESALER, _now_ms()
         )
         self._try(
-            "The manufacturer cannot ship 150 kg of it.",
+            "The manufacturer cannot ship 150 kg of the substance.",
             "conjured", more, MANUFACTURER, "supply.not_enough",
         )  # fmt: skip
 

@@ -114,7 +114,7 @@ def as_totals(text: str, name: str) -> Totals:
             raise InvalidArgument(
                 f"invalid {name}: {each.strip()!r}",
                 why="expected a number of items, or one total per unit",
-                fix=f"pass {name} 98, or {name} '98, 12.5 KGM'",
+                fix=f"pass an amount, such as {name} 98, or {name} '98, 12.5 KGM'",
             )
         digits = found["whole"] + (found["part"] or "")
         amount = rounded(int(digits), -len(found["part"] or ""), "")

@@ -100,7 +100,8 @@ def read_patients(file: Path) -> tuple[str, ...]:
     if not names:
         raise MalformedFile(
             "--patients: the file has no names",
-            why="each line of the file is compared with the tags on the chain",
+            why="each name in the file is matched against the patient tags of the dispensing "
+            "events",
             fix=(
                 "list one name per line, exactly as passed to --patient when the packs were "
                 "dispensed"
@@ -142,7 +143,7 @@ class _Search:
     async def _patient(self, result: dict[str, Any]) -> tuple[str | None, str | None]:
         """Returns a dispensing event's patient, and an error code if the event is unreadable."""
         entry: EventEntry = from_document(EventEntry, result, "event")
-        assert entry.tag is not None, "every dispensing has a tag"
+        assert entry.tag is not None, "a dispensing event must have a patient tag"
         try:
             key = await self.reader.category_key(document_name(entry))
             attachment = await self.session.api.attachment(entry.content.ciphertext)

@@ -74,7 +74,8 @@ def recall() -> None:
     "recall_class",
     type=click.Choice(get_args(RecallClass)),
     required=True,
-    help="I: use may cause death or serious harm; II: temporary harm; III: harm is unlikely.",
+    help="The recall's severity. I: use may cause death or serious harm; II: temporary harm; III: "
+    "harm is unlikely.",
 )
 @click.option(
     "--outcomes/--no-outcomes",
@@ -139,7 +140,9 @@ async def _confirm_derived_lots(session: Session, scope: tuple[str, ...]) -> boo
 @click.option(
     "--held", default="0", help="The amount you have: a number of packs, or '98, 12.5 KGM'."
 )
-@click.option("--dispensed", default="0", help="The amount you have dispensed, in the same form.")
+@click.option(
+    "--dispensed", default="0", help="The amount you have dispensed, in the same form as --held."
+)
 @click.option(
     "--resolved", type=_COUNT, default=0, help="Number of patients that you have identified."
 )
@@ -155,7 +158,7 @@ def acknowledge(invocation: Invocation, recall: bytes, **report: Any) -> None:
     totals = as_totals(report["held"], "--held"), as_totals(report["dispensed"], "--dispensed")
     action = RecallAcknowledge(recall, *totals, report["resolved"], report["notified"])
     made = invocation.run(lambda session: session.submit(action, recall=recall, **report))
-    print_document(made, f"acknowledged at height {made['height']}")
+    print_document(made, f"recall acknowledged at height {made['height']}")
 
 
 @recall.command()
@@ -170,7 +173,7 @@ async def close(session: Session, *, recall: bytes, lift: bool) -> None:
     The goods stay blocked unless you pass --lift.
     """
     made = await session.submit(RecallClose(recall, lift), recall=recall, lifted=lift)
-    print_document(made, f"{'lifted' if lift else 'closed'} at height {made['height']}")
+    print_document(made, f"recall {'lifted' if lift else 'closed'} at height {made['height']}")
 
 
 @recall.command()

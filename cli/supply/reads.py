@@ -22,7 +22,9 @@ ALERTS: Final = {
     "recall.incoming": "recalled goods are in transit to you",
     "recall.outgoing": "recalled goods that you sent are in transit",
     "recall.dispensed": "you dispensed recalled goods: see medlock supply recall patients",
-    "recall.unclear": "the recall is too large to check here: check your own stock",
+    "recall.unclear": (
+        "the recall covers too many lots for the node to check: check your stock yourself"
+    ),
     "shipment.overdue": "the shipment was not received in time",
     "shipment.incomplete": "the shipment was only partly received",
     "lot.expired": "you have stock of this lot, and it has expired",
@@ -139,7 +141,7 @@ async def known(query: Awaitable[Record], name: str) -> dict[str, Any]:
             raise
         raise NotFound(
             f"{error.code}: {name} is not on the ledger",
-            why="its manufacturer has not commissioned it, or this node has not caught up",
+            why="the manufacturer has not commissioned the goods, or this node has not caught up",
             fix="check the identifier, and check the node's height with medlock status",
         ) from None
 
@@ -204,7 +206,7 @@ def _lot_text(found: dict[str, Any]) -> str:
     if found["holds"]:
         head += "\nblocked: " + ", ".join(HOLDS[each] for each in found["holds"])
     if not found["holders"]:
-        return f"{head}\nno member has any of it"
+        return f"{head}\nno member has any stock"
     if lot is not None:
         rows = [_holder_cells(each) for each in found["holders"]]
         return f"{head}\n{table(('who', 'state', 'pieces', 'amount'), rows)}"

@@ -63,7 +63,11 @@ class Member:
 @click.command()
 @testnet_directory
 @click.option(
-    "--lots", type=click.IntRange(1, 10_000), default=1, show_default=True, help="Number of lots."
+    "--lots",
+    type=click.IntRange(1, 10_000),
+    default=1,
+    show_default=True,
+    help="Number of lots to generate.",
 )
 @click.option(
     "--pallets",

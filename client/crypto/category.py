@@ -152,8 +152,9 @@ def open_category_key(
             return CategoryKey(name, secret)
     raise Tampered(
         "sealing.does_not_open",
-        "the sealed key was modified, belongs elsewhere, or was sealed to a key this wallet lacks",
-        "download it again from another node",
+        "the sealed key was modified, was made for other data, or was sealed to a key that this "
+        "wallet lacks",
+        "download the sealed key again from another node",
     )
 
 

@@ -256,13 +256,14 @@ class ContentOpener:
         data_key = _unwrap(header, self._content_id, self._key)
         if not compare_digest(data_key.commitment, self._commitment):
             raise _tampered(
-                "content.other_key", "the key does not match the commitment on the chain"
+                "content.other_key",
+                "the decryption key does not match the key commitment on the chain",
             )
         self._cipher = AESGCM(data_key.secret)
         self._bound = CONTENT_ID.encode(self._content_id) + header
 
     def _open_chunk(self, size: int, *, last: bool) -> bytes:
-        assert self._cipher is not None, "the header is decrypted before any chunk"
+        assert self._cipher is not None, "the header must be decrypted before the first chunk"
         chunk = bytes(self._buffer[:size])
         del self._buffer[:size]
         try:
@@ -280,7 +281,7 @@ class ContentOpener:
         self._plain_bytes += len(plain)
         if self._length is None:
             if len(plain) < _LENGTH_BYTES:
-                raise _tampered("content.wrong_padding", "the length prefix is missing")
+                raise _tampered("content.wrong_padding", "the content lacks its length prefix")
             self._length = int.from_bytes(plain[:_LENGTH_BYTES], "big")
         first = max(_LENGTH_BYTES - start, 0)
         end = min(max(_LENGTH_BYTES + self._length - start, 0), len(plain))
@@ -291,7 +292,7 @@ class ContentOpener:
 
 def _wrap(data_key: DataKey, key: CategoryKey, random: Random) -> bytes:
     assert data_key.content_id.owner == data_key.content_id.record[:16], (
-        "a record ID starts with its owner ID"
+        "a record ID must start with its owner's ID"
     )
     nonce = random(_NONCE_BYTES)
     bound = CONTENT_ID.encode(data_key.content_id)
@@ -309,7 +310,8 @@ def _unwrap(header: bytes, content_id: ContentId, key: CategoryKey) -> DataKey:
         raise _tampered(error.code, error.cause) from None
     except InvalidTag:
         raise _tampered(
-            "content.wrong_place", "encrypted under another category key or for another record"
+            "content.wrong_place",
+            "the content was encrypted with another category key or for another record",
         ) from None
     return DataKey(content_id, plain[:DEK_BYTES], plain[DEK_BYTES:])
 
@@ -320,4 +322,4 @@ def _nonce(counter: int, *, last: bool) -> bytes:
 
 
 def _tampered(code: str, cause: str) -> Tampered:
-    return Tampered(code, cause, "download it again from another node")
+    return Tampered(code, cause, "download the record again from another node")

@@ -72,7 +72,7 @@ def seal_note(
     """
     raw = message.encode()
     if not 1 <= len(raw) <= NOTE_BYTES_MAX:
-        raise InvalidMessage("note.size", "note", f"expected 1 to {NOTE_BYTES_MAX} bytes")
+        raise InvalidMessage("note.size", "note", f"a note must have 1 to {NOTE_BYTES_MAX} bytes")
     ordered = sorted(recipients, key=lambda each: each.id)
     if not 1 <= len(ordered) <= RECIPIENTS_MAX:
         raise InvalidMessage("note.recipients", "recipients", f"expected 1 to {RECIPIENTS_MAX}")
@@ -112,8 +112,9 @@ def open_note(
             continue
     raise Tampered(
         "note.does_not_open",
-        "the note was modified, belongs elsewhere, or was sealed to a key this wallet lacks",
-        "download it again from another node",
+        "the note was modified, was written for something else, or was sealed to a key that this "
+        "wallet lacks",
+        "download the note again from another node",
     )
 
 

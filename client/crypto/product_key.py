@@ -48,7 +48,7 @@ def seal_product_key(
 
     Raises `InvalidMessage` if a recipient is repeated or none has a usable key.
     """
-    assert len(secret) == KEY_BYTES, "a product key has 32 bytes"
+    assert len(secret) == KEY_BYTES, "a product key must be 32 bytes long"
     if not 1 <= len(recipients) <= RECIPIENTS_MAX:
         raise InvalidMessage("seals.count", "recipients", f"expected 1 to {RECIPIENTS_MAX}")
     ordered = sorted(recipients, key=lambda each: each.id)
@@ -78,8 +78,9 @@ def open_product_key(
             return secret
     raise Tampered(
         "sealing.does_not_open",
-        "the sealed key was modified, belongs elsewhere, or was sealed to a key this wallet lacks",
-        "download it again from another node, or ask the manufacturer to share it again",
+        "the sealed key was modified, was made for other data, or was sealed to a key that this "
+        "wallet lacks",
+        "download the product key from another node, or ask the manufacturer to share it again",
     )
 
 

@@ -72,7 +72,7 @@ def check_private_key(key: PrivateKey, field: str) -> None:
     if key.suite not in {suite.value for suite in Suite}:
         raise InvalidMessage("key.unknown_suite", f"{field}.suite", "expected suite 1 or 2")
     if len(key.secret) != PRIVATE_BYTES:
-        raise InvalidMessage("key.wrong_length", field, f"expected {PRIVATE_BYTES} bytes")
+        raise InvalidMessage("key.wrong_length", field, f"expected a key of {PRIVATE_BYTES} bytes")
 
 
 def seal(plaintext: bytes, to: EncryptionKey, info: bytes) -> bytes:
@@ -95,8 +95,8 @@ def open_sealed(sealed: bytes, key: PrivateKey, info: bytes) -> bytes:
     except (InvalidTag, ValueError):
         raise Tampered(
             "sealing.does_not_open",
-            "the sealed key was modified, belongs elsewhere, or was sealed to another key",
-            "download it again from another node",
+            "the sealed key was modified, was made for other data, or was sealed to another key",
+            "download the sealed key again from another node",
         ) from None
 
 

@@ -88,7 +88,7 @@ def read_barcode(text: str, this_year: int) -> ElementString:
     """
     if len(text) > ELEMENT_STRING_CHARS_MAX:
         raise InvalidMessage(
-            "barcode.too_long", "", f"more than {ELEMENT_STRING_CHARS_MAX} characters"
+            "barcode.too_long", "", f"the barcode exceeds {ELEMENT_STRING_CHARS_MAX} characters"
         )
     found = _bracketed(text) if text.startswith("(") else _raw(text)
     values = {ai: value for ai, value, _ in reversed(found)}
@@ -107,14 +107,16 @@ def read_barcode(text: str, this_year: int) -> ElementString:
 def _check(ai: str, value: str, first: str, where: str) -> None:
     if value != first:
         raise InvalidMessage(
-            "barcode.contradiction", where, "this AI appears twice with different values"
+            "barcode.contradiction",
+            where,
+            "an application identifier appears twice with different values",
         )
     if ai in {"10", "21"} and len(value) > SERIAL_CHARS_MAX:
         raise InvalidMessage(
             "barcode.no_separator",
             where,
-            f"more than {SERIAL_CHARS_MAX} characters, so the separator (FNC1) after it is "
-            "missing; check the scanner's settings",
+            f"the value exceeds {SERIAL_CHARS_MAX} characters, so the separator (FNC1) after it "
+            "is missing; check the scanner's settings",
         )
 
 

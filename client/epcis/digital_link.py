@@ -57,7 +57,11 @@ def parse_path(path: str, where: str = "") -> Identifier:
     if len(segments) % 2:
         if segments[0] in KEYS and _COMPRESSED.match(segments[-1]):
             raise _compressed(where)
-        raise InvalidMessage("identifier.shape", where, "expected pairs of AI and value")
+        raise InvalidMessage(
+            "identifier.shape",
+            where,
+            "expected pairs of a GS1 application identifier and its value",
+        )
     values = [_decode(segment, where) for segment in segments[1::2]]
     return from_elements(list(zip(segments[::2], values, strict=True)), where)
 

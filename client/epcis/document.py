@@ -237,7 +237,7 @@ def _declare(faults: Faults, context: dict[str, Value], at: str, prefixes: dict[
             # The name is itself a full or compact IRI (JSON-LD 1.1, section 9.3).
             continue
         if not isinstance(address, str) or not address:
-            faults.add("epcis.context", here, "a term must map to an IRI")
+            faults.add("epcis.context", here, "a term in @context must map to an IRI")
             continue
         if name in _STANDARD_TERMS or address not in _ALLOWED_IRIS.get(name, (address,)):
             faults.add("epcis.context", here, "a standard term cannot be redefined")

@@ -305,7 +305,9 @@ def _amounts(
 def _sum(before: Amount | None, quantity: Quantity, field: str) -> Amount:
     unit = "" if quantity.uom in _COUNT_UNITS else quantity.uom
     if before is not None and before.unit != unit:
-        raise InvalidMessage("facts.units", field, "a class appears with two different units")
+        raise InvalidMessage(
+            "facts.units", field, "one lot or product appears with two different units"
+        )
     count = _millionths(quantity.quantity, unit, field)
     amount = amount_of(count + (0 if before is None else millionths(before)), unit)
     if amount is None or amount.mantissa > _MANTISSA_MAX:
@@ -315,7 +317,7 @@ def _sum(before: Amount | None, quantity: Quantity, field: str) -> Amount:
 
 def _millionths(quantity: Decimal | None, unit: str, field: str) -> int:
     if quantity is None:
-        raise InvalidMessage("facts.amount", field, "a class has no quantity")
+        raise InvalidMessage("facts.amount", field, "a lot or product has no quantity")
     parts = quantity.as_tuple()
     mantissa = int("".join(map(str, parts.digits)))
     amount = rounded(mantissa, int(parts.exponent), unit)

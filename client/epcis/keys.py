@@ -215,7 +215,9 @@ def _split(ai: str, rule: _Rule, value: str, where: str) -> tuple[str, str]:
         raise InvalidMessage("identifier.shape", where, "a GRAI in AI 8003 must start with 0")
     if ai == "8006" and not 1 <= int(key[14:16]) <= int(key[16:]):
         raise InvalidMessage(
-            "identifier.shape", where, "the piece number must be from 1 to the total"
+            "identifier.shape",
+            where,
+            "the piece number of an ITIP must be from 1 to its total number of pieces",
         )
     return key, tail
 
@@ -223,7 +225,7 @@ def _split(ai: str, rule: _Rule, value: str, where: str) -> tuple[str, str]:
 def _qualifiers(rule: _Rule, elements: Elements, where: str) -> dict[str, str]:
     given = dict(elements)
     if len(given) != len(elements):
-        raise InvalidMessage("identifier.shape", where, "a qualifier is repeated")
+        raise InvalidMessage("identifier.shape", where, "a GS1 key qualifier is repeated")
     for ai, value in elements:
         if ai not in rule.qualifiers:
             raise InvalidMessage(
@@ -231,5 +233,9 @@ def _qualifiers(rule: _Rule, elements: Elements, where: str) -> dict[str, str]:
             )
         check_characters(value, *_QUALIFIERS[ai], where)
     if "235" in given and len(given) > 1:
-        raise InvalidMessage("identifier.shape", where, "AI 235 allows no other qualifier")
+        raise InvalidMessage(
+            "identifier.shape",
+            where,
+            "a GTIN with application identifier 235 can have no other qualifier",
+        )
     return given

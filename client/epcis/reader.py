@@ -136,7 +136,7 @@ class FieldReader:
             self.faults.add("epcis.type", at, "expected a list")
             return
         if len(value) > items_max:
-            self.faults.add("epcis.too_many", at, f"more than {items_max} entries")
+            self.faults.add("epcis.too_many", at, f"the list has more than {items_max} entries")
             return
         for index, item in enumerate(value):
             yield item, f"{at}/{index}"

@@ -79,11 +79,13 @@ def parse_urn(text: str, where: str = "") -> Identifier:
         raise InvalidMessage("identifier.unknown_scheme", where, "unknown EPC scheme")
     if kind == "idpat" and not layout.pattern:
         raise InvalidMessage(
-            "identifier.unknown_scheme", where, "this scheme has no class patterns"
+            "identifier.unknown_scheme",
+            where,
+            "this EPC scheme does not allow urn:epc:idpat patterns",
         )
     fields = body.split(".", 1 + bool(layout.tail) + 2 * (scheme == "itip"))
     if len(fields) != 2 + bool(layout.tail) + 2 * (scheme == "itip"):
-        raise InvalidMessage("identifier.shape", where, "wrong number of fields")
+        raise InvalidMessage("identifier.shape", where, "the URN has the wrong number of fields")
     if kind == "idpat" and fields.pop() != "*":
         raise InvalidMessage("identifier.shape", where, "only the serial number may be a wildcard")
     return _identifier(scheme, layout, fields, where)

@@ -294,7 +294,7 @@ def _persistent_disposition(fields: _Fields) -> tuple[tuple[str, ...], tuple[str
     found = reader.object(fields.found["persistentDisposition"], at)
     reader.known_fields(found, at, ("set", "unset"), extensible=False)
     if isinstance(fields.found["persistentDisposition"], dict) and not found:
-        reader.faults.add("epcis.empty", at, "expected set or unset")
+        reader.faults.add("epcis.empty", at, "expected a field named set or unset")
     done, undone = (
         tuple(
             reader.word(DISPOSITIONS, value, here)
@@ -329,11 +329,11 @@ def _ilmd(fields: _Fields) -> tuple[str, date | None]:
     found = reader.object(fields.found["ilmd"], at)
     reader.known_fields(found, at, (_LOT_NUMBER[-1], _EXPIRATION[-1]), extensible=True)
     if "action" in fields.found and fields.found["action"] != Action.ADD.value:
-        reader.faults.add("epcis.ilmd", at, "master data is only allowed for new items")
+        reader.faults.add("epcis.ilmd", at, "ilmd is allowed only in events that create items")
     lots = [reader.text(found[name], f"{at}/{name}") for name in _LOT_NUMBER if name in found]
     days = [reader.day(found[name], f"{at}/{name}") for name in _EXPIRATION if name in found]
     if len(set(lots)) > 1 or len(set(days)) > 1:
-        reader.faults.add("epcis.contradiction", at, "conflicting lots or expiry dates")
+        reader.faults.add("epcis.contradiction", at, "ilmd has conflicting lots or expiry dates")
     return (lots[0] if lots else ""), (days[0] if days else None)
 
 
@@ -363,11 +363,13 @@ def _check_object(faults: Faults, event: Event, at: str) -> None:
 def _check_children(faults: Faults, event: Event, at: str) -> None:
     always = event.type is EventType.ASSOCIATION
     if "parentID" not in event.raw and (always or event.action is not Action.OBSERVE):
-        faults.add("epcis.missing_field", f"{at}/parentID", "a parent is required here")
+        faults.add("epcis.missing_field", f"{at}/parentID", "this event needs a parentID")
     listed = event.raw.get("childEPCs") or event.raw.get("childQuantityList")
     if not listed and event.action is not Action.DELETE:
         faults.add(
-            "epcis.no_identifiers", f"{at}/childEPCs", "children are required, except for DELETE"
+            "epcis.no_identifiers",
+            f"{at}/childEPCs",
+            "childEPCs or childQuantityList is required unless the action is DELETE",
         )
     if event.parent is None:
         return
@@ -384,7 +386,11 @@ def _check_transaction(faults: Faults, event: Event, at: str) -> None:
         faults.add("epcis.empty", f"{at}/bizTransactionList", "expected at least one transaction")
     listed = event.raw.get("epcList") or event.raw.get("quantityList")
     if not listed and event.action is not Action.DELETE:
-        faults.add("epcis.no_identifiers", f"{at}/epcList", "items are required, except for DELETE")
+        faults.add(
+            "epcis.no_identifiers",
+            f"{at}/epcList",
+            "epcList or quantityList is required unless the action is DELETE",
+        )
 
 
 def _check_transformation(faults: Faults, event: Event, at: str) -> None:
@@ -393,7 +399,11 @@ def _check_transformation(faults: Faults, event: Event, at: str) -> None:
     outputs = event.raw.get("outputEPCList") or event.raw.get("outputQuantityList")
     joined = "transformationID" in event.raw
     if not inputs and not (joined and outputs):
-        faults.add("epcis.no_identifiers", f"{at}/inputEPCList", "inputs are required here")
+        faults.add(
+            "epcis.no_identifiers",
+            f"{at}/inputEPCList",
+            "a transformation needs inputs, or else outputs and a transformationID",
+        )
     elif not outputs and not joined:
         faults.add(
             "epcis.no_identifiers", f"{at}/outputEPCList", "expected outputs or a transformationID"

@@ -84,6 +84,6 @@ def _checked(raw: bytes) -> bytes:
         raise WalletError(
             "passphrase.too_long",
             f"the passphrase is longer than {PASSPHRASE_BYTES_MAX} bytes",
-            "choose a shorter one",
+            "choose a shorter passphrase",
         )
     return passphrase

@@ -214,6 +214,6 @@ async def separate_patients(call: Call) -> web.Response:
             error.code,
             "one of the records cannot be moved because it cannot be read",
             field="body.records",
-            fix="list only the readable records, and do not include a Patient resource",
+            fix="move only the readable records, and do not include a Patient resource",
         ) from None
     return call.reply(Separated(*done))

@@ -87,7 +87,7 @@ class KeyGranter:
         with self._submitter.backend.store.snapshot() as state:
             for each in emergencies:
                 opened = patient_queries.emergency(state, each)
-                assert opened is not None, "a logged access cites an existing emergency"
+                assert opened is not None, "the emergency that an access cites is missing"
                 if patient_queries.in_surge(state, opened):
                     recent[opened.organization] = max(
                         opened.recent, recent.get(opened.organization, 0)
@@ -121,7 +121,7 @@ class KeyGranter:
         self, state: DecodedState, access: bytes, inherited: Mapping[bytes, str], at_ms: int
     ) -> Iterator[PendingGrant]:
         entry = ACCESS.get(state, access)
-        assert entry is not None, "a committed access is stored in the state"
+        assert entry is not None, "a committed access is missing from the state"
         patient = owner_of(access)
         if entry.actor == patient:
             return  # Every epoch is already sealed to the patient when it is opened.
@@ -173,7 +173,8 @@ class KeyGranter:
                 key = await self._inheritance.find(name, predecessor)
         except Tampered as error:
             _LOG.error(
-                "cannot grant a category key because its seal cannot be decrypted: %s", error.code
+                "cannot grant a category key because its sealed copy cannot be decrypted: %s",
+                error.code,
             )
             return None
         if key is None:
@@ -203,10 +204,10 @@ def _recipient(state: DecodedState, reader: bytes, member: str | None) -> Recipi
     """Returns the reader as a key recipient, using the public key registered on the ledger."""
     if member is None:
         principal = queries.principal(state, reader)
-        assert principal is not None, "the actor of a logged access is enrolled"
+        assert principal is not None, "the reader of a logged access is unknown"
         return Recipient(reader, principal.encryption_key)
     organization = queries.organization(state, member)
-    assert organization is not None, "the organization of a logged access is a member"
+    assert organization is not None, "the reader's organization is missing from the state"
     return Recipient(reader, organization.encryption_key)
 
 

@@ -140,7 +140,7 @@ class KeyResealer:
         with self._submitter.backend.store.snapshot() as snapshot:
             state = decoded(snapshot)
             entry = queries.principal(state, patient)
-            assert entry is not None, "a principal whose keys changed is enrolled"
+            assert entry is not None, "a patient whose keys changed is missing from the state"
             names = [
                 CategoryName(patient, category, author, epoch)
                 for category, author in ((each.category, each.author) for each in current)

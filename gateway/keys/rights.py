@@ -227,7 +227,7 @@ def next_end_ms(state: DecodedState, name: CategoryName, at_ms: int) -> int | No
 def _is_basis_valid(state: DecodedState, name: CategoryName, grant: GrantedKey, at_ms: int) -> bool:
     if grant.entry.consent is not None:
         return _is_standing_consent_valid(state, name, grant.entry.consent, grant.reader, at_ms)
-    assert grant.entry.access is not None, "a key grant cites an access or a consent"
+    assert grant.entry.access is not None, "a key grant must cite an access or a consent"
     access = _access(state, grant.entry.access)
     actor = Actor(access.actor, access.organization)
     targets = [Target(name.owner, name.category, name.author, None, None)]
@@ -269,7 +269,7 @@ def _standing_end_ms(state: DecodedState, grant: GrantedKey) -> int | None:
 
 
 def _cited_consent(state: DecodedState, grant: GrantedKey) -> bytes | None:
-    assert grant.entry.access is not None, "a key grant cites an access or a consent"
+    assert grant.entry.access is not None, "a key grant must cite an access or a consent"
     access = _access(state, grant.entry.access)
     return access.cited if access.basis == "consent" else None
 
@@ -281,11 +281,11 @@ def _opened_ms(state: DecodedState, name: CategoryName) -> int:
 
 def _access(state: DecodedState, access_id: bytes) -> AccessEntry:
     access = ACCESS.get(state, access_id)
-    assert access is not None, "accesses are never removed"
+    assert access is not None, "the access that a key grant cites is missing"
     return access
 
 
 def _consent(state: DecodedState, consent: bytes) -> ConsentEntry:
     entry = CONSENT.get(state, consent)
-    assert entry is not None, "consents are never removed"
+    assert entry is not None, "the consent behind a key grant is missing"
     return entry

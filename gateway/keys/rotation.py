@@ -155,7 +155,9 @@ class KeyRotator:
                 raise Rejected("scope.erased", "category")
             if key is None:
                 # Opening the next epoch does not require the current key.
-                _LOG.error("a category key is missing; starting a new epoch")
+                _LOG.error(
+                    "a category key is missing, so the gateway starts a new epoch with a new key"
+                )
                 await self.rotate([name], force=True)
                 _, (fresh,) = await backend.in_thread(partial(self._inspect, [name]))
                 key = await self._find(fresh)
@@ -273,12 +275,12 @@ def _current(state: DecodedState, names: Iterable[CategoryName]) -> list[Categor
 def _recipients(state: DecodedState, name: CategoryName, at_ms: int) -> tuple[Recipient, ...]:
     """Returns who gets the next epoch: the patient, the author and readers with standing keys."""
     patient = queries.principal(state, name.owner)
-    assert patient is not None, "only patient categories are rotated"
+    assert patient is not None, "only a patient's category keys can be rotated"
     found = {name.owner: Recipient(name.owner, patient.encryption_key)}
     # Sealing to the author lets this gateway recover the key from the chain after a crash.
     for owner in (name.author, *standing_readers(state, name, at_ms)):
         member = queries.organization_of_owner(state, owner)
         organization = None if member is None else queries.organization(state, member)
-        assert organization is not None, "authors and grantees are members"
+        assert organization is not None, "an author or grantee is not a known organization"
         found[owner] = Recipient(organization_owner(organization.id), organization.encryption_key)
     return tuple(found.values())

@@ -174,11 +174,11 @@ class AccessLogger:
     async def _block_ms(self, height: int) -> int:
         store = self._submitter.backend.store
         tip = store.tip()
-        assert tip is not None, "a running node has a genesis block"
+        assert tip is not None, "the store has no genesis block"
         if tip.header.height == height:
             return tip.header.timestamp_ms
         header = await self._submitter.backend.in_thread(lambda: store.header(height))
-        assert header is not None, "a committed block has a header"
+        assert header is not None, "a committed block's header is missing"
         return header.timestamp_ms
 
 
@@ -213,7 +213,7 @@ def _round_robin(entries: Sequence[_Entry]) -> list[_Entry]:
 
 
 def _outcome(entry: _Entry) -> Outcome:
-    assert entry.outcome is not None, "the caller waited for the outcome"
+    assert entry.outcome is not None, "the access has not been logged or rejected yet"
     if isinstance(entry.outcome, Logged | Rejected):
         return entry.outcome
     raise entry.outcome

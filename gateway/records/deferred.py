@@ -123,7 +123,7 @@ class DeferredAccesses:
     async def _commit(self, part: Sequence[AccessLog]) -> None:
         committed = await self._submitter.commit_actions(*part)
         last = part[-1].deferred
-        assert last is not None, "every line of the local log is a deferred access"
+        assert last is not None, "every line of the local log must be a deferred access"
         await self._submitter.backend.in_thread(lambda: self._lines.committed(last.head))
         self._waiting -= len(part)
         _LOG.info("committed %d deferred accesses at height %d", len(part), committed.height)

@@ -186,11 +186,11 @@ class LocalLog:
                 self._rebase(known)
                 return
             raise LocalLogBroken(
-                self._entries + 1, "committed on the chain but missing from the file"
+                self._entries + 1, "the line is on the chain but missing from the file"
             )
         head = self._lines[position - 1].head if position else self._base.head
         if head != known.head:
-            raise LocalLogBroken(known.entries, "differs from the line committed on the chain")
+            raise LocalLogBroken(known.entries, "the line differs from its copy on the chain")
         self._committed = max(self._committed, position)
         self._reset_if_committed()
 
@@ -213,7 +213,7 @@ class LocalLog:
         mark_path = self._folder / MARK_FILE
         if not self._disk.exists(mark_path):
             if self._disk.exists(self._path):
-                raise LocalLogBroken(1, "the mark file is missing")
+                raise LocalLogBroken(1, "the file that marks the log's synced length is missing")
             self._create_mark(mark_path)
         self._mark = self._open_mark(mark_path)
         if not self._disk.exists(self._path):
@@ -232,13 +232,17 @@ class LocalLog:
         try:
             return HighWaterMark(self._disk, path)
         except (StoreDamaged, StoreMissing):
-            raise LocalLogBroken(1, "the mark file is corrupt") from None
+            raise LocalLogBroken(
+                1, "the file that marks the log's synced length is corrupt"
+            ) from None
 
     def _read(self) -> None:
         raw = self._raw_file()
         durable = self._current_mark().number
         if len(raw) < _HEADER.size or raw[: len(_MAGIC)] != _MAGIC:
-            raise LocalLogBroken(1, "not a local log, or written by a newer software version")
+            raise LocalLogBroken(
+                1, "the file is not a local access log, or is from a newer software version"
+            )
         _, entries, head = _HEADER.unpack(raw[: _HEADER.size])
         self._base = LocalLogEntry(head, entries)
         end = _HEADER.size
@@ -249,7 +253,7 @@ class LocalLog:
             self._add(line)
             end += len(line.raw)
         if self._entries < durable:
-            raise LocalLogBroken(self._entries + 1, "modified or missing")
+            raise LocalLogBroken(self._entries + 1, "the line was modified or is missing")
         self._check_mark(durable)
         if end < len(raw):
             _LOG.warning(
@@ -265,7 +269,10 @@ class LocalLog:
             return  # Nothing was ever deferred here, though the chain may have an earlier log.
         position = durable - self._base.entries
         if position < 0:
-            raise LocalLogBroken(self._base.entries, "the mark is older than the log")
+            raise LocalLogBroken(
+                self._base.entries,
+                "the file that marks the log's synced length is older than the log",
+            )
         head = self._lines[position - 1].head if position else self._base.head
         if self._current_mark().note != self._mac(durable, head):
             raise LocalLogBroken(max(durable, 1), "this line or an earlier one was modified")
@@ -283,11 +290,13 @@ class LocalLog:
             return
         for number, line in enumerate(self._lines, start=self._base.entries + 1):
             if raw[end : end + len(line.raw)] != line.raw:
-                self._mark_broken(LocalLogBroken(number, "modified or missing"))
+                self._mark_broken(LocalLogBroken(number, "the line was modified or is missing"))
                 return
             end += len(line.raw)
         if end != len(raw):
-            self._mark_broken(LocalLogBroken(self._entries + 1, "not written by this gateway"))
+            self._mark_broken(
+                LocalLogBroken(self._entries + 1, "the line was not written by this gateway")
+            )
 
     def _raw_file(self) -> bytes:
         try:
@@ -310,7 +319,9 @@ class LocalLog:
             try:
                 file.sync()
             except OSError:
-                self._mark_broken(LocalLogBroken(self._entries + 1, "could not be synced to disk"))
+                self._mark_broken(
+                    LocalLogBroken(self._entries + 1, "the line could not be synced to disk")
+                )
                 raise
         finally:
             file.close()

@@ -112,6 +112,6 @@ class PatientWebhook:
                 accepted = HTTPStatus.OK <= response.status < HTTPStatus.MULTIPLE_CHOICES
                 return None if accepted else f"the receiver returned HTTP {response.status}"
         except TimeoutError:
-            return f"no response within {RESPONSE_TIMEOUT_S:g} s"
+            return f"the receiver did not respond within {RESPONSE_TIMEOUT_S:g} s"
         except (aiohttp.ClientError, OSError, ValueError):
             return "the connection to the receiver failed or was lost"

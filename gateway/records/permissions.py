@@ -155,7 +155,7 @@ class Permissions:
             listed = ACTIVE_CONSENTS.get(self._state, target.patient, grantee)
             for consent in listed.consents if listed is not None else ():
                 entry = CONSENT.get(self._state, consent)
-                assert entry is not None, "a listed consent is stored in the state"
+                assert entry is not None, "an indexed consent is missing from the state"
                 if entry.effect == "permit" and entry.data_period is not None:
                     return True
         return False
@@ -263,7 +263,7 @@ class Permissions:
 def _cited(decision: Decision | None) -> Basis | None:
     if decision is None:
         return None
-    assert decision.basis is not None, "a permit has a basis"
+    assert decision.basis is not None, "a decision that permits access must have a basis"
     return Basis(decision.basis, decision.cited)
 
 

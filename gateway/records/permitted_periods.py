@@ -51,7 +51,7 @@ def named_staff(state: DecodedState, member: str, patient: bytes) -> list[bytes]
         for key, _ in state.scan(prefix):
             grantees[key.removeprefix(prefix)] = None
             if len(grantees) > GRANTEES_MAX:
-                raise OverflowError("a patient's consents name too many grantees")
+                raise OverflowError("a patient's consents name too many different readers")
     return [
         each
         for each in grantees
@@ -131,5 +131,5 @@ def _consents(
             listed = ACTIVE_CONSENTS.get(state, each, grantee)
             for consent in () if listed is None else listed.consents:
                 entry = CONSENT.get(state, consent)
-                assert entry is not None, "listed consents are in the state"
+                assert entry is not None, "an indexed consent is missing from the state"
                 yield entry

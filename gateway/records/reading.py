@@ -366,7 +366,7 @@ def _claims(
     one per category and author that is read as a whole."""
     grouped: dict[tuple[object, ...], list[ReadPlan]] = {}
     for plan in plans:
-        assert plan.basis is not None, "only logged reads have claims"
+        assert plan.basis is not None, "a read that is logged must have a basis"
         key: tuple[object, ...] = (owner_of(plan.record), plan.basis)
         if plan.whole_group:
             key += (plan.category, plan.author)
@@ -381,7 +381,7 @@ def _claims(
 
 def _claim(requester: Requester, part: Sequence[ReadPlan]) -> AccessClaim:
     first = part[0]
-    assert first.basis is not None, "only logged reads have claims"
+    assert first.basis is not None, "a read that is logged must have a basis"
     return AccessClaim(
         owner_of(first.record),
         requester.principal,

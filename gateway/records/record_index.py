@@ -78,7 +78,7 @@ class IndexItem:
 
 def index_item(record: bytes, entry: RecordEntry, content: bytes) -> IndexItem:
     """Returns the index item for a record version and its decrypted `content`."""
-    assert entry.content is not None, "a decrypted version has content"
+    assert entry.content is not None, "a decrypted record version must have content"
     return IndexItem(
         record,
         entry.version,

@@ -146,7 +146,7 @@ class ReaderIntroducer:
         for access, actor in _accesses(state, block):
             patient = owner_of(access)
             entry = patient_queries.access(state, access)
-            assert entry is not None, "a committed access is stored in the state"
+            assert entry is not None, "a committed access is missing from the state"
             if entry.organization != self._submitter.member or (patient, actor) in seen:
                 continue
             seen.add((patient, actor))

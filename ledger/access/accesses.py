@@ -310,7 +310,7 @@ def _was_open(
     state: EntryReader, actor: Actor, target: Target, action: AccessLog, at_ms: int
 ) -> bool:
     """Returns True if the cited emergency let `actor` read `target` at `at_ms`."""
-    assert action.cited is not None, "an emergency is cited"
+    assert action.cited is not None, "an emergency access must cite its emergency"
     entry = EMERGENCY.get(state, action.cited)
     return (
         entry is not None

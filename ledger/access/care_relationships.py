@@ -106,12 +106,12 @@ def _consents(state: EntryReader, actor: Actor, patient: bytes) -> Iterator[Cons
         listed = ACTIVE_CONSENTS.get(state, patient, grantee)
         for consent in listed.consents if listed is not None else ():
             entry = CONSENT.get(state, consent)
-            assert entry is not None, "listed consents are in the state"
+            assert entry is not None, "an indexed consent is missing from the state"
             yield entry
 
 
 def _own(actor: Actor) -> bytes:
-    assert actor.organization is not None, "staff works for an organization"
+    assert actor.organization is not None, "a staff member must belong to an organization"
     return organization_owner(actor.organization)
 
 

@@ -73,17 +73,17 @@ def cases_of(
 def _case(state: EntryReader, listed: ListedCaseEntry) -> Case:
     if listed.kind == "emergency":
         emergency = EMERGENCY.get(state, listed.case)
-        assert emergency is not None, "emergencies are never removed"
+        assert emergency is not None, "an indexed emergency is missing from the state"
         times = emergency.opened_ms, emergency.review_by_ms, emergency.reviewed_ms
         return Case("emergency", emergency.organization, *times, emergency.outcome)
     if listed.kind == "erasure":
         erasure = ERASURE.get(state, listed.case)
-        assert erasure is not None, "erasures are never removed"
+        assert erasure is not None, "an indexed erasure is missing from the state"
         return Case("erasure", None, erasure.requested_ms, None, erasure.ended_ms, erasure.status)
     access = ACCESS.get(state, listed.case)
     dispute = DISPUTE.get(state, listed.case)
-    assert access is not None, "accesses are never removed"
-    assert dispute is not None, "disputes are never removed"
+    assert access is not None, "an indexed access is missing from the state"
+    assert dispute is not None, "an indexed dispute is missing from the state"
     return Case(
         "dispute",
         access.organization,

@@ -90,7 +90,7 @@ def _list(request: Request, consent: bytes) -> None:
 
 def _has_ended(request: Request, consent: bytes) -> bool:
     entry = CONSENT.get(request.state, consent)
-    assert entry is not None, "listed consents are in the state"
+    assert entry is not None, "an indexed consent is missing from the state"
     until_ms = entry.valid_until_ms
     return until_ms is not None and until_ms <= request.block.timestamp_ms
 

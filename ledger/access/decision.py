@@ -152,9 +152,9 @@ def target_of(state: EntryReader, record: bytes) -> Target | None:
     if content is None:
         # A retraction has no category, so take it from the previous version.
         before = RECORD_VERSION.get(state, record, entry.version - 1)
-        assert before is not None, "a retraction has a previous version"
+        assert before is not None, "the version before a retraction is missing"
         content = before.content
-    assert content is not None, "a retraction is the last version"
+    assert content is not None, "the version before a retraction must have content"
     patient = owner_of(record)
     return Target(patient, content.category, author_of(record, entry), record, entry.timestamp_ms)
 
@@ -182,7 +182,7 @@ def decide_for_staff(
     state: EntryReader, actor: Actor, target: Target, purpose: Purpose, at_ms: int
 ) -> Decision:
     """Decides whether a staff member may read `target`. Call `blocking_reason` first."""
-    assert actor.organization is not None, "staff reads for an organization"
+    assert actor.organization is not None, "a staff member must belong to an organization"
     considered = applicable_consents(state, actor, target, purpose, at_ms)
     if organization_owner(actor.organization) == target.author:
         why = author_right(state, actor, considered, purpose)
@@ -252,7 +252,7 @@ def applicable_consents(
 ) -> tuple[Considered, ...]:
     """Returns the active consents that cover this read, most specific first. Ties list denials
     first, then sort by id. Denials made under the patient's other, merged ids are included."""
-    assert actor.organization is not None, "consents are for organizations and their clinicians"
+    assert actor.organization is not None, "only an organization's staff can use a consent"
     found: list[Considered] = []
     for patient, (grantee, clinician) in product(
         same_person(state, target.patient),
@@ -261,7 +261,7 @@ def applicable_consents(
         listed = ACTIVE_CONSENTS.get(state, patient, grantee)
         for consent in listed.consents if listed is not None else ():
             entry = CONSENT.get(state, consent)
-            assert entry is not None, "listed consents are in the state"
+            assert entry is not None, "an indexed consent is missing from the state"
             applies = patient == target.patient or entry.effect == "deny"
             if applies and entry.is_active(at_ms) and _fits(entry, target, purpose):
                 found.append(Considered(consent, entry.effect, _specificity(entry, clinician)))
@@ -305,7 +305,7 @@ def author_right(
     A denial that names the reader blocks every purpose. A denial for the whole organization does
     not block treatment if the organization has a duty to treat.
     """
-    assert actor.organization is not None, "only organizations have staff"
+    assert actor.organization is not None, "a staff member must belong to an organization"
     if not considered or permits(considered):
         return "author"
     names_clinician = considered[0].specificity.clinician
@@ -330,7 +330,7 @@ def exemptions(state: EntryReader, consent: bytes, entry: ConsentEntry) -> tuple
     owner = OWNER.get(state, grantee)
     member = principal.organization if principal is not None else None
     member = owner.organization if owner is not None else member
-    assert member is not None, "a consent names a clinician or an organization"
+    assert member is not None, "a consent's grantee must belong to an organization"
     if entry.effect == "permit" or not treats_patients(state, member):
         return ()
     found: list[Exemption] = []
@@ -359,7 +359,7 @@ def open_emergency(
     state: EntryReader, actor: Actor, target: Target, purpose: Purpose, at_ms: int
 ) -> bytes | None:
     """Returns the id of the organization's active emergency that covers the target, or None."""
-    assert actor.organization is not None, "emergencies are for organizations"
+    assert actor.organization is not None, "only an organization's staff can use an emergency"
     if purpose != EMERGENCY_PURPOSE:
         return None
     owner = organization_owner(actor.organization)
@@ -367,7 +367,7 @@ def open_emergency(
     if latest is None:
         return None
     entry = EMERGENCY.get(state, latest.case)
-    assert entry is not None, "the index names emergencies that exist"
+    assert entry is not None, "an indexed emergency is missing from the state"
     categories = entry.categories or (emergency_summary(target.patient),)
     opened = entry.opened_ms <= at_ms < entry.ends_ms
     return latest.case if opened and target.category in categories else None

@@ -179,7 +179,7 @@ def appointments_of(
     found = []
     for _, pointer in PROXY_FOR.page(state, proxy, limit, after):
         entry = APPOINTMENT.get(decoded(state), pointer.patient, proxy)
-        assert entry is not None, "the index is written with the appointment"
+        assert entry is not None, "an indexed proxy appointment is missing from the state"
         found.append((pointer.patient, entry))
     return tuple(found)
 
@@ -339,9 +339,9 @@ def _moved_to(state: DecodedState, patient: bytes) -> Iterator[tuple[bytes, _Mov
             before = target_of(state, entry.record)
             first = RECORD_VERSION.get(state, entry.record, 1)
             first = first or RECORD.get(state, entry.record)
-            assert now is not None, "the moved record is in the state"
-            assert before is not None, "the original record is in the state"
-            assert first is not None, "the original's first version is in the state"
+            assert now is not None, "a moved record is missing from the state"
+            assert before is not None, "the original of a moved record is missing from the state"
+            assert first is not None, "the first version of a moved record is missing"
             yield entry.record, _Moved(record, now, before, first.timestamp_ms)
             entry = MOVED.get(state, entry.record)
 

@@ -110,7 +110,7 @@ def disputes_open(
 
     def is_due(case: ListedDispute) -> bool:
         dispute = DISPUTE.get(view, case.access)
-        assert dispute is not None, "the index names disputes that exist"
+        assert dispute is not None, "an indexed dispute is missing from the state"
         return _reviews_case(view, member, dispute.resolver, case.entry.organization)
 
     cursors = _cursors(view, DISPUTE_OPEN, _reviewers(view, member), after)
@@ -155,7 +155,7 @@ def _indexed(
     """Yields (cursor, id, entry in `table`) for cursors that consist of a time and an id."""
     for cursor in cursors:
         entry = table.get(state, cursor[TIME_BYTES:])
-        assert entry is not None, "the index names entries that exist"
+        assert entry is not None, "an index refers to a state entry that is missing"
         yield cursor, cursor[TIME_BYTES:], entry
 
 
@@ -199,14 +199,14 @@ def _cursors(
 def _emergency(state: DecodedState, cursor: bytes) -> ListedEmergency:
     emergency = cursor[TIME_BYTES:]
     entry = EMERGENCY.get(state, emergency)
-    assert entry is not None, "the index names emergencies that exist"
+    assert entry is not None, "an indexed emergency is missing from the state"
     return ListedEmergency(cursor, emergency, entry)
 
 
 def _dispute(state: DecodedState, cursor: bytes) -> ListedDispute:
     access = cursor[TIME_BYTES:]
     entry = ACCESS.get(state, access)
-    assert entry is not None, "the index names accesses that exist"
+    assert entry is not None, "an indexed access is missing from the state"
     return ListedDispute(cursor, access, entry)
 
 
@@ -243,7 +243,7 @@ def staff_accesses(
         start = number + 1
         if actor in {b"", each.actor}:
             entry = ACCESS.get(view, each.access)
-            assert entry is not None, "accesses are never removed"
+            assert entry is not None, "an indexed access is missing from the state"
             found.append((each.access, entry))
     return StaffAccesses(tuple(found), start if start < end else None)
 

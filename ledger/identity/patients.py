@@ -44,7 +44,7 @@ def register(request: Request, action: PatientRegister) -> None:
 def _check_registrar(request: Request) -> None:
     sender = request.principal
     organization = ORGANIZATION.get(request.state, sender.organization)
-    assert organization is not None, "principals belong to members"
+    assert organization is not None, "a principal's organization is missing from the state"
     if sender.kind not in REGISTRAR_KINDS or organization.role not in REGISTRAR_ROLES:
         raise Rejected("patient.not_registrar", "patient")
 

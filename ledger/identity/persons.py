@@ -173,7 +173,7 @@ def _own(request: Request, record: bytes, field: str) -> RecordEntry:
 
 def _link(request: Request, patient: bytes, other: bytes, kind: LinkKind, actor: bytes) -> None:
     """Sets the link from `patient` to `other`, replacing an existing one."""
-    assert request.organization is not None, "the sender is staff"
+    assert request.organization is not None, "the sender must belong to an organization"
     kept = [each for each in links_of(request.state, patient) if each.other != other]
     if len(kept) == LINKS_MAX:
         raise Rejected("patient.too_many_links", "patient")

@@ -127,7 +127,7 @@ def overrule(request: Request, action: RecoveryOverrule) -> None:
     if not may_review(request, None, entry.organization):
         raise Rejected("recovery.not_judge", "patient")
     _check_same(entry, action.signing_key)
-    assert entry.ended_ms is not None, "an objection has a timestamp"
+    assert entry.ended_ms is not None, "a recovery that was objected to must have an end time"
     if request.block.timestamp_ms >= entry.ended_ms + OVERRULE_MS_MAX:
         raise Rejected("recovery.objection_final", "patient")
     again = replace(

@@ -26,13 +26,14 @@ RECOVERY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "patient.merge_loses_keys": Explanation(
             (
-                "The id being replaced has keys but the surviving id has none, so the patient's "
-                "device could not open new records."
+                "The patient id being merged has keys but the one that would remain has none, so "
+                "the patient's device could not open new records."
             ),
             "Merge the patients in the opposite direction.",
         ),
         "recovery.not_due": Explanation(
-            "The waiting period, during which the patient can object, has not ended.",
+            "The waiting period, during which the patient can object to the new keys, has not "
+            "ended.",
             "Wait. The hospital's gateway completes the recovery automatically.",
         ),
         "recovery.not_hospital": Explanation(
@@ -45,13 +46,13 @@ RECOVERY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         "recovery.not_judge": Explanation(
             (
                 "Only a privacy officer (an auditor) of a regulator or of another treating "
-                "organization can overrule an objection."
+                "organization can overrule an objection to a key recovery."
             ),
             "Ask one of these auditors to review the case.",
         ),
         "recovery.not_objected": Explanation(
             "No one has objected to the patient's latest recovery.",
-            "Check its status with medlock recovery show.",
+            "Check the recovery's status with medlock recovery show.",
         ),
         "recovery.not_party": Explanation(
             "Only the patient, their guardians and their hospital can cancel a recovery.",
@@ -61,7 +62,8 @@ RECOVERY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "This patient has no pending recovery.", "Check the status with medlock recovery show."
         ),
         "recovery.objection_final": Explanation(
-            "The objection is at least 30 days old and can no longer be overruled.",
+            "The objection to the key recovery is at least 30 days old and can no longer be "
+            "overruled.",
             "Ask the hospital to verify the patient's identity again and open a new recovery.",
         ),
         "recovery.other_keys": Explanation(

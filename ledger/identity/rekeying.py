@@ -46,7 +46,7 @@ def rekey(request: Request, action: OrganizationRekey) -> None:
         raise Rejected("key.overlap_too_long", "overlap_ms")
     member, now_ms = request.principal.organization, request.block.timestamp_ms
     entry = ORGANIZATION.get(request.state, member)
-    assert entry is not None, "principals belong to members"
+    assert entry is not None, "a principal's organization is missing from the state"
     if action.encryption_key == entry.encryption_key:
         raise Rejected("key.in_use", "encryption_key")
     check_interval(rekeyings(request.state).of(member), now_ms)

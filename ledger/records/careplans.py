@@ -60,7 +60,7 @@ def _check_clinician(request: Request) -> None:
 
 
 def _version(request: Request, version: int, document: bytes) -> CarePlanEntry:
-    assert request.organization is not None, "a clinician acts for an organization"
+    assert request.organization is not None, "a clinician must belong to an organization"
     now_ms = request.block.timestamp_ms
     return CarePlanEntry(
         version, request.organization, request.sender, now_ms, document, None, None, None, None

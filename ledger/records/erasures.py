@@ -113,7 +113,7 @@ def is_on_hold(state: EntryReader, erasure: bytes, entry: ErasureEntry) -> bool:
     category = entry.category
     if entry.record is not None:
         target = target_of(state, entry.record)
-        assert target is not None, "records are never removed from the state"
+        assert target is not None, "the record of an erasure is missing from the state"
         category = target.category
     return entry.status == "requested" and is_held(state, owner_of(erasure), category)
 

@@ -25,7 +25,7 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
                 "The product was registered without a key for hidden serial numbers, so there is "
                 "no key to share."
             ),
-            "Register a GTIN with such a key, or use plain serial numbers.",
+            "Register another GTIN with hidden serial numbers, or use plain serial numbers.",
         ),
         "product.not_manufacturer": Explanation(
             "Only manufacturers can register products.",
@@ -50,7 +50,7 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Another member has already captured the same event.",
             (
                 "No action is needed, because the event has taken effect. To keep your own copy, "
-                "capture it as a non-binding recording."
+                "capture it as a recording, which does not change custody."
             ),
         ),
         "supply.declaration_differs": Explanation(
@@ -63,11 +63,13 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "supply.device_attached": Explanation(
             "The device is already attached to an item.",
-            "Detach it from that item first. The device's own organization can always do so.",
+            "Detach the device from that item first. The device's own organization can always do "
+            "so.",
         ),
         "supply.device_not_attached": Explanation(
             "The device is not attached to the item or to any container around it.",
-            "Attach it with an association event, or specify the item that it is attached to.",
+            "Attach the device with an association event, or specify the item that it is attached "
+            "to.",
         ),
         "supply.event_exists": Explanation(
             "Your organization has already captured an event with this id.",
@@ -90,8 +92,8 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "The item has a final status: dispensed, administered, destroyed, exported, "
             "decommissioned or consumed.",
             (
-                "If that was a mistake, the organization that captured the event can reverse it "
-                "for a limited time."
+                "If the status is a mistake, the organization that captured the event can reverse "
+                "it for a limited time."
             ),
         ),
         "supply.foreign_device": Explanation(
@@ -108,7 +110,7 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "supply.in_transit": Explanation(
             "The item is in transit between two members.",
-            "Wait until it has been received, or ask the sender to void the shipment.",
+            "Wait until the item has been received, or ask the sender to void the shipment.",
         ),
         "supply.in_use": Explanation(
             "Part of this pack has been dispensed, so it cannot be sold or packed again.",
@@ -142,7 +144,7 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
                 "Only an organization's administrators, clinicians, services and devices can "
                 "capture events."
             ),
-            "Send the transaction as one of these principals.",
+            "Send the transaction as a principal with that role.",
         ),
         "supply.not_custodian": Explanation(
             "Another member has custody of the item.",
@@ -155,7 +157,9 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Only hospitals, clinics and pharmacies can dispense and administer.",
             "Ship the item to a hospital, clinic or pharmacy.",
         ),
-        "supply.not_empty": Explanation("The container is not empty.", "Unpack it first."),
+        "supply.not_empty": Explanation(
+            "The container is not empty.", "Unpack the container first."
+        ),
         "supply.not_enough": Explanation(
             (
                 "The organization does not have enough of the lot, or the amount is packed in a "
@@ -165,14 +169,14 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "supply.not_in_container": Explanation(
             "The item is not in the container that the event names.",
-            "Check its location with GET /v1/items/{epc}.",
+            "Check the item's location with GET /v1/items/{epc}.",
         ),
         "supply.not_in_transit": Explanation(
             (
                 "The item is not in transit. It was never shipped, has already been received, or "
                 "the event mixes items in transit with others."
             ),
-            "Check its location with GET /v1/items/{epc}.",
+            "Check the item's location with GET /v1/items/{epc}.",
         ),
         "supply.not_manufacturer": Explanation(
             "Only the manufacturer that registered a GTIN can commission its packs and share its "
@@ -188,17 +192,17 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "supply.not_undoable": Explanation(
             (
-                "The event cannot be reversed, because a later event depends on it or its type "
-                "does not allow that."
+                "The event cannot be reversed, because a later event depends on it or events of "
+                "its type cannot be reversed."
             ),
             "Reverse the later events first, or capture a new event that corrects it.",
         ),
         "supply.packed": Explanation(
             "The item is packed in a container and moves only with it.",
-            "Unpack it first, or specify the outermost container.",
+            "Unpack the item first, or specify the outermost container.",
         ),
         "supply.packed_in_itself": Explanation(
-            "A container cannot be packed in itself.", "Correct the parent."
+            "A container cannot be packed in itself.", "Correct the event's parentID."
         ),
         "supply.quarantined": Explanation(
             "The item is in quarantine.",
@@ -234,7 +238,7 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "supply.undo_too_late": Explanation(
             "The time limit for reversing this event has passed.",
-            "Capture a new event that corrects it.",
+            "Capture a new event that corrects the mistake.",
         ),
         "supply.unit_differs": Explanation(
             "The lot is measured in a different unit.", "Specify the amount in the lot's unit."
@@ -255,7 +259,8 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Check the identifier, or ask the manufacturer to commission the item.",
         ),
         "supply.unknown_product": Explanation(
-            "No manufacturer has registered this GTIN.", "Ask its manufacturer to register it."
+            "No manufacturer has registered this GTIN.",
+            "Ask the product's manufacturer to register the GTIN.",
         ),
         "supply.unknown_receiver": Explanation(
             "The receiver is not a member.", "Check the id. GET /v1/members lists the members."

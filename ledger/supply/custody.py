@@ -87,7 +87,7 @@ def item_of(state: EntryReader, item: str) -> ItemEntry | None:
 def container_of(state: EntryReader, item: str) -> ContainerEntry:
     """Returns the contents of an item that is known to be a container."""
     entry = CONTAINER.get(state, item)
-    assert entry is not None, "packing writes the entry"
+    assert entry is not None, "a container's entry is missing from the state"
     return entry
 
 
@@ -97,7 +97,7 @@ def resolve_emptied(state: EntryReader, entry: ItemEntry, packed: Packed) -> Ite
     if container_of(state, packed.container).generation == packed.generation:
         return entry
     emptied = EMPTIED.get(state, packed.container, packed.generation)
-    assert emptied is not None, "emptying a container writes the entry"
+    assert emptied is not None, "the entry for an emptied container is missing"
     return replace(
         entry,
         custodian=emptied.custodian,
@@ -132,7 +132,7 @@ def custody_of(state: EntryReader, item: str) -> Custody | None:
         packed = outer.packed
         outermost = packed.container
         container = item_of(state, outermost)
-        assert container is not None, "containers are commissioned"
+        assert container is not None, "an item's container is missing from the state"
         containers.append(outermost)
         outer = container
         holds |= outer.holds
@@ -183,7 +183,7 @@ def active_recalls(state: EntryReader, recalls: tuple[Recalled, ...]) -> tuple[R
 
 def _is_lifted(state: EntryReader, recall: bytes) -> bool:
     entry = RECALL.get(state, recall)
-    assert entry is not None, "lots name recalls that exist"
+    assert entry is not None, "a lot's recall is missing from the state"
     return entry.lifted
 
 

@@ -60,5 +60,5 @@ def earliest(
 
 def _page(state: EntryReader, subject: str, page: int) -> tuple[EventNumber, ...]:
     entry = HISTORY_PAGE.get(state, subject, page)
-    assert entry is not None, "pages are full and never removed"
+    assert entry is not None, "a page of an item's history is missing from the state"
     return entry.events

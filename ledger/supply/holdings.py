@@ -143,8 +143,8 @@ class Moves:
                 raise Rejected("supply.not_enough", field)
             if sums.count - sums.packed < sums.held:
                 raise Rejected("supply.quarantined", field)
-            assert sums.pieces >= 0, "pieces move one by one"
-            assert sums.packed >= 0, "packed amounts move with their container"
+            assert sums.pieces >= 0, "a member's count of serialized items must not be negative"
+            assert sums.packed >= 0, "a member's packed amount must not be negative"
         for at, sums in left.items():
             held = max(sums.held + arrived.get(at, 0) + self._hold_changes.get(at, 0), 0)
             held = min(held, sums.count - sums.packed)

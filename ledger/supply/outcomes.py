@@ -46,7 +46,7 @@ def next_outcome(state: EntryReader, source: str, after: str = _END) -> tuple[st
     if entry is None or entry.next == _END:
         return None
     found = OUTCOME.get(state, source, entry.next)
-    assert found is not None, "the list names entries that exist"
+    assert found is not None, "a lot's list of derived lots has a missing entry"
     return entry.next, found.events > 0
 
 

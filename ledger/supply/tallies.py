@@ -51,8 +51,8 @@ class Tally:
         for item_class in self.classes():
             pieces = self.pieces.get(item_class, 0)
             count = self.amounts.get(item_class, 0)
-            assert pieces >= 0, "pieces never go negative"
-            assert count >= 0, "amounts never go negative"
+            assert pieces >= 0, "a count of serialized items must not be negative"
+            assert count >= 0, "a lot's amount must not be negative"
             if pieces or count:
                 amount = amount_of(count, self.units.get(item_class, ""))
                 found.append(Content(item_class, pieces, amount))

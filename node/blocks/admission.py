@@ -171,7 +171,7 @@ class Admission:
                 "the attachment was neither sent with the transaction nor uploaded first",
             )
         sender = principal(state, prepared.transaction.sender)
-        assert sender is not None, "an admissible transaction has a sender"
+        assert sender is not None, "the sender of an admitted transaction is unknown"
         return _Validated(prepared, key, sender.organization, inline, missing)
 
     def _repeated(self, prepared: Prepared) -> OnChain | InvalidMessage:
@@ -198,7 +198,7 @@ class Admission:
         raise InvalidMessage(
             "transaction.wrong_signature",
             "signature",
-            "not signed with a current key of the sender for this network",
+            "the transaction is not signed for this network with a current key of the sender",
         )
 
     def _store_attachments(
@@ -288,7 +288,7 @@ def _match_attachments(
             raise InvalidMessage(
                 "transaction.attachment_wrong",
                 "attachments",
-                "does not match any hash and size in the transaction",
+                "an attachment matches no hash and size in the transaction",
             )
         # Reuse the transaction's hash object, so that later lookups match by identity.
         inline[ref.hash] = raw

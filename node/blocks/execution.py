@@ -181,6 +181,6 @@ class Executor:
         ):
             if getattr(header, root) != getattr(ours, root):
                 raise InvalidBlock("block.other_root", root)
-        assert executed.block_hash == header.hash, "all fields were compared"
-        assert executed.block.transactions == block.transactions, "the root was compared"
+        assert executed.block_hash == header.hash, "the block hash differs"
+        assert executed.block.transactions == block.transactions, "the transactions differ"
         return executed

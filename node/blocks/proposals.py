@@ -206,7 +206,9 @@ class Proposals:
         due_ms = next_block_ms(wall_ms, tip)
         drift_ms = header.timestamp_ms - wall_ms
         if abs(drift_ms) > parameters.timestamp_drift_ms_max and header.timestamp_ms != due_ms:
-            raise InvalidBlock("block.time_off", f"{drift_ms} ms from this node's clock")
+            raise InvalidBlock(
+                "block.time_off", f"the timestamp is {drift_ms} ms off this node's clock"
+            )
 
     @staticmethod
     def _check_limits(block: Block, parameters: Parameters) -> None:
@@ -254,7 +256,10 @@ class Proposals:
                 case Busy():
                     # A proposal's attachments are exempt from the quota until its height is
                     # decided.
-                    raise InvalidBlock("block.attachment_missing", "the height was decided")
+                    raise InvalidBlock(
+                        "block.attachment_missing",
+                        "the height was decided before the attachment arrived",
+                    )
         return entries
 
     async def _await_attachments(self, entries: Sequence[Entry]) -> None:

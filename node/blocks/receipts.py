@@ -56,10 +56,10 @@ class ReceiptWriter:
         if height not in self._recent:
             block = self._store.block(height)
             certificate = self._store.certificate(height)
-            assert block is not None, "an indexed transaction has its block"
+            assert block is not None, "the block of an indexed transaction is missing"
             results = self._store.results(height)
-            assert certificate is not None, "only genesis has no certificate"
-            assert results is not None, "results are committed with their block"
+            assert certificate is not None, "the certificate of a committed block is missing"
+            assert results is not None, "the results of a committed block are missing"
             self._recent[height] = _Proven(block, results, certificate)
             while len(self._recent) > BLOCKS_CACHED_MAX:
                 self._recent.popitem(last=False)

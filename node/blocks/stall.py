@@ -22,7 +22,9 @@ SENTENCES: Final[Mapping[str, str]] = {
     "prepares": "Prepare votes are missing.",
     "commits": "Commit votes are missing.",
     "view-changes": "The primary is being replaced; view-change votes are missing.",
-    "new-view": "A quorum requested this view, but its primary has not started it.",
+    "new-view": (
+        "A quorum of validators asked for a new primary, but that primary has not started its view."
+    ),
     "catch-up": "This node is behind the others and is catching up.",
     "abstention": "This node's vote record is incomplete, so it abstains until voting is safe.",
     "disk": "A decided block is being written to disk.",
@@ -47,17 +49,17 @@ SENTENCES: Final[Mapping[str, str]] = {
     "voted.",
     "silent": "{member}: connected, but has not sent its status yet.",
     # What happens next.
-    "abstains": "It must first learn the heights of the other validators.",
+    "abstains": "This node must first learn the heights of the other validators.",
     "abstains-until": (
-        "It will vote again once it has committed block {until}; it is at block {height}."
+        "This node will vote again once it has committed block {until}; it is at block {height}."
     ),
     "accept-loss": (
         "If too few other validators are voting to reach that point, stop the node and run "
         "`medlock votes accept-loss --dir DIR`."
     ),
-    "follows": "It will continue when the validators do.",
+    "follows": "This node will continue when the validators do.",
     "no-timer": "No timer is running; consensus will resume when a quorum is connected.",
-    "next-view": "This node will request view {view} in {seconds} s.",
+    "next-view": "This node will ask for a new primary (view {view}) in {seconds} s.",
 }
 """Message templates by stable code. The code "override" has its own text (`VoteOverride`)."""
 

@@ -174,7 +174,10 @@ class Replication:
         for event in waiting:
             await event.wait()
         if not all(map(self._attachments.has, hashes)):
-            raise InvalidBlock("block.attachment_missing", "decided or erased while waiting")
+            raise InvalidBlock(
+                "block.attachment_missing",
+                "the height was decided, or the attachment erased, before the attachment arrived",
+            )
 
     def decided(self) -> None:
         """Ends all waits in `fetch_for_vote`, because the height is decided."""

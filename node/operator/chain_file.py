@@ -40,7 +40,7 @@ CHECKED: Final = (
     "hash chain from genesis",
     "certificates: a quorum of valid commit signatures for every block",
     "transaction and result roots",
-    "transaction signatures, approvals and validity, against the state before each block",
+    "transaction signatures, approvals and expiry, each against the state before its block",
     "execution: every state root recomputed",
 )
 """The checks that `verify_chain` performs."""
@@ -144,7 +144,7 @@ def _replay(
         transactions += len(executed.results)
         rejected += sum(not result.ok for result in executed.results)
     tip = store.tip()
-    assert tip is not None, "the chain is not empty"
+    assert tip is not None, "the store has no genesis block"
     if trusted is not None:
         header = store.header(trusted[0])
         if header is None or header.hash != trusted[1]:
@@ -159,7 +159,7 @@ def _check_block(
 ) -> Executed:
     header = entry.block.header
     tip = store.tip()
-    assert tip is not None, "the chain is not empty"
+    assert tip is not None, "the store has no genesis block"
     validators = validators_of(store.state)
     executor.check_header(tip.header, validators, entry.block)
     if entry.certificate.block_hash != header.hash or entry.certificate.height != header.height:

@@ -268,7 +268,10 @@ class NodeConfig:
     api_tls_certificate: Annotated[
         Path | None,
         Setting(
-            "api.tls_certificate", _path, "PEM certificate; required off loopback", reloads=True
+            "api.tls_certificate",
+            _path,
+            "PEM certificate of the API; required unless it listens on loopback",
+            reloads=True,
         ),
     ] = None
     api_tls_key: Annotated[
@@ -398,7 +401,7 @@ class NodeConfig:
         Setting(
             "gateway.epcis_policy",
             _choice("binding", "recording"),
-            "whether captured events change custody (binding) or are only recorded",
+            "whether captured EPCIS events change custody (binding) or are only recorded",
         ),
     ] = "binding"
     gateway_epcis_visibility: Annotated[
@@ -406,7 +409,7 @@ class NodeConfig:
         Setting(
             "gateway.epcis_visibility",
             _choice("consortium", "parties"),
-            "who can decrypt captured events, unless the client specifies it",
+            "who can decrypt captured EPCIS events, unless the client chooses",
         ),
     ] = "consortium"
     gateway_epcis_hosts: Annotated[
@@ -424,19 +427,22 @@ class NodeConfig:
         Setting("oidc.client_secret_file", _path, "file with the client secret, mode 0600"),
     ] = None
     oidc_scopes: Annotated[
-        tuple[str, ...], Setting("oidc.scopes", _texts, "scopes to request besides openid")
+        tuple[str, ...],
+        Setting("oidc.scopes", _texts, "OIDC scopes to request in addition to openid"),
     ] = ("profile",)
     oidc_name_claim: Annotated[
-        str, Setting("oidc.name_claim", _text, "claim with the name shown to patients")
+        str, Setting("oidc.name_claim", _text, "OIDC claim with the staff name shown to patients")
     ] = "name"
     oidc_roles_claim: Annotated[
-        str, Setting("oidc.roles_claim", _text, "claim with the user's roles or groups")
+        str, Setting("oidc.roles_claim", _text, "OIDC claim with the user's roles or groups")
     ] = "roles"
     oidc_clinician_roles: Annotated[
-        tuple[str, ...], Setting("oidc.clinician_roles", _texts, "roles that map to clinicians")
+        tuple[str, ...],
+        Setting("oidc.clinician_roles", _texts, "OIDC roles whose users sign in as clinicians"),
     ] = ()
     oidc_auditor_roles: Annotated[
-        tuple[str, ...], Setting("oidc.auditor_roles", _texts, "roles that map to auditors")
+        tuple[str, ...],
+        Setting("oidc.auditor_roles", _texts, "OIDC roles whose users sign in as auditors"),
     ] = ()
     oidc_administrator_roles: Annotated[
         tuple[str, ...],

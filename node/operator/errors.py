@@ -76,7 +76,7 @@ class UnknownSetting(OperatorError):
     code, exit_code = "E003", Exit.CONFIG
     cause = "unknown configuration key"
     why = "unknown keys are rejected because they are usually typos"
-    fix = "medlock config show --dir DIR lists every key"
+    fix = "run medlock config show --dir DIR to list the valid keys"
 
 
 class InvalidSetting(OperatorError):
@@ -170,7 +170,7 @@ class FileUnusable(OperatorError):
     code, exit_code = "E016", Exit.CONFIG
     cause = "cannot access a file or directory"
     why = "the operating system reported an error"
-    fix = "check that it exists, that you have permission, and that the disk has free space"
+    fix = "check that the path exists, that you have permission, and that the disk has free space"
 
 
 class StoreOfOtherNetwork(OperatorError):
@@ -247,7 +247,7 @@ class NewerStoreFormat(OperatorError):
     code, exit_code = "E027", Exit.CONFIG
     cause = "this store was written by a newer version of Medlock"
     why = "this version cannot read the newer storage format"
-    fix = "install that version or a later one"
+    fix = "install the Medlock version that wrote the store, or a later one"
 
 
 class DiskFull(OperatorError):
@@ -295,7 +295,7 @@ class TransactionRejected(OperatorError):
 class NotFound(OperatorError):
     code, exit_code = "E034", Exit.CHECK_FAILED
     cause = "not found"
-    why = "it is not on the chain at this node's current height"
+    why = "the requested entry is not on the chain at this node's current height"
     fix = "check the ID, or try again if medlock status shows that the node is catching up"
 
 
@@ -343,7 +343,7 @@ class NetworkNotReady(OperatorError):
 class StopTimeout(OperatorError):
     code, exit_code = "E042", Exit.NO_QUORUM
     cause = "the process did not stop in time"
-    why = "it was asked to stop but is still running"
+    why = "the process was asked to stop but is still running"
     fix = "run medlock testnet kill NODE, or kill -9 the process"
 
 
@@ -381,7 +381,10 @@ class StoreCorrupt(OperatorError):
 class VoteRecordIntact(OperatorError):
     code, exit_code = "E054", Exit.CHECK_FAILED
     cause = "the vote record is not lost"
-    why = "an override is only for a node that is abstaining; this node could vote twice"
+    why = (
+        "only a node that abstains after losing its vote record needs this override; any other "
+        "could vote twice"
+    )
     fix = "start the node normally with medlock run --dir DIR"
 
 
@@ -396,7 +399,7 @@ class UnknownNode(OperatorError):
     code, exit_code = "E061", Exit.USAGE
     cause = "no node has that name"
     why = "the name must be one of those in `medlock testnet ps`"
-    fix = "medlock testnet ps"
+    fix = "run medlock testnet ps to list the nodes"
 
 
 class TestnetExists(OperatorError):
@@ -419,7 +422,7 @@ class InvalidSimulation(OperatorError):
         Exit.UNREACHABLE,
     )  # for `medlock simulate`, 4 means "nothing was tested"
     cause = "cannot run the simulation with these arguments"
-    why = "an argument that is unknown or has no effect would test nothing"
+    why = "the simulator rejects arguments that are unknown or have no effect"
     fix = "see docs/simulator.md for the options and the scenario format"
 
 

@@ -61,7 +61,7 @@ def _chain(directory: Directory, genesis: Genesis, scratch: Path) -> Part:
         return _damaged("chain", {}, problem, directory)
     try:
         tip = store.tip()
-        assert tip is not None, "an open store has a chain"
+        assert tip is not None, "the store has no genesis block"
         found = {
             "chain_id": tip.header.chain_id,
             "height": tip.header.height,
@@ -90,7 +90,8 @@ def _votes(directory: Directory, _: Genesis, scratch: Path) -> Part:
             "votes",
             {"condition": stored.condition},
             f"the vote record is {stored.condition}",
-            "the node abstains until it has passed every height at which it may have voted",
+            "the node abstains from voting until it is past every height at which it may have "
+            "voted",
         )
     found: dict[str, Any] = {"condition": "ok", "blocks": len(stored.blocks)}
     if stored.record is not None:

@@ -11,9 +11,9 @@ COVERAGE_GOALS: Final[dict[str, str]] = {
     "committed": "a block was committed",
     "view 1": "a height was decided in view 1",
     "view 3": "a node requested view 3 or higher",
-    "re-proposal": "a prepared block was proposed again in a later view",
-    "empty block": "a new view had nothing to propose",
-    "torn write": "a node restarted after a crash tore a write",
+    "re-proposal": "a block with a quorum of prepare votes was proposed again in a later view",
+    "empty block": "the primary of a new view had no transactions to propose",
+    "torn write": "a node restarted after a crash left a write incomplete",
     "evidence": "an equivocation was detected",
     "catch-up": "a node fetched missed blocks from its peers",
     "abstention": "a node that had lost its vote record abstained",
@@ -26,7 +26,7 @@ COVERAGE_GOALS: Final[dict[str, str]] = {
     "rotated": "a block was signed with a rotated key",
     "change after view 0": "the validator set changed in a view above 0",
     "change during partition": "the validator set changed during a partition",
-    "chain ahead": "a block extended a chain whose time was ahead of every clock",
+    "chain ahead": "a block was added to a chain whose time was ahead of every node's clock",
     "hours later": "a block was decided hours after it was proposed",
 }
 HOUR_MS: Final = 3_600_000

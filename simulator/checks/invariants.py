@@ -65,7 +65,8 @@ class OneBlockPerHeight(Invariant):
             self.fail(
                 machine.name,
                 header.height,
-                f"committed {_short(header.hash)}, {first} committed {_short(block_hash)}",
+                f"the node committed {_short(header.hash)}, but {first} committed "
+                f"{_short(block_hash)}",
             )
 
 
@@ -95,7 +96,7 @@ class PrefixChains(Invariant):
         parent_ms = self._times_ms.get(header.parent_hash)
         self._times_ms[header.hash] = header.timestamp_ms
         if header.height != height + 1:
-            self.fail(machine.name, header.height, f"committed on top of height {height}")
+            self.fail(machine.name, header.height, f"the node's tip was at height {height}")
         elif header.parent_hash != block_hash:
             self.fail(
                 machine.name,
@@ -108,7 +109,7 @@ class PrefixChains(Invariant):
         elif parent_ms is not None and header.timestamp_ms <= parent_ms:
             self.fail(machine.name, header.height, "the block is not newer than its parent")
         elif header.timestamp_ms > max(self._latest_ms(header.height), (parent_ms or 0) + 1):
-            self.fail(machine.name, header.height, "the block is ahead of the clocks")
+            self.fail(machine.name, header.height, "the block's timestamp is ahead of all clocks")
         self._tips[machine.name] = (header.height, header.hash)
 
     def _latest_ms(self, height: int) -> int:
@@ -171,7 +172,7 @@ class NoEquivocation(Invariant):
             self.fail(
                 machine.name,
                 message.height,
-                f"sent a {kind} in view {message.view} after requesting view {requested}",
+                f"the node sent a {kind} in view {message.view} after requesting view {requested}",
             )
 
 
@@ -213,7 +214,7 @@ class Certified(Invariant):
             self.fail(
                 machine.name,
                 header.height,
-                f"the block has {len(valid)} valid seals; {needed} of {len(keys)} are needed",
+                f"the block has {len(valid)} valid signatures; {needed} of {len(keys)} are needed",
             )
 
 
@@ -265,8 +266,8 @@ class LockedValue(Invariant):
             self.fail(
                 node,
                 height,
-                f"prepared {_short(block_hash)} in view {view}, though {_short(lock[1])} "
-                f"could have been decided in view {lock[0]}",
+                f"the node voted for {_short(block_hash)} in view {view}, although "
+                f"{_short(lock[1])} could have been decided in view {lock[0]}",
             )
 
 
@@ -303,7 +304,7 @@ class PersistBeforeSend(Invariant):
             self.fail(
                 machine.name,
                 message.height,
-                f"sent {_name(message)} while its durable tip was {durable}",
+                f"the node sent {_name(message)} while its last block on disk was {durable}",
             )
         elif not isinstance(message, Status) and not _covers(
             self._records.get(machine.name), signed
@@ -311,7 +312,7 @@ class PersistBeforeSend(Invariant):
             self.fail(
                 machine.name,
                 message.height,
-                f"sent {_name(message)} in view {message.view} before it was durable",
+                f"the node sent {_name(message)} in view {message.view} before saving it to disk",
             )
 
 
@@ -331,9 +332,9 @@ class ValidatorsOnly(Invariant):
         canonical = MESSAGE.encode(message)
         signed_bytes = payload(self.simulation.genesis.hash, DOMAINS[type(message)], canonical)
         if key is None:
-            self.fail(machine.name, message.height, f"sent {_name(message)} as an observer")
+            self.fail(machine.name, message.height, f"an observer sent {_name(message)}")
         elif not is_signed(key, signed.signature, signed_bytes):
-            description = f"signed {_name(message)} with the wrong key for that height"
+            description = f"the node signed {_name(message)} with the wrong key for that height"
             self.fail(machine.name, message.height, description)
 
 
@@ -360,7 +361,7 @@ class OwnVotes(Invariant):
     def contradicted(self, machine: Machine) -> None:
         self._unnoticed.pop(machine.name, None)
         if machine.honest:
-            self.fail(machine.name, machine.height, "mistook its own vote for a twin's")
+            self.fail(machine.name, machine.height, "the node took its own vote for a copy's")
 
     def committed(self, machine: Machine, committed: Committed) -> None:
         name, certificate = machine.name, committed.certificate
@@ -413,7 +414,7 @@ class OnlySigned(Invariant):
         for raw in committed.block.transactions:
             if raw not in self.simulation.consortium.signed:
                 height = committed.block.header.height
-                self.fail(machine.name, height, "executed a forged transaction")
+                self.fail(machine.name, height, "the node executed a forged transaction")
 
 
 class WithinLimits(Invariant):
@@ -443,7 +444,7 @@ class NoHonestPenalties(Invariant):
     def penalized(self, machine: Machine, member: str, reason: str) -> None:
         if machine.honest and member not in self.simulation.byzantine:
             height = machine.process.node.engine.replica.height if machine.process else -1
-            self.fail(machine.name, height, f"penalized the honest {member}: {reason}")
+            self.fail(machine.name, height, f"the node penalized honest {member}: {reason}")
 
 
 class AttachmentsStored(Invariant):

@@ -256,7 +256,7 @@ class BadBlockSource(Adversary):
         if frame.channel is not Channel.BULK or frame.kind != Kind.BLOCK_RANGE:
             return super().outgoing(frame)
         response = decode(frame.kind, frame.payload)
-        assert isinstance(response, BlockRange), "the frame kind determines the type"
+        assert isinstance(response, BlockRange), "this frame must decode to a BlockRange"
         kind, payload = encode(
             replace(response, blocks=tuple(map(self._falsified, response.blocks)))
         )

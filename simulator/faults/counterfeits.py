@@ -55,7 +55,7 @@ class Counterfeiter(Adversary):
         if frame.channel is not Channel.BULK or frame.kind != Kind.BLOCK_RANGE:
             return super().outgoing(frame)
         response = decode(frame.kind, frame.payload)
-        assert isinstance(response, BlockRange), "the frame kind determines the type"
+        assert isinstance(response, BlockRange), "this frame must decode to a BlockRange"
         if response.blocks:
             blocks = tuple(map(self._falsified, response.blocks[:1]))
         else:

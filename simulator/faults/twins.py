@@ -59,7 +59,7 @@ class Round(NamedTuple):
 
 def scenario(number: int) -> tuple[Round, ...]:
     """Returns the rounds of scenario `number`, from 1 to `SCENARIOS`."""
-    assert 1 <= number <= SCENARIOS, f"there are {SCENARIOS} scenarios"
+    assert 1 <= number <= SCENARIOS, f"the scenario number must be from 1 to {SCENARIOS}"
     rest = number * _STRIDE % SCENARIOS
     rounds = []
     for _ in range(ROUNDS):

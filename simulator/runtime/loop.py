@@ -129,13 +129,13 @@ class VirtualLoop(asyncio.BaseEventLoop):
         self, callback: Callable[..., object], *args: Any, context: Context | None = None
     ) -> Never:
         del callback, args, context
-        raise RuntimeError("no threads in a simulation")
+        raise RuntimeError("threads cannot be used in a simulation")
 
     def run_in_executor(  # type: ignore[override]
         self, executor: Any, func: Any, *args: Any
     ) -> Never:
         del executor, func, args
-        raise RuntimeError("no threads in a simulation")
+        raise RuntimeError("threads cannot be used in a simulation")
 
     def pause(self, owner: Owner) -> None:
         """Suspends the callbacks of `owner`."""

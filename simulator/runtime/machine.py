@@ -352,8 +352,8 @@ class Machine:
         height = int.from_bytes(tip, "big")
         reader = BlockReader(self.ledger.pairs)
         block, certificate = reader.block(height), reader.certificate(height)
-        assert block is not None, "the tip was just written"
-        assert certificate is not None, "the tip was just written"
+        assert block is not None, "the block that was just written is missing"
+        assert certificate is not None, "the block that was just written is missing"
         effects, validators = sha256(), None
         for name, value in batch:
             if not name.startswith(_NODE_SPECIFIC_KEYS):
@@ -394,7 +394,7 @@ class Machine:
 
     def restore_backup(self, votes: OldVotes) -> None:
         """Restores the backup. `votes` says how much of the vote record to roll back."""
-        assert self._backup is not None, "nothing was backed up"
+        assert self._backup is not None, "there is no backup to restore"
         files, ledger, index = self._backup
         self.ledger, self.index = ledger.copy(), index.copy()
         self.data_lost = self.damaged = True

@@ -43,7 +43,7 @@ class KeyedHashes:
         handle_bytes(SIGNATURE_BYTES + len(signed))
         message = signed[_SIGNATURE_BYTES:]
         if _signature(public, message) != signed[:_SIGNATURE_BYTES]:
-            raise BadSignatureError("the keyed hash does not match")
+            raise BadSignatureError("the simulated signature does not match")
         return message
 
     @staticmethod

@@ -130,7 +130,7 @@ def _perform_events(simulation: Simulation, scenario: Scenario, actions: "Scenar
         (each for each in scenario.events if each.at_s is not None),
         key=lambda each: each.at_s or 0.0,
     ):
-        assert event.at_s is not None, "only timed events were selected"
+        assert event.at_s is not None, "a timed event must have a time"
         _advance_to(simulation, event.at_s)
         actions.do(event)
     _advance_to(simulation, scenario.seconds)
@@ -164,7 +164,7 @@ def _check_expectations(simulation: Simulation, scenario: Scenario, views: Decis
         "decided_view_at_most": (lambda most: decided <= most, f"decided in view {decided}"),
         "converged": (
             lambda _: len({simulation.state_digest(each) for each in honest}) <= 1,
-            f"running nodes differ: {simulation.heights()}",
+            f"the running nodes are at different heights: {simulation.heights()}",
         ),
         "validators": (
             lambda names: sorted(names) == list(simulation.validators.current.members),
@@ -220,7 +220,7 @@ class ScenarioActions(Observer):
             return
         for event in list(self.waiting):
             when = event.when
-            assert when is not None, "only events with a trigger wait"
+            assert when is not None, "a waiting event must have a trigger"
             if _matches(when, machine, step, height, view):
                 self.waiting.remove(event)
                 self.do(event, machine.name)

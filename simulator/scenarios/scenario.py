@@ -371,7 +371,8 @@ class _Reader:
                     raise self.fault(at, f"{key}: no event has the id {other!r}{known}")
             if again and by_id[again].action != "submit":
                 raise self.fault(
-                    self._line("again", each.line), f"again: {again!r} is not a submit"
+                    self._line("again", each.line),
+                    f"again: {again!r} is not the id of a submit event",
                 )
             self._check_chain(each, by_id, seconds)
             self._check_prerequisite(each, events)

@@ -9,7 +9,7 @@ from simulator.upgrade.invariants import is_converted
 from simulator.upgrade.releases import Samples
 
 UPGRADE_COVERAGE_GOALS: Final[dict[str, str]] = {
-    "mixed": "nodes of both versions signed one block",
+    "mixed": "nodes of the old and the new software version signed one block",
     "downgrade": "a node was downgraded to the old version",
     "not ready": "an activation vote was rejected because too few validators were ready",
     "plain": "an activation was decided with all validators ready",
@@ -19,12 +19,12 @@ UPGRADE_COVERAGE_GOALS: Final[dict[str, str]] = {
     "validators change": "the validator set changed between the vote and the activation",
     "old node stops": "a node stopped after the last block that its rules support",
     "old node cannot start": "a node could not start because it lacks the next block's rules",
-    "continues": "a stopped node was upgraded and committed on its converted store",
+    "continues": "a stopped node was upgraded, converted its store, and committed again",
     "old rules": "a transaction valid only under the old rules committed after the vote",
     "new rules": "a transaction valid only under the new rules was in the activation block",
     "rejected by new rules": "an accepted transaction was rejected when the rules changed",
     "rejected by new limit": "an accepted transaction was rejected when a limit was lowered",
-    "short term": "a term ended according to a changed term_blocks",
+    "short term": "the primary rotated according to a changed term_blocks",
     "validity lowered": "validity_ms_max was raised and lowered again",
 }
 _OVER_A_LIMIT: Final = {

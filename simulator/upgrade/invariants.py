@@ -37,7 +37,8 @@ class ActivatedWhenReady(Invariant):
             for voters in self._validators_within(height)
         ):
             description = (
-                f"version {subject.version} was activated, but only {sorted(ready)} have run it"
+                f"rules version {subject.version} was activated, but only {sorted(ready)} have "
+                "supported it"
             )
             self.fail(machine.name, height, description)
 
@@ -69,7 +70,10 @@ class ActiveRulesApply(Invariant):
         version = history.version_at(height)
         for raw in committed.block.transactions:
             if (needed := self._samples.versions.get(raw, version)) != version:
-                description = f"a block of version {version} has a transaction that needs {needed}"
+                description = (
+                    f"a block under rules version {version} has a transaction that needs version "
+                    f"{needed}"
+                )
                 self.fail(machine.name, height, description)
         named, due = history.at(height + 1).rules_version, history.version_at(height + 1)
         if named != due:
@@ -141,7 +145,9 @@ class ActiveParametersApply(Invariant):
         following = next((each for each in validators if each > last), validators[0])
         due = last if height % term and last in validators else following
         if machine.member != due:
-            self.fail(machine.name, height, f"proposed in place of {due} (term_blocks = {term})")
+            self.fail(
+                machine.name, height, f"it was {due}'s turn to propose (term_blocks = {term})"
+            )
 
 
 def is_converted(machine: Machine) -> bool:

@@ -93,7 +93,7 @@ def _require_activation(simulation: Simulation, core: list[str], samples: Sample
             simulation,
             lambda: not simulation.amendments.pending,
             node,
-            "the core does not activate",
+            "the honest nodes do not activate the new rules",
         )
     while history.version_at(simulation.height(node) + 1) != releases.new.rules_version:
         _require_response(simulation, simulation.submit(node), "acknowledged")
@@ -107,7 +107,7 @@ def _require_response(simulation: Simulation, submission: Submission, due: Submi
         simulation,
         lambda: submission.state != "pending",
         node,
-        "the upgraded core does not respond",
+        "the upgraded nodes leave a transaction pending",
     )
     if submission.state != due:
         description = f"a transaction is {submission.state} instead of {due}: {submission.error}"

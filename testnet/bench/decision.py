@@ -54,7 +54,7 @@ def decision_ms() -> float:
                     started = time.perf_counter()
                     decision = decide(view, actor, target, "TREAT", _START_MS + 1)
                     times.append((time.perf_counter() - started) * 1_000)
-                    assert decision.permit, "every consent permits the access"
+                    assert decision.permit, "the benchmark's consents must permit the access"
         finally:
             store.close()
     return statistics.median(times)

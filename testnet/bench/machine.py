@@ -76,7 +76,7 @@ def resident_mb(pid: int) -> float:
         for line in status:
             if line.startswith("VmRSS:"):
                 return int(line.split()[1]) * 1_024 / 1e6
-    raise AssertionError("every process has a resident size")
+    raise AssertionError("the process status has no resident memory size")
 
 
 def cpu_time_s(pid: int) -> float:

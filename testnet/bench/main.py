@@ -86,7 +86,7 @@ async def measure(
     `grow_to` repeats the cost measurement after that many transactions (a million take ten
     minutes). `items_to` also measures events and traces with that many supply chain items.
     """
-    progress("measuring the machine")
+    progress("measuring the machine's speed")
     rate, processors = verifications_per_s(), cores()
     bound = processors * rate / VALIDATORS
     figures = [Figure("Ed25519 verifications, one core", rate, "/s")]

@@ -199,7 +199,7 @@ def test_old_software_warns_after_the_vote_and_stops_at_the_activation(
     assert warning.cause.startswith("this chain needs Medlock 0.2.0 or later from 20")
     one.decide(one.executed().block)
     assert one.node.health.warnings() == ()
-    with pytest.raises(OperatorError, match=r"E037.*from height 3; install it and start again"):
+    with pytest.raises(OperatorError, match=r"E037.*from height 3; install that software version and start the node again"):
         ActiveParameters(store, OLD)
 
 
@@ -235,5 +235,5 @@ def test_incompatible_versions_cause_a_warning_that_names_the_older_node(ours, o
     (warning,) = warnings_of(ours, b"g", None, [peer])
     assert (warning.code, warning.fix) == (
         "peer.other_version",
-        f"upgrade {older}; its data is kept",
+        f"upgrade {older}; the upgrade keeps its data",
     )

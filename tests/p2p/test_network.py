@@ -104,7 +104,7 @@ async def test_dead_connection_is_probed_and_dropped_when_its_peer_redials(harne
     again = await harness.raw_peer(node)
     assert (await again.handshake(instance=b"1" * 16)).code == "hello.duplicate"
     await async_until(lambda: not node.sees("mallory"))
-    assert node.view("mallory").last_error == "no response to a probe"
+    assert node.view("mallory").last_error == "the peer did not respond to a ping"
 
 
 async def test_restarted_peer_reconnects(harness):

@@ -220,7 +220,7 @@ def test_run_that_never_ends_fails(monkeypatch: pytest.MonkeyPatch) -> None:
 
     monkeypatch.setattr(campaign, "run_seed", hang)
     monkeypatch.setattr("simulator.run.SEED_S_MAX", 1)
-    assert "not finished after 1" in run_guarded(3).harness_error
+    assert "did not finish in 1" in run_guarded(3).harness_error
 
 
 def test_catches_votes_that_are_never_persisted(monkeypatch: pytest.MonkeyPatch) -> None:

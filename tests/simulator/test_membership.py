@@ -245,7 +245,7 @@ def test_byzantine_standby_is_admitted_if_f_allows_it() -> None:
     ("require", "broken"),
     [
         (require_acknowledged_on_chain, "is lost"),
-        (require_receipts, "its receipt does not verify"),
+        (require_receipts, "receipt does not verify"),
     ],
 )
 def test_receipt_checks_wait_for_nodes_that_are_one_block_behind(

@@ -189,7 +189,7 @@ def test_same_seed_gives_the_same_run(pytester: pytest.Pytester) -> None:
             @pytest.mark.medlock(n=14)
             async def test_it(medlock_network): pass
             """,
-            "*between 1 and 13 members*",
+            "*needs 1 to 13 members*",
         ),
     ],
 )

@@ -120,6 +120,6 @@ class _Cursor:
         return None if left == 0 else _Cursor(self.bound, position, left)
 
     def numbers(self) -> tokens.Numbers:
-        assert self.position is not None, "a next page starts after an event"
+        assert self.position is not None, "a link to the next page needs the last event's position"
         left = -1 if self.left is None else self.left
         return (self.bound, *self.position, left)

@@ -99,7 +99,7 @@ def _check_owner(context: RequestContext, owner: bytes) -> None:
             403,
             "SecurityException",
             "epcis.not_yours",
-            "only the caller who created it or a node operator can delete it",
+            "only its creator or a node operator can delete a query or subscription",
             field="path",
         )
 

@@ -314,7 +314,7 @@ def _options(routes: Sequence[Route]) -> list[Route]:
             f"Get the supported methods, versions and formats of {BASE}{path}",
             _options_handler(path, ("OPTIONS", *sorted(found))),
             _EITHER,
-            (ResponseSpec(204, "the capabilities are in the response headers"),),
+            (ResponseSpec(204, "the capabilities are in the headers"),),
         )
         for index, (path, found) in enumerate(methods.items())
     ]

@@ -40,7 +40,9 @@ def check_no_controls(pairs: list[tuple[str, str]]) -> None:
     """Raises `EpcisProblem` if a plain HTTP request has WebSocket subscription parameters."""
     for name, _ in pairs:
         if name in _NAMES:
-            raise invalid_controls("a WebSocket handshake for this parameter", f"query.{name}")
+            raise invalid_controls(
+                "a WebSocket request, because this parameter is for subscriptions", f"query.{name}"
+            )
 
 
 def controls_of(pairs: list[tuple[str, str]]) -> Controls:
@@ -51,7 +53,7 @@ def controls_of(pairs: list[tuple[str, str]]) -> Controls:
     fields = {name: text for name, text in requested.items() if name in FIELDS}
     for index, (name, _) in enumerate(pairs):
         if name not in _NAMES:
-            raise invalid_controls("only subscription controls", f"query[{index}]")
+            raise invalid_controls("only subscription parameters", f"query[{index}]")
     if bool(fields) == ("stream" in requested):
         raise invalid_controls("either schedule fields or stream=true", "query")
     if requested.get("stream", "true") != "true":

@@ -61,7 +61,7 @@ def _token_context(context: RequestContext) -> tuple[bytes, ...]:
 def _invalid_token() -> EpcisProblem:
     return parameter_problem(
         "epcis.wrong_token",
-        "the token was not issued for this list",
+        "the page token was not issued for this list",
         "query.nextPageToken",
         "start again from the first page",
     )

@@ -315,7 +315,7 @@ class _QueryParser:
                 413,
                 "QueryTooComplexException",
                 "epcis.too_many_values",
-                f"more than {VALUES_MAX} values in the query",
+                f"the query has more than {VALUES_MAX} values",
                 field=field,
             )
         if any(len(each) > VALUE_CHARACTERS_MAX for each in values):

@@ -306,7 +306,7 @@ def error_of(
     elif isinstance(error, InvalidMessage):
         detail, exception, status = error.cause, "ValidationException", 400
     else:
-        detail = explained.rule if explained else "rejected by the ledger's rules"
+        detail = explained.rule if explained else "the ledger's rules rejected the event"
         status, exception = of_rejection(error.code)
     return JobError(exception, error.code, "Event rejected", detail, status, index, field, fix)
 

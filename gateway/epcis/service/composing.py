@@ -268,6 +268,6 @@ def too_many_events(maximum: int) -> EpcisProblem:
     """Returns the 413 error for a request with more than `maximum` events."""
     return _limit_exceeded(
         "epcis.too_many_events",
-        f"more than {maximum} events in one request",
+        f"the request has more than {maximum} events",
         fix="send fewer events, or use GS1-Capture-Error-Behaviour: proceed",
     )

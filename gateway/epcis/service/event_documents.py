@@ -69,7 +69,7 @@ class EventDocuments:
             found = []
             for each in committed:
                 sender = principal(state, each.sender)
-                assert sender is not None, "a committed transaction has a known sender"
+                assert sender is not None, "a committed transaction's sender is unknown"
                 member = sender.organization
                 found.append(event_number(state, each.key, member, binding=each.binding))
         return [number for number in found if number is not None]

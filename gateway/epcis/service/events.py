@@ -152,7 +152,7 @@ class Events:
 
         Raises `EpcisProblem` if there are more candidates than one request may decrypt.
         """
-        assert query.order_by is not None, "the query has an orderBy field"
+        assert query.order_by is not None, "sorting requires a query with orderBy"
         facet = query.order_by
         candidates = await self._find(caller, query, None)
         if len(candidates) > SCANNED_EVENTS_MAX:

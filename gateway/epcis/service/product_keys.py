@@ -87,7 +87,7 @@ class ProductKeys:
             attachment = self._submitter.backend.attachments.read(digest)
         except AttachmentMissing:
             raise Busy(
-                "product.key_missing", "this node has not downloaded a product key yet"
+                "product.key_missing", "this node has not yet downloaded the key of a product"
             ) from None
         except (AttachmentErased, AttachmentDamaged):
             return None

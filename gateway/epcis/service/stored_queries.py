@@ -35,7 +35,7 @@ class NamedQuery(Redacted, frozen=True):
     def definition(self) -> dict[str, Value]:
         """Returns the query's definition in the EPCIS Query Language."""
         found = parse(self.document)
-        assert isinstance(found, dict), "a query is validated before it is stored"
+        assert isinstance(found, dict), "a stored query must be a JSON object"
         return found
 
     def query(self, this_year: int) -> Query:

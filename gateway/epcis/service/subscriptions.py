@@ -365,11 +365,11 @@ class Subscriptions:
                     f"the receiver returned HTTP {response.status}; redirects are not followed",
                 )
         except InvalidMessage:
-            return "epcis.target", "the target is not allowed by this node's configuration"
+            return "epcis.target", "this node's configuration does not allow the webhook's URL"
         except TimeoutError:
             return "epcis.receiver_slow", f"no response within {RESPONSE_TIMEOUT_S:g} s"
         except (aiohttp.ClientError, OSError, ValueError):
-            return "epcis.receiver_unreachable", "the connection failed or was lost"
+            return "epcis.receiver_unreachable", "the connection to the receiver failed or was lost"
 
     @asynccontextmanager
     async def _connection(self, caller: bytes) -> AsyncIterator[None]:

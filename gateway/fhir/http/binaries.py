@@ -134,7 +134,10 @@ async def _create_raw(context: RequestContext, media_type: str) -> web.Response:
 
     def compose(draft: Draft) -> None:
         if draft.key(destination).name != key.name:
-            raise Busy("category.rotated", "the key was rotated during the upload; send it again")
+            raise Busy(
+                "category.rotated",
+                "the category key was rotated during the upload; send the Binary again",
+            )
         draft.builder.put_uploaded(uploaded.data_key, key, uploaded.digest, uploaded.size)
 
     async with context.gateway.record_index.being_written([record]):
@@ -257,7 +260,7 @@ async def _created(
     context: RequestContext, record: bytes, height: int, key: CategoryKey, described: Resource
 ) -> web.Response:
     block = await context.in_thread(lambda: context.call.backend.store.block(height))
-    assert block is not None, "a committed height has a block"
+    assert block is not None, "a committed block is missing from the store"
     at_ms = block.header.timestamp_ms
     shown = {name: value for name, value in described.items() if name != "data"}
     name = key.name

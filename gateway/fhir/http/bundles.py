@@ -81,7 +81,7 @@ def _for_bundle(error: FhirProblem) -> FhirProblem:
 def _check_allowed(context: RequestContext, entries: Sequence[Entry]) -> None:
     for each in entries:
         request = each.request
-        assert request is not None, "entries without a request are rejected earlier"
+        assert request is not None, "a validated bundle entry must have a request"
         if request.is_read:
             _interaction(context, each)
         else:
@@ -113,7 +113,7 @@ async def _batch_entry(context: RequestContext, entry: Entry) -> EntryResponse:
     try:
         if entry.problem is not None:
             raise entry.problem  # noqa: TRY301 - handled below like any other error
-        assert entry.request is not None, "an entry without a request has a problem"
+        assert entry.request is not None, "a valid bundle entry must have a request"
         _check_allowed(context, [entry])
         if entry.request.is_read:
             return await _read(context, entry)
@@ -139,7 +139,7 @@ async def _read_all(context: RequestContext, entries: Sequence[Entry]) -> list[E
 
 async def _read(context: RequestContext, entry: Entry) -> EntryResponse:
     request = entry.request
-    assert request is not None, "entries without a request are rejected earlier"
+    assert request is not None, "a validated bundle entry must have a request"
     interaction, arguments = _interaction(context, entry)
     found = await interaction.work(context.for_entry(entry, arguments))
     if isinstance(found, reads.FoundVersion):
@@ -156,7 +156,7 @@ def _interaction(
     context: RequestContext, entry: Entry
 ) -> tuple[ReadInteraction, Mapping[str, str]]:
     """Returns the read interaction and path parameters for an entry's URL. Checks token scopes."""
-    assert entry.request is not None, "entries without a request are rejected earlier"
+    assert entry.request is not None, "a validated bundle entry must have a request"
     place, path = entry.request_expression("url"), entry.request.path
     method = "POST" if entry.request.method == "POST" else "GET"
     for interaction in READ_INTERACTIONS:

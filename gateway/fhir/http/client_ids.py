@@ -143,7 +143,10 @@ def parse_search(
 
     def id_of(kind: str, name: str) -> str:
         if look_up.cache_info().currsize > _LOOKUPS_MAX:
-            cause = "too many client-assigned ids; write them as Type/id, or split the search"
+            cause = (
+                "the search has too many client-assigned ids to look up; write them as Type/id, "
+                "or split the search"
+            )
             raise SearchProblem("search.too_complex", "query", cause, "too-costly")
         return look_up(kind, name) if is_client_id(name) else name
 

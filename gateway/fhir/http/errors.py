@@ -68,7 +68,7 @@ def to_problem(error: Exception) -> FhirProblem:  # noqa: PLR0911 - one branch p
                 "the search exceeded its time limit",
                 "http.query",
                 code="too-costly",
-                fix="narrow it by patient, code or _lastUpdated, or add _total=none",
+                fix="narrow the search by patient, code or _lastUpdated, or add _total=none",
             )
         case InvalidMessage():
             return _with_expression(from_invalid(error))
@@ -110,7 +110,7 @@ _READS: Final[Mapping[type[ReadError], tuple[int, IssueType, str, str]]] = Mappi
             422,
             "processing",
             "the stored content of this record cannot be read",
-            "ask the organization that wrote it to correct it",
+            "ask the organization that wrote the record to correct it",
         ),
     }
 )
@@ -129,7 +129,7 @@ def denied(decision: Decision, expression: str = "http.id") -> FhirProblem:
         Issue(
             "suppressed",
             f"consent.{each.effect}",
-            "this active consent was considered",
+            "this active consent was considered in the access decision",
             (f"Consent/{consent_id(each.consent)}",),
             severity="information",
         )

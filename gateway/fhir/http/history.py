@@ -143,7 +143,7 @@ async def _opened(
 
 def _time(state: StateReader, record: bytes, version: int) -> int:
     entry = queries.record_version(state, record, version)
-    assert entry is not None, "the ledger keeps every version"
+    assert entry is not None, "a version of the record is missing from the ledger"
     return entry.timestamp_ms
 
 

@@ -205,9 +205,9 @@ def _named(
 
 def _ledger_resource(resource: Resource) -> LedgerResource:
     meta = resource["meta"]
-    assert isinstance(meta, dict), "ledger resources always have meta"
+    assert isinstance(meta, dict), "a resource built from the ledger must have meta"
     updated_ms = to_milliseconds(str(meta["lastUpdated"]))
-    assert updated_ms is not None, "lastUpdated is a valid instant"
+    assert updated_ms is not None, "meta.lastUpdated must be a valid instant"
     return LedgerResource(resource, int(str(meta["versionId"])), updated_ms)
 
 
@@ -267,7 +267,7 @@ def requested_consent(context: RequestContext, request: AccessRequest) -> Ledger
     with context.call.backend.store.snapshot() as snapshot:
         state = DecodedState(snapshot)
         entry = ACCESS_REQUEST.get(state, request.request)
-        assert entry is not None, "the request was committed"
+        assert entry is not None, "a committed access request is missing from the state"
         return _ledger_resource(_ResourceBuilder(context, state).request(request.request, entry))
 
 
@@ -391,7 +391,7 @@ def _time_of(query: Query) -> tuple[int, int | None]:
         if not isinstance(each, Filter) or each.parameter.name != "date" or len(each.operands) > 1:
             continue
         for operand in each.operands:
-            assert isinstance(operand, DateOperand), "the parameter is a date"
+            assert isinstance(operand, DateOperand), "a date parameter must have date operands"
             if operand.prefix in {"eq", "ap", "ge", "gt", "sa"}:
                 from_ms = max(from_ms, operand.range.low)
             if operand.prefix in {"eq", "ap", "le", "lt", "eb"}:

@@ -55,7 +55,7 @@ async def as_updates(context: RequestContext, entries: Sequence[Entry]) -> Seque
 def _target(entry: Entry, request: Request, found: Mapping[Lookup, Sequence[str]]) -> str:
     if request.id is not None:
         return request.id
-    assert request.query is not None, "a patch has an id or a condition"
+    assert request.query is not None, "a patch must have an id or a condition"
     ids, place = found[Lookup(request.type, request.query)], entry.request_expression("url")
     if not ids:
         raise problem(404, "condition.none", "no resource matches the condition", place)

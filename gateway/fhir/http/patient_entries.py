@@ -150,7 +150,7 @@ class PatientEntries:
         if known is None or known.version != version:
             raise Busy("patient.not_indexed", "the Patient's current version is not indexed yet")
         request = step.entry.request
-        assert request is not None, "a step has a request"
+        assert request is not None, "a validated bundle entry must have a request"
         try:
             self._gateway.known_patients.check_matches_record(
                 record, person, correcting=request.if_match is not None
@@ -182,7 +182,7 @@ class PatientEntries:
             raise problem(
                 412,
                 "reference.not_identifying",
-                "the condition does not identify a patient",
+                "the conditional reference does not identify a patient",
                 f"{entry.resource_expression}.{each.expression.partition('.')[2]}",
                 fix=(
                     "refer to the patient by id, or by patient number as "

@@ -60,7 +60,7 @@ async def search_compartment(context: RequestContext) -> Resource:
         types = types or searchable_types(context, "patient")
     name = _patient_parameter(types[0]) if len(types) == 1 else "patient"
     if not all(find_parameter(each, name) for each in types):
-        text = "this type cannot be searched in a patient compartment, or not together with others"
+        text = "a requested type cannot be searched by patient, or must be searched by itself"
         raise problem(400, "search.unsupported", text, "http.type", code="not-supported")
     patient = arguments["id"] if name == "_id" else f"Patient/{arguments['id']}"
     return await search(context, types, [(name, patient), *pairs])

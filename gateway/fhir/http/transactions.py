@@ -81,7 +81,7 @@ class TransactionWriter:
         without writing it. Raises `FhirProblem` for the same reasons as `execute`."""
         found = await match_conditions(self._exchange, lookups(self._entries))
         _, (change,), _ = await self._exchange.in_thread(lambda: self._compose(found))
-        assert change.destination is not None, "the entry creates a resource"
+        assert change.destination is not None, "a created resource must have a destination"
         return change.destination
 
     async def execute(self) -> list[StepResult]:
@@ -213,7 +213,7 @@ class TransactionWriter:
     def _check_put_creates(self, step: Step) -> None:
         """Rejects a PUT of a new resource if it has If-Match or duplicates a stored resource."""
         request, place = step.entry.request, step.entry.request_expression
-        assert request is not None, "a step has a request"
+        assert request is not None, "a validated bundle entry must have a request"
         if request.new_client_id is not None:
             if client_ids.exists(self._gateway, step.type, request.new_client_id):
                 raise Rejected(VERSION_CONFLICT, "record")
@@ -231,8 +231,8 @@ class TransactionWriter:
             )
 
     def _creation(self, step: Step, chosen: Mapping[bytes, bytes | None]) -> _Change:
-        assert step.id is not None, "a new resource has an id"
-        assert step.resource is not None, "a new resource has content"
+        assert step.id is not None, "a new resource must have an id"
+        assert step.resource is not None, "a new resource must have content"
         record = bytes.fromhex(step.id)
         destination = Destination(owner_of(record), chosen[record])
         return _Change(step, record, 1, destination, canonical(step.resource))
@@ -250,30 +250,30 @@ class TransactionWriter:
                 )
             return None
         request = step.entry.request
-        assert request is not None, "a step has a request"
+        assert request is not None, "a validated bundle entry must have a request"
         if request.if_match is not None and request.if_match != entry.version:
             raise problem(
                 412,
                 "record.other_version",
                 "the resource has changed since the version in If-Match",
                 step.entry.request_expression("ifMatch"),
-                fix="read it again and apply your change to the current version",
+                fix="read the resource again and apply your change to the current version",
             )
         if request.based_on not in {None, entry.version}:
             raise Rejected(VERSION_CONFLICT, "version")
         if step.action == "delete":
             return _Change(step, record, entry.version + 1, None, b"")
-        assert step.resource is not None, "an update has content"
+        assert step.resource is not None, "an update must have content"
         self._patients.check_update(step, record, entry.version)
         target = target_of(state, record)
-        assert target is not None, "the record exists in the state"
+        assert target is not None, "a committed record is missing from the state"
         destination = Destination(owner_of(record), target.category)
         return _Change(step, record, entry.version + 1, destination, canonical(step.resource))
 
     def _existing_record(self, state: DecodedState, step: Step) -> tuple[bytes, RecordEntry]:
         """Returns the id and ledger entry of the record that `step` updates or deletes. Raises
         `FhirProblem` unless it exists and our organization wrote it."""
-        assert step.id is not None, "an update or delete has a target"
+        assert step.id is not None, "an update or delete must have a resource id"
         record = self._record_of(step)
         entry = None if record is None else queries.record(state, record)
         url = step.entry.request_expression("url")
@@ -358,8 +358,8 @@ class TransactionWriter:
         item: list[IndexItem] = []
         for each in written:
             target, resource = targets[each.record], each.step.resource
-            assert target is not None, "the record was committed"
-            assert resource is not None, "a written record has content"
+            assert target is not None, "a committed record is missing from the state"
+            assert resource is not None, "a written resource must have content"
             item.append(
                 IndexItem(
                     each.record, each.version, target.category, target.author, updated_ms, resource
@@ -393,7 +393,7 @@ def _add(draft: Draft, change: _Change) -> None:
 
 def _time_of(context: RequestContext, height: int) -> int:
     block = context.call.backend.store.block(height)
-    assert block is not None, "a committed height has a block"
+    assert block is not None, "a committed block is missing from the store"
     return block.header.timestamp_ms
 
 

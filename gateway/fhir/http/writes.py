@@ -165,10 +165,10 @@ async def _answer(context: RequestContext, result: StepResult) -> web.Response:
 
 def representation(result: StepResult) -> Resource:
     """Returns the written resource as a read would return it."""
-    assert result.resource is not None, "a written resource has content"
-    assert result.fhir_id is not None, "a written resource has an id"
-    assert result.version is not None, "a written resource has a version"
-    assert result.updated_ms is not None, "a written resource has a timestamp"
+    assert result.resource is not None, "a written resource must have content"
+    assert result.fhir_id is not None, "a written resource must have an id"
+    assert result.version is not None, "a written resource must have a version"
+    assert result.updated_ms is not None, "a written resource must have a timestamp"
     request = result.step.entry.request
     fhir_id = request.own_id if request and request.own_id else result.fhir_id
     return with_server_elements(result.resource, fhir_id, result.version, result.updated_ms)
@@ -177,7 +177,7 @@ def representation(result: StepResult) -> Resource:
 async def _existing(context: RequestContext, result: StepResult) -> web.Response:
     """Responds with 200 to a conditional create that found a match (FHIR R4 §3.1.0.8.1). The body
     has the existing resource only if the token may read or search its type."""
-    assert result.fhir_id is not None, "a match has an id"
+    assert result.fhir_id is not None, "a matched resource must have an id"
     may_see = any(context.may(each, result.step.type) for each in "rs")
     if context.prefer.returns == "minimal" or not may_see:
         url = f"{context.base}/{result.step.type}/{result.fhir_id}"

@@ -79,7 +79,10 @@ class Statements:
         """Adds `parts` to the query's complexity. Raises `SearchProblem` above `PARTS_MAX`."""
         self._parts += parts
         if self._parts > PARTS_MAX:
-            cause = "too many values and chains; split the query into several searches"
+            cause = (
+                "the search has too many values and chained parameters; split the query into "
+                "several searches"
+            )
             raise SearchProblem("search.too_complex", "query", cause, "too-costly")
 
     def permits(self, alias: str) -> str:

@@ -115,7 +115,7 @@ class SingleWrite(Entry):
 
     @property
     def resource_expression(self) -> str:
-        assert self.request is not None, "a write has a request"
+        assert self.request is not None, "a validated bundle entry must have a request"
         return self.request.type
 
     def request_expression(self, element: str) -> str:
@@ -238,7 +238,7 @@ def _repeated_urls(entries: Sequence[Entry]) -> Iterator[Issue]:
 
 
 def _entry(value: Value, index: int) -> Entry:
-    assert isinstance(value, dict), "the envelope was validated"
+    assert isinstance(value, dict), "a validated bundle entry must be an object"
     place = f"Bundle.entry[{index}]"
     full_url = value.get("fullUrl")
     resource = value.get("resource")
@@ -273,7 +273,10 @@ def _envelope_issues(entry: Resource, place: str) -> Iterator[Issue]:
     for name in ("response", "search"):
         if name in entry:
             yield _issue(
-                "invariant", f"bundle.{name}", "not allowed in a request", f"{place}.{name}"
+                "invariant",
+                f"bundle.{name}",
+                "a request Bundle cannot have this element",
+                f"{place}.{name}",
             )
     full_url = entry.get("fullUrl")
     if isinstance(full_url, str) and (
@@ -368,7 +371,9 @@ def _wrong_url(place: str) -> Issue:
 
 
 def _unexpected(place: str) -> Issue:
-    return _issue("business-rule", "bundle.wrong_condition", "not allowed for this method", place)
+    return _issue(
+        "business-rule", "bundle.wrong_condition", "this method takes no such condition", place
+    )
 
 
 def _issue(code: IssueType, reason: str, text: str, place: str) -> Issue:

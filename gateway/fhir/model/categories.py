@@ -68,7 +68,7 @@ def categories(
                 "binary.several_categories",
                 "this Binary is attached to resources in different categories",
                 step.entry.resource_expression,
-                fix="set its securityContext to one of them",
+                fix="set the Binary's securityContext to one of those resources",
             )
         found[binary] = next(iter(followed), None)
     drugs: dict[bytes, set[bytes | None]] = {

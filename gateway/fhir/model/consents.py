@@ -234,7 +234,11 @@ class _ConsentReader:
                 self.add_issue(place, "the ledger cannot store this element")
         text = self._resource.get("text")
         if isinstance(text, dict) and text.get("status") not in {"generated", "empty"}:
-            self.add_issue("Consent.text", "the ledger cannot store a narrative with extra content")
+            self.add_issue(
+                "Consent.text",
+                "the ledger cannot store a narrative; omit it, or use the status generated or "
+                "empty",
+            )
         if not _has_code(self._resource.get("scope"), SCOPE, {_PRIVACY}):
             self.add_issue("Consent.scope", f"expected {_PRIVACY} from {SCOPE}")
         self._policy()
@@ -434,5 +438,5 @@ def end_of(value: Value, zone: tzinfo = UTC) -> int | None:
 
 def _range(text: str, zone: tzinfo) -> DateRange:
     found = parse_date(text, zone)
-    assert found is not None, "the resource was validated"
+    assert found is not None, "a validated resource must have valid dates"
     return found

@@ -73,13 +73,13 @@ class _Node:
     def items(self, element: Element) -> list[tuple[Value, Value]]:
         """Returns (value, extras) for each repetition of a child element. The extras are a
         primitive's id and extensions, from the JSON field with a leading underscore."""
-        assert isinstance(self.value, dict), "only objects have elements"
+        assert isinstance(self.value, dict), "only a JSON object has child elements"
         values, extras = (_listed(self.value.get(at + element.name)) for at in ("", "_"))
         return list(zip_longest(values, extras))
 
     def store(self, element: Element, items: list[tuple[Value, Value]]) -> None:
         """Replaces a child element's content with the given (value, extras) pairs."""
-        assert isinstance(self.value, dict), "only objects have elements"
+        assert isinstance(self.value, dict), "only a JSON object has child elements"
         for column, name in enumerate((element.name, f"_{element.name}")):
             values = [each[column] for each in items]
             if all(each is None for each in values):

@@ -157,7 +157,7 @@ class FhirProblem(Exception):  # noqa: N818 - named like the API's `Problem`
     def __init__(
         self, status: int, *issues: Issue, headers: Mapping[str, str] | None = None
     ) -> None:
-        assert issues, "a problem has at least one issue"
+        assert issues, "an OperationOutcome needs at least one issue"
         super().__init__(issues[0].reason)
         self.status = status
         self.issues = issues[:ISSUES_MAX]

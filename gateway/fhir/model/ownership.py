@@ -164,7 +164,7 @@ class Ownership:
 
     def _read(self, index: int) -> None:
         entry, evidence = self._written[index], _Evidence()
-        assert entry.resource is not None, "a written entry has a resource"
+        assert entry.resource is not None, "an entry that writes must have a resource"
         for path, mention, is_subject in _mentions(entry.resource):
             where = f"{entry.resource_expression}.{path}"
             found = self._mentioned(entry, mention, where)
@@ -331,14 +331,14 @@ def _is_shared(entry: Entry) -> bool:
     """Returns whether the entry is a PUT or conditional create of a type that patients can
     share."""
     request = entry.request
-    assert request is not None, "entries without a request are rejected earlier"
+    assert request is not None, "a validated bundle entry must have a request"
     findable = request.if_none_exist is not None or request.method == "PUT"
     return findable and _type(entry) in SHAREABLE_TYPES
 
 
 def _no_patient(where: str) -> FhirProblem:
     cause = "cannot determine which patient on this server the resource is about"
-    fix = "set its subject to the Patient, by id or by patient number"
+    fix = "set the resource's subject to the Patient, by id or by patient number"
     return FhirProblem(400, Issue("business-rule", "bundle.no_patient", cause, (where,), fix))
 
 
@@ -348,6 +348,6 @@ def _several(where: str) -> FhirProblem:
 
 
 def _owner_changed(where: str) -> FhirProblem:
-    cause = "an update cannot move a resource to a different patient or out of the organization"
+    cause = "an update cannot change which patient or organization a resource belongs to"
     fix = "create a new resource for this patient"
     return problem(422, "record.owner_changed", cause, where, code="business-rule", fix=fix)

@@ -60,7 +60,7 @@ def _copy(value: Value) -> Value:
 
 
 def _applied(resource: Value, patch: Value) -> Value:
-    assert isinstance(resource, dict), "a resource is an object"
+    assert isinstance(resource, dict), "a resource must be a JSON object"
     match patch:
         case list():
             return _json_patch(resource, _operations(patch))

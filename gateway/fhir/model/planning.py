@@ -84,7 +84,7 @@ def lookups(entries: Sequence[Entry]) -> tuple[Lookup, ...]:
         raise problem(
             413,
             "bundle.too_many_conditions",
-            f"the limit is {LOOKUPS_MAX} conditions",
+            f"a Bundle can have at most {LOOKUPS_MAX} conditions",
             "Bundle.entry",
         )
     return tuple(found)
@@ -149,7 +149,7 @@ class _Planning:
 
     def resolve(self, entry: Entry) -> tuple[Action, str | None]:
         request = entry.request
-        assert request is not None, "entries without a request are rejected earlier"
+        assert request is not None, "a validated bundle entry must have a request"
         if request.is_read:
             return "read", request.id
         if request.method == "POST" or (
@@ -164,7 +164,7 @@ class _Planning:
         action: Action = "update" if request.method == "PUT" else "delete"
         if request.id is not None:
             return action, request.id
-        assert request.query is not None, "a request has an id or a condition"
+        assert request.query is not None, "a request must have an id or a condition"
         existing_id = self.one(request.type, request.query, entry.request_expression("url"))
         if existing_id is None and action == "update":
             return "create", None
@@ -386,5 +386,5 @@ def _method(entry: Entry) -> str:
 
 def _repeated(place: str) -> Issue:
     return Issue(
-        "duplicate", "bundle.repeated_target", "another entry has the same target", (place,)
+        "duplicate", "bundle.repeated_target", "another entry writes the same resource", (place,)
     )

@@ -132,7 +132,7 @@ def rewrite(resource: Resource, path: str, replace: Replace) -> tuple[Resource, 
     `path` is the resource's FHIRPath, for error locations. The original is not modified.
     """
     definition = resource_definition(str(resource.get("resourceType")))
-    assert definition is not None, "the resource was validated"
+    assert definition is not None, "a validated resource must have a known type"
     work = _Rewriting(replace)
     value = work.object(resource, definition, path)
     assert isinstance(value, dict)

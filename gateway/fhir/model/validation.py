@@ -321,7 +321,10 @@ class _Walk:
         values = owner.get(element.name)
         if isinstance(values, list) and len(values) != len(member):
             self._report(
-                "structure", "fhir.uneven_arrays", "must be as long as the value array", path
+                "structure",
+                "fhir.uneven_arrays",
+                "an array of extensions must be as long as its array of values",
+                path,
             )
         for index, item in enumerate(member):
             if item is not None:
@@ -371,7 +374,7 @@ class _Walk:
                 self._report(
                     "structure",
                     "fhir.several_choices",
-                    "only one type is allowed",
+                    "a choice element can have only one type",
                     f"{path}.{choice}",
                 )
         for choice in sorted(definition.required_choices - chosen.keys()):

@@ -102,7 +102,7 @@ def _is_captured_elsewhere(context: EventContext) -> bool:
     state, facts = context.state, facts_of(context.action)
     for _, found in state.scan(EVENT_NUMBER.prefix_for(_own_key(context.action)), EVENT_NUMBER):
         entry = EVENT.get(state, found.number)
-        assert entry is not None, "the index names events that exist"
+        assert entry is not None, "an indexed event is missing from the state"
         if entry.binding and entry.error is None and entry.facts == facts:
             return True
     return False

@@ -125,7 +125,7 @@ def _loose_in(holding: HoldingEntry | None) -> int:
 
 def _shrink(context: EventContext, item_class: str, pieces: Tally, loose: Tally) -> None:
     lot = lot_of(context.state, item_class)
-    assert lot is not None, "commissioned packs have a lot"
+    assert lot is not None, "a commissioned pack's lot is missing from the state"
     count = 0 if lot.amount is None else millionths(lot.amount)
     amount = amount_of(count - loose.amounts.get(item_class, 0), lot.unit or "")
     shrunk = replace(
@@ -223,7 +223,7 @@ class _Commissioner:
         context = self._context
         item_class = class_of(gtin, context.action.lot)
         lot, product = self._open(item_class), product_of(context.state, item_class)
-        assert product is not None, "`_open` has looked it up"
+        assert product is not None, "a lot's product is missing from the state"
         if product.packs_expire and (context.action.lot is None or lot.expires_ms is None):
             raise Rejected("supply.no_expiry", "lot")
         history = History((context.number,), 0)

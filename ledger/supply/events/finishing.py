@@ -167,7 +167,7 @@ def _has_to_wait(
     if entry.packed is None and entry.shipment is None:
         return False
     found = custody_of(context.state, item)
-    assert found is not None, "the caller has read it"
+    assert found is not None, "an item's custody entry is missing from the state"
     is_present = found.status == "active" or found.outermost in finished
     return is_present and found.custodian == context.organization
 

@@ -91,7 +91,7 @@ class Observer:
         if not self._party:
             raise Rejected("supply.in_transit")
         shipment = SHIPMENT.get(context.state, outer.shipment)
-        assert shipment is not None, "items in transit are in a shipment"
+        assert shipment is not None, "an item in transit has no shipment"
         if context.organization not in {shipment.sender, shipment.receiver}:
             raise Rejected("supply.not_custodian")
 

@@ -125,7 +125,7 @@ class Arrivals:
                 amount_of(part, entry.amount.unit),
                 amount_of(there - part, entry.amount.unit),
             )
-            assert taken is not None, "`part` is positive"
+            assert taken is not None, "the received amount must be positive"
             arrival.loose.add_amount(item_class, taken)
             state.write(key, SHIPMENT_LOOSE, None if left is None else LooseEntry(left))
             found += part
@@ -194,14 +194,14 @@ def return_all(context: EventContext, number: int, receipt: int) -> None:
     context.moves.carry(carried, context.organization, way)
     context.moves.move_loose(loose, context.organization, way)
     for content in loose.contents():
-        assert content.amount is not None, "`loose` has amounts only"
+        assert content.amount is not None, "unpacked bulk goods must have an amount"
         state_key = SHIPMENT_LOOSE.key(receiver, content.item_class, number)
         there, still = context.state.read(state_key, SHIPMENT_LOOSE), Tally()
         still.add_amount(content.item_class, content.amount)
         if there is not None:
             still.add_amount(content.item_class, there.amount)
         amount = amount_of(still.amounts[content.item_class], content.amount.unit)
-        assert amount is not None, "the sum is positive"
+        assert amount is not None, "the amount still in transit must be positive"
         context.state.write(state_key, SHIPMENT_LOOSE, LooseEntry(amount))
     is_open = Tally(shipment.open)
     is_open.add(carried.contents())

@@ -61,7 +61,7 @@ def ship(context: EventContext) -> None:
 def _open(context: EventContext, receiver: str, count: int, carried: Tally, loose: Tally) -> None:
     number, state = context.number, context.state
     for quantity in loose.contents():
-        assert quantity.amount is not None, "`loose` has amounts only"
+        assert quantity.amount is not None, "unpacked bulk goods must have an amount"
         state_key = SHIPMENT_LOOSE.key(receiver, quantity.item_class, number)
         state.write(state_key, SHIPMENT_LOOSE, LooseEntry(quantity.amount))
     carried.add(loose.contents())
@@ -86,7 +86,7 @@ def _open(context: EventContext, receiver: str, count: int, carried: Tally, loos
 def read_shipment(state: Overlay, number: int) -> ShipmentEntry:
     """Returns a shipment that is known to exist."""
     shipment = SHIPMENT.get(state, number)
-    assert shipment is not None, "items in transit are in a shipment"
+    assert shipment is not None, "an item in transit has no shipment"
     return shipment
 
 

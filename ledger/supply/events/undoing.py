@@ -44,7 +44,7 @@ def undo(context: EventContext) -> int | None:
             return None
         raise Rejected("supply.unknown_event", "event")
     entry = EVENT.get(context.state, number.number)
-    assert entry is not None, "the index names events that exist"
+    assert entry is not None, "an indexed event is missing from the state"
     _check(context, entry)
     EVENT.put(context.state, number.number, entry=replace(entry, error=context.number))
     if entry.binding:
@@ -88,7 +88,7 @@ class _Guard:
         found = self._reversed.get(number)
         if found is None:
             entry = EVENT.get(self._context.state, number)
-            assert entry is not None, "histories name events"
+            assert entry is not None, "an event in an item's history is missing"
             found = self._reversed[number] = entry.error is not None
         return found
 

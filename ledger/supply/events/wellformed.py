@@ -52,7 +52,9 @@ def check_capture(action: SupplyCapture, field: str) -> None:
     for index, reading in enumerate(action.readings):
         if reading.to_ms < reading.from_ms or reading.max_mc < reading.min_mc:
             raise InvalidMessage(
-                "action.empty_period", f"{field}.readings[{index}]", "ends before it starts"
+                "action.empty_period",
+                f"{field}.readings[{index}]",
+                "the time or temperature range is reversed",
             )
 
 
@@ -75,7 +77,9 @@ def _check_kind(action: SupplyCapture, field: str) -> None:
     transforms = action.kind == "transformation"
     if transforms != (action.action is None):
         raise InvalidMessage(
-            "capture.unclear_action", f"{field}.action", "required except in transformations"
+            "capture.unclear_action",
+            f"{field}.action",
+            "every event except a transformation needs an action, and a transformation has none",
         )
     if not transforms and (action.outputs or action.output_quantities):
         raise InvalidMessage("capture.unfit_field", f"{field}.outputs", "only for transformations")
@@ -100,7 +104,9 @@ def _check_groups(groups: ItemGroups, field: str) -> int:
     """Checks that item names are valid, sorted and unique, and returns the number of items."""
     stems = [group.stem for group in groups]
     if stems != sorted(set(stems)):
-        raise InvalidMessage("action.not_in_order", field, "stems are unsorted or repeated")
+        raise InvalidMessage(
+            "action.not_in_order", field, "the item name prefixes (stems) are unsorted or repeated"
+        )
     for index, group in enumerate(groups):
         _check_group(group, f"{field}[{index}]")
     if stems and not stems[0]:
@@ -115,7 +121,11 @@ def _check_group(group: ItemGroup, field: str) -> None:
     if not group.stem:
         return
     if any("/" in name for name in names):
-        raise InvalidMessage("capture.unclear_item", f"{field}.names", "a name contains a slash")
+        raise InvalidMessage(
+            "capture.unclear_item",
+            f"{field}.names",
+            "a name in a group with a common prefix must not contain a slash",
+        )
     if group.stem.startswith(_TRADE_ITEM) and _PACKS.match(group.stem) is None:
         raise InvalidMessage("capture.unclear_item", f"{field}.stem", "01/GTIN/21")
     if len(group.stem) + 1 + max(map(len, names)) > ITEM_BYTES_MAX:
@@ -128,7 +138,11 @@ def _check_stemless(group: ItemGroup, stems: set[str], field: str) -> None:
         _check_item(name, path)
         stem, slash, _ = name.rpartition("/")
         if slash and stem in stems:
-            raise InvalidMessage("capture.unclear_item", path, "must be listed under its stem")
+            raise InvalidMessage(
+                "capture.unclear_item",
+                path,
+                "the item must be listed in the group that has its prefix",
+            )
 
 
 def _check_item(item: str, field: str) -> None:

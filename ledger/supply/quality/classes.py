@@ -31,7 +31,7 @@ def lot_or_new(request: Request, item_class: str) -> LotEntry:
     if entry is not None:
         return entry
     gtin = gtin_of(item_class)
-    assert gtin is not None, "the caller has looked up the manufacturer"
+    assert gtin is not None, "a lot or product name must contain a GTIN"
     return LotEntry(gtin, None, None, 0, None, 0, (), NO_HISTORY)
 
 
@@ -41,7 +41,7 @@ def recall_class(request: Request, item_class: str, recall: SupplyId, field: str
     if is_product(item_class):
         key = PRODUCT.key(item_class.removeprefix("01/"))
         product = request.state.read(key, PRODUCT)
-        assert product is not None, "the caller has looked up the manufacturer"
+        assert product is not None, "the product must be registered before this call"
         recalls = with_recall(request.state, product.recalls, recalled, opener, field)
         request.state.write(key, PRODUCT, replace(product, recalls=recalls))
     else:
@@ -63,7 +63,7 @@ def change_holds(request: Request, item_class: str, *, bit: int, held: bool) -> 
     if is_product(item_class):
         key = PRODUCT.key(item_class.removeprefix("01/"))
         product = request.state.read(key, PRODUCT)
-        assert product is not None, "the caller has looked up the manufacturer"
+        assert product is not None, "the product must be registered before this call"
         holds = _with_bit(product.holds, bit, held=held)
         request.state.write(key, PRODUCT, replace(product, holds=holds))
     else:

@@ -35,7 +35,7 @@ QUALITY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
                 "place a quarantine. Only a person at that organization or a regulator can lift "
                 "it."
             ),
-            "Send the transaction as one of these principals.",
+            "Send the transaction as a principal with that role.",
         ),
         "quarantine.unknown": Explanation(
             "The organization has not quarantined this item, lot or product.",
@@ -54,7 +54,7 @@ QUALITY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
                 "can open a recall, and only that organization or a regulator can close it. Any "
                 "staff except devices can acknowledge it."
             ),
-            "Send the transaction as one of these principals.",
+            "Send the transaction as a principal with that role.",
         ),
         "recall.too_many": Explanation(
             (
@@ -63,7 +63,7 @@ QUALITY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             ),
             (
                 "Lift a recall that was a mistake or is redundant. If a derived lot is at the "
-                "limit, recall only the goods themselves for now (--no-outcomes)."
+                "limit, recall only the original goods for now (--no-outcomes)."
             ),
         ),
         "recall.unknown": Explanation("No recall has this id.", "Check the id."),
@@ -75,7 +75,7 @@ QUALITY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
                 "Only an organization's administrators, auditors, clinicians and services can "
                 "report suspect items."
             ),
-            "Send the transaction as one of these principals.",
+            "Send the transaction as a principal with that role.",
         ),
         "verification.answered": Explanation(
             "The manufacturer has already responded to this request.",
@@ -96,7 +96,7 @@ QUALITY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
                 "Only staff other than devices can request a verification, and only the "
                 "manufacturer's staff can respond."
             ),
-            "Send the transaction as one of these principals.",
+            "Send the transaction as a principal with that role.",
         ),
         "verification.not_quality_unit": Explanation(
             "Only an administrator or auditor of the manufacturer can clear a suspect item.",

@@ -66,7 +66,7 @@ def _is_signed(context: EventContext, reading: Reading) -> bool:
     """Returns True if the device, or a service of its organization, signed the reading."""
     request, device = context.request, reading.device
     principal = None if device is None else PRINCIPAL.get(context.state, device)
-    assert principal is not None, "attached devices are enrolled"
+    assert principal is not None, "an attached device is not an enrolled principal"
     serves = request.principal.kind == "service"
     return request.sender == device or (serves and principal.organization == context.organization)
 
@@ -138,7 +138,7 @@ def take(state: Overlay, item: str, reading: Reading) -> None:
     """Applies a reading from a device attached to `item`. An instantaneous reading that is out of
     range counts for the whole time since the previous report."""
     entry, container = item_of(state, item), container_of(state, item)
-    assert entry is not None, "devices are attached to known items"
+    assert entry is not None, "the item that a device is attached to is missing"
     limits = limits_of(state, entry, container)
     reported_ms = container.reported_ms
     measured = replace(container, reported_ms=max(reported_ms or 0, reading.to_ms))
@@ -180,7 +180,7 @@ def _hold_if_exceeded(
     since_ms: int,
 ) -> None:
     custody, container = custody_of(state, item), container_of(state, item)
-    assert custody is not None, "the caller has read the item"
+    assert custody is not None, "an item's custody entry is missing from the state"
     around_ms = custody.exposure_ms - custody.entry.exposure_ms
     exposure_ms = around_ms + (worst_of(custody.entry, container) or 0)
     if gap or (outside and exposure_ms > limits.excursion_ms_max):
@@ -203,7 +203,7 @@ def check_reporting_gap(state: Overlay, item: str, now_ms: int) -> None:
         return
     limits = limits_of(state, entry, container)
     if limits is not None and _is_gap(limits, container.reported_ms, now_ms):
-        assert container.reported_ms is not None, "`attach` sets it"
+        assert container.reported_ms is not None, "a monitored container must have a report time"
         since_ms = container.reported_ms
         silent = Reading(container.devices[0], since_ms, now_ms, limits.low_mc, limits.high_mc)
         _hold_if_exceeded(state, item, silent, limits, outside=False, gap=True, since_ms=since_ms)
@@ -243,7 +243,7 @@ def _raise_worst(state: Overlay, entry: ItemEntry, container: ContainerEntry) ->
     while entry.packed is not None:
         parent = entry.packed.container
         around, outer = container_of(state, parent), item_of(state, parent)
-        assert outer is not None, "containers are commissioned"
+        assert outer is not None, "an item's container is missing from the state"
         more_ms = worst_ms - entry.packed.exposure_ms
         if more_ms <= around.worst_ms:
             return

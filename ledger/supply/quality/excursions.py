@@ -55,7 +55,7 @@ def _reset_exposure(request: Request, item: str) -> None:
     """Resets the time out of range of an item and its contents. A non-empty container keeps its
     value, which its contents depend on, and stores it as their new baseline (`cleared_ms`)."""
     entry = item_of(request.state, item)
-    assert entry is not None, "the caller has read the item"
+    assert entry is not None, "the item must exist in the state before this call"
     container = CONTAINER.get(request.state, item)
     if container is None or is_empty(container):
         request.state.write(ITEM.key(item), ITEM, replace(entry, exposure_ms=0))

@@ -47,20 +47,20 @@ def check_bits(bits: int, field: str = "") -> None:
 def place_hold(state: Overlay, item: Item, bit: int) -> None:
     """Sets a quality hold on a known item. `bit` is one of the `HELD_…` constants."""
     entry = item_of(state, item)
-    assert entry is not None, "the caller has checked"
+    assert entry is not None, "the item must exist in the state before this call"
     _set(state, item, entry.holds | bit)
 
 
 def lift_hold(state: Overlay, item: Item, bit: int) -> None:
     """Lifts a quality hold from a known item. Holds on its containers still apply."""
     entry = item_of(state, item)
-    assert entry is not None, "the caller has checked"
+    assert entry is not None, "the item must exist in the state before this call"
     _set(state, item, entry.holds & ~bit)
 
 
 def _set(state: Overlay, item: Item, holds: int) -> None:
     entry = item_of(state, item)
-    assert entry is not None, "the caller has checked"
+    assert entry is not None, "the item must exist in the state before this call"
     # The item and the counts in all of its containers must change together.
     state.write(ITEM.key(item), ITEM, replace(entry, holds=holds))
     change = int(holds != 0) - int(entry.holds != 0)
@@ -70,7 +70,7 @@ def _set(state: Overlay, item: Item, holds: int) -> None:
         counted = replace(container, held=container.held + change)
         CONTAINER.put(state, parent, entry=counted)
         outer = item_of(state, parent)
-        assert outer is not None, "containers are commissioned"
+        assert outer is not None, "an item's container is missing from the state"
         entry = outer
 
 

@@ -98,7 +98,7 @@ def _follow(state: Overlay, recall: bytes, entry: RecallEntry, ahead: Ahead) -> 
         if position == covered:
             return replace(entry, covered=covered, ahead=None)
         source = RECALL_COVERED.get(state, recall, position)
-        assert source is not None, "positions are filled in order"
+        assert source is not None, "a recall's list of covered lots has a gap"
         found = next_outcome(state, _links_of(source), outcome)
         if found is None:
             position, outcome = position + 1, ""
@@ -107,7 +107,7 @@ def _follow(state: Overlay, recall: bytes, entry: RecallEntry, ahead: Ahead) -> 
         if is_made and not _is_covered(state, outcome, recall):
             origin = source.source or source.item_class
             lot = lot_of(state, outcome)
-            assert lot is not None, "transformations write the lots that they make"
+            assert lot is not None, "a derived lot is missing from the state"
             recalled = Recalled(recall, origin)
             recalls = with_recall(state, lot.recalls, recalled, entry.organization, "scope")
             LOT.put(state, outcome, entry=replace(lot, recalls=recalls))

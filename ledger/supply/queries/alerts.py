@@ -161,7 +161,7 @@ def _shipments(view: _View, prefix: bytes, after: bytes) -> _Found:
     for key, _ in view.state.scan(prefix, after):
         number = int.from_bytes(key[len(prefix) :], "big")
         entry = SHIPMENT.get(decoded(view.state), number)
-        assert entry is not None, "the index names shipments that exist"
+        assert entry is not None, "an indexed shipment is missing from the state"
         result = []
         parties = (entry.sender, entry.receiver)
         if entry.due_ms <= view.at_ms:
@@ -210,7 +210,7 @@ def _excursions(view: _View, after: bytes) -> _Found:
         if entry.disposal is None and _is_involved(view, item):
             yield key, (SupplyAlert("excursion", item, entry.since_ms, details),)
         elif entry.disposal == "destroy" and _has(view, item):
-            assert entry.disposed_ms is not None, "decisions have a time"
+            assert entry.disposed_ms is not None, "a decided excursion must have a decision time"
             yield key, (SupplyAlert("excursion.destroy", item, entry.disposed_ms, details),)
         else:
             yield key, ()
@@ -233,7 +233,7 @@ def _verifications(view: _View, after: bytes) -> _Found:
     for key, _ in view.state.scan(prefix, after):
         waiting = key[len(prefix) + TIME_BYTES :]
         entry = VERIFICATION.get(decoded(view.state), waiting)
-        assert entry is not None, "the index names verifications that exist"
+        assert entry is not None, "an indexed verification request is missing"
         details = (entry.item, entry.organization)
         alert = SupplyAlert("verification", waiting.hex(), entry.requested_ms, details)
         yield key, (alert,)

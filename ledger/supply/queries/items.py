@@ -68,7 +68,7 @@ def item(state: StateReader, item: str, now_ms: int) -> ItemView | None:
     receiver = None
     if custody.shipment is not None:
         entry = SHIPMENT.get(reader, custody.shipment)
-        assert entry is not None, "items in transit are in a shipment"
+        assert entry is not None, "an item in transit has no shipment"
         receiver = entry.receiver
     return ItemView(custody, holds_on(reader, custody, now_ms), receiver)
 
@@ -189,7 +189,7 @@ def _shipments(
             break
         number = int.from_bytes(key[-_NUMBER_BYTES:], "big")
         entry = shipment(state, number)
-        assert entry is not None, "indexes name shipments that exist"
+        assert entry is not None, "an indexed shipment is missing from the state"
         found.append((number, entry))
     return tuple(found)
 

@@ -158,6 +158,6 @@ def verifications_open(
     for cursor in islice(merge(*map(cursors, manufacturers)), limit):
         waiting = cursor[TIME_BYTES:]
         entry = verification(state, waiting)
-        assert entry is not None, "the index names requests that exist"
+        assert entry is not None, "an indexed verification request is missing"
         found.append((waiting, entry))
     return tuple(found)

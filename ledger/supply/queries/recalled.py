@@ -156,7 +156,7 @@ def dispensings(
                 return DispensingsPage(tuple(found), cursor)
             number = int.from_bytes(key[len(prefix) :], "big")
             captured, entry = event(state, number), DISPENSING.decode(raw)
-            assert captured is not None, "the index names events that exist"
+            assert captured is not None, "an indexed event is missing from the state"
             found.append(Dispensing(lot, number, captured, entry.pieces, entry.amount))
             cursor = DispensingCursor(position, lot, number)
         cursor = DispensingCursor(position, lot, LAST)

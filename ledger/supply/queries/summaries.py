@@ -143,7 +143,7 @@ def class_reasons(
 def _recalled(state: DecodedState, subject: str, recalls: tuple[Recalled, ...]) -> Iterator[Reason]:
     for recall, source in [(each.recall, each.source) for each in active_recalls(state, recalls)]:
         entry = RECALL.get(state, recall)
-        assert entry is not None, "lots name recalls that exist"
+        assert entry is not None, "a lot's recall is missing from the state"
         yield Reason(
             "recalled",
             subject,
@@ -187,7 +187,7 @@ def _event_reason(state: DecodedState, item: str) -> Reason | None:
     """Returns the latest event that put an item on hold, or None if that event is too old or
     concerned one of its former containers."""
     entry = item_of(state, item)
-    assert entry is not None, "the caller has read the item"
+    assert entry is not None, "the item must exist in the state before this call"
     for number in latest(state, item, entry.history, EVENTS_SHOWN):
         event = EVENT.get(state, number)
         term = None if event is None or not event.binding else adverse_term(event)

@@ -134,7 +134,7 @@ class ReplayGuard:
             raise oauth_error(
                 "assertion_used",
                 "this assertion has already been used",
-                "create a new one with a different jti",
+                "create a new assertion with a different jti",
             )
         if self.budget.available((party,)) < 1:
             raise Busy("auth.busy", "too many sign-ins; reuse each token until it expires", 60)
@@ -230,7 +230,9 @@ def _times(claims: dict[str, Any], now_s: float) -> float:
         raise oauth_error("times", "exp is missing", "set exp to at most five minutes from now")
     if expires_s <= now_s - CLOCK_LEEWAY_S:
         raise oauth_error(
-            "expired", "the assertion has expired", "create a new one, and check the clock"
+            "expired",
+            "the assertion has expired",
+            "create a new assertion, and check the client's clock",
         )
     if expires_s > now_s + ASSERTION_LIFE_S_MAX + CLOCK_LEEWAY_S:
         raise oauth_error(
@@ -241,7 +243,7 @@ def _times(claims: dict[str, Any], now_s: float) -> float:
         raise oauth_error("times", "iat is missing", "set iat to the time of signing")
     for name, time_s in (("iat", issued_s), ("nbf", _time(claims, "nbf"))):
         if time_s is not None and time_s > now_s + CLOCK_LEEWAY_S:
-            raise oauth_error("times", f"{name} is in the future", "check the clock")
+            raise oauth_error("times", f"{name} is in the future", "check the client's clock")
     return issued_s
 
 

@@ -139,7 +139,8 @@ class RegisteredKeys:
                 raise InvalidRegisteredKeys(
                     f"{path} is not named after a principal",
                     fix=(
-                        "rename it to <principal>.jwks.json (32 lowercase hex digits), or remove it"
+                        "rename the file to <principal>.jwks.json (32 lowercase hex digits), or "
+                        "remove it"
                     ),
                 )
         return paths
@@ -187,7 +188,9 @@ def _read(path: Path) -> bytes | None:
         if not stat.S_ISREG(mode):
             raise InvalidMessage("jwks.no_file", "", "not a regular file")
         if mode & _WRITABLE_BY_OTHERS:
-            raise InvalidMessage("jwks.writable", "", "writable by other users; run chmod go-w")
+            raise InvalidMessage(
+                "jwks.writable", "", "the file is writable by other users; run chmod go-w on it"
+            )
         with os.fdopen(descriptor, "rb", closefd=False) as file:
             return file.read(KEY_SET_BYTES_MAX + 1)
     finally:
@@ -266,7 +269,7 @@ def _rsa(jwk: dict[str, Any], field: str) -> RSAPublicKey:
     e = int.from_bytes(from_base64url(jwk.get("e"), f"{field}.e"))
     if not RSA_BITS_MIN <= n.bit_length() <= RSA_BITS_MAX:
         raise InvalidMessage(
-            "jwks.n", f"{field}.n", f"expected {RSA_BITS_MIN} to {RSA_BITS_MAX} bits"
+            "jwks.n", f"{field}.n", f"expected a modulus of {RSA_BITS_MIN} to {RSA_BITS_MAX} bits"
         )
     if not RSA_EXPONENT_MIN <= e <= RSA_EXPONENT_MAX:
         raise InvalidMessage(

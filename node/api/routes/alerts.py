@@ -188,7 +188,7 @@ def _patient_alerts(
     yield PatientAlert(str(action.__struct_config__.tag), patient, subject)
     if isinstance(action, EmergencyOpen):
         opened = emergency(state, subject)
-        assert opened is not None, "a committed emergency is in the state"
+        assert opened is not None, "a committed emergency is missing from the state"
         if in_surge(state, opened):
             yield PatientAlert(SURGE, patient, subject)
 
@@ -197,7 +197,7 @@ def _goods_alerts(
     body: Transaction, indexes: Sequence[int], result: Result, state: StateReader
 ) -> Iterator[Alert]:
     sender = principal(state, body.sender)
-    assert sender is not None, "a committed transaction has a known sender"
+    assert sender is not None, "a committed transaction's sender is unknown"
     actions = {index: decode_action(body.actions[index], f"actions[{index}]") for index in indexes}
     member = sender.organization
     details = _effects_of(actions, member, state) if result.ok else _attempted(actions, result)

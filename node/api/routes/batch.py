@@ -74,7 +74,9 @@ class Frames:
         size = int.from_bytes(self._buffer[self._start : body], "big")
         if size > SUBMISSION_BODY_BYTES_MAX:
             raise InvalidMessage(
-                "batch.frame_too_large", "frame", "the frame's length exceeds the limit"
+                "batch.frame_too_large",
+                "frame",
+                "a transaction in the batch exceeds the size limit",
             )
         if len(self._buffer) < body + size:
             return None
@@ -155,7 +157,9 @@ async def _pump(call: Call, output: _ResponseLines) -> None:
         call.request[HELD].hold(2 * frames.size)  # Decoding needs a second copy.
         await _submit_arrived(call, frames, output)
     if frames.unfinished:
-        raise InvalidMessage("batch.cut_off", "frame", "the stream ends inside a frame")
+        raise InvalidMessage(
+            "batch.cut_off", "frame", "the batch ends in the middle of a transaction"
+        )
 
 
 async def _submit_arrived(call: Call, frames: Frames, output: _ResponseLines) -> None:

@@ -30,7 +30,7 @@ ROUTES: Final = Router()
 @ROUTES.get(
     endpoints.BLOCKS,
     COMMON_DATA,
-    choice("order", ("oldest", "newest"), "oldest", "oldest or newest first"),
+    choice("order", ("oldest", "newest"), "oldest", "whether the oldest or the newest come first"),
     number("from", 0, 2**63 - 1, "the first height; defaults to genesis or the latest block"),
     number("limit", 1, BLOCKS_PAGE_MAX, "the maximum number of blocks on a page", 20),
 )
@@ -94,7 +94,7 @@ async def get_state_entry(call: Call) -> StateEntry:
 def tip_header(store: Store) -> Header:
     """Returns the header of the latest block."""
     tip = store.tip()
-    assert tip is not None, "a running node has a genesis block"
+    assert tip is not None, "the store has no genesis block"
     return tip.header
 
 

@@ -72,7 +72,7 @@ async def get_consent(call: Call) -> ListedConsent:
     endpoints.ACCESSES,
     PATIENT_DATA,
     PATIENT,
-    choice("order", ("oldest", "newest"), "oldest", "oldest or newest first"),
+    choice("order", ("oldest", "newest"), "oldest", "whether the oldest or the newest come first"),
     number("from", 0, ALWAYS.end_ms, "the start time, inclusive (UTC milliseconds)", 0),
     number("until", 0, ALWAYS.end_ms, "the end time, exclusive (UTC milliseconds)", ALWAYS.end_ms),
     *paginated(40),
@@ -121,7 +121,7 @@ def exemptions_of(
 def listed_access(state: StateReader, access: bytes, entry: AccessEntry) -> ListedAccess:
     """Adds the reader's identity and any dispute to a logged access."""
     principal = queries.principal(state, entry.actor)
-    assert principal is not None, "only known principals can log an access"
+    assert principal is not None, "the reader of a logged access is unknown"
     member = None if entry.organization is None else queries.organization(state, entry.organization)
     name = _name_note(state, owner_of(access), entry.actor)
     reader = Reader(principal.kind, None if member is None else member.name, name)
@@ -133,9 +133,9 @@ def _consent(state: StateReader, consent: bytes, entry: ConsentEntry) -> ListedC
     grantee_id = grantee_of(consent)
     clinician = queries.principal(state, grantee_id)
     named = clinician or OWNER.get(decoded(state), grantee_id)
-    assert named is not None, "a grantee is a clinician or an organization"
+    assert named is not None, "a consent's grantee is neither a clinician nor an organization"
     member = queries.organization(state, named.organization)
-    assert member is not None, "organizations are never deleted"
+    assert member is not None, "a grantee's organization is missing from the state"
     name = _name_note(state, owner_of(consent), grantee_id)
     grantee = Grantee(member.id, member.name, None if clinician is None else grantee_id, name)
     return ListedConsent(consent, grantee, entry, exemptions_of(state, consent, entry))

@@ -57,7 +57,7 @@ def _step(step: str, access: Access, body: type[Record]) -> Callable[[Respond], 
 @ROUTES.route(
     f"POST {PATH}",
     SUBMITTERS,
-    responds_with(Cosigning, "Opened; show its link to the other person", 201),
+    responds_with(Cosigning, "The session was opened; show its link to the co-signer", 201),
     body=(Media(JSON, Invitation),),
     problems=(404, 409, 422),
 )
@@ -71,7 +71,7 @@ async def open_cosigning(call: Call) -> web.Response:
 
     def check(state: StateReader) -> str:
         view, sender = decoded(state), queries.principal(state, caller.principal)
-        assert sender is not None, "an authenticated caller is enrolled"
+        assert sender is not None, "the authenticated caller is missing from the state"
         if invitation.purpose == "proxy.appoint":
             if sender.kind != "patient" or invitation.patient != caller.principal:
                 raise Rejected("proxy.not_patient", "patient")
@@ -167,7 +167,7 @@ async def post_cosigning_signature(call: Call) -> web.Response:
         raise Problem(
             422,
             "cosigning.wrong_signature",
-            "the signature does not match the card and the draft",
+            "the signature was not made with the card's key over the draft transaction",
             field="body.signature",
             fix="wait for the draft, and sign it with the card's signing key",
         )
@@ -192,14 +192,14 @@ def _take(call: Call, step: str, value: object, **more: bool) -> web.Response:
             409,
             "cosigning.taken",
             f"this co-signing session already has a different {step}",
-            fix="tell the other person, and start again with a new code",
+            fix="tell the other person, and start a new co-signing session",
         )
     return call.reply(found)
 
 
 def _effective_ms(state: StateReader, cosigning: Cosigning) -> int | None:
     view, card, patient = decoded(state), cosigning.card, cosigning.patient
-    assert card is not None, "a signature is accepted only after a card"
+    assert card is not None, "a co-signing session must have a card before a signature"
     if cosigning.purpose == "proxy.appoint":
         entry = APPOINTMENT.get(view, patient, card.id)
         return entry.valid_from_ms if entry and entry.appointed_ms > cosigning.opened_ms else None
@@ -225,7 +225,7 @@ def _unknown() -> Problem:
     return Problem(
         404,
         "cosigning.unknown",
-        "the code has expired, or one of you has canceled",
+        "the co-signing session has expired or was canceled",
         field="path.code",
-        fix="start again with a new code",
+        fix="start a new co-signing session",
     )

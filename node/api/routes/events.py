@@ -167,7 +167,7 @@ async def _start(call: Call) -> Position:
             "events.ahead",
             "this node has not reached that height",
             field="header.last-event-id",
-            fix="retry when it has caught up, or use another node",
+            fix="retry when the node has caught up, or use another node",
         )
     return position
 
@@ -193,7 +193,7 @@ async def _pump(call: Call, stream: _Stream, position: Position) -> None:
 def _events_of(store: Store, height: int, first: int, subscription: _Subscription) -> list[bytes]:
     """Returns the listener's events at `height`, starting with transaction number `first`."""
     block, results = store.block(height), store.results(height)
-    assert block is not None, "a committed height has a block"
+    assert block is not None, "a committed block is missing from the store"
     header, lines = block.header, []
     ids = store.transaction_ids(height)
     with store.snapshot() as state:

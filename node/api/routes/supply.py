@@ -113,7 +113,9 @@ _ORGANIZATION: Final = named(
     "organization", matching("[a-z0-9][a-z0-9-]{0,63}"), "an organization; defaults to the caller's"
 )
 _AFTER_STOCK: Final = named("after", matching("[0-9a-f]{16} [!-~]{1,160} [a-z+]* [A-Z0-9]*"), NEXT)
-_SHIPMENT_STATE: Final = choice("state", ("open", "overdue"), "open", "all open, or only overdue")
+_SHIPMENT_STATE: Final = choice(
+    "state", ("open", "overdue"), "open", "list all open shipments, or only overdue ones"
+)
 AFTER_DISPENSING: Final = named("after", matching("[0-9a-f]{8} [!-~]{1,160} [0-9a-f]{16}"), NEXT)
 RECALL_ID: Final = identifier("id", 16, "the recall's ID")
 
@@ -213,7 +215,8 @@ async def trace_item(call: Call) -> ItemTrace:
                 "item.names_a_product",
                 "the goods of this product are traced by lot or by item",
                 field="path.epc",
-                fix="name one of its lots; /v1/lots/{class}/holders lists who has any",
+                fix="specify a lot of the product; /v1/lots/{class}/holders lists the members "
+                "that have stock",
             )
         return ItemTrace(name, or_404(found, "item", "path.epc"), state.header.height)
 
@@ -373,7 +376,7 @@ def _dispensed_items(
     if not dispensing.pieces:
         return ()
     action = action_at(dispensing.event.transaction, dispensing.event.action_index)
-    assert action is not None, "every event comes from a capture action"
+    assert action is not None, "the action that captured an event is missing"
     view = decoded(state)
     found = tuple(
         name
@@ -443,13 +446,13 @@ def _attempts_at(store: Store, state: StateReader, height: int) -> Iterator[Reje
     if not any(each.code in EVIDENCE for each in results):
         return
     block, ids = store.block(height), store.transaction_ids(height)
-    assert block is not None, "results belong to a block"
+    assert block is not None, "a committed block is missing from the store"
     for index, (raw, result) in enumerate(zip(block.transactions, results, strict=True)):
         if result.code not in EVIDENCE:
             continue
         body = BODY.decode(SIGNED.decode(raw).body)
         sender = queries.principal(state, body.sender)
-        assert sender is not None, "a committed transaction has a known sender"
+        assert sender is not None, "a committed transaction's sender is unknown"
         captures = {
             at: decode_action(encoded, f"actions[{at}]")
             for at, encoded in enumerate(body.actions)

@@ -55,7 +55,13 @@ def _json_or_receipt(schema: Any, description: str) -> ResponseSpec:
         "accepted",
         "when to respond: once the node has accepted it (none, accepted) or it is committed",
     ),
-    number("timeout_ms", 0, COMMIT_WAIT_MS_MAX, "how long to wait", COMMIT_WAIT_MS_DEFAULT),
+    number(
+        "timeout_ms",
+        0,
+        COMMIT_WAIT_MS_MAX,
+        "how long to wait for the commit",
+        COMMIT_WAIT_MS_DEFAULT,
+    ),
     body=(Media(MSGPACK, BYTES), Media(JSON, Submission)),
     problems=(409, 422, 503, 504),
 )
@@ -105,7 +111,7 @@ async def _exemptions(call: Call, raw: bytes) -> tuple[ExplainedExemption, ...]:
             action = decode_action(encoded, f"actions[{index}]")
             if isinstance(action, ConsentGrant):
                 entry = CONSENT.get(decoded(state), action.consent)
-                assert entry is not None, "a committed consent is in the state"
+                assert entry is not None, "a committed consent is missing from the state"
                 found |= dict.fromkeys(exemptions_of(state, action.consent, entry))
         return tuple(found)
 
@@ -123,7 +129,7 @@ async def _explained(call: Call, error: Rejected) -> Problem:
             lambda state: overdue_review(ScannedState(state), owner, call.next_block_ms(state)),
         )
         if overdue is not None:
-            problem.detail += f" It is emergency {overdue.hex()}."
+            problem.detail += f" The overdue review is for emergency {overdue.hex()}."
             problem.extra["emergency"] = overdue.hex()
     return problem
 
@@ -163,8 +169,8 @@ def _find(call: Call, transaction_id: bytes) -> TransactionStatus | None:
         return None
     height, index = place
     block, results = store.block(height), store.results(height)
-    assert block is not None, "an indexed transaction has its block"
-    assert results is not None, "a block has its results"
+    assert block is not None, "the block of an indexed transaction is missing"
+    assert results is not None, "the results of a committed block are missing"
     if not (call.may(Scope.LEDGER_COMMON) or _may_see(call, block.transactions[index])):
         return None
     return TransactionStatus(transaction_id, "committed", height, index, results[index])

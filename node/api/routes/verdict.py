@@ -24,20 +24,22 @@ from ledger.supply.queries.stocks import stocks
 from ledger.supply.queries.summaries import ItemSummary, Reason, class_reasons, item_summary
 
 STEPS: Final[Mapping[StepCode, str]] = {
-    "report": "lock it away, do not send it back, and tell your quality officer now",
-    "follow_recall": "take it out of stock with the rest of its lot, and follow the recall",
-    "dispose": "take it out of stock for disposal, and use another pack",
-    "await_manufacturer": "store it apart, at the right temperature, and ask its manufacturer",
-    "await_release": "store it apart until the quarantine is lifted, and use another pack",
-    "check_records": "set it aside, and check whether your site recorded that by mistake",
+    "report": "lock the goods away, do not send them back, and tell your quality officer now",
+    "follow_recall": "take the whole lot out of stock, and follow the recall",
+    "dispose": "take the pack out of stock for disposal, and use another",
+    "await_manufacturer": (
+        "store the goods apart, at the right temperature, and ask the manufacturer"
+    ),
+    "await_release": "store the pack apart until the quarantine is lifted, and use another",
+    "check_records": "set the pack aside, and check whether your site recorded that by mistake",
     "check_scanner": "correct the scanner's settings, or type the code",
     "scan_pack": "scan the square code on a single pack",
-    "request_key": "ask its manufacturer to share the product's key with your organization",
-    "ask_supplier": "set it aside, and ask your supplier why no delivery to you is recorded",
-    "receive": "record the delivery as received, then scan it again",
-    "unpack": "record that it was unpacked, then scan it again",
-    "compare_label": "compare lot and expiry date with the label before you dispense it",
-    "dispense": "dispense it, and record that you did",
+    "request_key": "ask the manufacturer to share the product's key with your organization",
+    "ask_supplier": "set the goods aside, and ask your supplier why no delivery to you is recorded",
+    "receive": "record the delivery as received, then scan the pack again",
+    "unpack": "record that the pack was unpacked, then scan it again",
+    "compare_label": "compare the lot and expiry date with the label before you dispense",
+    "dispense": "dispense the pack, and record that you did",
 }
 """The advice for each step, most urgent first. The first step that applies is recommended."""
 _STEP_AFTER: Final[Mapping[FindingCode, StepCode]] = {
@@ -102,7 +104,7 @@ class Examiner:
             return self._examine_lot(label)
         name = self._ledger_name(label)
         if name is None:
-            message = "its serial number is hidden on the ledger, and this node has no key for you"
+            message = "the serial number is hidden on the ledger, and this node has no key for you"
             return Examined((Finding("serial_hidden", message),))
         found = item_summary(self.state, name, self.now_ms)
         if found is None:
@@ -169,7 +171,7 @@ class Examiner:
             message = "packs of this lot have serial numbers: scan the full barcode"
             yield Finding("no_serial", message)
         else:
-            yield Finding("not_custodian", "you have none of it")
+            yield Finding("not_custodian", "you have no stock of this lot")
 
     def _unknown(self, label: Scanned) -> Finding:
         """Reports an unknown pack, checking whether the scanner dropped the separator after its
@@ -194,22 +196,22 @@ class Examiner:
         yield from _expiry_findings(label, _expiry_of(found))
         # Goods without a GTIN, such as an infusion bag mixed by a pharmacy, also have a lot.
         if found.product is None and not custody.entry.lot:
-            yield Finding("no_pack", "it is a container or an asset, not a pack")
+            yield Finding("no_pack", "the code is for a container or an asset, not a pack")
         if custody.status != "active":
             yield self._ended(custody.status, found)
         for hold in found.holds:
             yield _hold_finding(hold, found.reasons)
         if found.shipment is not None:
-            message = "it is in transit and has not been received"
+            message = "the pack is in transit and has not been received"
             yield Finding("in_transit", message, found.shipment[1].receiver)
         elif custody.custodian != self.organization:
-            message = f"it is in the custody of {custody.custodian}, not in yours"
+            message = f"the pack is in the custody of {custody.custodian}, not in yours"
             yield Finding("not_custodian", message, custody.custodian)
         if custody.containers:
-            yield Finding("packed", f"it is still packed in {custody.containers[0]}")
+            yield Finding("packed", f"the pack is still packed in {custody.containers[0]}")
 
     def _wrong_lot(self, on_label: str, lot: str) -> Finding:
-        message = f"the lot on its label is wrong; according to the ledger it is {lot or '-'}"
+        message = f"the lot on the label is wrong; according to the ledger it is {lot or '-'}"
         if on_label.casefold() == lot.casefold():
             message += f": only upper and lower case differ, {_SCANNER}"
             return Finding("lot_differs", message, scanner="letter_case")
@@ -223,16 +225,16 @@ class Examiner:
         valid = [event for _, event in found.events if event.error is None]
         if found.custody.containers or not valid:
             # It was used up together with its container, whose events are not listed here.
-            return Finding(status, f"it was {status}", found.custody.custodian)
+            return Finding(status, f"the pack was {status}", found.custody.custodian)
         last = valid[0]
         who = "your own site" if last.organization == self.organization else last.organization
-        message = f"it was {status} {format_time_ago(last.recorded_ms, self.now_ms)} by {who}"
+        message = f"the pack was {status} {format_time_ago(last.recorded_ms, self.now_ms)} by {who}"
         return Finding(status, message, last.organization, last.recorded_ms)
 
 
 def _expiry_findings(label: Scanned, expires_ms: int | None) -> Iterator[Finding]:
     if label.expires_ms not in {None, expires_ms}:
-        message = "the expiry date on its label is wrong; according to the ledger: "
+        message = "the expiry date on the label is wrong; according to the ledger: "
         yield Finding("expiry_differs", message + format_expiry(expires_ms))
 
 
@@ -241,7 +243,7 @@ def _hold_finding(hold: Hold, reasons: Sequence[Reason]) -> Finding:
     message = HOLDS[hold]
     own = [each for each in reasons if each.hold == hold]
     if sources := dict.fromkeys(each.source for each in own if each.source):
-        message += f": it was made from {', '.join(sources)}"
+        message += f": they were made from {', '.join(sources)}"
     given = [f"{each.reason}, according to {each.organization}" for each in own if each.reason]
     return Finding(hold, f"{message}: {'; '.join(given)}" if given else message)
 

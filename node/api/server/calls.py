@@ -212,7 +212,7 @@ class Call:
     @property
     def authenticated(self) -> Caller:
         """The caller, on a route that requires a token."""
-        assert self.caller is not None, "only routes that require a token have a caller"
+        assert self.caller is not None, "this route requires no token, so it has no caller"
         return self.caller
 
     def next_block_ms(self, state: StateSnapshot) -> int:

@@ -223,7 +223,7 @@ class ConnectionLimiter:
                 try:
                     self._queued += self._arrived()
                 except OSError as error:
-                    _LOG.warning("cannot accept: %s", error.strerror)
+                    _LOG.warning("cannot accept an API connection: %s", error.strerror)
                     await asyncio.sleep(_OUT_OF_DESCRIPTORS_PAUSE_S)
                 ending = self._admit(tasks)
                 self._shorten_queue()
@@ -327,7 +327,7 @@ class ConnectionLimiter:
         return self._recent.of(party) > max(ANONYMOUS_CONNECTIONS_FEW, self._recent.of(slot.party))
 
     def _evict(self, slot: Slot) -> asyncio.Task[None]:
-        assert slot.task is not None, "an admitted connection has a task"
+        assert slot.task is not None, "an admitted connection must have a task"
         self._anonymous.pop(slot, None)
         slot.task.cancel()
         self.evicted_count += 1
@@ -349,7 +349,7 @@ class ConnectionLimiter:
 
     async def _serve(self, accepted: sockets.socket, slot: Slot) -> None:
         loop = asyncio.get_running_loop()
-        assert slot.task is not None, "an admitted connection has a task"
+        assert slot.task is not None, "an admitted connection must have a task"
         del self._unstarted[slot.task]
         protocol, connection = self._make_protocol()
         connection.slot = slot
@@ -362,7 +362,7 @@ class ConnectionLimiter:
                     lambda: protocol, accepted, ssl=self.context
                 )
         except OSError as error:  # Includes timeouts.
-            _LOG.debug("handshake failed: %s", type(error).__name__)
+            _LOG.debug("a client's TLS handshake failed: %s", type(error).__name__)
             accepted.close()
             return
         except asyncio.CancelledError:

@@ -32,7 +32,7 @@ SECURITY_HEADERS: Final = {
 def endpoint(route: Route) -> Callable[[web.Request], Awaitable[web.StreamResponse]]:
     """Returns the aiohttp handler for `route`."""
     access = route.access
-    assert access is not None, "check_table ensures that every route has an access rule"
+    assert access is not None, "every route must have an access rule"
 
     async def respond(request: web.Request) -> web.StreamResponse:
         api = request.app[API]

@@ -107,7 +107,7 @@ async def serve(
     scheme = "http" if certificate is None else "https"
     app[API].origins = _origins(scheme, names, bound_port)
     web_server = web_runner.server
-    assert web_server is not None, "the runner is set up"
+    assert web_server is not None, "the aiohttp runner must be set up before listening"
     limiter = ConnectionLimiter(
         socket,
         functools.partial(_make_connection, web_server),

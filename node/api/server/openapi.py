@@ -96,7 +96,7 @@ def describe(routes: Sequence[Route], version: str) -> dict[str, Any]:
 
 
 def _operation(route: Route, schemas: dict[str, Any]) -> dict[str, Any]:
-    assert route.access is not None, "check_table ensures that every route has an access rule"
+    assert route.access is not None, "every route must have an access rule"
     operation: dict[str, Any] = {
         "operationId": route.name,
         "summary": route.summary,

@@ -115,6 +115,6 @@ async def test_draft_with_another_encryption_key_is_not_signed() -> None:
     remote = AsyncMock()
     remote.wait_for.return_value = Draft(bytes(16), action)
     opened = Mock(purpose="patient.activate", patient=wallet.principal)
-    with pytest.raises(OperatorError, match="does not match the link"):
+    with pytest.raises(OperatorError, match="does not match the co-signing link"):
         await sign_draft(remote, opened, wallet, confirm=False)
     remote.post.assert_awaited_once_with("card", card(wallet))

@@ -179,7 +179,7 @@ def test_explain_lists_every_applicable_consent(cli: PatientCommands) -> None:
     assert (found["permit"], found["why"]) == (False, "consent.contradicted")
     assert {each["consent"] for each in found["considered"]} == {permit, deny}
     words = cli.output(*explain)
-    assert f"{doctor} may not read this for treatment (TREAT)" in words
+    assert f"{doctor} may not read this data for treatment (TREAT)" in words
     assert f"{permit} permits hospital-b; it specifies the purpose" in words
     assert f"{deny} denies hospital-b; it specifies the purpose" in words
     closer = cli.ok(
@@ -202,7 +202,7 @@ def test_denial_applies_to_the_home_hospital_and_lists_exemptions(cli: PatientCo
     doctor = cli.id_of("hospital-a-doctor")
     deny = ("--deny", "--as", cli.patient)
     whole = cli.output("consent", "grant", "hospital-a", *deny)
-    assert "This does not block all access:" in whole
+    assert "This denial does not block all access:" in whole
     assert "can still read the records it wrote in order to treat you" in whole
     explain = ("consent", "explain", cli.record, "--actor", doctor, "--as", cli.patient)
     assert cli.ok(*explain)["why"] == "author.duty_to_treat"

@@ -83,7 +83,7 @@ def test_reused_event_id_is_rejected_with_its_position(cli: SupplyCommands) -> N
     error = cli.fails("supply", "capture", file, "--as", "manufacturer")
     assert (error["code"], error["exit_code"]) == ("E033", 1)
     assert error["cause"] == (
-        "rejected: supply.event_exists at events[1].eventID: the document on the chain differs"
+        "rejected: supply.event_exists at events[1].eventID: the event on the chain has different content"
     )
     assert "change or remove its eventID" in error["fix"]
     same = cli.document({**one, "eventID": ours})
@@ -201,7 +201,7 @@ def test_pack_reported_as_stolen_cannot_be_dispensed(cli: SupplyCommands) -> Non
     error = cli.fails("supply", "capture", given, "--patient", "x", "--as", "hospital-a")
     assert "supply.quarantined" in error["cause"]
     found = cli.output("supply", "locate", pack, "--as", "regulator")
-    assert f"it is in quarantine: {pack} (stolen), by hospital-a" in found
+    assert f"the goods are in quarantine: {pack} (stolen), by hospital-a" in found
     cli.capture("hospital-a", {**seen, "disposition": "sellable_accessible"})
     assert cli.ok("supply", "verify", pack, "--as", "hospital-a")["dispensable"]
 

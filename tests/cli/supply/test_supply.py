@@ -56,7 +56,7 @@ def test_locate_shows_the_holders_of_all_lots_of_a_product(cli: SupplyCommands) 
     missing = cli.fails("supply", "locate", named, "--as", "regulator")
     assert missing["cause"].startswith("lot.unknown")
     cli.ok("supply", "product", "register", gtin, "--as", "manufacturer-administrator")
-    assert "no member has any of it" in cli.output("supply", "locate", named, "--as", "regulator")
+    assert "no member has any stock" in cli.output("supply", "locate", named, "--as", "regulator")
     packs = {lot: [names.pack(gtin, f"{lot}{n}") for n in range(3)] for lot in ("A", "B", "C")}
     for lot, expiry in (("A", EXPIRY), ("B", EXPIRY), ("C", "2030-01-31")):
         made = events.commissioning("manufacturer", packs[lot], lot, expiry, AT_MS)
@@ -268,8 +268,8 @@ def test_verify_shows_the_reason_of_the_blocking_report(cli: SupplyCommands) -> 
     cli.ok("supply", "suspect", "report", pack, "--reason", "stolen", "--as", "hospital-a")
     cli.ok("supply", "suspect", "report", pack, "--reason", "other", "--as", "wholesaler")
     reply = cli.run("supply", "verify", pack, "--as", "hospital-b").out
-    assert "it is reported as suspect: stolen, according to hospital-a (suspect)" in reply
-    assert "next: lock it away" in reply
+    assert "the goods are reported as suspect: stolen, according to hospital-a (suspect)" in reply
+    assert "next: lock the goods away" in reply
 
 
 @pytest.mark.parametrize(
@@ -305,7 +305,7 @@ def test_verify_shows_when_and_where_a_pack_was_dispensed(cli: SupplyCommands) -
     cli.capture("hospital-a", given, more=("--patient", "x"))
     for member, who in (("hospital-a", "your own site"), ("hospital-b", "hospital-a")):
         reply = cli.run("supply", "verify", pack, "--as", member).out
-        assert re.search(f"it was dispensed .* ago by {who} ", reply), reply
+        assert re.search(f"the pack was dispensed .* ago by {who} ", reply), reply
     wrong = {**given, "errorDeclaration": {"declarationTime": "2026-11-02T00:00:00Z"}}
     file = cli.document(wrong)
     error = cli.fails("supply", "capture", file, "--as", "hospital-a")
@@ -454,7 +454,7 @@ def test_recall_author_decides_about_derived_lots(
     recall = opened.out.split()[1]
     checked = cli.run("supply", "verify", pack, "--as", "manufacturer")
     assert checked.code == code
-    assert (f"it is recalled: it was made from {bulk} (recalled)" in checked.out) == bool(code)
+    assert (f"the goods are recalled: they were made from {bulk} (recalled)" in checked.out) == bool(code)
     shown = cli.output("supply", "recall", "show", recall, "--as", "wholesaler")
     assert (f"and    {made}, made from it" in shown) == bool(code)
     assert ("1, 4 KGM" if code else "4 KGM") in shown

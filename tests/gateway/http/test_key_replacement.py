@@ -133,7 +133,7 @@ async def test_running_gateway_gets_new_keys_even_if_a_thief_rotated_first(
 ) -> None:
     assert "--gateway" in (await desk.run("principal rotate-key --as service")).err
     desk.keep("foreign", harness.a.staff["service"])
-    assert "not the node of" in (await desk.run("principal rotate-key --as foreign")).err
+    assert "does not belong to" in (await desk.run("principal rotate-key --as foreign")).err
     assert (
         "auth.administrator" in (await desk.run("principal rotate-key --gateway --as service")).err
     )

@@ -72,7 +72,7 @@ async def test_members_can_vote_with_full_disks_and_resume_when_space_is_freed(
 
     for each in directories:
         fill_up(each, 3)
-    wait_for_log(directories, "rejecting client writes")
+    wait_for_log(directories, "rejects writes from clients")
     for name in NODES:
         with pytest.raises(ApiError) as rejected:
             await network.commit(name, deadline_s=3.0)

@@ -44,11 +44,11 @@ def test_every_step_of_the_demo_passes(shell: Shell) -> None:
         "hospital-b asks: Seen in our outpatient clinic",
         "5 resources: ",
         "hospital-b read all of general based on a consent",
-        "no: it is sealed to the patient and to hospital A",
+        "no: the record is sealed only to the patient and hospital A",
         "emergency.not_reviewer",
         "erasure.on_hold",
         "4 of 4 have attested",
-        "no, none of them do",
+        "no, no disk contains it",
     ):
         assert wanted in outcomes
 

@@ -100,13 +100,13 @@ def test_abstaining_node_explains_when_it_ends_and_how_to_override_it() -> None:
     links = link("b"), link("c"), link("d")
     assert sentences(said, *links) == [
         "This node's vote record is incomplete, so it abstains until voting is safe.",
-        "It must first learn the heights of the other validators.",
+        "This node must first learn the heights of the other validators.",
         SENTENCES["accept-loss"],
     ]
     assert "medlock votes accept-loss" in SENTENCES["accept-loss"]
     known = replace(said, abstains_until=9)
     assert sentences(known, *links)[1] == (
-        "It will vote again once it has committed block 9; it is at block 6."
+        "This node will vote again once it has committed block 9; it is at block 6."
     )
 
 
@@ -117,7 +117,7 @@ def test_observer_explains_that_it_waits_for_the_validators() -> None:
     reported = sentences(said, *(link(each) for each in MEMBERS))
     assert reported[:2] == ["Commit votes are missing.", SENTENCES["observes"]]
     assert reported[-2].startswith("d: connected")
-    assert reported[-1] == "It will continue when the validators do."
+    assert reported[-1] == "This node will continue when the validators do."
 
 
 def test_explains_a_missing_key_and_an_unknown_peer() -> None:

@@ -298,7 +298,7 @@ def test_hung_worker_is_killed() -> None:
         worker_pool.results(range(5), square_or_sleep, jobs=2, prepare=nothing, seconds_max=2)
     )
     assert [each for each in done if isinstance(each, WorkerFailure)] == [
-        WorkerFailure(3, "not finished after 2 wall-clock seconds; killed")
+        WorkerFailure(3, "the worker was killed after 2 wall-clock seconds")
     ]
 
 

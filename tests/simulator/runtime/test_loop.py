@@ -86,9 +86,9 @@ def test_livelock_raises(loop: VirtualLoop) -> None:
 
 
 def test_rejects_threads(loop: VirtualLoop) -> None:
-    with pytest.raises(RuntimeError, match="no threads"):
+    with pytest.raises(RuntimeError, match="threads cannot be used"):
         loop.run_in_executor(None, print)
-    with pytest.raises(RuntimeError, match="no threads"):
+    with pytest.raises(RuntimeError, match="threads cannot be used"):
         loop.call_soon_threadsafe(print)
 
 

@@ -57,7 +57,7 @@ def extract(resource: dict[str, Value], zone: tzinfo = UTC) -> Entry:
         entry = _Extraction(values_max, zone).of(resource)
         if len(ENTRY.encode(entry)) <= ENTRY_BYTES_MAX:
             return entry
-    raise AssertionError("an entry without values always fits")
+    raise AssertionError("unreachable: an index entry without values must fit")
 
 
 def extract_bytes(resource: dict[str, Value], zone: tzinfo = UTC) -> bytes:

@@ -65,7 +65,7 @@ class OperandReader:
             case "reference":
                 return lambda name, text: self._reference(name, text, resource_type)
             case "composite":
-                raise AssertionError("the parts of a composite are parsed separately")
+                raise AssertionError("the parts of a composite parameter must be parsed separately")
 
     def _date(self, name: str, text: str) -> Operand:
         prefix, rest = _prefix(text)
@@ -85,7 +85,9 @@ class OperandReader:
             raise SearchProblem("search.wrong_reference", name, "expected Type/id, an id or a URI")
         if kind and resource_type and kind != resource_type:
             raise SearchProblem(
-                "search.wrong_reference", name, "the type does not match the modifier"
+                "search.wrong_reference",
+                name,
+                "the reference's type does not match the parameter's type modifier",
             )
         return ReferenceOperand(kind or (resource_type if _BARE_ID.match(literal) else ""), literal)
 
@@ -100,7 +102,7 @@ def alternatives(name: str, text: str) -> list[str]:
         )
     for part in parts:
         if not part.strip():
-            raise SearchProblem("search.empty_value", name, "a value is empty")
+            raise SearchProblem("search.empty_value", name, "a search value is empty")
         if len(part) > VALUE_CHARACTERS_MAX:
             raise SearchProblem(
                 "search.value_too_long", name, f"a value exceeds {VALUE_CHARACTERS_MAX} characters"

@@ -59,12 +59,12 @@ def open_position(
         raise _wrong()
     if not 0 <= now_ms - page.issued_ms <= AGE_MS_MAX:
         raise SearchProblem(
-            "search.page_expired", PAGE, "the link has expired; search again", "expired"
+            "search.page_expired", PAGE, "the paging link has expired; search again", "expired"
         )
     return Position(page.bound_ms, page.offset, page.after, page.after_ms)
 
 
 def _wrong() -> SearchProblem:
     return SearchProblem(
-        "search.wrong_page", PAGE, "the link is not valid for this search", "invalid"
+        "search.wrong_page", PAGE, "the paging link is not valid for this search", "invalid"
     )

@@ -151,7 +151,7 @@ def parse_query(
         raise SearchProblem(
             "search.too_many_parameters",
             "",
-            f"the limit is {PARAMETERS_MAX} parameters",
+            f"a search can have at most {PARAMETERS_MAX} parameters",
             "too-costly",
         )
     return _Parser(resource_type, OperandReader(now_ms, base, zone), id_of, lenient=lenient).read(
@@ -217,7 +217,8 @@ class _Parser:
             raise SearchProblem(
                 "search.too_many_values",
                 full_name,
-                f"the limit is {FILTERS_MAX} comparisons; use fewer values or give chains a type",
+                f"a search can make at most {FILTERS_MAX} comparisons; use fewer values, or add a "
+                "type to each chained parameter",
                 "too-costly",
             )
         return found
@@ -271,7 +272,7 @@ class _Parser:
         _, source, reference, rest = parts
         parameter = find_parameter(source, reference)
         if parameter is None or parameter.kind != "reference":
-            raise _unsupported(full_name, "that type has no such reference parameter")
+            raise _unsupported(full_name, "the type in _has has no such reference parameter")
         _check_target(parameter, resource_type, full_name)
         return Has(source, parameter, self._criterion(source, rest, value, full_name))
 
@@ -320,7 +321,7 @@ class _Parser:
             raise SearchProblem(
                 "search.too_many_includes",
                 "_include",
-                f"the limit is {INCLUDES_MAX} includes",
+                f"a search can have at most {INCLUDES_MAX} includes",
                 "too-costly",
             )
         used = tuple(self._used)
@@ -361,7 +362,7 @@ class _Parser:
             raise SearchProblem(
                 "search.too_many_keys",
                 "_sort",
-                f"the limit is {SORT_KEYS_MAX} sort keys",
+                f"_sort can have at most {SORT_KEYS_MAX} keys",
                 "too-costly",
             )
         keys = []
@@ -381,7 +382,7 @@ class _Parser:
         for name, value in results.get(stem, ()):
             modifier = name.partition(":")[2]
             if modifier not in {"", "iterate"}:
-                raise _unsupported(name, "only :iterate is supported")
+                raise _unsupported(name, "the only supported modifier is :iterate")
             yield self._include(stem, name, value, iterate=modifier == "iterate")
             self._used.append((name, value))
 

@@ -86,7 +86,7 @@ def zone_edition(zone: tzinfo) -> str:
 def _utc_ms(local_ms: int, zone: tzinfo) -> int:
     """Converts a local time in `zone` to UTC milliseconds."""
     offset = zone.utcoffset(_LOCAL_EPOCH + min(local_ms, _LAST_LOCAL_MS) * _MILLISECOND)
-    assert offset is not None, "a time zone always has an offset"
+    assert offset is not None, "the time zone has no UTC offset for this time"
     return local_ms - offset // _MILLISECOND
 
 

@@ -195,7 +195,7 @@ async def test_rejects_a_different_event_with_the_same_id(harness: Harness) -> N
     reply = await client.post("/events", document(other))
     assert (reply.status, problem(reply)["code"]) == (409, "supply.event_exists")
     assert problem(reply)["type"] == EXISTS
-    assert problem(reply)["detail"].endswith("the document on the chain differs")
+    assert problem(reply)["detail"].endswith("the event on the chain has different content")
     # Another organization may use the same ID for its own event.
     neighbor = await EpcisClient(harness.b).post("/events", document(other))
     assert (neighbor.status, neighbor.document["disposition"]) == (201, "damaged")
